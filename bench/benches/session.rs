@@ -1,4 +1,4 @@
-//! Time that the session machine itself takes, and a session's timer: `cargo bench -p guideway-bench --bench session`.
+//! Benchmarks the session state machine and the timer wheel: `cargo bench -p guideway-bench --bench session`.
 
 #![forbid(unsafe_code)]
 
@@ -77,7 +77,7 @@ impl Links for All {
     }
 }
 
-/// Arms so many timers over an hour, and takes each when it is due.
+/// Arms `count` timers over an hour, and expires them.
 fn timers(count: u32) {
     let mut all = All(Slab::default());
     let keys: Vec<Key> = (0..count).map(|_| all.0.insert(Timed(Link::default()))).collect();

@@ -1,4 +1,5 @@
-//! Time to apply a change and to compile a plan, as the number of routes grows: `cargo bench -p guideway-bench --bench state`.
+//! Time to apply a change and to compile a plan, as the number of routes grows:
+//! `cargo bench -p guideway-bench --bench state`.
 
 #![forbid(unsafe_code)]
 
@@ -29,7 +30,7 @@ fn all() {
 }
 
 fn routes(criterion: &mut Criterion, count: usize) {
-    // Takes many seconds, and the command line may ask for other benchmarks alone.
+    // Lazy, because the setup is slow and a filter may exclude these benchmarks.
     let scene = LazyCell::new(|| {
         let cluster = Cluster::with_routes(count);
         let plan = plan::compile(&cluster.state, None);
@@ -60,7 +61,7 @@ fn routes(criterion: &mut Criterion, count: usize) {
     });
 }
 
-/// A policy with 100 000 networks: what its filter costs to make, to take over, and to ask.
+/// Benchmarks compiling, reusing and querying an ACL with 100 000 CIDRs.
 fn sources(criterion: &mut Criterion) {
     let mut cluster = Cluster::with_routes(10);
     let networks: Vec<String> = (0..100_000_u32)

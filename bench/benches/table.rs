@@ -46,7 +46,7 @@ fn build(criterion: &mut Criterion) {
 
 fn look_up(criterion: &mut Criterion) {
     let table = Table::build(TableSize::DEFAULT, SEED, &endpoints(10, |_| 1)).expect("distinct targets");
-    // Rows far apart, as those of clients are.
+    // Scattered rows, like those of real clients.
     let mut last = 0_u64;
     let mut next_hash = || {
         last = last.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -1,4 +1,4 @@
-# What a team on Kubernetes writes: nothing in here is Guideway's own.
+# Standard Kubernetes manifests, without Guideway extensions.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:

@@ -1,4 +1,4 @@
-# One route for each way to be wrong that Gateway API documents; each still is a valid object.
+# One schema-valid route for each error that the Gateway API documents.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-//! A node's REST API, as a program without a Kubernetes library uses it.
+//! A plain HTTP client for a node's REST API.
 
 use std::io;
 
@@ -18,9 +18,9 @@ pub struct Api {
 pub struct Condition {
     /// `True`, `False` or `Unknown`.
     pub status: String,
-    /// One word.
+    /// The CamelCase reason.
     pub reason: String,
-    /// A sentence.
+    /// The human-readable message.
     pub message: String,
 }
 
@@ -31,9 +31,9 @@ pub struct NodeStatus {
     pub name: String,
     /// `leader`, `follower` or `learner`.
     pub role: String,
-    /// Log index it has applied; `None` if it did not answer.
+    /// The applied log index; `None` if the node did not respond.
     pub applied_index: Option<u64>,
-    /// Live sessions; `None` if it did not answer.
+    /// Active sessions; `None` if the node did not respond.
     pub sessions: Option<u64>,
     /// The whole object.
     pub object: Value,
@@ -72,7 +72,7 @@ impl Api {
         self.send("POST", &collection_of(object), object)
     }
 
-    /// Creates an object or replaces the one of its name, and returns it as stored. Panics if the API refuses it.
+    /// Creates or replaces an object, and returns it as stored. Panics if the API rejects it.
     pub fn apply(&self, object: &Value) -> Value {
         let path = path_of(object);
         wait::until(&format!("{path} is applied"), || {
@@ -94,7 +94,7 @@ impl Api {
         }
     }
 
-    /// Applies objects at one moment, and takes over what others have set in them. Panics if the API refuses it.
+    /// Applies objects atomically in a ChangeSet, forcing field conflicts. Panics if the API rejects it.
     pub fn apply_together(&self, objects: &[Value]) {
         let set = json!({
             "apiVersion": "guideway.dev/v1alpha1", "kind": "ChangeSet",
@@ -107,15 +107,15 @@ impl Api {
         });
     }
 
-    /// Deletes an object; one that is gone already is no error.
+    /// Deletes an object, ignoring 404.
     pub fn delete(&self, object: &Value) {
         let path = path_of(object);
         wait::until(&format!("{path} is deleted"), || {
-            let answer = http::send("DELETE", &self.url(&path), &[], &[]).map_err(|error| error.to_string())?;
-            if answer.is_success() || answer.status == 404 {
+            let response = http::send("DELETE", &self.url(&path), &[], &[]).map_err(|error| error.to_string())?;
+            if response.is_success() || response.status == 404 {
                 return Ok(());
             }
-            Err(format!("{}: {}", answer.status, answer.text()))
+            Err(format!("{}: {}", response.status, response.text()))
         });
     }
 
@@ -137,13 +137,13 @@ impl Api {
             } else {
                 format!("&continue={next}")
             };
-            let answer = self
+            let response = self
                 .get(&format!("{path}?limit={page}{query}"))
                 .map_err(|error| error.to_string())?;
-            if answer.status != 200 {
-                return Err(format!("{}: {}", answer.status, answer.text()));
+            if response.status != 200 {
+                return Err(format!("{}: {}", response.status, response.text()));
             }
-            let mut list = answer.json();
+            let mut list = response.json();
             let Value::Array(more) = list["items"].take() else {
                 return Err(format!("{path} answered without items: {list}"));
             };
@@ -161,7 +161,7 @@ impl Api {
         Ok(items.into_iter().map(NodeStatus::from_object).collect())
     }
 
-    /// Whether so many nodes vote, and there are no others.
+    /// Checks that the cluster has exactly `wanted` members, all voters.
     pub fn voters(&self, wanted: usize) -> Result<(), String> {
         let nodes = self.nodes()?;
         let votes = nodes
@@ -214,7 +214,7 @@ impl NodeStatus {
     }
 }
 
-/// A condition of this type that has looked at this generation.
+/// Finds the condition with this type and `observedGeneration`.
 pub fn condition_of(conditions: &Value, condition: &str, generation: &Value) -> Option<Condition> {
     let found = conditions
         .as_array()?
@@ -246,7 +246,7 @@ pub fn collection_of(object: &Value) -> String {
     }
 }
 
-/// As Kubernetes forms it: policies, classes, gateways.
+/// The plural resource name of a kind.
 fn plural(kind: &str) -> String {
     let name = kind.to_ascii_lowercase();
     match name.strip_suffix("cy") {
@@ -257,17 +257,17 @@ fn plural(kind: &str) -> String {
     }
 }
 
-fn accepted(answer: Response) -> Result<Value, String> {
-    // A refusal for what was sent will not go away by waiting.
+fn accepted(response: Response) -> Result<Value, String> {
+    // Retrying cannot fix a client error.
     assert!(
-        !matches!(answer.status, 400 | 403 | 405 | 413 | 415 | 422),
+        !matches!(response.status, 400 | 403 | 405 | 413 | 415 | 422),
         "refused with {}: {}",
-        answer.status,
-        answer.text()
+        response.status,
+        response.text()
     );
-    if answer.is_success() {
-        Ok(answer.json())
+    if response.is_success() {
+        Ok(response.json())
     } else {
-        Err(format!("{}: {}", answer.status, answer.text()))
+        Err(format!("{}: {}", response.status, response.text()))
     }
 }

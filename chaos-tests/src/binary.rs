@@ -1,10 +1,8 @@
-//! Where the programs of this build are.
+//! Paths of this build's binaries.
 
 use std::path::PathBuf;
 
-/// The binary that the same build made; `GUIDEWAY_BINARY` names another one.
-///
-/// Panics with the command that builds it.
+/// This build's `guideway`, or `GUIDEWAY_BINARY`. Panics if it is not built.
 pub fn guideway() -> PathBuf {
     if let Some(path) = std::env::var_os("GUIDEWAY_BINARY") {
         return PathBuf::from(path);
@@ -12,16 +10,12 @@ pub fn guideway() -> PathBuf {
     built("guideway", "guideway-node")
 }
 
-/// The node with a faulty part, for negative controls.
-///
-/// Panics with the command that builds it.
+/// The node binary with injected bugs, for negative controls. Panics if it is not built.
 pub fn mutant() -> PathBuf {
     built("guideway-mutant", "guideway-mutant")
 }
 
-/// The program that is an endpoint in a process of its own.
-///
-/// Panics with the command that builds it.
+/// The standalone echo server. Panics if it is not built.
 pub fn endpoint() -> PathBuf {
     built("endpoint", "guideway-chaos-tests")
 }
@@ -29,7 +23,7 @@ pub fn endpoint() -> PathBuf {
 fn built(name: &str, package: &str) -> PathBuf {
     // A test runs as target/PROFILE/deps/NAME-HASH, a program as target/PROFILE/NAME.
     let own = std::env::current_exe().expect("a process knows its own path");
-    let folder = own.parent().expect("a program lies in a folder");
+    let folder = own.parent().expect("an executable has a directory");
     let profile = match folder.file_name() {
         Some(name) if name == "deps" => folder.parent().expect("deps is in target/PROFILE"),
         _ => folder,

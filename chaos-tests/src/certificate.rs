@@ -9,14 +9,14 @@ use crate::{manifest, program};
 /// A certificate and its key, in PEM files.
 #[derive(Clone, Debug)]
 pub struct Certificate {
-    /// The certificate; also what a client must trust.
+    /// The certificate, which is also the trust anchor.
     pub certificate: PathBuf,
-    /// Its key.
+    /// The private key.
     pub key: PathBuf,
 }
 
 impl Certificate {
-    /// Makes a self-signed one for a DNS name, with files in `folder`.
+    /// Creates a self-signed certificate for a DNS name in `folder`.
     pub fn make(folder: &Path, name: &str) -> Certificate {
         let made = Certificate {
             certificate: folder.join(format!("{name}.crt")),
@@ -29,7 +29,7 @@ impl Certificate {
                 .arg(format!("/CN={name}"))
                 .arg("-addext")
                 .arg(format!("subjectAltName=DNS:{name}"))
-                // Some clients refuse a server whose certificate may sign others.
+                // Some clients reject a server certificate with CA:TRUE.
                 .args(["-addext", "basicConstraints=critical,CA:FALSE"])
                 .arg("-keyout")
                 .arg(&made.key)
@@ -55,12 +55,12 @@ impl Certificate {
         }
     }
 
-    /// A TLS Secret with it.
+    /// A TLS Secret with the certificate and key.
     pub fn secret(&self, name: &str) -> Value {
         manifest::tls_secret(name, &read(&self.certificate), &read(&self.key))
     }
 
-    /// A ConfigMap that trusts it.
+    /// A ConfigMap with the certificate as `ca.crt`.
     pub fn ca_config_map(&self, name: &str) -> Value {
         let mut map = manifest::config_map(name, "");
         map["data"] = json!({"ca.crt": read(&self.certificate)});

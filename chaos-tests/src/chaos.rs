@@ -1,35 +1,35 @@
-//! A cluster under a schedule of changes and faults that a seed draws, and what it may not break.
+//! Chaos runs: a seeded schedule of changes and faults, checked by oracles.
 //!
-//! Three or five nodes on machines of their own (network namespaces) carry UDP flows and TCP sessions while writers change objects
-//! through every node. Each step of the schedule is a change of endpoints, a fault, or both, in either order and without a pause
-//! between them; then everything is asked, healed, and asked again. Some steps end with a [`Detour`]. Oracles, one file each, say what was broken:
+//! Three or five nodes in network namespaces carry UDP flows and TCP sessions while writers change objects through
+//! every node. Each step is an endpoint change, a fault, or both back to back in either order. Then every session is
+//! probed, the fault is healed, and every session is probed again. Some steps end with a [`Detour`].
 //!
-//! | oracle | promise |
+//! | oracle | invariant |
 //! |---|---|
-//! | [`oracle::flows`] | a UDP flow stays with its endpoint while that is in the set, through any node |
+//! | [`oracle::flows`] | a UDP flow keeps its endpoint while that is in the pool, through any node |
 //! | [`oracle::sessions`] | a proxied TCP session lives as long as its node's process |
 //! | `oracle::forwarded` | no forwarded TCP connection is lost |
-//! | [`oracle::writes`] | what was acknowledged is there, once, and no read that began later misses it |
-//! | [`oracle::objects`] | the answers about an object are those of a single machine |
-//! | [`oracle::state`] | nodes that have applied as much have the same state, to the byte |
-//! | [`oracle::arrivals`] | a new connection through a node that serves is served |
-//! | [`oracle::reasons`] | no session ends without a reason, and a cause that the run knows of |
-//! | [`oracle::bounds`] | when all sessions have ended, memory and descriptors are what they were |
+//! | [`oracle::writes`] | an acknowledged write is applied exactly once, and no later read misses it |
+//! | [`oracle::objects`] | each object's history is linearizable |
+//! | [`oracle::state`] | nodes at one log index have byte-identical state |
+//! | [`oracle::arrivals`] | a new connection through an available node succeeds |
+//! | [`oracle::reasons`] | the schedule explains every close reason |
+//! | [`oracle::bounds`] | no memory or file descriptor leaks |
 //!
-//! With a [`Control`] something is wrong on purpose, and the run must find a violation: an oracle that finds none proves nothing.
+//! A [`Control`] injects a bug that the run must report, which proves that the oracle can fail.
 
 mod blackout;
 mod detour;
 mod faults;
 mod losses;
-mod newcomers;
 pub mod oracle;
 mod report;
 mod run;
+mod scenario;
 mod schedule;
 mod service;
+mod short_connections;
 mod split;
-mod stage;
 mod writers;
 
 pub use blackout::blackouts;
@@ -44,52 +44,52 @@ use std::time::Duration;
 
 use crate::cluster::FaultyPart;
 
-/// What is to be run.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
-    /// Draws the schedule.
+pub struct RunConfig {
+    /// Seeds the schedule.
     pub seed: u64,
-    /// How far it is followed.
+    /// When the run ends.
     pub length: Length,
-    /// What is wrong on purpose.
+    /// The injected bug, if any.
     pub control: Option<Control>,
-    /// Three, or five.
+    /// The cluster size: three or five.
     pub nodes: u8,
-    /// What is drawn from.
+    /// The faults that the schedule picks from.
     pub faults: &'static [Fault],
-    /// What the nodes have to carry.
+    /// The traffic.
     pub load: Load,
-    /// A node whose process is never ended or stopped, so that its memory is that of the whole run.
+    /// A node that is never killed or frozen, so that its memory use covers the whole run.
     pub spared: Option<usize>,
 }
 
-/// What goes through the cluster.
+/// The traffic of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
     /// UDP clients of each node, with four flows each.
     pub clients: usize,
     /// TCP sessions of each node.
     pub sessions: usize,
-    /// TCP connections a second that come and go, through all nodes together.
+    /// New TCP connections per second, over all nodes.
     pub arrivals_per_s: u32,
 }
 
 impl Load {
-    /// Enough to see what breaks.
+    /// A light load that is enough for the oracles.
     pub const USUAL: Load = Load {
         clients: 250,
         sessions: 50,
         arrivals_per_s: 30,
     };
 
-    /// As many TCP sessions as two nodes can have for three within 20 000 descriptors each, at two a session.
+    /// The most TCP sessions that survive a node loss within 20 000 file descriptors per node, at two per session.
     pub const SESSIONS: Load = Load {
         clients: 50,
         sessions: 5000,
         arrivals_per_s: 2000,
     };
 
-    /// As many UDP flows as one node can have for two, at a descriptor a flow.
+    /// The most UDP flows for which one node can take over another's, at one file descriptor per flow.
     pub const FLOWS: Load = Load {
         clients: 2000,
         sessions: 50,
@@ -97,45 +97,45 @@ impl Load {
     };
 }
 
-/// How far a schedule is followed.
+/// The length of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Length {
-    /// So many steps.
+    /// A number of steps.
     Steps(usize),
-    /// Until the step that ends after this time.
+    /// A duration; the last step runs to completion.
     Time(Duration),
 }
 
-/// A part that does not do its work, or something that nobody expects, so that a promise must break.
+/// A negative control: an injected bug that an oracle must catch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Control {
-    /// Every node has this part.
+    /// Every node runs the mutant binary with this bug.
     Part(FaultyPart),
-    /// Somebody closes flows and sessions, and the run is not told.
-    ClosedByHand,
+    /// Sessions are deleted through the API without the oracles' knowledge.
+    DeletedSessions,
 }
 
 impl Control {
-    /// The one that the command line names so.
+    /// Parses a command-line name.
     pub fn named(name: &str) -> Option<Control> {
         let parts = FaultyPart::ALL.into_iter().map(Control::Part);
         parts
-            .chain([Control::ClosedByHand])
+            .chain([Control::DeletedSessions])
             .find(|control| control.name() == name)
     }
 
-    /// As the command line names it.
+    /// The command-line name.
     pub fn name(self) -> &'static str {
         match self {
             Control::Part(part) => part.name(),
-            Control::ClosedByHand => "closed-by-hand",
+            Control::DeletedSessions => "closed-by-hand",
         }
     }
 
     fn part(self) -> Option<FaultyPart> {
         match self {
             Control::Part(part) => Some(part),
-            Control::ClosedByHand => None,
+            Control::DeletedSessions => None,
         }
     }
 }

@@ -1,13 +1,13 @@
-//! When endpoints close their listening sockets. Who has connected by then and was not accepted yet is reset, whatever a proxy
-//! does.
+//! Tracks when endpoints close their listening sockets. That resets the connections in the accept queue, which no proxy
+//! can prevent.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counts how often endpoints have begun and ended to close.
+/// A sequence counter that is odd during a close.
 #[derive(Debug, Default)]
 pub struct Closings(AtomicU64);
 
-/// When a client began.
+/// The counter at the start of a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Beginning(u64);
 
@@ -19,12 +19,12 @@ impl Closings {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// To be asked before a client connects.
+    /// Call this before connecting.
     pub fn begin(&self) -> Beginning {
         Beginning(self.0.load(Ordering::SeqCst))
     }
 
-    /// Whether endpoints have been closing at any time since.
+    /// Whether a close overlapped the connection.
     pub fn excuse(&self, since: Beginning) -> bool {
         since.0 % 2 == 1 || self.0.load(Ordering::SeqCst) != since.0
     }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_under_way_while_endpoints_close_is_excused_and_nobody_else() {
+    fn only_overlapping_connections_are_excused() {
         let closings = Closings::default();
         let early = closings.begin();
         assert!(!closings.excuse(early));
@@ -44,7 +44,7 @@ mod tests {
             assert!(closings.excuse(early));
             amid = Some(closings.begin());
         });
-        assert!(closings.excuse(early), "it is over, and was not before");
+        assert!(closings.excuse(early), "a completed close overlaps too");
         assert!(amid.is_some_and(|amid| closings.excuse(amid)));
         assert!(!closings.excuse(closings.begin()));
     }

@@ -1,4 +1,4 @@
-//! A cluster of real `guideway` processes, started as a user starts it: `guideway demo`, or on three boxes.
+//! A cluster of real `guideway` processes, started by `guideway demo` or in network namespaces.
 
 mod boxed;
 
@@ -21,30 +21,30 @@ use crate::{binary, credentials, wait};
 
 pub use boxed::FaultyPart;
 
-/// A running cluster. Dropping it ends every process of it.
+/// A running cluster. Dropping it ends its processes.
 #[derive(Debug)]
 pub struct Cluster {
-    /// One for each node, where it can be tampered with. Dropped before the folders that the disks are mounted in.
+    /// One per node, or empty. Dropped before the directories in which the disks are mounted.
     hardware: Vec<Hardware>,
     origin: Origin,
     nodes: Vec<Node>,
     kubeconfig: PathBuf,
-    /// Nodes that are the test's children, by name: on boxes all, of a demo those that a test has restarted.
+    /// Nodes that are child processes of the test, by name: all in namespaces, and the restarted ones of a demo.
     started: BTreeMap<String, Process>,
     addresses: Addresses,
     directory: PathBuf,
-    /// What does not do its work in any node.
+    /// The bug that is injected into every node.
     part: Option<FaultyPart>,
-    /// Removed with the cluster, unless the test brought a folder of its own.
+    /// `None` if the test supplied the directory.
     temporary: Option<TempDir>,
 }
 
-/// What the nodes run in.
+/// How the nodes were started.
 #[derive(Debug)]
 enum Origin {
     /// Started and ended by `guideway demo`.
     Demo(Process),
-    /// One in each box, the first in box 1.
+    /// One network namespace per node, from box 1.
     Boxes(Boxes),
 }
 
@@ -55,7 +55,7 @@ pub struct Node {
     pub name: String,
     /// Process id of its latest start.
     pub pid: u32,
-    /// Where it serves listeners.
+    /// The address of its listeners.
     pub address: IpAddr,
     /// URL of its API.
     pub api: String,
@@ -63,10 +63,10 @@ pub struct Node {
     pub metrics: String,
 }
 
-/// The demo's folder in the test's own.
+/// The demo's subdirectory.
 const DATA: &str = "demo";
 
-/// What `--ready-file` holds.
+/// The contents of `--ready-file`.
 #[derive(Deserialize)]
 struct Ready {
     kubeconfig: PathBuf,
@@ -79,9 +79,9 @@ impl Cluster {
         Cluster::start_with(&[])
     }
 
-    /// [`Cluster::start`] with keys of every node's configuration set, each as `KEY=VALUE`.
+    /// [`Cluster::start`] with `KEY=VALUE` settings for every node.
     pub fn start_with(settings: &[&str]) -> Cluster {
-        let temporary = tempfile::tempdir().expect("a temporary folder can be made");
+        let temporary = tempfile::tempdir().expect("a temporary directory can be made");
         let mut cluster = Cluster::start_in_with(temporary.path(), settings);
         cluster.temporary = Some(temporary);
         cluster
@@ -146,7 +146,7 @@ impl Cluster {
         &self.addresses
     }
 
-    /// A folder that lives as long as the cluster.
+    /// A directory that lives as long as the cluster.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -162,24 +162,24 @@ impl Cluster {
         SocketAddr::new(self.nodes[index].address, port)
     }
 
-    /// Where a member keeps its store.
+    /// A member's data directory.
     pub fn data_dir(&self, index: usize) -> PathBuf {
         self.node_dir(index).join("data")
     }
 
-    /// Where the members of a cluster that is started in `directory` will keep their stores.
+    /// The data directories that [`Cluster::start_in`] will use.
     pub fn data_dirs(directory: &Path, count: usize) -> Vec<PathBuf> {
         (1..=count)
             .map(|number| directory.join(DATA).join(format!("node-{number}")).join("data"))
             .collect()
     }
 
-    /// What a member writes: its log, and the lines of its sessions.
+    /// A member's log, which includes its access log.
     pub fn log_file(&self, index: usize) -> PathBuf {
         self.node_dir(index).join("guideway.log")
     }
 
-    /// The last that the demo and every node have said.
+    /// The last output of the demo and of every node.
     pub fn output(&self) -> String {
         let mut text = match &self.origin {
             Origin::Demo(demo) => format!("== demo\n{}\n", demo.tail()),
@@ -200,7 +200,7 @@ impl Cluster {
         self.directory.join(DATA).join(&self.nodes[index].name)
     }
 
-    /// The index of the node that leads, once the nodes named in `ask` agree on one that is alive.
+    /// Waits until the nodes in `ask` agree on a live leader, and returns its index.
     pub fn leader(&self, ask: &[usize]) -> usize {
         wait::until("a leader", || {
             let mut seen = None;
@@ -216,7 +216,7 @@ impl Cluster {
                     return Err(format!("nodes disagree: {nodes:?}"));
                 }
             }
-            let leader = seen.ok_or("nobody was asked")?;
+            let leader = seen.ok_or("no node was given")?;
             if process::is_running(self.nodes[leader].pid) {
                 Ok(leader)
             } else {
@@ -261,7 +261,7 @@ impl Cluster {
     /// A restarted node's process.
     pub fn restarted(&mut self, index: usize) -> &mut Process {
         let name = &self.nodes[index].name;
-        self.started.get_mut(name).expect("only a restarted node is asked for")
+        self.started.get_mut(name).expect("the node was restarted")
     }
 
     /// Starts a dead node again and waits until it is ready.
@@ -280,16 +280,16 @@ impl Cluster {
             {
                 panic!("{name} ended with {status}:\n{}", process.tail());
             }
-            let answer = api.get("/readyz").map_err(|error| error.to_string())?;
-            if answer.status == 200 {
+            let response = api.get("/readyz").map_err(|error| error.to_string())?;
+            if response.status == 200 {
                 Ok(())
             } else {
-                Err(format!("{}: {}", answer.status, answer.text()))
+                Err(format!("{}: {}", response.status, response.text()))
             }
         });
     }
 
-    /// Waits until every node named has applied what the first of them has applied by now.
+    /// Waits until these nodes reach the current applied index of the first of them.
     pub fn wait_caught_up(&self, indexes: &[usize]) {
         let target = wait::until("an applied index", || self.applied(indexes[0], indexes[0]));
         for &index in indexes {
@@ -305,20 +305,20 @@ impl Cluster {
         }
     }
 
-    /// Waits until a fresh connection through each node named gets an answer that `wanted` takes.
+    /// Waits until a new connection through each of these nodes satisfies `wanted`.
     pub fn wait_traffic(&self, indexes: &[usize], port: u16, what: &str, wanted: impl Fn(&Answer) -> bool) {
         for &index in indexes {
             let listener = self.listener(index, port);
             wait::until(&format!("{what} through {listener}"), || {
                 match traffic::ask(listener, self.addresses.client(49)) {
-                    Ok(answer) if wanted(&answer) => Ok(()),
+                    Ok(response) if wanted(&response) => Ok(()),
                     other => Err(format!("{other:?}")),
                 }
             });
         }
     }
 
-    /// Whether each process that should run does; panics with the output if not.
+    /// Asserts that these nodes' processes are running.
     pub fn assert_running(&self, indexes: &[usize]) {
         for &index in indexes {
             let node = &self.nodes[index];

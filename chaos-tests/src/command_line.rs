@@ -13,7 +13,7 @@ pub struct CommandLine {
     kubeconfig: PathBuf,
 }
 
-/// What a command printed.
+/// A command's output.
 #[derive(Debug)]
 pub struct Printed {
     /// Standard output.

@@ -1,4 +1,4 @@
-//! What tests show to the API of a node, by its `address:port`: read from the kubeconfig that a user would use.
+//! TLS client credentials for each API server's `address:port`, loaded from kubeconfigs.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 static KNOWN: Mutex<BTreeMap<String, Arc<ClientConfig>>> = Mutex::new(BTreeMap::new());
 
-/// Reads a kubeconfig as `guideway` writes it; from now on its user signs in at its servers. Panics if it is another.
+/// Registers a kubeconfig's credentials for its servers. Panics unless `guideway` wrote the file.
 pub fn read(kubeconfig: &Path) {
     for server in field(kubeconfig, "server") {
         if let Some(authority) = server.strip_prefix("https://") {
@@ -22,14 +22,14 @@ pub fn read(kubeconfig: &Path) {
     }
 }
 
-/// From now on the user of a kubeconfig signs in at `authority`, whatever servers the file names.
+/// Registers a kubeconfig's credentials for `authority`, whatever servers the file names.
 pub fn show(kubeconfig: &Path, authority: &str) {
     let config = Arc::new(client(kubeconfig));
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     known.insert(authority.to_owned(), config);
 }
 
-/// The values of a field, each time that it occurs.
+/// All values of a field.
 fn field(kubeconfig: &Path, name: &str) -> Vec<String> {
     let text = std::fs::read_to_string(kubeconfig).unwrap_or_else(|error| panic!("{}: {error}", kubeconfig.display()));
     let lines = text
@@ -60,7 +60,7 @@ fn client(kubeconfig: &Path) -> ClientConfig {
         .expect("a certificate and its key")
 }
 
-/// What is shown to the server at `authority`.
+/// The TLS configuration for the server at `authority`.
 pub(crate) fn of(authority: &str) -> Option<Arc<ClientConfig>> {
     let known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     known.get(authority).cloned()

@@ -1,4 +1,4 @@
-//! A crowd of UDP clients, each of whose flows remembers which endpoint it met first.
+//! Groups of UDP clients that track each flow's endpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,20 +10,20 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-/// How long an endpoint sleeps between two looks whether it should end.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the server thread checks its stop flag.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long nothing may come before the next questions are asked; an answer counts whenever it comes.
-const PATIENCE: Duration = Duration::from_millis(200);
+/// The idle time after which the next probes are sent. Late replies still count.
+const TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Questions in flight of one client thread: no more than sockets take without loss.
-const TOGETHER: usize = 64;
+/// Probes in flight per thread; few enough for the socket buffers.
+const BATCH: usize = 64;
 
-/// How often a client asks before it gives up.
+/// Attempts per flow.
 const TRIES: usize = 40;
 
-/// The same where silence is the rule: many flows are not worth a long wait for each few of them.
-const PATIENCE_UNSERVED: Duration = Duration::from_millis(10);
+/// A shorter timeout and fewer attempts for flows that are expected to be dropped.
+const UNSERVED_TIMEOUT: Duration = Duration::from_millis(10);
 const TRIES_UNSERVED: usize = 2;
 
 /// A UDP server that answers every datagram with its label and the datagram.
@@ -40,7 +40,9 @@ impl LabelledEndpoint {
     /// Serves on a free port of `address`.
     pub fn start(label: &str, address: impl Into<IpAddr>) -> LabelledEndpoint {
         let socket = UdpSocket::bind((address.into(), 0)).expect("the block's addresses have free ports");
-        socket.set_read_timeout(Some(LOOK_INTERVAL)).expect("it is not zero");
+        socket
+            .set_read_timeout(Some(STOP_CHECK_INTERVAL))
+            .expect("the timeout is not zero");
         let endpoint = LabelledEndpoint {
             label: label.to_owned(),
             address: socket.local_addr().expect("a bound socket has an address"),
@@ -53,7 +55,7 @@ impl LabelledEndpoint {
                 let Ok((length, from)) = socket.recv_from(&mut buffer) else {
                     continue;
                 };
-                // A client that has gone is its own affair.
+                // The client may have gone.
                 socket
                     .send_to(&[prefix.as_bytes(), &buffer[..length]].concat(), from)
                     .ok();
@@ -62,12 +64,12 @@ impl LabelledEndpoint {
         endpoint
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What its answers begin with.
+    /// The prefix of its replies.
     pub fn label(&self) -> &str {
         &self.label
     }
@@ -79,49 +81,49 @@ impl Drop for LabelledEndpoint {
     }
 }
 
-/// Flows of one thread of clients, all through one node: each client has one socket and a flow on every port.
+/// UDP clients that one thread probes through one node. Each client has one socket, and a flow to every port.
 #[derive(Debug)]
 pub struct Crowd {
     clients: Vec<UdpSocket>,
     ports: Vec<u16>,
-    /// The label that each flow met first, by client and then by port; empty for one that has met none.
+    /// Each flow's endpoint label, by client and then by port; empty if unknown.
     homes: Vec<String>,
-    /// Flows that are asked no more.
+    /// Flows that are no longer probed.
     given_up: BTreeSet<usize>,
-    /// Flows that met their endpoint first through the node that they were last asked through.
-    met_there: BTreeSet<usize>,
-    /// That node.
-    way: Option<IpAddr>,
+    /// Flows that selected their endpoint on the current node.
+    selected_here: BTreeSet<usize>,
+    /// The node of the last round.
+    last_node: Option<IpAddr>,
     round: u64,
 }
 
-/// What a round of questions found.
+/// The result of one round of probes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Round {
-    /// Flows that met the endpoint they had met before.
+    /// Flows that reached their previous endpoint.
     pub kept: usize,
-    /// Flows that had met none before, or whose endpoint was forgotten: nothing is known of whether they stay.
+    /// Flows without a known previous endpoint.
     pub begun: usize,
-    /// Flows that met another one, by the label of the one before.
+    /// Flows that moved, by their previous endpoint's label.
     pub moved: BTreeMap<String, usize>,
-    /// Flows that had no answer and need not have had one, by the label of the one before.
+    /// Flows that were dropped as expected, by their previous endpoint's label.
     pub unserved: BTreeMap<String, usize>,
 }
 
-/// Which flows a node may leave without an answer, for want of local ports.
+/// The flows that a node may drop for lack of ephemeral ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage<'a> {
-    /// None.
+    /// No flow.
     Nowhere,
-    /// Those that are to be opened.
+    /// Flows that need a new socket.
     OfPorts {
-        /// The home that is gone, if one is: its flows are opened anew, beside those that have no home.
+        /// The label of a removed endpoint, whose flows also need new sockets.
         gone: Option<&'a str>,
     },
 }
 
 impl Crowd {
-    /// `count` clients that dial from `from`, with flows to these ports; nothing is asked yet.
+    /// Binds `count` clients to `from`, with flows to these ports. Sends nothing yet.
     pub fn new(count: usize, from: impl Into<IpAddr>, ports: &[u16]) -> io::Result<Crowd> {
         let from = from.into();
         let clients: Vec<UdpSocket> = (0..count)
@@ -136,8 +138,8 @@ impl Crowd {
             clients,
             ports: ports.to_vec(),
             given_up: BTreeSet::new(),
-            met_there: BTreeSet::new(),
-            way: None,
+            selected_here: BTreeSet::new(),
+            last_node: None,
             round: 0,
         })
     }
@@ -152,22 +154,21 @@ impl Crowd {
         self.homes.iter().filter(|home| !home.is_empty()).count()
     }
 
-    /// Leaves the flows that have no endpoint alone from here on.
+    /// Stops probing the flows that have no endpoint.
     pub fn give_up_unserved(&mut self) {
         let homes = self.homes.iter().enumerate();
         let unserved = homes.filter(|(_, home)| home.is_empty()).map(|(flow, _)| flow);
         self.given_up.extend(unserved);
     }
 
-    /// Lets those begin anew that met their endpoint first through the node that they were last asked through: whichever they meet
-    /// next is their home.
-    pub fn forget_met_there(&mut self) {
-        for flow in std::mem::take(&mut self.met_there) {
+    /// Forgets the endpoints that flows selected on the current node.
+    pub fn forget_last_selections(&mut self) {
+        for flow in std::mem::take(&mut self.selected_here) {
             self.homes[flow].clear();
         }
     }
 
-    /// Lets all of them begin anew.
+    /// Forgets the endpoints of all flows.
     pub fn forget_all(&mut self) {
         self.homes.iter_mut().for_each(String::clear);
     }
@@ -179,7 +180,7 @@ impl Crowd {
             .expect("a bound socket has an address")
     }
 
-    /// The label each flow met first or was told to call home, with its client's address and its port.
+    /// Each flow's client address, listener port and endpoint label.
     pub fn homes(&self) -> impl Iterator<Item = (SocketAddr, u16, &str)> {
         let places = (0..self.homes.len()).map(|flow| {
             (
@@ -192,25 +193,24 @@ impl Crowd {
             .map(|((client, port), home)| (client, port, home.as_str()))
     }
 
-    /// Asks on every flow through `node`. Flows that have no home take the one that answers; those that met another
-    /// take it as their home from here on; those that met none and need not have are without one.
+    /// Probes every flow through `node`, and updates its endpoint.
     ///
     /// # Errors
-    /// A flow that has no answer after many tries.
+    /// A flow got no reply in any attempt, and `shortage` does not excuse it.
     pub fn ask(&mut self, node: IpAddr, shortage: Shortage<'_>) -> Result<Round, String> {
         self.round += 1;
-        if self.way.replace(node) != Some(node) {
-            self.met_there.clear();
+        if self.last_node.replace(node) != Some(node) {
+            self.selected_here.clear();
         }
         let may_be_silent = |home: &String| match shortage {
             Shortage::Nowhere => false,
             Shortage::OfPorts { gone } => home.is_empty() || gone == Some(home.as_str()),
         };
         let asked = (0..self.homes.len()).filter(|flow| !self.given_up.contains(flow));
-        let (doubtful, certain): (BTreeSet<usize>, BTreeSet<usize>) =
+        let (optional, required): (BTreeSet<usize>, BTreeSet<usize>) =
             asked.partition(|flow| may_be_silent(&self.homes[*flow]));
         let mut answers = BTreeMap::new();
-        let silent = self.ask_flows(node, certain, (TRIES, PATIENCE), &mut answers);
+        let silent = self.probe_flows(node, required, (TRIES, TIMEOUT), &mut answers);
         if let Some(flow) = silent.first() {
             let client = self.client(flow / self.ports.len());
             let home = &self.homes[*flow];
@@ -219,14 +219,14 @@ impl Crowd {
                 silent.len(),
             ));
         }
-        let manner = (TRIES_UNSERVED, PATIENCE_UNSERVED);
-        let mut silent = self.ask_flows(node, doubtful, manner, &mut answers);
+        let retry = (TRIES_UNSERVED, UNSERVED_TIMEOUT);
+        let mut silent = self.probe_flows(node, optional, retry, &mut answers);
         let late: Vec<usize> = silent.iter().copied().collect();
-        self.collect(&late, PATIENCE, &mut silent, &mut answers);
-        Ok(self.sum_up(answers, silent))
+        self.collect(&late, TIMEOUT, &mut silent, &mut answers);
+        Ok(self.summarize(answers, silent))
     }
 
-    fn sum_up(&mut self, answers: BTreeMap<usize, String>, silent: BTreeSet<usize>) -> Round {
+    fn summarize(&mut self, answers: BTreeMap<usize, String>, silent: BTreeSet<usize>) -> Round {
         let mut found = Round::default();
         for (flow, label) in answers {
             let home = &mut self.homes[flow];
@@ -239,7 +239,7 @@ impl Crowd {
             } else {
                 *found.moved.entry(home.clone()).or_default() += 1;
             }
-            self.met_there.insert(flow);
+            self.selected_here.insert(flow);
             *home = label;
         }
         for flow in silent {
@@ -249,26 +249,26 @@ impl Crowd {
         found
     }
 
-    /// Asks on these flows, a few at a time, until each has its answer or was tried often enough; returns those without.
-    fn ask_flows(
+    /// Probes these flows in batches, with retries. Returns the flows without a reply.
+    fn probe_flows(
         &self,
         node: IpAddr,
         mut open: BTreeSet<usize>,
-        (tries, patience): (usize, Duration),
+        (tries, timeout): (usize, Duration),
         answers: &mut BTreeMap<usize, String>,
     ) -> BTreeSet<usize> {
         for _ in 0..tries {
             let asked: Vec<usize> = open.iter().copied().collect();
-            for together in asked.chunks(TOGETHER) {
+            for together in asked.chunks(BATCH) {
                 for flow in together {
                     let (client, place) = (flow / self.ports.len(), flow % self.ports.len());
-                    let question = format!("{}-{place}", self.round);
-                    // What is lost is asked again.
+                    let probe = format!("{}-{place}", self.round);
+                    // Lost probes are retried.
                     self.clients[client]
-                        .send_to(question.as_bytes(), (node, self.ports[place]))
+                        .send_to(probe.as_bytes(), (node, self.ports[place]))
                         .ok();
                 }
-                self.collect(together, patience, &mut open, answers);
+                self.collect(together, timeout, &mut open, answers);
             }
             if open.is_empty() {
                 break;
@@ -277,11 +277,11 @@ impl Crowd {
         open
     }
 
-    /// Receives until each of `together` has its answer, or nothing has come for a while.
+    /// Receives until every flow of the batch has replied, or the idle timeout passes.
     fn collect(
         &self,
         together: &[usize],
-        patience: Duration,
+        timeout: Duration,
         open: &mut BTreeSet<usize>,
         answers: &mut BTreeMap<usize, String>,
     ) {
@@ -289,7 +289,7 @@ impl Crowd {
         loop {
             let waiting = together.iter().filter(|flow| open.contains(flow));
             let waiting: BTreeSet<usize> = waiting.map(|flow| flow / self.ports.len()).collect();
-            let left = patience.saturating_sub(last.elapsed());
+            let left = timeout.saturating_sub(last.elapsed());
             if waiting.is_empty() || left.is_zero() {
                 return;
             }
@@ -305,16 +305,16 @@ impl Crowd {
         }
     }
 
-    /// The next answer to a question of this round: the place of its port, and who gave it.
+    /// The next reply of this round: its port's index and the endpoint's label.
     fn receive(&self, client: usize) -> io::Result<(usize, String)> {
         let mut buffer = [0; 2048];
         loop {
             let length = self.clients[client].recv(&mut buffer)?;
             let text = String::from_utf8_lossy(&buffer[..length]);
-            let Some((label, question)) = text.rsplit_once(' ') else {
+            let Some((label, probe)) = text.rsplit_once(' ') else {
                 continue;
             };
-            let Some((round, place)) = question.split_once('-') else {
+            let Some((round, place)) = probe.split_once('-') else {
                 continue;
             };
             if round.parse() == Ok(self.round)
@@ -326,7 +326,7 @@ impl Crowd {
     }
 }
 
-/// Those of the clients in `waiting` that have something to read, once one has; none when the time is up.
+/// Polls the clients in `waiting`, and returns the readable ones; none on timeout.
 fn wait_readable(clients: &[UdpSocket], waiting: &BTreeSet<usize>, time: Duration) -> Vec<usize> {
     let mut polled: Vec<PollFd<'_>> = waiting
         .iter()
@@ -343,7 +343,7 @@ fn wait_readable(clients: &[UdpSocket], waiting: &BTreeSet<usize>, time: Duratio
 }
 
 impl Round {
-    /// Flows that met another endpoint.
+    /// The number of flows that moved.
     pub fn moves(&self) -> usize {
         self.moved.values().sum()
     }
@@ -368,7 +368,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_flow_that_has_met_an_endpoint_can_keep_it() {
+    fn forgotten_flows_count_as_new() {
         const FLOWS: usize = 3;
         let endpoint = LabelledEndpoint::start("only", Ipv4Addr::LOCALHOST);
         let port = endpoint.address().port();
@@ -380,8 +380,8 @@ mod tests {
         };
         assert_eq!(ask(&mut crowd), (FLOWS, 0, 0));
         assert_eq!(ask(&mut crowd), (0, FLOWS, 0));
-        crowd.forget_met_there();
-        assert_eq!(ask(&mut crowd), (FLOWS, 0, 0), "all of them met it there first");
+        crowd.forget_last_selections();
+        assert_eq!(ask(&mut crowd), (FLOWS, 0, 0), "all flows selected on this node");
         crowd.forget_all();
         assert_eq!(ask(&mut crowd), (FLOWS, 0, 0));
     }

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long an endpoint sleeps between two looks whether it should end.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the server thread checks its stop flag.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A UDP server that remembers what it received, and sends it back unless it is mute.
 ///
@@ -24,7 +24,9 @@ impl DatagramEndpoint {
     /// Serves on a free port of `address`.
     pub fn start(address: impl Into<IpAddr>, mute: bool) -> DatagramEndpoint {
         let socket = UdpSocket::bind((address.into(), 0)).expect("the block's addresses have free ports");
-        socket.set_read_timeout(Some(LOOK_INTERVAL)).expect("it is not zero");
+        socket
+            .set_read_timeout(Some(STOP_CHECK_INTERVAL))
+            .expect("the timeout is not zero");
         let endpoint = DatagramEndpoint {
             address: socket.local_addr().expect("a bound socket has an address"),
             received: Arc::default(),
@@ -38,26 +40,26 @@ impl DatagramEndpoint {
                     continue;
                 };
                 if !mute {
-                    // A client that has gone is its own affair.
+                    // The client may have gone.
                     socket.send_to(&buffer[..length], from).ok();
                 }
                 received
                     .lock()
-                    .expect("no holder panics")
+                    .expect("the lock is not poisoned")
                     .insert(buffer[..length].to_vec());
             }
         });
         endpoint
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// The distinct datagrams received so far.
     pub fn received(&self) -> BTreeSet<Vec<u8>> {
-        self.received.lock().expect("no holder panics").clone()
+        self.received.lock().expect("the lock is not poisoned").clone()
     }
 }
 
@@ -67,7 +69,7 @@ impl Drop for DatagramEndpoint {
     }
 }
 
-/// A socket on any port of `from` that speaks with `listener` alone.
+/// A socket on an ephemeral port of `from`, connected to `listener`.
 pub fn client(listener: SocketAddr, from: impl Into<IpAddr>) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((from.into(), 0))?;
     socket.connect(listener)?;
@@ -75,7 +77,7 @@ pub fn client(listener: SocketAddr, from: impl Into<IpAddr>) -> io::Result<UdpSo
     Ok(socket)
 }
 
-/// Sends `question` and waits a second for an answer that `is_answer` takes; asks again a few times, as clients of UDP do.
+/// Sends a request and waits for a reply that `is_answer` accepts, in up to five attempts.
 pub fn ask(socket: &UdpSocket, question: &[u8], is_answer: impl Fn(&[u8]) -> bool) -> Result<(), String> {
     let mut buffer = vec![0; 65_536];
     let mut last = "no answer".to_owned();

@@ -1,8 +1,8 @@
-//! How many sockets a test may have.
+//! The test's file descriptor limit.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Lets this process have as many descriptors as the machine allows it.
+/// Raises the soft limit to the hard limit.
 pub fn allow_all() {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit {

@@ -1,13 +1,13 @@
-//! Endpoints: TCP servers inside the test that say who they are and then echo.
+//! In-process TCP echo servers that send their label first.
 
-mod apart;
+mod standalone;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-pub use apart::{EndpointApart, serve_all};
+pub use standalone::{EndpointProcess, serve_all};
 
 /// A server that greets each connection with its label and a line feed, then echoes until end of stream.
 ///
@@ -29,7 +29,7 @@ impl Endpoint {
         Endpoint::start_at(label, SocketAddr::new(address.into(), 0))
     }
 
-    /// Serves at `place`, where another may have served before.
+    /// Listens on this address, which an earlier endpoint may have used.
     pub fn start_at(label: &str, place: SocketAddr) -> Endpoint {
         let listener = TcpListener::bind(place).expect("the block's addresses have free ports");
         let endpoint = Endpoint {
@@ -53,12 +53,12 @@ impl Endpoint {
         endpoint
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// What it greets with.
+    /// The label that it sends first.
     pub fn label(&self) -> &str {
         &self.label
     }
@@ -77,7 +77,7 @@ impl Drop for Endpoint {
     }
 }
 
-/// A connection that breaks is its client's affair.
+/// Ignores I/O errors; the client reports them.
 fn serve(mut stream: TcpStream, greeting: &str) {
     stream.set_nodelay(true).ok();
     if stream.write_all(greeting.as_bytes()).is_err() {

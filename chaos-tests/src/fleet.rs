@@ -1,4 +1,4 @@
-//! Many endpoints in one thread: each greets every connection, and ends it.
+//! Many endpoints in one thread. Each sends a line and closes the connection.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -8,8 +8,8 @@ use std::thread::JoinHandle;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// How long a change waits at most until the thread takes it up.
-const PATIENCE: Timespec = Timespec {
+/// How often the thread checks for commands.
+const POLL_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 5_000_000,
 };
@@ -17,74 +17,76 @@ const PATIENCE: Timespec = Timespec {
 /// Endpoints that can be stopped and started again; all end when it is dropped.
 #[derive(Debug)]
 pub struct Fleet {
-    /// `None` once it is over.
-    orders: Option<SyncSender<Order>>,
+    /// `None` during drop.
+    commands: Option<SyncSender<Command>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What becomes of some endpoints, and where to say that it is so.
+/// A command to start or stop endpoints, with a channel for its acknowledgement.
 #[derive(Debug)]
-struct Order {
-    places: Vec<SocketAddr>,
+struct Command {
+    addresses: Vec<SocketAddr>,
     serve: bool,
     done: SyncSender<()>,
 }
 
 impl Fleet {
-    /// Serves at every place.
-    pub fn start(places: &[SocketAddr]) -> Fleet {
-        // One order at a time: who gives one waits until it is done.
-        let (orders, taken) = sync_channel(1);
+    /// Listens on every address.
+    pub fn start(addresses: &[SocketAddr]) -> Fleet {
+        // The sender waits for each command's acknowledgement.
+        let (commands, receiver) = sync_channel(1);
         let mut fleet = Fleet {
-            orders: Some(orders),
-            thread: Some(std::thread::spawn(move || serve(&taken))),
+            commands: Some(commands),
+            thread: Some(std::thread::spawn(move || serve(&receiver))),
         };
-        fleet.start_again(places);
+        fleet.start_again(addresses);
         fleet
     }
 
-    /// Stops these as a server stops that means well: whoever has connected is served.
-    pub fn stop(&mut self, places: &[SocketAddr]) {
-        self.order(places, false);
+    /// Stops these endpoints gracefully, after serving their accept queues.
+    pub fn stop(&mut self, addresses: &[SocketAddr]) {
+        self.command(addresses, false);
     }
 
-    /// Has them serve again.
-    pub fn start_again(&mut self, places: &[SocketAddr]) {
-        self.order(places, true);
+    /// Restarts these endpoints.
+    pub fn start_again(&mut self, addresses: &[SocketAddr]) {
+        self.command(addresses, true);
     }
 
-    fn order(&mut self, places: &[SocketAddr], serve: bool) {
+    fn command(&mut self, addresses: &[SocketAddr], serve: bool) {
         let (done, is_done) = sync_channel(1);
-        let places = places.to_vec();
-        let orders = self.orders.as_ref().expect("it is over only when dropped");
-        orders.send(Order { places, serve, done }).expect("the thread runs");
+        let addresses = addresses.to_vec();
+        let commands = self.commands.as_ref().expect("the channel is open until drop");
+        commands
+            .send(Command { addresses, serve, done })
+            .expect("the thread runs");
         is_done.recv().expect("the thread runs");
     }
 }
 
 impl Drop for Fleet {
     fn drop(&mut self) {
-        self.orders = None;
-        // A panic there has been told already.
+        self.commands = None;
+        // A panic in the thread has already been printed.
         self.thread.take().map(JoinHandle::join);
     }
 }
 
-fn serve(orders: &Receiver<Order>) {
+fn serve(commands: &Receiver<Command>) {
     let mut listeners: BTreeMap<SocketAddr, TcpListener> = BTreeMap::new();
     loop {
-        match orders.try_recv() {
-            Ok(order) => {
-                for place in order.places {
-                    if order.serve {
-                        let listener = TcpListener::bind(place).expect("nobody else serves there");
-                        listener.set_nonblocking(true).expect("a socket can be made so");
-                        listeners.insert(place, listener);
-                    } else if let Some(listener) = listeners.remove(&place) {
+        match commands.try_recv() {
+            Ok(command) => {
+                for address in command.addresses {
+                    if command.serve {
+                        let listener = TcpListener::bind(address).expect("the address is free");
+                        listener.set_nonblocking(true).expect("the socket can be non-blocking");
+                        listeners.insert(address, listener);
+                    } else if let Some(listener) = listeners.remove(&address) {
                         greet(&listener);
                     }
                 }
-                order.done.send(()).ok();
+                command.done.send(()).ok();
             }
             Err(TryRecvError::Disconnected) => return,
             Err(TryRecvError::Empty) => {}
@@ -93,15 +95,15 @@ fn serve(orders: &Receiver<Order>) {
             .values()
             .map(|listener| PollFd::new(listener, PollFlags::IN))
             .collect();
-        // Interrupted or not: the next round looks again.
-        poll(&mut sockets, Some(&PATIENCE)).ok();
+        // After EINTR, the next iteration polls again.
+        poll(&mut sockets, Some(&POLL_INTERVAL)).ok();
         let ready: Vec<bool> = sockets.iter().map(|socket| !socket.revents().is_empty()).collect();
         let ready = listeners.values().zip(ready).filter(|(_, ready)| *ready);
         ready.for_each(|(listener, _)| greet(listener));
     }
 }
 
-/// Serves everyone who has connected by now. A client that is gone is its own affair.
+/// Serves the accept queue, ignoring write errors.
 fn greet(listener: &TcpListener) {
     while let Ok((mut stream, _)) = listener.accept() {
         stream.write_all(b"fleet\n").ok();

@@ -10,7 +10,7 @@ use crate::{program, unprivileged, wait};
 /// A running HAProxy; ends when dropped.
 #[derive(Debug)]
 pub struct HaProxy {
-    /// Dropped before the folder it works in.
+    /// Dropped before its working directory.
     _server: Process,
     _folder: TempDir,
 }
@@ -18,7 +18,7 @@ pub struct HaProxy {
 impl HaProxy {
     /// Runs with these sections beside `global` and `defaults`, and waits until it listens on `address`.
     pub fn start(sections: &str, address: SocketAddr) -> HaProxy {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let file = folder.path().join("haproxy.cfg");
         let text = format!(
             "global\n  maxconn 500\ndefaults\n  timeout connect 10s\n  timeout client 60s\n  timeout server 60s\n{sections}"

@@ -1,8 +1,7 @@
-//! The machine as a node's process sees it, with a disk whose power can be cut or that is slow, and a wall clock that jumps.
+//! Disk and clock fault injection: power cuts, slow syncs and wall clock jumps.
 //!
-//! A small library in C (`hardware/preload.c`) is loaded into the process, and stands between it and the C library. `kill -9` is no
-//! power cut: what a killed process has written stays in the kernel's memory. So the library keeps a journal of what is written and
-//! synced, and [`Hardware::cut_power`] puts back what a disk would have.
+//! A preloaded library (`hardware/preload.c`) intercepts the node's libc calls. `kill -9` leaves written data in the
+//! page cache, so the library journals writes and syncs, and [`Hardware::cut_power`] reconstructs the disk from that.
 
 mod journal;
 
@@ -17,15 +16,15 @@ pub use journal::Kept;
 use crate::program;
 use crate::tmpfs::Tmpfs;
 
-/// Room for the free-space mark, the ballast, and a store whose snapshots hold a full history of revisions.
+/// Room for the free-space threshold, the ballast, and a store whose snapshots hold a full history of revisions.
 const MEBIBYTES: u32 = 512;
 
-/// What fills the disk.
+/// The file that fills the disk.
 const FILLER: &str = "filler";
 
 const PRELOAD: &str = include_str!("hardware/preload.c");
 
-/// Where the switches are in their file: nanoseconds, milliseconds, 0 or 1; and what the library counts.
+/// Field offsets and size of `struct switches` in preload.c.
 const CLOCK_OFFSET: u64 = 0;
 const SYNC_DELAY: u64 = 8;
 const SYNCS_OFF: u64 = 12;
@@ -33,23 +32,22 @@ const MOVED_TIMES: u64 = 16;
 const IN_A_CALL: u64 = 24;
 const SWITCHES: u64 = 32;
 
-/// What one node's process runs on.
+/// One node's disk and clock fault injector.
 #[derive(Debug)]
 pub struct Hardware {
-    /// Has the library, its switches, its journal.
+    /// The directory of the library, its control file and its journal.
     own: PathBuf,
     data: PathBuf,
     switches: File,
-    /// The data folder when the journal began.
+    /// The data directory when the journal began.
     before: Files,
     disk: Tmpfs,
 }
 
 impl Hardware {
-    /// Makes hardware for a node that will keep its store in `data`, on a small disk; `own` is a folder for what this needs itself.
-    /// Needs root.
+    /// Mounts a small tmpfs at `data`, and builds the library in the directory `own`. Needs root.
     pub fn make(own: &Path, data: &Path) -> Hardware {
-        std::fs::create_dir_all(own).expect("a folder can be made");
+        std::fs::create_dir_all(own).expect("a directory can be made");
         let source = own.join("preload.c");
         std::fs::write(&source, PRELOAD).expect("a file can be written");
         let mut compile = program::command("cc");
@@ -73,8 +71,8 @@ impl Hardware {
         }
     }
 
-    /// Begins the journal anew, with everything in the data folder on the disk, and says which variables the process needs. To be
-    /// called before each of its starts.
+    /// Resets the journal, treating all current data as synced, and returns the node's environment variables. Call this
+    /// before each start.
     pub fn begin(&mut self) -> Vec<(&'static str, PathBuf)> {
         std::fs::write(self.own.join("journal"), "").expect("a file can be made");
         self.switch(IN_A_CALL, &0_u64.to_ne_bytes());
@@ -86,25 +84,26 @@ impl Hardware {
         ]
     }
 
-    /// Leaves of the data folder what a disk has after a power cut. The process must have been killed.
+    /// Resets the data directory to its state after a power cut. The process must have been killed.
     pub fn cut_power(&self, kept: Kept) {
         let left = self.left(kept);
         for path in read(&self.data).into_keys().filter(|path| !left.contains_key(path)) {
-            std::fs::remove_file(path).expect("it was there");
+            std::fs::remove_file(path).expect("the file exists");
         }
         for (path, content) in left {
             let path = Path::new(&path);
             let is_new = !path.exists();
             std::fs::write(path, content).expect("a file can be written");
             if is_new {
-                std::fs::set_permissions(path, Permissions::from_mode(0o600)).expect("it is ours");
+                std::fs::set_permissions(path, Permissions::from_mode(0o600)).expect("the test owns the file");
             }
         }
     }
 
-    /// Says where the journal and the folder differ: something was done to it that the library has not seen. The process must have
-    /// been killed. If that was between a call and its record the two may differ by right, and nothing is said: a power cut takes that
-    /// call for one that did not reach the disk.
+    /// The files that differ from the journal, which means that the library missed an operation. The process must have
+    /// been killed.
+    ///
+    /// Empty if it died between a call and its record; a power cut treats that call as unsynced.
     pub fn unseen(&self) -> Vec<String> {
         if self.count(IN_A_CALL) != 0 {
             return Vec::new();
@@ -120,46 +119,48 @@ impl Hardware {
         self.disk.fill(FILLER);
     }
 
-    /// Gives back what [`Hardware::fill_disk`] has taken.
+    /// Undoes [`Hardware::fill_disk`].
     pub fn free_disk(&self) {
         self.disk.free(FILLER);
     }
 
-    /// Removes all that the node has ever kept. The process must have been killed.
+    /// Empties the data directory. The process must have been killed.
     pub fn wipe_disk(&self) {
-        for entry in std::fs::read_dir(&self.data).expect("a folder can be read") {
-            let path = entry.expect("a folder can be read").path();
+        for entry in std::fs::read_dir(&self.data).expect("a directory can be read") {
+            let path = entry.expect("a directory can be read").path();
             if path.is_dir() {
-                std::fs::remove_dir_all(path).expect("it is ours");
+                std::fs::remove_dir_all(path).expect("the test owns the file");
             } else {
-                std::fs::remove_file(path).expect("it is ours");
+                std::fs::remove_file(path).expect("the test owns the file");
             }
         }
     }
 
-    /// Makes every sync wait so long before it begins.
+    /// Delays every sync.
     pub fn delay_syncs(&self, delay_ms: u32) {
         self.switch(SYNC_DELAY, &delay_ms.to_ne_bytes());
     }
 
-    /// Lets no sync reach the disk, though it says that it has.
-    pub fn leave_out_syncs(&self) {
+    /// Makes syncs succeed without persisting anything.
+    pub fn fake_syncs(&self) {
         self.switch(SYNCS_OFF, &1_u32.to_ne_bytes());
     }
 
-    /// Moves the wall clock away from that of the others.
+    /// Sets the wall clock's offset.
     pub fn move_clock(&self, offset_s: i64) {
         self.switch(CLOCK_OFFSET, &(offset_s * 1_000_000_000).to_ne_bytes());
     }
 
-    /// How often the process was told a time that was moved.
+    /// How often the process has read the clock with an offset.
     pub fn moved_times(&self) -> u64 {
         self.count(MOVED_TIMES)
     }
 
     fn count(&self, at: u64) -> u64 {
         let mut count = [0; 8];
-        self.switches.read_exact_at(&mut count, at).expect("the file has it");
+        self.switches
+            .read_exact_at(&mut count, at)
+            .expect("the control file can be read");
         u64::from_ne_bytes(count)
     }
 
@@ -169,26 +170,26 @@ impl Hardware {
 
     fn left(&self, kept: Kept) -> Files {
         let journal = std::fs::read(self.own.join("journal")).expect("the process had a journal");
-        let mut files = journal::after_a_cut(self.before.clone(), &journal, kept);
+        let mut files = journal::after_power_cut(self.before.clone(), &journal, kept);
         files.retain(|path, _| !is_ballast(Path::new(path)));
         files
     }
 }
 
-/// Whether it is the file that only takes up space: large, and nothing is in it.
+/// The ballast file only reserves space, and is too large to copy.
 fn is_ballast(path: &Path) -> bool {
     path.ends_with("ballast")
 }
 
-/// The files below a folder, which may not be there yet.
+/// Reads all files below a directory, which need not exist.
 fn read(folder: &Path) -> Files {
     let mut files = Files::new();
     let entries = match std::fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return files,
-        entries => entries.expect("a folder can be read"),
+        entries => entries.expect("a directory can be read"),
     };
     for entry in entries {
-        let entry = entry.expect("a folder can be read");
+        let entry = entry.expect("a directory can be read");
         let (path, kind) = (entry.path(), entry.file_type().expect("a file has a type"));
         if kind.is_dir() {
             files.extend(read(&path));

@@ -1,4 +1,4 @@
-//! What the cluster says of the health of endpoints.
+//! Reads EndpointHealth objects.
 
 use std::net::SocketAddr;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::{Cluster, wait};
 
-/// The EndpointHealth of an endpoint under a route of the namespace `default`, as a node tells it.
+/// A node's EndpointHealth for an endpoint of a route in the namespace `default`.
 ///
 /// # Errors
 /// The node does not answer, or the endpoint is not checked for that route.
@@ -21,7 +21,7 @@ pub fn of(cluster: &Cluster, node: usize, route: &str, endpoint: SocketAddr) -> 
     found.next().ok_or_else(|| format!("{place} is not checked for {key}"))
 }
 
-/// Waits until each of these nodes says that an endpoint is `wanted`: `Up` or `Down`. What the last of them says.
+/// Waits until these nodes report an endpoint as `Up` or `Down`. Returns the last node's object.
 pub fn wait(cluster: &Cluster, nodes: &[usize], route: &str, endpoint: SocketAddr, wanted: &str) -> Value {
     let mut last = Value::Null;
     for &node in nodes {

@@ -11,10 +11,10 @@ use serde_json::Value;
 
 use crate::credentials;
 
-/// Longer than any answer takes, writes without quorum included.
+/// Longer than any request takes, including a write without quorum.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An answer, read to its end.
+/// A complete response.
 #[derive(Debug)]
 pub struct Response {
     /// Status code.
@@ -71,7 +71,7 @@ pub fn get(url: &str) -> io::Result<Response> {
     send("GET", url, &[], &[])
 }
 
-/// A watch: lines of JSON that come until one side ends it.
+/// A watch stream of JSON events.
 pub struct Watch(BufReader<Box<dyn Stream>>);
 
 impl Watch {
@@ -91,14 +91,14 @@ impl Watch {
         Ok(Watch(reader))
     }
 
-    /// The next event; an error if none comes in the time of an answer, or the watch has ended.
+    /// The next event; an error on timeout or at the end of the stream.
     pub fn event(&mut self) -> io::Result<Value> {
         loop {
             let mut line = String::new();
             if self.0.read_line(&mut line)? == 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the watch has ended"));
             }
-            // Between events stand the rest of the head, and the frames of the chunked encoding.
+            // Skips the response headers and the chunk framing.
             if line.starts_with('{') {
                 return Ok(serde_json::from_str(&line)?);
             }
@@ -106,7 +106,7 @@ impl Watch {
     }
 }
 
-/// Sends bytes as they are to a URL's server and reads an answer; for input no client library would send.
+/// Sends raw bytes on a new connection and reads the response; for malformed requests.
 pub fn send_raw(url: &str, request: &[u8]) -> io::Result<Response> {
     exchange(url, request)
 }
@@ -115,14 +115,14 @@ fn exchange(url: &str, request: &[u8]) -> io::Result<Response> {
     let (mut stream, Target { authority, .. }) = connect(url)?;
     // A server that refuses a body early answers and closes while the client still writes.
     let written = stream.write_all(request);
-    let mut answer = Vec::new();
-    let read = stream.read_to_end(&mut answer);
-    match parse(&answer) {
+    let mut response = Vec::new();
+    let read = stream.read_to_end(&mut response);
+    match parse(&response) {
         Some(response) => Ok(response),
         None => {
             written?;
             read?;
-            let start = String::from_utf8_lossy(&answer[..answer.len().min(200)]).into_owned();
+            let start = String::from_utf8_lossy(&response[..response.len().min(200)]).into_owned();
             Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
                 format!("{authority} closed the connection without a whole answer; it begins {start:?}"),
@@ -180,16 +180,16 @@ fn split(url: &str) -> io::Result<Target<'_>> {
     })
 }
 
-fn parse(answer: &[u8]) -> Option<Response> {
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(&answer[..end]).ok()?;
+fn parse(response: &[u8]) -> Option<Response> {
+    let end = response.windows(4).position(|window| window == b"\r\n\r\n")?;
+    let head = std::str::from_utf8(&response[..end]).ok()?;
     let mut lines = head.split("\r\n");
     let status = lines.next()?.split(' ').nth(1)?.parse().ok()?;
     let headers: Vec<(String, String)> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let body = &answer[end + 4..];
+    let body = &response[end + 4..];
     let find = |name: &str| headers.iter().find(|(key, _)| key == name).map(|(_, value)| value);
     let body = if find("transfer-encoding").is_some_and(|value| value.contains("chunked")) {
         dechunk(body)?
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_both_ways_to_frame_a_body() {
+    fn parses_content_length_and_chunked_bodies() {
         let plain = parse(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").expect("whole");
         assert_eq!((plain.status, plain.body.as_slice()), (200, b"{}".as_slice()));
         let chunked = parse(
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_answer_is_none() {
+    fn truncated_response_is_rejected() {
         assert!(parse(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n{}").is_none());
         assert!(parse(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nab").is_none());
         assert!(parse(b"HTTP/1.1 200").is_none());

@@ -21,11 +21,11 @@ impl Kubectl {
         Kubectl {
             program: std::env::var_os("KUBECTL").map_or_else(|| PathBuf::from("kubectl"), PathBuf::from),
             kubeconfig: kubeconfig.to_owned(),
-            home: tempfile::tempdir().expect("a temporary folder can be made"),
+            home: tempfile::tempdir().expect("a temporary directory can be made"),
         }
     }
 
-    /// Runs it; standard output, or what it said when it failed.
+    /// Returns standard output, or all output on failure.
     pub fn run(&self, arguments: &[&str]) -> Result<String, String> {
         let output = Command::new(&self.program)
             .arg("--kubeconfig")
@@ -53,7 +53,7 @@ impl Kubectl {
         }
     }
 
-    /// Runs it; panics if it fails.
+    /// Returns standard output; panics on failure.
     pub fn must(&self, arguments: &[&str]) -> String {
         self.run(arguments).unwrap_or_else(|failure| panic!("{failure}"))
     }
@@ -65,16 +65,16 @@ impl Kubectl {
         self.run(&["apply", "-f", &path.to_string_lossy()])
     }
 
-    /// What a manifest that was applied under this name has become, as JSON.
+    /// Gets the objects of the manifest that was applied under this name, as JSON.
     pub fn get(&self, name: &str) -> Result<String, String> {
         let path = self.home.path().join(name);
         self.run(&["get", "-o", "json", "-f", &path.to_string_lossy()])
     }
 
-    /// Runs lines of shell as a user with this kubeconfig would, with these variables; what they printed, both streams.
+    /// Runs a shell script with this kubeconfig and these variables, and returns both output streams.
     pub fn shell(&self, lines: &str, variables: &[(&str, String)]) -> Result<String, String> {
         let programs = self.home.path().join("bin");
-        std::fs::create_dir_all(&programs).expect("a folder can be made");
+        std::fs::create_dir_all(&programs).expect("a directory can be made");
         let link = programs.join("kubectl");
         if !link.exists() {
             std::os::unix::fs::symlink(program::find(&self.program.to_string_lossy()), &link)
@@ -93,8 +93,8 @@ impl Kubectl {
         program::run(&mut command)
     }
 
-    /// Deletes what a manifest that was applied under this name has created, and is still there: a Namespace that is
-    /// deleted first takes its contents with it.
+    /// Deletes the objects of the manifest that was applied under this name. Ignores missing ones, because deleting a
+    /// Namespace deletes its contents.
     pub fn delete(&self, name: &str) -> String {
         let path = self.home.path().join(name);
         self.must(&["delete", "--ignore-not-found", "-f", &path.to_string_lossy()])

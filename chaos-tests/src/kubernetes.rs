@@ -1,7 +1,7 @@
 //! A real Kubernetes control plane: etcd, kube-apiserver and kube-controller-manager.
 //!
-//! Kubernetes refuses loopback addresses in EndpointSlices, so a [`Site`] runs in a network namespace, where pods get other ones. There
-//! is no kubelet: a test starts a pod's process itself and reports the pod's status.
+//! Kubernetes refuses loopback addresses in EndpointSlices, so a [`Site`] runs in a network namespace, where pods get
+//! other ones. There is no kubelet: a test starts a pod's process itself and reports the pod's status.
 
 mod proxy;
 mod site;

@@ -1,8 +1,8 @@
-//! What the tests of this crate stand on: real clusters of `guideway` processes, real clients, real servers.
+//! The end-to-end test harness: clusters of real `guideway` processes, real clients and real servers.
 //!
 //! A test starts a [`Cluster`] through `guideway demo`, drives it as a user would (REST, `kubectl`, TCP clients,
-//! signals) and waits for states with [`wait::until`]. Nothing here reaches into the product's crates, so a test
-//! can only see what a user can see.
+//! signals) and waits for states with [`wait::until`]. Nothing here reaches into the product's crates, so a test can
+//! only see what a user can see.
 //!
 //! Each cluster lives on loopback addresses of its own ([`Addresses`]), or in network namespaces of its own
 //! ([`Cluster::start_in_boxes`]), so tests run side by side.
@@ -61,4 +61,4 @@ pub mod wait;
 pub use addresses::Addresses;
 pub use api::Api;
 pub use cluster::Cluster;
-pub use endpoint::{Endpoint, EndpointApart};
+pub use endpoint::{Endpoint, EndpointProcess};

@@ -8,23 +8,22 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::{program, unprivileged, wait};
 
-/// A running server that knows a user `app` from anywhere, and lets a host in no more after three handshakes that its clients
-/// broke off; ends when dropped.
+/// A running server with the user `app`, which blocks a host after three aborted handshakes. Stops on drop.
 #[derive(Debug)]
 pub struct MariaDb {
     address: SocketAddr,
-    /// Dropped before the folder it works in.
+    /// Dropped before its working directory.
     server: Process,
     folder: TempDir,
 }
 
 impl MariaDb {
-    /// Creates a data folder and serves it on a port of `address`.
+    /// Creates a data directory and serves it on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> MariaDb {
         let folder = tempfile::Builder::new()
             .prefix("guideway-mariadb-")
             .tempdir()
-            .expect("a temporary folder can be made");
+            .expect("a temporary directory can be made");
         unprivileged::own(folder.path());
         let place = |name: &str| folder.path().join(name).display().to_string();
         let data = format!("--datadir={}", place("data"));
@@ -60,17 +59,17 @@ impl MariaDb {
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);
     }
 
-    /// Runs SQL as its superuser; the rows, or what went wrong.
+    /// Runs SQL as root, and returns the rows.
     pub fn sql(&self, text: &str) -> Result<String, String> {
         sql(&self.folder, text)
     }

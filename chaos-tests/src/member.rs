@@ -1,4 +1,4 @@
-//! A node by hand, as an operator makes one: a configuration, then `join` or `restore`, then `run`.
+//! A single node, managed as an operator would: a configuration, then `join` or `restore`, then `run`.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::api::Api;
 use crate::process::Process;
 use crate::{binary, credentials, http, manifest, program, samples, wait};
 
-/// A node with a folder and an address of its own. Dropping it ends its process.
+/// A node with a directory and an address of its own. Dropping it ends its process.
 #[derive(Debug)]
 pub struct Member {
     name: String,
@@ -18,7 +18,7 @@ pub struct Member {
     config: PathBuf,
     data_dir: PathBuf,
     binary: PathBuf,
-    /// More lines of its configuration.
+    /// Additional configuration lines.
     settings: String,
     process: Option<Process>,
 }
@@ -27,7 +27,7 @@ impl Member {
     /// Writes the configuration of a node below `folder`; nothing runs yet.
     pub fn prepare(folder: &Path, name: &str, address: Ipv4Addr) -> Member {
         let own = folder.join(name);
-        std::fs::create_dir_all(&own).expect("a folder can be made");
+        std::fs::create_dir_all(&own).expect("a directory can be made");
         let member = Member {
             name: name.to_owned(),
             address,
@@ -41,13 +41,13 @@ impl Member {
         member
     }
 
-    /// Gives it another name, before it joins.
+    /// Renames the node before it joins.
     pub fn rename(&mut self, name: &str) {
         name.clone_into(&mut self.name);
         self.write_config();
     }
 
-    /// Gives it another address, from its next start on.
+    /// Changes the address for the next start.
     pub fn readdress(&mut self, address: Ipv4Addr) {
         self.address = address;
         self.write_config();
@@ -59,7 +59,7 @@ impl Member {
         self.write_config();
     }
 
-    /// Gives it another binary, for commands and from its next start on.
+    /// Changes the binary for commands and the next start.
     pub fn use_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);
     }
@@ -78,7 +78,7 @@ impl Member {
         std::fs::write(&self.config, text + &self.settings).expect("the configuration can be written");
     }
 
-    /// Runs `guideway` with its configuration; standard output, or all that it said when it failed.
+    /// Runs `guideway` with this node's configuration. Returns standard output, or all output on failure.
     pub fn guideway(&self, arguments: &[&str]) -> Result<String, String> {
         program::run(&mut self.command(arguments))
     }
@@ -90,7 +90,7 @@ impl Member {
         command
     }
 
-    /// Joins with a token that a member makes, whose configuration this is.
+    /// Joins with a token from the member whose configuration file is `through`.
     pub fn join(&self, through: &Path) {
         let token = invited(through);
         let joined = self.guideway(&["join", "--token", &token]);
@@ -111,16 +111,16 @@ impl Member {
         let api = self.api();
         wait::until(&format!("{} is ready", self.name), || {
             assert!(process.exited().is_none(), "{} ended:\n{}", self.name, process.tail());
-            let answer = api.get("/readyz").map_err(|error| error.to_string())?;
-            match answer.status {
+            let response = api.get("/readyz").map_err(|error| error.to_string())?;
+            match response.status {
                 200 => Ok(()),
-                status => Err(format!("{status}: {}\n{}", answer.text(), process.tail())),
+                status => Err(format!("{status}: {}\n{}", response.text(), process.tail())),
             }
         });
         self.process = Some(process);
     }
 
-    /// Starts a process of it that the caller owns, without waiting.
+    /// Starts the node without waiting; the caller owns the process.
     pub fn spawn(&self) -> Process {
         Process::start(
             &self.binary,
@@ -167,7 +167,7 @@ impl Member {
         Api::new(&format!("https://{}:7443", self.address))
     }
 
-    /// Where it serves listeners.
+    /// The address of its listeners.
     pub fn address(&self) -> Ipv4Addr {
         self.address
     }
@@ -177,13 +177,13 @@ impl Member {
         &self.config
     }
 
-    /// Its store and identity.
+    /// Its data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 }
 
-/// Runs `guideway` with a configuration; standard output, or all that it said when it failed.
+/// Runs `guideway` with a configuration. Returns standard output, or all output on failure.
 pub fn guideway(config: &Path, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(binary::guideway());
     program::run(command.args(arguments).arg("--config").arg(config))

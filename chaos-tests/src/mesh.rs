@@ -16,19 +16,19 @@ const PORTS: usize = 4;
 
 /// A UDPRoute on four ports, its endpoints, and the flows through each node.
 pub struct Mesh {
-    /// By number; the set may hold only some of them.
+    /// All endpoints; the pool has a subset.
     pub endpoints: Vec<LabelledEndpoint>,
     ports: Vec<u16>,
     /// One for each node, in the order of the nodes.
     crowds: Vec<Crowd>,
-    /// The node that lacks local ports for all of its flows, if one does.
+    /// The node with too few ephemeral ports for its flows, if any.
     short: Option<usize>,
-    /// Which endpoints the Backend has now, each with its weight.
+    /// The Backend's current endpoints and weights.
     set: Vec<(usize, u32)>,
 }
 
 impl Mesh {
-    /// Serves `set` of `count` endpoints; nothing is asked yet.
+    /// Starts `count` endpoints, and routes to those in `set`.
     pub fn start(cluster: &Cluster, count: u8, set: &[(usize, u32)]) -> Mesh {
         let endpoints: Vec<LabelledEndpoint> = (0..count)
             .map(|number| LabelledEndpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
@@ -69,7 +69,7 @@ impl Mesh {
         self.put_with(api, set, Vec::new());
     }
 
-    /// [`Mesh::put`], and applies other objects at the same moment.
+    /// [`Mesh::put`], atomically with other objects.
     pub fn put_with(&mut self, api: &Api, set: &[(usize, u32)], mut objects: Vec<Value>) {
         self.set = set.to_vec();
         let endpoints = set.iter().map(|(number, weight)| (self.address(*number), *weight));
@@ -77,12 +77,12 @@ impl Mesh {
         api.apply_together(&objects);
     }
 
-    /// Deletes the listeners: nobody serves the flows any more.
+    /// Deletes the Gateway, which ends all flows.
     pub fn end(&self, api: &Api) {
         api.delete(&manifest::gateway(NAME, &[]));
     }
 
-    /// The set that was last put.
+    /// The current endpoints and weights.
     pub fn set(&self) -> &[(usize, u32)] {
         &self.set
     }
@@ -92,8 +92,7 @@ impl Mesh {
         self.endpoints[number].address()
     }
 
-    /// Opens `clients` clients with their flows through each node. The node `short`, if there is one, need not take them
-    /// all: it lacks local ports.
+    /// Opens the flows of `clients` clients per node. The node `short` may drop some, for lack of ephemeral ports.
     pub fn open(&mut self, cluster: &Cluster, clients: usize, short: Option<usize>) {
         self.short = short;
         for index in 0..cluster.size() {
@@ -102,10 +101,10 @@ impl Mesh {
             self.crowds.push(crowd);
         }
         let opened = self.ask(cluster, None);
-        assert_eq!(opened.moves(), 0, "a first answer makes a home");
+        assert_eq!(opened.moves(), 0, "a first probe cannot move a flow");
     }
 
-    /// How many flows there are, those that no node takes included.
+    /// The number of flows, including dropped ones.
     pub fn flows(&self) -> usize {
         self.crowds.iter().map(Crowd::flows).sum()
     }
@@ -115,27 +114,27 @@ impl Mesh {
         self.crowds.iter().map(Crowd::served).sum()
     }
 
-    /// Leaves the flows that the short node did not take alone from here on.
+    /// Stops probing the dropped flows.
     pub fn give_up_unserved(&mut self) {
         self.crowds.iter_mut().for_each(Crowd::give_up_unserved);
     }
 
-    /// Asks on every flow through the node it began on. `gone` is an endpoint whose flows are to be chosen anew.
+    /// Probes every flow through its original node. `gone` is the label of a removed endpoint.
     pub fn ask(&mut self, cluster: &Cluster, gone: Option<&str>) -> Round {
         let ways: Vec<usize> = (0..self.crowds.len()).collect();
         self.ask_through(cluster, &ways, gone)
     }
 
-    /// Asks on every flow; the crowd of node `n` goes through the node `ways[n]`.
+    /// Probes every flow; those of node `n` go through the node `ways[n]`.
     pub fn ask_through(&mut self, cluster: &Cluster, ways: &[usize], gone: Option<&str>) -> Round {
         let asked = self.try_through(cluster, ways, gone);
         asked.unwrap_or_else(|problem| panic!("{problem}\n{}", cluster.output()))
     }
 
-    /// [`Mesh::ask_through`].
+    /// [`Mesh::ask_through`] without the panic.
     ///
     /// # Errors
-    /// Flows that have no answer after many tries.
+    /// A flow got no reply in any attempt.
     pub fn try_through(&mut self, cluster: &Cluster, ways: &[usize], gone: Option<&str>) -> Result<Round, String> {
         let short = self.short;
         let ways = ways
@@ -158,29 +157,29 @@ impl Mesh {
         Ok(all)
     }
 
-    /// Asks on the flows that began on node `crowd`, through `way`.
+    /// Probes the flows of node `crowd` through the node `way`.
     pub fn ask_crowd_through(&mut self, cluster: &Cluster, crowd: usize, way: usize) -> Round {
         let shortage = shortage(self.short, way, None);
         let asked = self.crowds[crowd].ask(cluster.node(way).address, shortage);
         asked.unwrap_or_else(|problem| panic!("{problem}\n{}", cluster.output()))
     }
 
-    /// Lets the flows of a node's crowd begin anew that met their endpoint first through the node that they were last asked through.
-    pub fn forget_met_there(&mut self, crowd: usize) {
-        self.crowds[crowd].forget_met_there();
+    /// Forgets the endpoints that one node's flows selected on the node of their last probe.
+    pub fn forget_last_selections(&mut self, crowd: usize) {
+        self.crowds[crowd].forget_last_selections();
     }
 
-    /// Lets all flows of a node's crowd begin anew.
+    /// Forgets the endpoints of one node's flows.
     pub fn forget_all(&mut self, crowd: usize) {
         self.crowds[crowd].forget_all();
     }
 
-    /// The address that the clients of a node's crowd dial from.
+    /// The source address of one node's clients.
     pub fn client(&self, crowd: usize) -> IpAddr {
         self.crowds[crowd].client(0).ip()
     }
 
-    /// Every flow with its home.
+    /// Each flow's client address, listener port and endpoint label.
     pub fn homes(&self) -> impl Iterator<Item = (SocketAddr, u16, &str)> {
         self.crowds.iter().flat_map(Crowd::homes)
     }
@@ -194,7 +193,7 @@ fn shortage(short: Option<usize>, way: usize, gone: Option<&str>) -> Shortage<'_
     }
 }
 
-/// Waits until no change of tables is on its way on any of these nodes, all of which have applied the same.
+/// Waits until these nodes have caught up, run the same generation, and prepare no other.
 pub fn wait_settled(cluster: &Cluster, nodes: &[usize]) {
     cluster.wait_caught_up(nodes);
     wait::until("no generation is being prepared", || {
@@ -210,8 +209,8 @@ pub fn wait_settled(cluster: &Cluster, nodes: &[usize]) {
     });
 }
 
-/// Waits until each of these nodes has every pin that its sessions need. A busy node may have been passed over: the change
-/// is active then, and it goes on pinning.
+/// Waits until these nodes hold every pin that they need. After a barrier timeout, a busy node may still be pinning
+/// although the change is active.
 pub fn wait_pinned(cluster: &Cluster, nodes: &[usize]) {
     for index in nodes {
         wait::until(&format!("node {index} has the pins it needs"), || {

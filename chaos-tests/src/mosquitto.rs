@@ -16,7 +16,7 @@ const PASSWORD: &str = "guideway";
 #[derive(Debug)]
 pub struct Mosquitto {
     address: SocketAddr,
-    /// Dropped before the folder it works in.
+    /// Dropped before its working directory.
     server: Process,
     _folder: TempDir,
 }
@@ -24,7 +24,7 @@ pub struct Mosquitto {
 impl Mosquitto {
     /// Serves on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> Mosquitto {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let passwords = folder.path().join("passwords");
         program::must(
             program::command("mosquitto_passwd")
@@ -56,12 +56,12 @@ impl Mosquitto {
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);
     }
@@ -72,7 +72,7 @@ pub fn publish(server: SocketAddr, topic: &str, message: &str) -> Result<(), Str
     publish_as(server, PASSWORD, topic, message)
 }
 
-/// [`publish`] with a password of one's own.
+/// [`publish`] with another password.
 pub fn publish_as(server: SocketAddr, password: &str, topic: &str, message: &str) -> Result<(), String> {
     let mut client = program::command("mosquitto_pub");
     client
@@ -81,8 +81,7 @@ pub fn publish_as(server: SocketAddr, password: &str, topic: &str, message: &str
     program::run(&mut client).map(drop)
 }
 
-/// A `mosquitto_sub` that stays subscribed through `server` and prints each message on a line. It comes back by itself
-/// when its connection is lost.
+/// Starts a `mosquitto_sub` that prints each message on a line, and reconnects automatically.
 pub fn subscribe(server: SocketAddr, topic: &str, keepalive_s: u16) -> Process {
     let mut arguments = login(server, PASSWORD);
     arguments.extend(["-q", "1", "-k", &keepalive_s.to_string(), "-t", topic].map(str::to_owned));

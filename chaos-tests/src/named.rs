@@ -18,9 +18,9 @@ pub const ZONE: &str = "example.test";
 pub struct Named {
     address: SocketAddr,
     label: String,
-    /// Of the zone that was written last.
+    /// The zone's last serial number.
     serial: AtomicU32,
-    /// Dropped before the folder it works in.
+    /// Dropped before its working directory.
     server: Process,
     folder: TempDir,
 }
@@ -33,16 +33,16 @@ impl Named {
         Named::start_on(label, Ipv4Addr::LOCALHOST)
     }
 
-    /// [`Named::start`] on another address. named listens on those that an interface has: on loopback that is 127.0.0.1 alone.
+    /// [`Named::start`] on another address. named binds only interface addresses, so on loopback only 127.0.0.1 works.
     pub fn start_on(label: &str, address: Ipv4Addr) -> Named {
         let address = SocketAddr::from((address, free_port(address)));
         let folder = tempfile::Builder::new()
             .prefix("guideway-named-")
             .tempdir()
-            .expect("a temporary folder can be made");
+            .expect("a temporary directory can be made");
         write_configuration(folder.path(), address);
         write_zone(folder.path(), label, 1, "");
-        // A distribution may confine /usr/sbin/named to its own folders, by its path.
+        // A copy avoids the distribution's path-based confinement of /usr/sbin/named.
         let copy = folder.path().join("named");
         std::fs::copy(program::find("named"), &copy).expect("named can be copied");
         unprivileged::own(folder.path());
@@ -64,20 +64,20 @@ impl Named {
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Has `host.example.test` stand for these addresses, and no other host for any, with a TTL of one second.
-    pub fn stand_for(&self, host: &str, addresses: &[Ipv4Addr]) {
+    /// Replaces the added records with A records for `host.example.test`, with a TTL of one second.
+    pub fn set_records(&self, host: &str, addresses: &[Ipv4Addr]) {
         let records = addresses.iter().map(|address| format!("{host} 1 IN A {address}\n"));
         let records: String = records.collect();
         let name = format!("{host}.{ZONE}");
         let mut wanted: Vec<String> = addresses.iter().map(Ipv4Addr::to_string).collect();
         wanted.sort();
         wait::until(&format!("named says {wanted:?}"), || {
-            // A zone file that is written while named reads the one before is not looked at again, so it is written anew.
+            // named misses a change that is made during a reload, so each attempt rewrites the zone.
             let serial = self.serial.fetch_add(1, Ordering::Relaxed) + 1;
             write_zone(self.folder.path(), &self.label, serial, &records);
             self.server.signal(Signal::HUP);
@@ -89,18 +89,18 @@ impl Named {
         });
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);
     }
 
-    /// Ends it by a signal, and waits until it has.
+    /// Sends the server a signal, and waits for its exit.
     pub fn end(&mut self, signal: Signal) {
         self.server.end(signal);
     }
 }
 
-/// Runs `dig` against a server; what it printed, or what went wrong. An answer other than NOERROR is an error.
+/// Runs `dig` and returns its output. Any status but NOERROR is an error.
 pub fn dig(server: SocketAddr, question: &[&str]) -> Result<String, String> {
     let mut command = program::command("dig");
     command
@@ -146,7 +146,7 @@ zone \"{ZONE}\" {{ type primary; file \"{path}/zone\"; }};
     std::fs::write(folder.join("named.conf"), configuration).expect("the configuration can be written");
 }
 
-/// `records` are written as they are, after those that the zone always has.
+/// Writes the fixed records, followed by `records`.
 fn write_zone(folder: &Path, label: &str, serial: u32, records: &str) {
     let long = format!("\"{}\" ", "x".repeat(200)).repeat(8);
     let zone = format!(

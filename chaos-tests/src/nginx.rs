@@ -12,14 +12,14 @@ use crate::{program, unprivileged, wait};
 #[derive(Debug)]
 pub struct Nginx {
     address: SocketAddr,
-    /// Dropped before the folder it works in.
+    /// Dropped before its working directory.
     server: Process,
     _folder: TempDir,
 }
 
 impl Nginx {
-    /// Serves HTTP on `address` to those who send a PROXY header, and answers with whom the header names, as `address:port`.
-    pub fn telling_sources(address: SocketAddr) -> Nginx {
+    /// Serves HTTP behind the PROXY protocol, and responds with the header's source `address:port`.
+    pub fn echoing_proxy_source(address: SocketAddr) -> Nginx {
         Nginx::start(address, "proxy_protocol", "$proxy_protocol_addr:$proxy_protocol_port")
     }
 
@@ -29,7 +29,7 @@ impl Nginx {
     }
 
     fn start(address: SocketAddr, option: &str, answer: &str) -> Nginx {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let file = folder.path().join("nginx.conf");
         let path = folder.path().display();
         let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
@@ -60,17 +60,17 @@ impl Nginx {
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);
     }
 
-    /// Ends it by a signal, and waits until it has.
+    /// Sends the server a signal, and waits for its exit.
     pub fn end(&mut self, signal: Signal) {
         self.server.end(signal);
     }

@@ -1,4 +1,4 @@
-//! Pages of the documentation, whose blocks of code are run.
+//! Extracts code blocks from the documentation.
 
 use std::path::Path;
 
@@ -7,9 +7,9 @@ use crate::repository;
 /// A fenced block of code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// What stands after the opening fence, such as `yaml`.
+    /// The info string, such as `yaml`.
     pub language: String,
-    /// What is between the fences.
+    /// The block's content.
     pub text: String,
     /// Line of the opening fence, from 1.
     pub line: usize,

@@ -18,37 +18,37 @@ const PASSWORD: &str = "guideway";
 /// The name in the certificate of a server that requires TLS.
 const NAME: &str = "postgresql.test";
 
-/// Who is let in without TLS: those with the password, standbys among them, and the user of checks where there is one.
+/// pg_hba.conf without TLS: password logins, replication, and the health check user.
 const RULES: &str = "host all postgres all scram-sha-256\n\
     host replication postgres all scram-sha-256\n\
     host postgres guideway all trust\n";
 
-/// A running server in a folder of its own; ends when dropped.
+/// A running server in a directory of its own; ends when dropped.
 #[derive(Debug)]
 pub struct Postgres {
     clients: Clients,
     address: SocketAddr,
-    /// Dropped before the folder it works in.
+    /// Dropped before its working directory.
     server: Process,
     _folder: TempDir,
 }
 
-/// Where a server runs, and its clients.
+/// The namespace and port of a server and its clients.
 #[derive(Clone, Debug, Default)]
-struct Place {
-    /// What stands before each program and its arguments.
+struct Location {
+    /// The command prefix that enters the namespace.
     inside: Vec<String>,
-    /// Otherwise a free one.
+    /// `None` selects a free port.
     port: Option<u16>,
 }
 
-/// How clients dial.
+/// Client settings.
 #[derive(Clone, Debug)]
 struct Clients {
     binaries: PathBuf,
-    /// What stands before a program.
+    /// The command prefix that enters the namespace.
     inside: Vec<String>,
-    /// What they trust, if the server requires TLS.
+    /// The root certificate, if the server requires TLS.
     trusted: Option<PathBuf>,
 }
 
@@ -57,22 +57,22 @@ impl Postgres {
     ///
     /// PostgreSQL refuses to run as root; then it runs as `nobody`.
     pub fn start(address: impl Into<IpAddr>) -> Postgres {
-        Postgres::start_on(address.into(), Place::default(), false)
+        Postgres::start_on(address.into(), Location::default(), false)
     }
 
-    /// [`Postgres::start`] on a port of an address that only programs with `inside` before them have, where nothing else
-    /// listens; so are its clients run.
+    /// [`Postgres::start`] on a fixed port, in the namespace that the command prefix `inside` enters. Clients run there
+    /// too.
     pub fn start_inside(inside: Vec<String>, address: impl Into<IpAddr>, port: u16) -> Postgres {
         let port = Some(port);
-        Postgres::start_on(address.into(), Place { inside, port }, false)
+        Postgres::start_on(address.into(), Location { inside, port }, false)
     }
 
-    /// [`Postgres::start`] with a server that refuses whoever does not use TLS, and clients that check its certificate.
+    /// [`Postgres::start`] with a server that requires TLS, and clients that verify its certificate.
     pub fn start_with_tls(address: impl Into<IpAddr>) -> Postgres {
-        Postgres::start_on(address.into(), Place::default(), true)
+        Postgres::start_on(address.into(), Location::default(), true)
     }
 
-    /// Copies this server to a folder of its own and serves the copy, which follows this one, on a free port of `address`.
+    /// Starts a streaming replica on a free port of `address`.
     pub fn start_standby(&self, address: impl Into<IpAddr>) -> Postgres {
         let folder = folder();
         unprivileged::own(folder.path());
@@ -81,20 +81,20 @@ impl Postgres {
             .arg(self.clients.binaries.join("pg_basebackup"))
             .args(["--no-sync", "--checkpoint=fast", "--write-recovery-conf", "--pgdata"])
             .arg(folder.path().join("data"));
-        self.clients.direct(&mut copy, self.address);
+        self.clients.set_environment(&mut copy, self.address);
         program::must(&mut copy);
         let address = address.into();
         let address = SocketAddr::new(address, free_port(address));
         Postgres::serve(folder, self.clients.clone(), address, &[])
     }
 
-    /// Has a standby take writes, and waits until it does.
+    /// Promotes a standby, and waits for it.
     pub fn promote(&self) {
         let promoted = self.psql(self.address, "select pg_promote()");
         assert_eq!(promoted.as_deref(), Ok("t"), "{}", self.server.tail());
     }
 
-    fn start_on(address: IpAddr, place: Place, tls: bool) -> Postgres {
+    fn start_on(address: IpAddr, location: Location, tls: bool) -> Postgres {
         let binaries = newest_binaries();
         let folder = folder();
         let data = folder.path().join("data");
@@ -116,14 +116,14 @@ impl Postgres {
             .arg(format!("--pwfile={}", password_file.display()))
             .arg(&data);
         program::must(&mut initdb);
-        // What initdb writes lets in who comes by loopback alone.
+        // initdb's rules allow only loopback clients.
         let rules = if certificate.is_some() {
             "hostssl all all all scram-sha-256\n"
         } else {
             RULES
         };
         std::fs::write(data.join("pg_hba.conf"), rules).expect("the rules can be written");
-        let port = place.port.unwrap_or_else(|| free_port(address));
+        let port = location.port.unwrap_or_else(|| free_port(address));
         let mut settings = Vec::new();
         if let Some(made) = &certificate {
             let files = [("ssl_cert_file", &made.certificate), ("ssl_key_file", &made.key)];
@@ -132,13 +132,13 @@ impl Postgres {
         }
         let clients = Clients {
             binaries,
-            inside: place.inside,
+            inside: location.inside,
             trusted: certificate.map(|made| made.certificate),
         };
         Postgres::serve(folder, clients, SocketAddr::new(address, port), &settings)
     }
 
-    /// Serves what is in the folder `data` of a folder, and waits until it answers.
+    /// Starts a server on the subdirectory `data`, and waits until it responds.
     fn serve(folder: TempDir, clients: Clients, address: SocketAddr, settings: &[String]) -> Postgres {
         let mut arguments = clients.inside.clone();
         arguments.push("setpriv".to_owned());
@@ -170,28 +170,28 @@ impl Postgres {
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);
     }
 
-    /// Ends it by a signal, and waits until it has.
+    /// Sends the server a signal, and waits for its exit.
     pub fn end(&mut self, signal: Signal) {
         self.server.end(signal);
     }
 
-    /// Runs SQL by `psql` through `server`; the rows without headers, or what went wrong.
+    /// Runs SQL with `psql` through `server`, and returns the rows without headers.
     pub fn psql(&self, server: SocketAddr, sql: &str) -> Result<String, String> {
         self.clients.psql(server, sql)
     }
 
     /// [`Postgres::psql`] by a client that uses no TLS.
-    pub fn psql_in_the_clear(&self, server: SocketAddr, sql: &str) -> Result<String, String> {
+    pub fn psql_without_tls(&self, server: SocketAddr, sql: &str) -> Result<String, String> {
         let clients = Clients {
             trusted: None,
             ..self.clients.clone()
@@ -225,7 +225,7 @@ impl Postgres {
         Process::start("env", variables.chain(words))
     }
 
-    /// Runs `pgbench` through `server` to its end; its report, or what went wrong.
+    /// Runs `pgbench` through `server`, and returns its report.
     pub fn pgbench(&self, server: SocketAddr, arguments: &[&str]) -> Result<String, String> {
         let output = self
             .clients
@@ -269,12 +269,12 @@ impl Clients {
             .args(&self.inside)
             .arg(self.binaries.join(program))
             .stdin(Stdio::null());
-        self.direct(&mut command, server);
+        self.set_environment(&mut command, server);
         command
     }
 
-    /// Says to a client where its server is, and who it is.
-    fn direct(&self, client: &mut Command, server: SocketAddr) {
+    /// Sets libpq's connection variables.
+    fn set_environment(&self, client: &mut Command, server: SocketAddr) {
         client
             .env("PGHOSTADDR", server.ip().to_string())
             .env("PGHOST", NAME)
@@ -306,7 +306,7 @@ impl PsqlSession {
         stdin.flush().expect("psql reads what it is sent");
     }
 
-    /// Ends the session; what it printed, or what went wrong.
+    /// Ends the session, and returns its output.
     pub fn finish(mut self) -> Result<String, String> {
         drop(self.stdin.take());
         let output = self.child.wait_with_output().map_err(|error| error.to_string())?;
@@ -318,7 +318,7 @@ impl PsqlSession {
     }
 }
 
-/// Debian keeps server programs of each version in a folder that is not on PATH.
+/// Debian keeps server programs of each version in a directory that is not on PATH.
 fn newest_binaries() -> PathBuf {
     let mut found: Vec<(u32, PathBuf)> = std::fs::read_dir("/usr/lib/postgresql")
         .into_iter()
@@ -339,7 +339,7 @@ fn newest_binaries() -> PathBuf {
 
 fn folder() -> TempDir {
     let made = tempfile::Builder::new().prefix("guideway-postgres-").tempdir();
-    made.expect("a temporary folder can be made")
+    made.expect("a temporary directory can be made")
 }
 
 fn free_port(address: IpAddr) -> u16 {

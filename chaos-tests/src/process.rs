@@ -33,7 +33,7 @@ impl Process {
         Process::spawn(name, command)
     }
 
-    /// Starts a line of shell.
+    /// Starts a shell command.
     pub fn start_shell(line: &str) -> Process {
         Process::start("sh", ["-c", &format!("exec {line}")])
     }
@@ -56,9 +56,14 @@ impl Process {
         self.child.id()
     }
 
-    /// What it has printed so far, both streams.
+    /// Both output streams so far.
     pub fn output(&self) -> Vec<String> {
-        self.output.lock().expect("no holder panics").iter().cloned().collect()
+        self.output
+            .lock()
+            .expect("the lock is not poisoned")
+            .iter()
+            .cloned()
+            .collect()
     }
 
     /// The last lines it printed, for messages.
@@ -67,12 +72,12 @@ impl Process {
         lines[lines.len().saturating_sub(40)..].join("\n")
     }
 
-    /// How it ended, if it has.
+    /// The exit status, if the process has exited.
     pub fn exited(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until the process exits.
     pub fn wait(&mut self) -> ExitStatus {
         let what = format!("{} ends", self.name);
         wait::until(&what, || self.exited().ok_or_else(|| self.tail()))
@@ -83,7 +88,7 @@ impl Process {
         self::signal(self.pid(), signal);
     }
 
-    /// Ends it by a signal, and waits until it has: its sockets are closed then.
+    /// Sends a signal and waits for the exit, which closes the process's sockets.
     pub fn end(&mut self, signal: Signal) {
         self.signal(signal);
         self.wait();
@@ -108,7 +113,7 @@ impl Drop for Process {
     }
 }
 
-/// Sends a signal to any process; one that is gone already is no error.
+/// Sends a signal, ignoring a process that has exited.
 pub fn signal(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid)
         .ok()
@@ -117,7 +122,7 @@ pub fn signal(pid: u32, signal: Signal) {
     kill_process(pid, signal).ok();
 }
 
-/// Whether a process runs: it is there and no zombie.
+/// Whether a process exists and is not a zombie.
 pub fn is_running(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
         stat.rsplit_once(") ")
@@ -127,7 +132,7 @@ pub fn is_running(pid: u32) -> bool {
 
 /// Whether a process has not been reaped yet.
 ///
-/// A zombie is not gone: its first thread has ended, others may still hold sockets. It can be reaped only after all.
+/// A zombie's other threads may still hold sockets; it can be reaped only after all have exited.
 pub fn is_present(pid: u32) -> bool {
     std::fs::exists(format!("/proc/{pid}")).unwrap_or(true)
 }
@@ -137,7 +142,7 @@ fn drain(stream: Option<impl Read + Send + 'static>, output: &Arc<Mutex<VecDeque
     let output = Arc::clone(output);
     std::thread::spawn(move || {
         for line in BufReader::new(stream).split(b'\n').map_while(Result::ok) {
-            let mut lines = output.lock().expect("no holder panics");
+            let mut lines = output.lock().expect("the lock is not poisoned");
             if lines.len() == LINES_KEPT {
                 lines.pop_front();
             }

@@ -1,10 +1,10 @@
-//! Programs that run to their end.
+//! Runs programs to completion.
 
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-/// Finds a program by its path, on PATH, or where Debian keeps those of the administrator.
+/// Finds a program by its path, on PATH, or in the sbin directories.
 pub fn find(name: &str) -> PathBuf {
     if name.contains('/') {
         return PathBuf::from(name);
@@ -21,7 +21,7 @@ pub fn find(name: &str) -> PathBuf {
 pub fn command(name: &str) -> Command {
     let mut command = Command::new("timeout");
     command.arg("60").arg(find(name)).stdin(Stdio::null());
-    // Nothing here is reached through somebody's proxy.
+    // All targets are local.
     for proxy in [
         "http_proxy",
         "https_proxy",
@@ -35,7 +35,7 @@ pub fn command(name: &str) -> Command {
     command
 }
 
-/// Runs a command; what it wrote to standard output, or all that it said when it failed.
+/// Runs a command. Returns standard output, or all output on failure.
 pub fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     outcome(command, &output)
@@ -49,7 +49,7 @@ pub fn run_with(command: &mut Command, input: &str) -> Result<String, String> {
         .stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read to the end has its reasons; its exit status tells.
+        // A program may exit before it has read its input; its exit status decides.
         stdin.write_all(input.as_bytes()).ok();
     }
     let output = child.wait_with_output().map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! Numbers that a seed determines.
+//! A seeded pseudorandom number generator.
 
 /// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", 2014).
 #[derive(Clone, Debug)]
@@ -9,7 +9,6 @@ impl Random {
         Random(seed)
     }
 
-    /// Any number.
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -17,13 +16,13 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// One of the numbers below `end`, which is not 0.
+    /// A number below `end`, which must not be 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
-        let end = u64::try_from(end).expect("fits");
-        usize::try_from(self.next() % end).expect("fits")
+        let end = u64::try_from(end).expect("the number fits");
+        usize::try_from(self.next() % end).expect("the number fits")
     }
 
-    /// One of these.
+    /// A random element.
     pub(crate) fn of<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(all.len())]
     }

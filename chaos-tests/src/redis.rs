@@ -14,7 +14,7 @@ const PASSWORD: &str = "guideway";
 #[derive(Debug)]
 pub struct Redis {
     address: SocketAddr,
-    /// Dropped before the folder it works in.
+    /// Dropped before its working directory.
     server: Process,
     _folder: TempDir,
 }
@@ -22,7 +22,7 @@ pub struct Redis {
 impl Redis {
     /// Serves on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> Redis {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
         unprivileged::own(folder.path());
         let mut arguments = unprivileged::arguments();
         arguments.push(program::find("redis-server").display().to_string());
@@ -47,28 +47,28 @@ impl Redis {
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sends it a signal.
+    /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);
     }
 
-    /// Ends it by a signal, and waits until it has.
+    /// Sends the server a signal, and waits for its exit.
     pub fn end(&mut self, signal: Signal) {
         self.server.end(signal);
     }
 }
 
-/// Logs in by `redis-cli` through `server` and runs one command; its answer, or what went wrong.
+/// Runs one command with `redis-cli` through `server`, and returns the reply.
 pub fn ask(server: SocketAddr, command: &[&str]) -> Result<String, String> {
     ask_with(server, PASSWORD, command)
 }
 
-/// [`ask`] with a password of one's own.
+/// [`ask`] with another password.
 pub fn ask_with(server: SocketAddr, password: &str, command: &[&str]) -> Result<String, String> {
     let mut client = program::command("redis-cli");
     client.args(["-h", &server.ip().to_string(), "-p", &server.port().to_string()]);

@@ -1,4 +1,4 @@
-//! The repository itself, for tests that check how the house is built.
+//! The repository's files and dependency graph, for tests of its conventions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ pub fn root() -> PathBuf {
 /// Files that git knows or would add, relative to the root, sorted.
 pub fn files() -> Vec<PathBuf> {
     let output = Command::new("git")
-        // Root may test what belongs to somebody else.
+        // Root may test another user's checkout.
         .args(["-c", "safe.directory=*"])
         .args(["ls-files", "--cached", "--others", "--exclude-standard"])
         .current_dir(root())
@@ -62,16 +62,16 @@ pub struct Package {
     pub roots: Vec<PathBuf>,
     /// SPDX expression; empty if there is none.
     pub license: String,
-    /// Where it comes from; empty for our own.
+    /// The registry; empty for workspace crates.
     pub source: String,
-    /// Ids of what it needs to build and run, without dev-dependencies.
+    /// Package IDs of its normal and build dependencies.
     needs: BTreeSet<String>,
-    /// Names of what its manifest asks for directly, dev-dependencies and build-dependencies included.
+    /// Names of its direct dependencies of every kind.
     pub manifest: BTreeSet<String>,
 }
 
 impl Graph {
-    /// Asks cargo.
+    /// Runs `cargo metadata`.
     pub fn load() -> Graph {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let output = Command::new(cargo)
@@ -122,7 +122,7 @@ impl Graph {
             .unwrap_or_else(|| panic!("the workspace has no crate {name}"))
     }
 
-    /// Names of our crates that `package` needs directly, dev-dependencies left out, without `guideway-`.
+    /// Direct workspace dependencies, without dev-dependencies and without the prefix `guideway-`.
     pub fn own_needs(&self, package: &Package) -> BTreeSet<String> {
         package
             .needs
@@ -133,7 +133,7 @@ impl Graph {
             .collect()
     }
 
-    /// Names of every package that `package` needs, through however many others, dev-dependencies left out.
+    /// Transitive dependencies, without dev-dependencies.
     pub fn reach(&self, package: &Package) -> BTreeSet<String> {
         let mut seen = BTreeSet::new();
         let mut open: Vec<&String> = package.needs.iter().collect();

@@ -12,7 +12,7 @@ pub fn sum(page: &str, metric: &str, labels: &[(&str, &str)]) -> f64 {
         .filter(|rest| rest.starts_with(['{', ' ']))
         .filter(|rest| wanted.iter().all(|label| rest.contains(label.as_str())))
         .filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok());
-    // Of nothing it is -0, which nobody wants to read.
+    // An empty sum is -0, which looks odd in messages.
     found.sum::<f64>() + 0.0
 }
 
@@ -25,7 +25,7 @@ impl Cluster {
         pages.map(|page| sum(&page.text(), metric, labels)).sum()
     }
 
-    /// Waits until that sum is what is wanted.
+    /// Waits until [`Cluster::sample`] satisfies `wanted`.
     pub fn wait_sample(&self, indexes: &[usize], metric: &str, labels: &[(&str, &str)], wanted: impl Fn(f64) -> bool) {
         wait::until(&format!("{metric}{labels:?}"), || {
             let found = self.sample(indexes, metric, labels);

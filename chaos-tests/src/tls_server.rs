@@ -46,13 +46,13 @@ impl TlsServer {
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// Connects with `openssl s_client` and these arguments; the subject of the certificate that answers, or what went wrong.
+/// Connects with `openssl s_client` and these arguments, and returns the server certificate's subject.
 pub fn subject(server: SocketAddr, arguments: &[&str]) -> Result<String, String> {
     let mut client = program::command("openssl");
     client
@@ -65,7 +65,7 @@ pub fn subject(server: SocketAddr, arguments: &[&str]) -> Result<String, String>
         .ok_or(said)
 }
 
-/// Sends `first` and a request in plaintext; the page of a [`TlsServer`] behind `listener`, or what came instead.
+/// Sends `first` and a plaintext request, and returns the page of the [`TlsServer`] behind `listener`.
 pub fn page(listener: SocketAddr, first: &str) -> Result<String, String> {
     let mut stream = TcpStream::connect(listener).map_err(|error| error.to_string())?;
     let mut answer = Vec::new();

@@ -1,4 +1,4 @@
-//! A small file system of its own, to fill up. Needs root.
+//! A small tmpfs for full-disk tests. Needs root.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -12,9 +12,9 @@ pub struct Tmpfs {
 }
 
 impl Tmpfs {
-    /// Mounts one of `mebibytes` at `path`, which is made if it is missing.
+    /// Mounts a tmpfs at `path`, creating the directory if necessary.
     pub fn mount(path: &Path, mebibytes: u32) -> Tmpfs {
-        std::fs::create_dir_all(path).expect("the folder to mount on can be made");
+        std::fs::create_dir_all(path).expect("the directory to mount on can be made");
         run(
             "mount",
             &["-t", "tmpfs", "-o", &format!("size={mebibytes}m,mode=755"), "tmpfs"],
@@ -45,7 +45,7 @@ impl Tmpfs {
 
 impl Drop for Tmpfs {
     fn drop(&mut self) {
-        // Lazily: a node that is still ending may hold files in it.
+        // A lazy unmount, because an exiting node may still have files open.
         Command::new("umount").arg("-l").arg(&self.path).status().ok();
     }
 }

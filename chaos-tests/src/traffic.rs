@@ -11,10 +11,10 @@ use socket2::{Domain, Protocol, Socket, Type};
 /// Longer than connect time-outs and redispatch take together.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is read at a time: more than any line has.
+/// Longer than any line.
 const BUFFER_BYTES: usize = 256;
 
-/// What became of one fresh connection.
+/// The outcome of a new connection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Answer {
     /// An endpoint greeted with this label.
@@ -25,7 +25,7 @@ pub enum Answer {
     Refused,
 }
 
-/// Opens a connection from any port of `from`, reads who answers, and closes.
+/// Connects from an ephemeral port of `from`, reads the endpoint's label, and closes.
 pub fn ask(listener: SocketAddr, from: impl Into<IpAddr>) -> io::Result<Answer> {
     ask_from(listener, SocketAddr::new(from.into(), 0))
 }
@@ -47,8 +47,8 @@ pub fn ask_from(listener: SocketAddr, client: SocketAddr) -> io::Result<Answer> 
     }
 }
 
-/// An address of clients who open thousands of connections, and the ports that they take there in turn. The kernel would look through
-/// all of those that are open to find one for the next.
+/// A source address that allocates its ports round robin. With thousands of connections, the kernel's search for a free
+/// port is slow.
 #[derive(Clone, Debug)]
 pub struct Origin {
     address: IpAddr,
@@ -56,10 +56,10 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Beyond those that need a privilege.
+    /// The first unprivileged port.
     const FIRST: u16 = 1024;
 
-    /// No other client takes ports of this address.
+    /// No other client may use this address.
     pub fn new(address: IpAddr) -> Origin {
         Origin {
             address,
@@ -133,30 +133,33 @@ impl Session {
         }
     }
 
-    /// Ends it in order, the client first.
+    /// Closes gracefully, with the client's FIN first.
     pub fn end(mut self) -> io::Result<()> {
         self.stream.get_ref().shutdown(Shutdown::Write)?;
         match self.stream.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "more came than was sent")),
+            _ => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "unexpected data before the end of the stream",
+            )),
         }
     }
 
     /// The socket, for bulk transfers.
     ///
     /// # Panics
-    /// More has come than was read.
+    /// If unread data is buffered.
     pub fn into_stream(self) -> TcpStream {
-        assert!(self.stream.buffer().is_empty(), "an endpoint says nothing by itself");
+        assert!(self.stream.buffer().is_empty(), "no unread data is buffered");
         self.stream.into_inner()
     }
 }
 
-/// Connects from exactly this address and, unless it is 0, port. The socket is reset when dropped, so that its port can be used again
-/// at once.
+/// Connects from this address and, unless it is 0, port. Dropping the socket resets it, so that the port is reusable at
+/// once.
 ///
 /// # Errors
-/// What the kernel says.
+/// A socket call failed.
 pub fn connect_from(listener: SocketAddr, client: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(listener), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

@@ -1,4 +1,4 @@
-//! Servers that do not do what their clients expect, a firewall, and a way that is missing.
+//! Misbehaving servers, a firewall rule and an unreachable route.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -8,32 +8,32 @@ use std::time::Duration;
 
 use crate::program;
 
-/// What a server does with a connection that it has accepted.
+/// A server's behaviour after accepting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
+pub enum Behaviour {
     /// Reads, and answers nothing.
     Silent,
-    /// Ends it at once.
+    /// Closes immediately.
     HangsUp,
-    /// Echoes, and ends it after a silence of this length.
+    /// Echoes, and closes after this idle time.
     ClosesAfter(Duration),
 }
 
-/// A TCP server with bad manners.
+/// A misbehaving TCP server.
 ///
 /// One thread accepts and one thread serves each connection; both end when their sockets do. Dropping it stops the
 /// accepting thread.
 #[derive(Debug)]
-pub struct TroubleServer {
+pub struct FaultyServer {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
 }
 
-impl TroubleServer {
+impl FaultyServer {
     /// Serves on a free port of `address`.
-    pub fn start(address: impl Into<IpAddr>, manner: Manner) -> TroubleServer {
+    pub fn start(address: impl Into<IpAddr>, behaviour: Behaviour) -> FaultyServer {
         let listener = TcpListener::bind((address.into(), 0)).expect("the block's addresses have free ports");
-        let server = TroubleServer {
+        let server = FaultyServer {
             address: listener.local_addr().expect("a bound socket has an address"),
             stop: Arc::default(),
         };
@@ -43,19 +43,19 @@ impl TroubleServer {
                 if stop.load(Ordering::Relaxed) {
                     return;
                 }
-                std::thread::spawn(move || serve(stream, manner));
+                std::thread::spawn(move || serve(stream, behaviour));
             }
         });
         server
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-impl Drop for TroubleServer {
+impl Drop for FaultyServer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         // Wakes the accepting thread; if even this fails the process is ending anyway.
@@ -63,40 +63,42 @@ impl Drop for TroubleServer {
     }
 }
 
-/// A connection that breaks is its client's affair.
-fn serve(mut stream: TcpStream, manner: Manner) {
-    let patience = match manner {
-        Manner::HangsUp => return,
-        Manner::Silent => None,
-        Manner::ClosesAfter(silence) => Some(silence),
+/// Ignores I/O errors; the client reports them.
+fn serve(mut stream: TcpStream, behaviour: Behaviour) {
+    let timeout = match behaviour {
+        Behaviour::HangsUp => return,
+        Behaviour::Silent => None,
+        Behaviour::ClosesAfter(silence) => Some(silence),
     };
-    stream.set_read_timeout(patience).ok();
+    stream.set_read_timeout(timeout).ok();
     let mut buffer = [0; 4096];
     while let Ok(read) = stream.read(&mut buffer) {
-        let answers = patience.is_some();
+        let answers = timeout.is_some();
         if read == 0 || (answers && stream.write_all(&buffer[..read]).is_err()) {
             return;
         }
     }
 }
 
-/// A UDP server that answers from another port than it was asked at.
+/// A UDP server that replies from the wrong source port.
 ///
 /// One thread serves; it ends when the server is dropped.
 #[derive(Debug)]
-pub struct CrookedServer {
+pub struct WrongPortServer {
     address: SocketAddr,
     stop: Arc<AtomicBool>,
 }
 
-impl CrookedServer {
+impl WrongPortServer {
     /// Serves on a free port of `address`.
-    pub fn start(address: impl Into<IpAddr>) -> CrookedServer {
+    pub fn start(address: impl Into<IpAddr>) -> WrongPortServer {
         let address = address.into();
         let socket = UdpSocket::bind((address, 0)).expect("the block's addresses have free ports");
         let other = UdpSocket::bind((address, 0)).expect("the block's addresses have free ports");
-        socket.set_read_timeout(Some(LOOK_INTERVAL)).expect("it is not zero");
-        let server = CrookedServer {
+        socket
+            .set_read_timeout(Some(STOP_CHECK_INTERVAL))
+            .expect("the timeout is not zero");
+        let server = WrongPortServer {
             address: socket.local_addr().expect("a bound socket has an address"),
             stop: Arc::default(),
         };
@@ -105,7 +107,7 @@ impl CrookedServer {
             let mut buffer = [0; 4096];
             while !stop.load(Ordering::Relaxed) {
                 if let Ok((length, from)) = socket.recv_from(&mut buffer) {
-                    // Where the reply goes to is not this server's affair.
+                    // The client may have gone.
                     other.send_to(&buffer[..length], from).ok();
                 }
             }
@@ -113,22 +115,22 @@ impl CrookedServer {
         server
     }
 
-    /// Where it is asked.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// How long a server waits between two looks whether it should end.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the server thread checks its stop flag.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Drop for CrookedServer {
+impl Drop for WrongPortServer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 }
 
-/// Drops what is sent to one address and port. Needs root and `nft`.
+/// Drops packets to one address and port. Needs root and `nft`.
 #[derive(Debug)]
 pub struct Firewall {
     table: String,
@@ -151,41 +153,40 @@ impl Firewall {
 
 impl Drop for Firewall {
     fn drop(&mut self) {
-        // A table that stays drops only what is sent to an address of this test.
+        // A leftover table affects only this test's address.
         program::run(program::command("nft").args(["delete", "table", "inet", &self.table])).ok();
     }
 }
 
-/// An address to which this machine has no way, while this lives. Needs root and `ip`.
+/// An unreachable route, removed on drop. Needs root and `ip`.
 #[derive(Debug)]
-pub struct NoWay {
+pub struct UnreachableRoute {
     address: Ipv4Addr,
 }
 
-impl NoWay {
-    /// Takes the way to an address of the test's own: one on loopback, so that nothing leaves the machine when there is a way
-    /// again.
-    pub fn to(address: Ipv4Addr) -> NoWay {
+impl UnreachableRoute {
+    /// Makes one of the test's loopback addresses unreachable. No packet leaves the machine, even without the route.
+    pub fn to(address: Ipv4Addr) -> UnreachableRoute {
         if let Err(problem) = unreachable("add", address) {
             panic!("ip route, which needs root: {problem}");
         }
-        NoWay { address }
+        UnreachableRoute { address }
     }
 
-    /// A port there.
+    /// An unreachable socket address.
     pub fn address(&self) -> SocketAddr {
         (self.address, 5432).into()
     }
 }
 
-impl Drop for NoWay {
+impl Drop for UnreachableRoute {
     fn drop(&mut self) {
-        // A route that stays leads to nobody.
+        // A leftover route affects only this test's address.
         unreachable("del", self.address).ok();
     }
 }
 
-/// Adds or deletes a route to nowhere, in the table that loopback addresses are looked up in first.
+/// Adds or deletes the route in the local table, which has precedence for loopback addresses.
 fn unreachable(verb: &str, address: Ipv4Addr) -> Result<String, String> {
     let address = address.to_string();
     program::run(program::command("ip").args(["route", verb, "unreachable", &address, "table", "local"]))

@@ -17,7 +17,7 @@ pub fn arguments() -> Vec<String> {
     arguments.into_iter().map(str::to_owned).collect()
 }
 
-/// Gives a folder and what is in it to whom [`arguments`] makes the program run as.
+/// Changes a directory tree's owner to the user of [`arguments`].
 pub fn own(folder: &Path) {
     if geteuid().is_root() {
         program::must(Command::new("chown").args(["-R", "nobody:nogroup"]).arg(folder));

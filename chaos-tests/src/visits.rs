@@ -1,5 +1,4 @@
-//! What a PostgreSQL behind a cluster is put through: transactions by every node, and load and an open session while a node
-//! is lost.
+//! PostgreSQL workloads: transactions through every node, and load during a node loss.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::postgres::Postgres;
 use crate::wait::StopOnDrop;
 
-/// A transaction through each listener, which all listeners then show.
+/// Commits a transaction through each listener, and reads all of them through each.
 pub fn transactions_through_each(postgres: &Postgres, listeners: &[SocketAddr]) {
     postgres
         .psql(listeners[0], "create table visits (node int primary key)")
@@ -26,10 +25,9 @@ pub fn transactions_through_each(postgres: &Postgres, listeners: &[SocketAddr]) 
     }
 }
 
-/// While `meanwhile` happens, which loses a node and has it come back, everything goes on through the listener `through` of
-/// another: pgbench without a failed transaction, and a transaction that was open before. The listener `back` of the lost
-/// node shows it in the end.
-pub fn traffic_goes_on(postgres: &Postgres, through: SocketAddr, back: SocketAddr, meanwhile: impl FnOnce()) {
+/// Asserts that pgbench and an open transaction on the listener `through` survive `meanwhile`, which kills and restarts
+/// another node. Then reads the transaction through `back`, that node's listener.
+pub fn assert_traffic_survives(postgres: &Postgres, through: SocketAddr, back: SocketAddr, meanwhile: impl FnOnce()) {
     postgres
         .pgbench(through, &["--initialize", "--scale=1", "--quiet"])
         .expect("pgbench fills its tables");
@@ -55,7 +53,7 @@ pub fn traffic_goes_on(postgres: &Postgres, through: SocketAddr, back: SocketAdd
     assert_eq!(seen.as_deref(), Ok("1"), "through the node that came back");
 }
 
-/// Runs pgbench again and again, in turns with fresh connections and with lasting ones; panics if one fails.
+/// Runs pgbench repeatedly, alternating between new and persistent connections. Panics on a failure.
 fn bench_until(postgres: &Postgres, through: SocketAddr, stop: &AtomicBool) -> usize {
     let forms: [&[&str]; 2] = [
         &["--client=4", "--transactions=50", "--connect", "--no-vacuum"],

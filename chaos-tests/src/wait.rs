@@ -1,4 +1,4 @@
-//! Waiting for a state, with a deadline that only a broken product meets.
+//! Polls for a state, with a deadline that only a broken product reaches.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -8,33 +8,33 @@ pub const DEADLINE: Duration = Duration::from_secs(90);
 
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Probes until the probe succeeds, and returns what it found.
+/// Polls until the probe succeeds, and returns its value.
 ///
-/// Panics at the deadline with `what` and the probe's last complaint.
+/// Panics at the deadline with `what` and the probe's last error.
 pub fn until<T>(what: &str, probe: impl FnMut() -> Result<T, String>) -> T {
     until_within(DEADLINE, what, probe)
 }
 
-/// [`until`] with a deadline of its own.
+/// [`until`] with another deadline.
 pub fn until_within<T>(deadline: Duration, what: &str, mut probe: impl FnMut() -> Result<T, String>) -> T {
     let start = Instant::now();
     loop {
         match probe() {
             Ok(found) => return found,
-            Err(complaint) if start.elapsed() > deadline => {
-                panic!("waited {} s for: {what}; last seen: {complaint}", deadline.as_secs())
+            Err(error) if start.elapsed() > deadline => {
+                panic!("waited {} s for: {what}; last seen: {error}", deadline.as_secs())
             }
             Err(_) => pause(),
         }
     }
 }
 
-/// Lets other processes run between two probes; never a guess at how long something takes.
+/// Paces a loop. Do not use it to wait for a state.
 pub fn pause() {
     std::thread::park_timeout(PAUSE);
 }
 
-/// Tells the threads of a scope to end when the test's own part of the scope is over, by return or by panic.
+/// Sets a stop flag on drop, so that scoped threads also exit when the test panics.
 #[derive(Debug)]
 pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 

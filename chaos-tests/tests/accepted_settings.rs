@@ -1,4 +1,5 @@
-//! Promise: an accepted setting takes effect or is named in a warning, and `kubectl get` is not green while traffic fails.
+//! Promise: an accepted setting takes effect or is named in a warning, and `kubectl get` is not green while traffic
+//! fails.
 //!
 //! Needs kubectl.
 
@@ -27,7 +28,7 @@ fn endpoints(cluster: &Cluster) -> (Vec<Endpoint>, Value) {
 }
 
 #[test]
-fn a_service_takes_endpoints_affinity_and_unready_addresses() {
+fn service_endpoints_and_affinity_take_effect() {
     let cluster = Cluster::start();
     let (api, port) = (cluster.api(0), cluster.free_port());
     let (_servers, mut listed) = endpoints(&cluster);

@@ -1,6 +1,6 @@
-//! Promise: clients that insist on ALPN work through a listener that terminates TLS: gRPC, and libpq with direct TLS.
+//! Promise: clients that require ALPN work through a listener that terminates TLS: gRPC, and libpq with direct TLS.
 //!
-//! Needs Python and PostgreSQL, the tools: openssl, and a way to PyPI once.
+//! Needs Python and PostgreSQL, the tools: openssl, and access to PyPI once.
 
 use std::path::{Path, PathBuf};
 
@@ -15,7 +15,7 @@ use serde_json::json;
 const PACKAGES: [&str; 2] = ["grpcio==1.86.1", "psycopg[binary]==3.3.11"];
 const NAME: &str = "alpn.test";
 
-/// A Python that has the packages; made once and kept.
+/// A cached virtual environment with the packages.
 fn python() -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python-alpn");
     let (python, done) = (folder.join("bin/python"), folder.join(PACKAGES.join("+")));
@@ -36,7 +36,7 @@ fn python() -> PathBuf {
 }
 
 #[test]
-fn grpc_and_libpq_agree_on_their_protocols() {
+fn grpc_and_libpq_negotiate_alpn() {
     let python = python().display().to_string();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/alpn/clients.py");
     let cluster = Cluster::start();

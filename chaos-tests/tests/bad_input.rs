@@ -1,4 +1,4 @@
-//! Promise: bad input is refused with what is wrong and where, costs the cluster nothing, and never ends a node.
+//! Promise: bad input is rejected with the error and its location, has no side effects, and never crashes a node.
 
 use std::io;
 
@@ -45,7 +45,7 @@ fn bad_input_is_refused_and_traffic_goes_on() {
     steady("traffic after ten thousand objects");
 }
 
-/// Refused with a `Status` object; returns it.
+/// Asserts that the response is a failure `Status`, and returns it.
 fn refused(what: &str, answer: io::Result<Response>, code: u16, reason: &str) -> Value {
     let answer = answer.unwrap_or_else(|error| panic!("{what}: {error}"));
     let status = answer.json();
@@ -195,7 +195,7 @@ fn broken_requests(cluster: &Cluster) {
         b"\0\0\0\0\r\n\r\n",
     ];
     for request in raw {
-        // Any refusal will do, an answer or a closed connection; that the node lives is checked by the caller.
+        // An error response and a closed connection are both fine; the caller checks that the node is alive.
         if let Ok(answer) = http::send_raw(&api.url("/"), request) {
             assert!(!answer.is_success(), "{request:?} succeeded: {}", answer.text());
         }
@@ -217,7 +217,7 @@ fn ten_thousand_objects(cluster: &Cluster) {
                         let answer = answer.map_err(|error| error.to_string())?;
                         match answer.status {
                             201 => Ok(()),
-                            // One whose answer was lost with a leader may have been made.
+                            // An earlier attempt may have committed, and lost its response in a leader change.
                             409 if tries > 1 => Ok(()),
                             503 | 504 => Err(answer.text()),
                             status => panic!("{name}: {status}: {}", answer.text()),

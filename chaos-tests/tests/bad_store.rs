@@ -1,8 +1,8 @@
-//! Promise: a store that was damaged is noticed before it is believed: the node refuses to start and names the file, and
-//! the others go on. What a kill leaves half written is no damage: the node comes back by itself.
+//! Promise: a node with a corrupt store refuses to start and names the file, and the others keep serving. A torn write
+//! after a kill is not corruption: the node recovers by itself.
 //!
-//! That a hole or a bad checksum is named with its log index, and that an unacknowledged tail is cut, is tested beside the
-//! store, in `consensus`.
+//! `consensus` tests that gaps and bad checksums are reported with their log index, and that an unacknowledged tail is
+//! truncated.
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -52,7 +52,7 @@ fn a_damaged_store_is_refused_and_named() {
 }
 
 #[test]
-fn nodes_killed_in_the_midst_of_writes_come_back() {
+fn nodes_recover_from_kills_during_writes() {
     let mut cluster = Cluster::start();
     let apis: Vec<Api> = (0..3).map(|index| cluster.api(index)).collect();
     let stop = AtomicBool::new(false);
@@ -74,7 +74,7 @@ fn nodes_killed_in_the_midst_of_writes_come_back() {
             cluster.restart(victim);
         }
         drop(guard);
-        writer.join().expect("the writer ends well")
+        writer.join().expect("the writer does not panic")
     });
     cluster.wait_caught_up(&[0, 1, 2]);
     for (index, api) in apis.iter().enumerate() {
@@ -84,7 +84,7 @@ fn nodes_killed_in_the_midst_of_writes_come_back() {
     }
 }
 
-/// Writes through whichever node answers; the names that were acknowledged.
+/// Writes through any available node, and returns the acknowledged names.
 fn write_until(apis: &[Api], stop: &AtomicBool) -> Vec<String> {
     let mut acknowledged = Vec::new();
     let mut through = apis.iter().cycle();
@@ -127,7 +127,7 @@ fn names_len(api: &Api) -> Result<usize, String> {
     }
 }
 
-/// Turns one bit in each 4 KiB of every file of the store that is not all zeros; returns the files.
+/// Flips one bit in each non-empty 4 KiB block of the store's files, and returns their paths.
 fn damage(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut open = vec![folder.to_owned()];

@@ -1,5 +1,6 @@
-//! Promise: standby endpoints take over at once and fail back as configured; least connections and round robin follow the weights,
-//! and their flows survive a node; an affinity group keeps a client on one server; per-datagram balancing spreads one sender.
+//! Promise: standby endpoints take over at once and fail back as configured; least connections and round robin follow
+//! the weights, and their flows survive a node; an affinity group keeps a client on one server; per-datagram balancing
+//! spreads one sender.
 //!
 //! See docs/balancing.md.
 
@@ -48,7 +49,7 @@ fn responder(socket: &UdpSocket, listener: SocketAddr) -> String {
     wait::until(&format!("an answer through {listener}"), || {
         socket.send(question.as_bytes()).map_err(|error| error.to_string())?;
         let mut buffer = [0; 64];
-        // Late answers to earlier questions are skipped.
+        // Skips late replies to earlier requests.
         loop {
             let length = socket.recv(&mut buffer).map_err(|error| error.to_string())?;
             let answer = String::from_utf8_lossy(&buffer[..length]);

@@ -1,10 +1,10 @@
-//! Promise: under a schedule of changes and faults nothing is moved, lost or cut that could be kept; and where a mechanism is
-//! switched off, the run says so.
+//! Promise: under a schedule of changes and faults, no session moves or is cut and no write is lost. The oracles catch
+//! every injected bug.
 //!
-//! `make chaos` runs other seeds, for longer. The last line of a run is a public interface. Needs root, which makes network
-//! namespaces, and the tools: ip, nft. A C compiler makes what stands between a node and its disk and clock.
+//! `make chaos` runs other seeds, for longer. The last line of a run is a public interface. Needs root, which makes
+//! network namespaces, a C compiler, and the tools: ip, nft.
 
-use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, Schedule, Verdict, Wanted};
+use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, RunConfig, Schedule, Verdict};
 use guideway_chaos_tests::cluster::FaultyPart;
 use serde_json::Value;
 
@@ -13,14 +13,13 @@ const SEED: u64 = 1;
 
 const STEPS: usize = 6;
 
-/// A run ends with the step in which its control is found out. Which step that is depends on who asks when: only a control that
-/// nothing finds out takes them all.
-const STEPS_OF_CONTROLS: usize = 60;
+/// An upper bound: a run ends with the step in which an oracle catches the bug, which depends on timing.
+const MAX_CONTROL_STEPS: usize = 60;
 
 const ALL_FORWARDED_SURVIVED: &str = "figure: 100 of 100 forwarded connections survived";
 
 #[test]
-fn nothing_is_moved_lost_or_cut() {
+fn process_and_network_faults_violate_nothing() {
     let (report, journal) = run(SEED, STEPS, None);
     assert_eq!(report.verdict, Verdict::Ok, "{report}\n{journal}");
     assert_eq!((report.moved, report.lost_writes), (0, 0), "{report}\n{journal}");
@@ -53,17 +52,17 @@ fn nothing_is_moved_lost_or_cut() {
     );
 }
 
-/// Steps whose faults are all of [`OF_MACHINES`].
-const SEED_OF_MACHINES: u64 = 98;
-const STEPS_OF_MACHINES: usize = 3;
+/// A seed whose first steps have every fault in [`HARDWARE_FAULTS`].
+const HARDWARE_SEED: u64 = 98;
+const HARDWARE_STEPS: usize = 3;
 
-const OF_MACHINES: [Fault; 3] = [Fault::PowerCut, Fault::FullDisk, Fault::Clock];
+const HARDWARE_FAULTS: [Fault; 3] = [Fault::PowerCut, Fault::FullDisk, Fault::Clock];
 
 #[test]
-fn nothing_is_lost_with_power_space_or_the_time() {
-    let (report, journal) = run_with(SEED_OF_MACHINES, STEPS_OF_MACHINES, None, &OF_MACHINES);
+fn power_disk_and_clock_faults_violate_nothing() {
+    let (report, journal) = run_with(HARDWARE_SEED, HARDWARE_STEPS, None, &HARDWARE_FAULTS);
     assert_eq!(report.verdict, Verdict::Ok, "{report}\n{journal}");
-    assert_eq!(report.faults.len(), OF_MACHINES.len(), "{report}\n{journal}");
+    assert_eq!(report.faults.len(), HARDWARE_FAULTS.len(), "{report}\n{journal}");
 }
 
 /// Afterwards no node has the flow table in which the connections were opened.
@@ -84,60 +83,60 @@ fn forwarded_connections_survive_a_rolling_restart() {
 #[test]
 fn forwarded_connections_are_lost_without_replication() {
     let control = Some(Control::Part(FaultyPart::ReplicationOff));
-    let (report, journal) = run_with(SEED, STEPS_OF_CONTROLS, control, &[Fault::Kill]);
-    assert_found(&report, &journal, "forwarded connections were lost");
+    let (report, journal) = run_with(SEED, MAX_CONTROL_STEPS, control, &[Fault::Kill]);
+    assert_violation(&report, &journal, "forwarded connections were lost");
     assert!(report.moved > 0, "{report}\n{journal}");
 }
 
 #[test]
-fn a_run_without_pins_is_found_out() {
+fn missing_pins_are_caught() {
     assert_moved(FaultyPart::PinsOff);
 }
 
 #[test]
-fn a_run_without_graces_is_found_out() {
+fn missing_grace_period_is_caught() {
     assert_moved(FaultyPart::GraceOff);
 }
 
 #[test]
-fn a_run_whose_nodes_hash_differently_is_found_out() {
+fn differing_hash_seeds_are_caught() {
     assert_moved(FaultyPart::SeedsDiffer);
 }
 
 #[test]
-fn nodes_that_apply_the_log_each_in_its_way_are_found_out() {
-    assert_broken(FaultyPart::OwnClock, "differ at index ");
+fn diverging_state_is_caught() {
+    assert_caught(FaultyPart::OwnClock, "differ at index ");
 }
 
 #[test]
-fn two_owners_of_an_address_are_found_out() {
-    assert_broken(FaultyPart::EveryNodeOwns, "two owners of ");
+fn duplicate_address_owner_is_caught() {
+    assert_caught(FaultyPart::EveryNodeOwns, "two owners of ");
 }
 
 #[test]
-fn an_address_without_an_owner_is_found_out() {
-    assert_broken(FaultyPart::NoNodeOwns, "no owner of ");
+fn missing_address_owner_is_caught() {
+    assert_caught(FaultyPart::NoNodeOwns, "no owner of ");
 }
 
 #[test]
-fn reads_that_miss_what_others_have_written_are_found_out() {
-    assert_broken(FaultyPart::StaleReads, "no order fits these answers");
+fn stale_reads_are_caught() {
+    assert_caught(FaultyPart::StaleReads, "is not linearizable");
 }
 
 #[test]
-fn a_change_that_costs_connections_is_found_out() {
-    assert_broken(FaultyPart::ClosedForChanges, "a new connection through node ");
+fn failed_new_connections_are_caught() {
+    assert_caught(FaultyPart::ClosedForChanges, "a new connection through node ");
 }
 
 #[test]
-fn descriptors_that_stay_are_found_out() {
-    // Seen when all sessions have ended, however many steps there were.
+fn file_descriptor_leak_is_caught() {
+    // Leaks are checked at the end, so the run takes all its steps.
     let (report, journal) = run(SEED, STEPS, Some(Control::Part(FaultyPart::DescriptorsKept)));
-    assert_found(&report, &journal, "nobody has a session, and there are 0 sessions");
+    assert_violation(&report, &journal, "after all clients closed, there are 0 sessions");
 }
 
 #[test]
-fn writes_that_one_node_alone_has_are_found_out() {
+fn split_brain_is_caught() {
     let mut journal = Vec::new();
     let writes = chaos::split(&mut journal);
     let is_found = writes
@@ -147,20 +146,19 @@ fn writes_that_one_node_alone_has_are_found_out() {
     assert!(is_found, "{writes:?}\n{}", String::from_utf8_lossy(&journal));
 }
 
-/// The first step that moves something ends it.
 fn assert_moved(part: FaultyPart) {
-    let (report, journal) = run(SEED, STEPS_OF_CONTROLS, Some(Control::Part(part)));
+    let (report, journal) = run(SEED, MAX_CONTROL_STEPS, Some(Control::Part(part)));
     assert_eq!(report.verdict, Verdict::Violated, "{report}\n{journal}");
     assert!(report.moved > 0, "{report}\n{journal}");
 }
 
-/// The oracle whose words these are finds it.
-fn assert_broken(part: FaultyPart, words: &str) {
-    let (report, journal) = run(SEED, STEPS_OF_CONTROLS, Some(Control::Part(part)));
-    assert_found(&report, &journal, words);
+/// Asserts that the run reports a violation that contains `words`.
+fn assert_caught(part: FaultyPart, words: &str) {
+    let (report, journal) = run(SEED, MAX_CONTROL_STEPS, Some(Control::Part(part)));
+    assert_violation(&report, &journal, words);
 }
 
-fn assert_found(report: &Report, journal: &str, words: &str) {
+fn assert_violation(report: &Report, journal: &str, words: &str) {
     assert_eq!(report.verdict, Verdict::Violated, "{report}\n{journal}");
     let found = journal
         .lines()
@@ -169,10 +167,10 @@ fn assert_found(report: &Report, journal: &str, words: &str) {
 }
 
 #[test]
-fn sessions_that_end_without_a_cause_are_found_out() {
-    let (report, journal) = run(SEED, STEPS_OF_CONTROLS, Some(Control::ClosedByHand));
+fn unexplained_closes_are_caught() {
+    let (report, journal) = run(SEED, MAX_CONTROL_STEPS, Some(Control::DeletedSessions));
     assert_eq!(report.verdict, Verdict::Violated, "{report}\n{journal}");
-    // By those who had them, and by what their node says of them.
+    // Both the clients and the access log must show it.
     assert!(journal.contains("broken: a session through "), "{report}\n{journal}");
     for protocol in ["tcp", "udp"] {
         let found = journal.lines().any(|line| {
@@ -190,7 +188,7 @@ fn run(seed: u64, steps: usize, control: Option<Control>) -> (Report, String) {
 
 fn run_with(seed: u64, steps: usize, control: Option<Control>, faults: &'static [Fault]) -> (Report, String) {
     let mut journal = Vec::new();
-    let wanted = Wanted {
+    let config = RunConfig {
         seed,
         length: Length::Steps(steps),
         control,
@@ -203,6 +201,6 @@ fn run_with(seed: u64, steps: usize, control: Option<Control>, faults: &'static 
         },
         spared: None,
     };
-    let report = chaos::run(&wanted, &mut journal);
+    let report = chaos::run(&config, &mut journal);
     (report, String::from_utf8_lossy(&journal).into_owned())
 }

@@ -1,5 +1,5 @@
-//! Promise: where TLS ends at a node and certificates of clients are asked for, those come in who show a good one; who shows a
-//! wrong one, a revoked one or none is refused, and says so in the close reasons; a session tells whose it is.
+//! Promise: a listener that requires client certificates accepts valid ones, and rejects untrusted, revoked and missing
+//! ones with a close reason. A session shows its client's identity.
 //!
 //! Needs tools: openssl.
 
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 const LABEL: &str = "behind-the-door";
 const NAME: &str = "door.example.test";
 
-/// An authority of the test's own, as files in one folder.
+/// A test CA, as files in one directory.
 struct Authority {
     folder: PathBuf,
     name: &'static str,
@@ -42,9 +42,9 @@ impl Authority {
             authority.file("index").display(),
             authority.file("number").display()
         );
-        std::fs::write(authority.file("cnf"), text).expect("it can be written");
-        std::fs::write(authority.file("index"), "").expect("it can be written");
-        std::fs::write(authority.file("number"), "01\n").expect("it can be written");
+        std::fs::write(authority.file("cnf"), text).expect("the file can be written");
+        std::fs::write(authority.file("index"), "").expect("the file can be written");
+        std::fs::write(authority.file("number"), "01\n").expect("the file can be written");
         authority
     }
 
@@ -53,10 +53,10 @@ impl Authority {
     }
 
     fn text(&self, extension: &str) -> String {
-        std::fs::read_to_string(self.file(extension)).expect("it was written")
+        std::fs::read_to_string(self.file(extension)).expect("the file exists")
     }
 
-    /// A certificate for a person, who has a SPIFFE identity as well.
+    /// Issues a client certificate with a SPIFFE ID.
     fn sign(&self, person: &str) -> Certificate {
         let path = |extension: &str| self.folder.join(format!("{}-{person}.{extension}", self.name));
         let made = Certificate {
@@ -67,7 +67,7 @@ impl Authority {
             path("ext"),
             format!("subjectAltName = URI:spiffe://example.test/{person}\n"),
         )
-        .expect("it can be written");
+        .expect("the file can be written");
         let mut request = program::command("openssl");
         request.args([
             "req",
@@ -91,7 +91,7 @@ impl Authority {
         made
     }
 
-    /// Revokes a certificate and writes the list.
+    /// Revokes a certificate and writes the CRL.
     fn revoke(&self, certificate: &Certificate) {
         let openssl = |arguments: &[&std::ffi::OsStr]| {
             let mut openssl = program::command("openssl");
@@ -109,7 +109,7 @@ impl Authority {
 }
 
 #[test]
-fn those_come_in_who_show_a_good_certificate() {
+fn only_valid_client_certificates_are_accepted() {
     let cluster = Cluster::start();
     let folder = cluster.directory();
     let (members, strangers) = (Authority::make(folder, "members"), Authority::make(folder, "strangers"));
@@ -122,21 +122,21 @@ fn those_come_in_who_show_a_good_certificate() {
     let [required, optional] = ports;
     for index in 0..cluster.size() {
         for version in ["-tls1_2", "-tls1_3"] {
-            let comes_in = |port, shown: Option<&Certificate>| {
+            let is_accepted = |port, shown: Option<&Certificate>| {
                 let mut client = dial(cluster.listener(index, port), version, shown);
                 outcome(&mut client)
             };
-            wait::until("a good certificate", || match comes_in(required, Some(&alice)) {
+            wait::until("a good certificate", || match is_accepted(required, Some(&alice)) {
                 true => Ok(()),
                 false => Err("it is refused".to_owned()),
             });
             for port in ports {
-                assert!(comes_in(port, Some(&alice)), "{version}");
-                assert!(!comes_in(port, Some(&mallory)), "revoked, {version}");
-                assert!(!comes_in(port, Some(&eve)), "of another authority, {version}");
+                assert!(is_accepted(port, Some(&alice)), "{version}");
+                assert!(!is_accepted(port, Some(&mallory)), "revoked, {version}");
+                assert!(!is_accepted(port, Some(&eve)), "of another authority, {version}");
             }
-            assert!(!comes_in(required, None), "none, {version}");
-            assert!(comes_in(optional, None), "none where it is optional, {version}");
+            assert!(!is_accepted(required, None), "none, {version}");
+            assert!(is_accepted(optional, None), "none where it is optional, {version}");
         }
     }
     for (reason, least) in [("no_client_certificate", 6.0), ("bad_client_certificate", 24.0)] {
@@ -149,11 +149,11 @@ fn those_come_in_who_show_a_good_certificate() {
     let shown = &session["status"]["clientCertificate"];
     assert_eq!(shown["subject"], "CN=alice,O=Example", "{session}");
     assert_eq!(shown["alternativeNames"], json!(["URI:spiffe://example.test/alice"]));
-    without_its_list(&cluster, &alice, required);
+    missing_crl_fails_closed(&cluster, &alice, required);
 }
 
-/// A list that is gone lets nobody in, and the policy says why.
-fn without_its_list(cluster: &Cluster, alice: &Certificate, required: u16) {
+/// Without its CRL the listener fails closed, and the policy says why.
+fn missing_crl_fails_closed(cluster: &Cluster, alice: &Certificate, required: u16) {
     let api = cluster.api(0);
     api.delete(&config_map("revoked", &json!({})));
     let policy = policy("required", &[], false);
@@ -176,10 +176,10 @@ fn without_its_list(cluster: &Cluster, alice: &Certificate, required: u16) {
             _ => Err(found.to_string()),
         }
     });
-    wait::until("nobody to come in", || {
+    wait::until("every client is rejected", || {
         let mut client = dial(cluster.listener(0, required), "-tls1_3", Some(alice));
         if outcome(&mut client) {
-            Err("alice does".to_owned())
+            Err("alice is accepted".to_owned())
         } else {
             Ok(())
         }
@@ -211,7 +211,7 @@ fn policy(listener: &str, crls: &[&str], optional: bool) -> Value {
 fn configure(cluster: &Cluster, members: &Authority, endpoint: SocketAddr, ports: [u16; 2]) {
     let api = cluster.api(0);
     let server = Certificate::make(cluster.directory(), NAME);
-    let read = |path: &Path| std::fs::read_to_string(path).expect("it was made");
+    let read = |path: &Path| std::fs::read_to_string(path).expect("the file exists");
     api.apply(&json!({
         "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
         "metadata": {"name": "door", "namespace": manifest::NAMESPACE},
@@ -258,9 +258,9 @@ fn dial(listener: SocketAddr, version: &str, shown: Option<&Certificate>) -> Pro
     Process::start(program::find("openssl"), arguments)
 }
 
-/// Whether the endpoint greets; the handshake alone does not tell, since in TLS 1.3 a client is done before it is judged.
+/// Whether the endpoint's label arrives. In TLS 1.3 a client finishes the handshake before its certificate is verified.
 fn outcome(client: &mut Process) -> bool {
-    wait::until("a greeting or an end", || {
+    wait::until("the label or a close", || {
         let over = client.exited().is_some();
         let said = client.output();
         let greeted = said.iter().any(|line| line == LABEL);
@@ -272,7 +272,7 @@ fn outcome(client: &mut Process) -> bool {
     })
 }
 
-/// A session of the listener that requires a certificate, as the API tells of it alone.
+/// Gets a session of the listener that requires a certificate; lists omit the certificate.
 fn session_of(cluster: &Cluster) -> Value {
     wait::until("the session of alice", || {
         let path = "/apis/guideway.dev/v1alpha1";

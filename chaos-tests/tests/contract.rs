@@ -1,5 +1,5 @@
-//! Promise: what a condition says of a UDPRoute or TLSRoute is what its traffic meets: invalid shares, ports that two want,
-//! parents that do not match, names that do not intersect, and grants that are taken back.
+//! Promise: the traffic of UDPRoutes and TLSRoutes matches their conditions: invalid backendRefs, port conflicts,
+//! unmatched parents and hostnames, and revoked ReferenceGrants.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use serde_json::{Value, json};
 
-/// A fifth of so many has a standard deviation of one point: ±5 is never luck.
+/// A 20 % share of these has a standard deviation of one point, so ±5 is safe.
 const CLIENTS: usize = 1_500;
 const VALID_PERCENT: f64 = 20.0;
 const DROPPED: &str = "guideway_dataplane_datagrams_dropped_total";
@@ -31,8 +31,8 @@ fn conditions_and_traffic_agree() {
     invalid_shares_of_udp_are_dropped(&cluster);
     invalid_shares_of_tls_are_rejected(&cluster);
     parents_that_do_not_match(&cluster);
-    ports_that_two_want(&cluster);
-    grants_are_taken_back(&cluster, &endpoint, &mirror);
+    port_conflicts(&cluster);
+    revoked_grants(&cluster, &endpoint, &mirror);
 }
 
 fn invalid_shares_of_udp_are_dropped(cluster: &Cluster) {
@@ -58,8 +58,8 @@ fn invalid_shares_of_udp_are_dropped(cluster: &Cluster) {
         .map(|number| {
             let listener = cluster.listener(number % cluster.size(), port);
             let client = datagrams::client(listener, cluster.addresses().client(0)).expect("a socket");
-            client.set_nonblocking(true).expect("it can be set");
-            client.send(b"share").expect("there is room");
+            client.set_nonblocking(true).expect("the socket option can be set");
+            client.send(b"share").expect("the send buffer has room");
             client
         })
         .collect();
@@ -143,7 +143,7 @@ fn parents_that_do_not_match(cluster: &Cluster) {
     }
 }
 
-fn ports_that_two_want(cluster: &Cluster) {
+fn port_conflicts(cluster: &Cluster) {
     let (api, port) = (cluster.api(0), cluster.free_port());
     let older = udp_gateway("older", port);
     api.apply(&older);
@@ -155,7 +155,7 @@ fn ports_that_two_want(cluster: &Cluster) {
     wait_listener(cluster, &younger, 0, ("Accepted", "False", "ProtocolConflict"));
     wait_echo(cluster, port);
 
-    // Within one Gateway no one wins.
+    // Within one Gateway, both conflicting listeners are rejected.
     let shared = cluster.free_port();
     let both = manifest::gateway_with(
         "both",
@@ -174,7 +174,7 @@ fn ports_that_two_want(cluster: &Cluster) {
     assert_eq!(answer.expect("an answer"), Answer::Refused);
 }
 
-fn grants_are_taken_back(cluster: &Cluster, endpoint: &Endpoint, mirror: &DatagramEndpoint) {
+fn revoked_grants(cluster: &Cluster, endpoint: &Endpoint, mirror: &DatagramEndpoint) {
     let (api, ports) = (cluster.api(0), [cluster.free_port(), cluster.free_port()]);
     api.apply(&manifest::namespace("other"));
     let [udp, tls] = [
@@ -187,7 +187,7 @@ fn grants_are_taken_back(cluster: &Cluster, endpoint: &Endpoint, mirror: &Datagr
     for route in &mut routes {
         route["spec"]["rules"][0]["backendRefs"][0]["namespace"] = json!("other");
     }
-    // A session or flow that chooses the one which does not speak its protocol goes on to the other.
+    // A session that selects the endpoint of the other protocol is redispatched.
     let mut far = manifest::backend("far", &[endpoint.address(), mirror.address()]);
     far["metadata"]["namespace"] = json!("other");
     let grant = json!({
@@ -292,7 +292,7 @@ fn wait_echo(cluster: &Cluster, port: u16) {
     }
 }
 
-/// Waits until every node answers so to a client that asks for `name`.
+/// Waits until the SNI `name` gets this result on every node.
 fn wait_named(cluster: &Cluster, port: u16, name: &str, wanted: &Answer) {
     for index in 0..cluster.size() {
         let listener = cluster.listener(index, port);
@@ -320,7 +320,7 @@ fn wait_listener(cluster: &Cluster, gateway: &Value, index: usize, (kind, status
     });
 }
 
-/// Sends a ClientHello for `name` and tells whose greeting comes back; endpoints greet before they have read it.
+/// Sends a ClientHello for `name` and reads the label, which endpoints send before they read.
 fn ask_by_name(listener: SocketAddr, name: &str) -> Answer {
     let mut stream = match TcpStream::connect(listener) {
         Ok(stream) => stream,
@@ -328,7 +328,7 @@ fn ask_by_name(listener: SocketAddr, name: &str) -> Answer {
     };
     stream
         .set_read_timeout(Some(Duration::from_secs(30)))
-        .expect("it is not zero");
+        .expect("the timeout is not zero");
     if stream.write_all(&client_hello(name)).is_err() {
         return Answer::Rejected;
     }
@@ -354,6 +354,6 @@ fn client_hello(name: &str) -> Vec<u8> {
     let name = ServerName::try_from(name.to_owned()).expect("a DNS name");
     let mut connection = ClientConnection::new(Arc::new(config), name).expect("a connection");
     let mut hello = Vec::new();
-    connection.write_tls(&mut hello).expect("a vector takes everything");
+    connection.write_tls(&mut hello).expect("writing to a vector succeeds");
     hello
 }

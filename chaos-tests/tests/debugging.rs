@@ -1,4 +1,4 @@
-//! Promise: the commands of docs/debugging.md run as they stand, and tell what the page says they tell.
+//! Promise: the commands in docs/debugging.md run unchanged, and print what the page describes.
 //!
 //! Needs root, which captures packets, kubectl and the tools: nc, curl, openssl, ss, tcpdump.
 
@@ -18,7 +18,7 @@ use serde_json::json;
 const NAME: &str = "shop.example.com";
 
 #[test]
-fn the_commands_of_the_page_run() {
+fn debugging_guide_commands_work() {
     let cluster = Cluster::start();
     let host = |number| cluster.addresses().endpoint(number);
     let ports = [cluster.free_port(), cluster.free_port()];
@@ -53,7 +53,7 @@ fn the_commands_of_the_page_run() {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _done = StopOnDrop(&done);
-        // What tcpdump waits for.
+        // Traffic for tcpdump.
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
                 traffic::ask(listener, cluster.addresses().client(1)).ok();
@@ -81,7 +81,7 @@ fn the_commands_of_the_page_run() {
         .expect_err("a port without a listener is refused");
 }
 
-/// What each command is on the page for.
+/// Checks a command's output.
 fn check(block: &Block, printed: &str, port: u16) {
     let port = format!(":{port}");
     let expected: &[&str] = match block.text.split_whitespace().next().unwrap_or_default() {

@@ -7,7 +7,7 @@ use guideway_chaos_tests::{binary, program, repository, wait};
 use rustix::process::Signal;
 
 #[test]
-fn the_printed_command_cuts_the_power_and_the_download_goes_on() {
+fn download_survives_the_power_cut() {
     let (guideway, script) = (binary::guideway(), repository::root().join("scripts/demo-lab.sh"));
     let mut lab = Process::start(
         "env",

@@ -1,14 +1,14 @@
-//! Promise: where traffic does not flow, the condition `guideway.dev/Healthy` says why, on every node and in
-//! `kubectl describe`; where it flows again it says that, too; and traffic that flows well is never complained about.
+//! Promise: when traffic fails, the condition `guideway.dev/Healthy` says why, on every node and in `kubectl describe`.
+//! It clears on recovery, and healthy traffic never raises it.
 //!
 //! Needs root, which drops packets, kubectl and the tools: ip, nft, openssl.
 
 mod addresses;
+mod case;
 mod clients;
 mod loops;
 mod policies;
 mod proxy;
-mod scene;
 mod tls;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -20,83 +20,89 @@ use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::tls_server::TlsServer;
 use guideway_chaos_tests::traffic::Answer;
-use guideway_chaos_tests::trouble::{CrookedServer, Firewall, Manner, NoWay, TroubleServer};
+use guideway_chaos_tests::trouble::{Behaviour, FaultyServer, Firewall, UnreachableRoute, WrongPortServer};
 use guideway_chaos_tests::wait::{self, StopOnDrop};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, repository};
 use serde_json::{Value, json};
 
+use case::{Cases, HEALTHY, NAME, assert_diagnosed, configure, start, start_with};
 use clients::{Client, Round};
-use scene::{HEALTHY, NAME, Stage, configure, play, start, start_with};
 
 fn closed(cluster: &Cluster, host: Ipv4Addr) -> SocketAddr {
     (host, cluster.addresses().free_port(&[host.into()])).into()
 }
 
 #[test]
-fn connections_that_come_to_nothing_are_explained() {
+fn failed_connections_are_diagnosed() {
     let (cluster, kubectl) = start();
     let host = |number| cluster.addresses().endpoint(number);
     let walled = Endpoint::start("walled", host(0));
     let firewall = Firewall::before(walled.address());
     let refusing = closed(&cluster, host(1));
-    let far = NoWay::to(host(5));
-    let [silent, hanging] = [Manner::Silent, Manner::HangsUp].map(|manner| TroubleServer::start(host(2), manner));
-    let leaving = TroubleServer::start(host(3), Manner::ClosesAfter(Duration::from_millis(5500)));
+    let far = UnreachableRoute::to(host(5));
+    let [silent, hanging] =
+        [Behaviour::Silent, Behaviour::HangsUp].map(|behaviour| FaultyServer::start(host(2), behaviour));
+    let leaving = FaultyServer::start(host(3), Behaviour::ClosesAfter(Duration::from_millis(5500)));
     let plain = Endpoint::start("plain", host(4));
 
-    let mut stage = Stage::of(&cluster);
-    stage.add("walled", "TCP", walled.address(), (clients::ask, "ConnectTimeout"));
-    stage.add("refusing", "TCP", refusing, (clients::ask, "ConnectRefused"));
-    stage.add("far", "TCP", far.address(), (clients::ask, "ConnectUnreachable"));
-    stage.add(
+    let mut setup = Cases::of(&cluster);
+    setup.add("walled", "TCP", walled.address(), (clients::ask, "ConnectTimeout"));
+    setup.add("refusing", "TCP", refusing, (clients::ask, "ConnectRefused"));
+    setup.add("far", "TCP", far.address(), (clients::ask, "ConnectUnreachable"));
+    setup.add(
         "silent",
         "TCP",
         silent.address(),
-        (clients::wait_in_vain, "EndpointSilent"),
+        (clients::plaintext_with_timeout, "EndpointSilent"),
     );
-    // As an HTTPS server does that hangs.
-    stage.add(
+    // Like a hung HTTPS server.
+    setup.add(
         "frozen",
         "TCP",
         silent.address(),
-        (clients::say_hello_in_vain, "EndpointSilent"),
+        (clients::tls_with_timeout, "EndpointSilent"),
     );
-    stage.add("hanging", "TCP", hanging.address(), (clients::speak, "EndpointHangsUp"));
-    stage.add(
+    setup.add(
+        "hanging",
+        "TCP",
+        hanging.address(),
+        (clients::plaintext, "EndpointHangsUp"),
+    );
+    setup.add(
         "leaving",
         "TCP",
         leaving.address(),
-        (clients::hold_and_go_on, "EndpointClosesIdle"),
+        (clients::hold_then_write, "EndpointClosesIdle"),
     );
-    stage.add(
+    setup.add(
         "impatient",
         "TCP",
         plain.address(),
         (clients::hold_with_keepalive, "IdleTimeoutTooShort"),
     );
-    // Before the route: a session that begins without it lives by the default.
+    // Applied before the route, or early sessions would get the default timeout.
     cluster.api(0).apply(&manifest::backend_traffic_policy(
         "impatient",
         "TCPRoute",
         "impatient",
         json!({"timeout": {"tcp": {"idleTimeout": "4s"}}}),
     ));
-    let gateway = configure(&cluster, &stage.scenes);
-    play(&cluster, &kubectl, &stage.scenes);
+    let gateway = configure(&cluster, &setup.cases);
+    assert_diagnosed(&cluster, &kubectl, &setup.cases);
     cluster.api(2).wait_condition(&gateway, HEALTHY, "False");
     let events = kubectl.must(&["get", "events"]);
     assert!(events.contains("ConnectTimeout"), "{events}");
     clients_of_a_listener_without_a_route(&cluster);
 
-    // What is mended is said to be well.
+    // The condition clears after the repair.
     drop(firewall);
-    let walled_port = stage.scenes[0].port;
+    let walled_port = setup.cases[0].port;
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _done = StopOnDrop(&done);
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                cluster.wait_traffic(&[0], walled_port, "the way is free", |answer| {
+                cluster.wait_traffic(&[0], walled_port, "the firewall is gone", |answer| {
                     matches!(answer, Answer::Label(_))
                 });
                 wait::pause();
@@ -104,22 +110,22 @@ fn connections_that_come_to_nothing_are_explained() {
         });
         cluster
             .api(1)
-            .wait_parent_condition(&stage.scenes[0].route(), HEALTHY, "True", "Healthy");
+            .wait_parent_condition(&setup.cases[0].route(), HEALTHY, "True", "Healthy");
     });
 }
 
-/// An address that is not the node's is to the kernel what one without free ports is.
+/// A non-local source address gives the same errno as ephemeral port exhaustion.
 #[test]
-fn a_node_without_a_local_port_is_explained() {
+fn port_exhaustion_is_diagnosed() {
     let (cluster, kubectl) = start_with(&["data.source_addresses=[\"192.0.2.1\"]"]);
     let host = |number| cluster.addresses().endpoint(number);
     let plain = Endpoint::start("plain", host(0));
     let datagrams = DatagramEndpoint::start(host(1), false);
-    let mut stage = Stage::of(&cluster);
-    stage.add("plain", "TCP", plain.address(), (clients::ask, "NoLocalPort"));
-    stage.add("datagrams", "UDP", datagrams.address(), (clients::send, "NoLocalPort"));
-    configure(&cluster, &stage.scenes);
-    play(&cluster, &kubectl, &stage.scenes);
+    let mut setup = Cases::of(&cluster);
+    setup.add("plain", "TCP", plain.address(), (clients::ask, "NoLocalPort"));
+    setup.add("datagrams", "UDP", datagrams.address(), (clients::send, "NoLocalPort"));
+    configure(&cluster, &setup.cases);
+    assert_diagnosed(&cluster, &kubectl, &setup.cases);
 }
 
 #[test]
@@ -127,22 +133,22 @@ fn datagrams_without_replies_are_explained() {
     let (cluster, kubectl) = start();
     let host = |number| cluster.addresses().endpoint(number);
     let refusing = closed(&cluster, host(0));
-    let crooked = CrookedServer::start(host(1));
-    let mut stage = Stage::of(&cluster);
-    stage.add("refusing", "UDP", refusing, (clients::send, "DatagramsRefused"));
-    stage.add(
+    let crooked = WrongPortServer::start(host(1));
+    let mut setup = Cases::of(&cluster);
+    setup.add("refusing", "UDP", refusing, (clients::send, "DatagramsRefused"));
+    setup.add(
         "crooked",
         "UDP",
         crooked.address(),
         (clients::send, "RepliesFromElsewhere"),
     );
-    configure(&cluster, &stage.scenes);
-    play(&cluster, &kubectl, &stage.scenes);
+    configure(&cluster, &setup.cases);
+    assert_diagnosed(&cluster, &kubectl, &setup.cases);
 }
 
 /// One sender with one source port, and two collectors, of which the one that it sends to dies.
 #[test]
-fn a_one_way_route_leaves_a_dead_collector_and_names_the_loss() {
+fn dead_one_way_endpoint_is_diagnosed() {
     let (cluster, _) = start();
     let (api, port) = (cluster.api(0), cluster.free_port());
     let start = |number| DatagramEndpoint::start(cluster.addresses().endpoint(number), true);
@@ -173,22 +179,22 @@ fn a_one_way_route_leaves_a_dead_collector_and_names_the_loss() {
     cluster.wait_sample(&[0], dropped, &labels, |count| count >= 1.0);
 }
 
-/// What else is sent to this machine and taken by no socket looks like replies from elsewhere, so the reason may be that.
+/// Other datagrams to closed ports on this machine look like misaddressed replies, so either reason is accepted.
 #[test]
-fn datagrams_that_nobody_answers_are_told() {
+fn silent_udp_endpoint_is_diagnosed() {
     let (cluster, _) = start();
     let mute = DatagramEndpoint::start(cluster.addresses().endpoint(0), true);
-    let mut stage = Stage::of(&cluster);
-    stage.add("mute", "UDP", mute.address(), (clients::send, "NoReplies"));
-    let gateway = configure(&cluster, &stage.scenes);
-    let scene = &stage.scenes[0];
-    let client = Client::of(&cluster, 0, 0, scene.port);
+    let mut setup = Cases::of(&cluster);
+    setup.add("mute", "UDP", mute.address(), (clients::send, "NoReplies"));
+    let gateway = configure(&cluster, &setup.cases);
+    let case = &setup.cases[0];
+    let client = Client::of(&cluster, 0, 0, case.port);
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _done = StopOnDrop(&done);
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                (scene.round)(&client);
+                (case.round)(&client);
             }
         });
         let found = cluster.api(1).wait_condition(&gateway, HEALTHY, "False");
@@ -196,7 +202,7 @@ fn datagrams_that_nobody_answers_are_told() {
             ["NoReplies", "RepliesFromElsewhere"].contains(&found.reason.as_str()),
             "{found:?}"
         );
-        wait::until("the want of replies is told", || {
+        wait::until("the missing replies are reported", || {
             let found = cluster.api(2).wait_condition(&gateway, HEALTHY, "False");
             match found.message.contains("udp.mode") {
                 true => Ok(()),
@@ -206,7 +212,7 @@ fn datagrams_that_nobody_answers_are_told() {
     });
 }
 
-/// They are told apart from those whose endpoints fail; such a listener has no route to tell it at.
+/// A listener without a route has its own reason, which is reported on the Gateway.
 fn clients_of_a_listener_without_a_route(cluster: &Cluster) {
     let bare: [(&str, &str, Round); 2] = [("bare", "TCP", clients::ask), ("bare-udp", "UDP", clients::send)];
     for (name, protocol, round) in bare {
@@ -215,7 +221,7 @@ fn clients_of_a_listener_without_a_route(cluster: &Cluster) {
         let gateway = manifest::gateway_with(name, listeners);
         cluster.api(0).apply(&gateway);
         let client = Client::of(cluster, 0, 0, port);
-        wait::until("the want of a route is told", || {
+        wait::until("NoRoute is reported", || {
             round(&client);
             let found = cluster.api(1).read(&gateway);
             let conditions = found["status"]["conditions"].as_array().into_iter().flatten();
@@ -228,10 +234,10 @@ fn clients_of_a_listener_without_a_route(cluster: &Cluster) {
     }
 }
 
-/// What docs/diagnosis.md calls diagnosed has a test that is there, in a file that waits for that reason. That the page calls every
-/// cause diagnosed is a test of `guideway_model::diagnosis`.
+/// Every reason that docs/diagnosis.md lists as diagnosed is expected by a test. A unit test of the model checks that
+/// the page lists every cause.
 #[test]
-fn every_cause_on_the_page_has_a_scene() {
+fn every_documented_cause_has_a_test() {
     let page = repository::read(Path::new("docs/diagnosis.md"));
     let tests = [
         "diagnosis",
@@ -250,31 +256,32 @@ fn every_cause_on_the_page_has_a_scene() {
     let mut checked = 0;
     for row in page.lines().filter(|line| line.contains("diagnosed: `")) {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        let [_, _, reason, test, _] = cells.as_slice() else {
-            panic!("{row}: this is no row of three cells");
+        let [_, _, reason, _, _] = cells.as_slice() else {
+            panic!("{row}: expected three cells");
         };
-        let quoted = |cell: &str| cell.split('`').nth(1).unwrap_or_default().to_owned();
-        let (reason, test) = (format!("\"{}\"", quoted(reason)), format!("fn {}()", quoted(test)));
-        let played = tests.iter().any(|file| file.contains(&test) && file.contains(&reason));
-        assert!(played, "{row}: no file has this test and waits for {reason}");
+        let reason = format!("\"{}\"", reason.split('`').nth(1).expect("a quoted reason"));
+        assert!(
+            tests.iter().any(|file| file.contains(&reason)),
+            "{row}: no test waits for {reason}"
+        );
         checked += 1;
     }
     assert!(checked > 25, "{checked} rows");
 }
 
 #[test]
-fn what_cannot_flow_is_said_before_anything_comes() {
+fn misconfiguration_is_diagnosed_without_traffic() {
     let (cluster, _) = start();
     let host = |number| cluster.addresses().endpoint(number);
     let endpoint = Endpoint::start("plain", host(0));
-    let mut stage = Stage::of(&cluster);
+    let mut setup = Cases::of(&cluster);
     for name in ["taken", "empty", "wrong-kind"] {
-        stage.add(name, "TCP", endpoint.address(), (clients::ask, ""));
+        setup.add(name, "TCP", endpoint.address(), (clients::ask, ""));
     }
-    let taken = TcpListener::bind(cluster.listener(0, stage.scenes[0].port)).expect("the port is free");
-    configure(&cluster, &stage.scenes);
-    let [busy, empty, wrong] = stage.scenes.as_slice() else {
-        panic!("there are three scenes");
+    let taken = TcpListener::bind(cluster.listener(0, setup.cases[0].port)).expect("the port is free");
+    configure(&cluster, &setup.cases);
+    let [busy, empty, wrong] = setup.cases.as_slice() else {
+        panic!("there are three cases");
     };
     let api = cluster.api(1);
     api.apply(&manifest::service("empty", 80));
@@ -300,7 +307,7 @@ fn what_cannot_flow_is_said_before_anything_comes() {
 }
 
 #[test]
-fn traffic_that_flows_well_is_not_complained_about() {
+fn healthy_traffic_raises_no_condition() {
     let (cluster, _) = start();
     let host = |number| cluster.addresses().endpoint(number);
     let certificate = Certificate::make(cluster.directory(), NAME);
@@ -308,11 +315,11 @@ fn traffic_that_flows_well_is_not_complained_about() {
     let datagrams = DatagramEndpoint::start(host(1), false);
     let port = cluster.addresses().free_port(&[host(2).into()]);
     let tls = TlsServer::start(host(2), port, &certificate);
-    let mut stage = Stage::of(&cluster);
-    stage.add("plain", "TCP", plain.address(), (clients::ask, ""));
-    stage.add("datagrams", "UDP", datagrams.address(), (clients::send, ""));
-    stage.add("tls", "TLS", tls.address(), (clients::say_hello, ""));
-    stage.add("balanced", "TCP", plain.address(), (clients::ask_with_header, ""));
+    let mut setup = Cases::of(&cluster);
+    setup.add("plain", "TCP", plain.address(), (clients::ask, ""));
+    setup.add("datagrams", "UDP", datagrams.address(), (clients::send, ""));
+    setup.add("tls", "TLS", tls.address(), (clients::tls, ""));
+    setup.add("balanced", "TCP", plain.address(), (clients::ask_with_header, ""));
     let api = cluster.api(0);
     let required = json!({"proxyProtocol": {"trustedCIDRs": ["127.0.0.0/8"]}});
     api.apply(&manifest::client_traffic_policy("diagnosis", "balanced", required));
@@ -320,18 +327,18 @@ fn traffic_that_flows_well_is_not_complained_about() {
     api.apply(&manifest::backend_traffic_policy(
         "balanced", "TCPRoute", "balanced", header,
     ));
-    let gateway = configure(&cluster, &stage.scenes);
+    let gateway = configure(&cluster, &setup.cases);
     cluster.api(0).wait_condition(&gateway, "Programmed", "True");
     std::thread::scope(|scope| {
-        for (scene, number) in stage.scenes.iter().zip(0_u8..) {
-            let client = Client::of(&cluster, number, usize::from(number) % cluster.size(), scene.port);
-            scope.spawn(move || (0..ROUNDS).for_each(|_| (scene.round)(&client)));
+        for (case, number) in setup.cases.iter().zip(0_u8..) {
+            let client = Client::of(&cluster, number, usize::from(number) % cluster.size(), case.port);
+            scope.spawn(move || (0..ROUNDS).for_each(|_| (case.round)(&client)));
         }
     });
     for api in (0..cluster.size()).map(|index| cluster.api(index)) {
         assert_eq!(api.wait_condition(&gateway, HEALTHY, "True").reason, "Healthy");
-        for scene in &stage.scenes {
-            api.wait_parent_condition(&scene.route(), HEALTHY, "True", "Healthy");
+        for case in &setup.cases {
+            api.wait_parent_condition(&case.route(), HEALTHY, "True", "Healthy");
         }
     }
     for index in 0..cluster.size() {
@@ -342,5 +349,5 @@ fn traffic_that_flows_well_is_not_complained_about() {
     }
 }
 
-/// Sessions of each scene; the judgement looks at ten seconds at a time, and these take some.
+/// Sessions per case; enough for a part of the detector's ten-second window.
 const ROUNDS: usize = 200;

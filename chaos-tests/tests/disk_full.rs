@@ -1,7 +1,7 @@
-//! Promise: a full disk stops writes with a clear error, and nothing else: traffic goes on, endpoints that fail are left, and when
-//! there is space again writes go on by themselves. Needs root, to mount small file systems.
+//! Promise: a full disk stops only writes, with a clear error. Traffic and health checks continue, and writes resume
+//! when space is freed. Needs root, to mount small file systems.
 //!
-//! See docs/correctness.md: proposals are refused below a free-space mark, followers included.
+//! Proposals are refused when any node, including a follower, is below the free-space threshold.
 
 use std::path::Path;
 
@@ -10,13 +10,13 @@ use guideway_chaos_tests::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, wait};
 use serde_json::json;
 
-/// Room for the free-space mark, the ballast and the store, and little more.
+/// Just enough for the free-space threshold, the ballast and the store.
 const MEBIBYTES: u32 = 160;
 
 #[test]
 fn a_full_disk_stops_writes_and_nothing_else() {
-    // Dropped in reverse: first the nodes end, then their disks go, then the folder.
-    let directory = tempfile::tempdir().expect("a temporary folder can be made");
+    // Dropped in reverse: first the nodes end, then their disks go, then the directory.
+    let directory = tempfile::tempdir().expect("a temporary directory can be made");
     let disks = disks(directory.path());
     let cluster = Cluster::start_in(directory.path());
     let endpoint = Endpoint::start("steady", cluster.addresses().endpoint(0));
@@ -74,8 +74,8 @@ fn a_full_disk_stops_writes_and_nothing_else() {
 }
 
 #[test]
-fn endpoints_fail_and_come_back_while_a_disk_is_full() {
-    let directory = tempfile::tempdir().expect("a temporary folder can be made");
+fn health_checks_work_with_a_full_disk() {
+    let directory = tempfile::tempdir().expect("a temporary directory can be made");
     let disks = disks(directory.path());
     let cluster = Cluster::start_in(directory.path());
     let steady = Endpoint::start("steady", cluster.addresses().endpoint(0));
@@ -130,8 +130,8 @@ fn refused(cluster: &Cluster, index: usize, what: &str) -> String {
             .create(&manifest::service(&name, 80))
             .map_err(|error| error.to_string())?;
         match answer.status {
-            // Or one of that name was before.
-            201 | 409 => Err("it was taken".to_owned()),
+            // 409: an earlier call created this name.
+            201 | 409 => Err("the write was accepted".to_owned()),
             507 => Ok(answer.json()["message"].as_str().unwrap_or_default().to_owned()),
             500..=599 => Err(answer.text()),
             status => panic!("{what}: refused with {status}: {}", answer.text()),

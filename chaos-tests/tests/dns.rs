@@ -1,4 +1,4 @@
-//! Promise: DNS works by UDP and by TCP on one port; flows end as their policy says; ten thousand clients at once have a
+//! Promise: DNS works over UDP and TCP on one port, flows end as their policy says, and 10 000 concurrent clients get a
 //! flow each.
 //!
 //! Needs BIND: named and dig, as Debian packages them.
@@ -15,8 +15,8 @@ const NODES: [usize; 3] = [0, 1, 2];
 const CLOSED: &str = "guideway_dataplane_sessions_closed_total";
 const ACTIVE: &str = "guideway_dataplane_sessions_active";
 
-/// Clients of the crowd; each has a socket here, and two in nodes and server.
-const CROWD: usize = 10_000;
+/// Concurrent clients, each with its own socket.
+const CLIENTS: usize = 10_000;
 
 #[test]
 fn dns_by_udp_and_tcp_on_one_port() {
@@ -47,11 +47,11 @@ fn dns_by_udp_and_tcp_on_one_port() {
         assert!(whole.contains(&"x".repeat(200)), "{whole}");
     }
 
-    // Resolvers take a new port for each question, so the first question after the change is answered anew.
+    // Each query has a new source port, so it is a new flow and reaches the new server.
     api.apply(&manifest::backend("dns", &[servers[1].address()]));
     everywhere(&cluster, port, "second");
-    crowd(&cluster, &servers[1]);
-    flows_end_as_told(&cluster);
+    many_clients(&cluster, &servers[1]);
+    flows_follow_their_policy(&cluster);
 }
 
 fn everywhere(cluster: &Cluster, port: u16, label: &str) {
@@ -59,8 +59,8 @@ fn everywhere(cluster: &Cluster, port: u16, label: &str) {
         let listener = cluster.listener(index, port);
         for transport in ["+notcp", "+tcp"] {
             wait::until(&format!("{label} answers through {listener} {transport}"), || {
-                let question = ["who.example.test", "TXT", "+time=1", "+tries=2", transport];
-                let answer = dig(listener, &question)?;
+                let query = ["who.example.test", "TXT", "+time=1", "+tries=2", transport];
+                let answer = dig(listener, &query)?;
                 if answer.contains(&format!("\"{label}\"")) {
                     Ok(())
                 } else {
@@ -71,8 +71,8 @@ fn everywhere(cluster: &Cluster, port: u16, label: &str) {
     }
 }
 
-/// Ten thousand clients ask, and all their flows are there at once.
-fn crowd(cluster: &Cluster, server: &Named) {
+/// Checks that 10 000 flows are active at once.
+fn many_clients(cluster: &Cluster, server: &Named) {
     descriptors::allow_all();
     let port = cluster.free_port();
     route(
@@ -86,7 +86,7 @@ fn crowd(cluster: &Cluster, server: &Named) {
         let clients = NODES.map(|index| {
             scope.spawn(move || -> Vec<UdpSocket> {
                 let listener = cluster.listener(index, port);
-                let numbers = (0..CROWD).filter(|number| number % NODES.len() == index);
+                let numbers = (0..CLIENTS).filter(|number| number % NODES.len() == index);
                 numbers.map(|number| ask_www(cluster, listener, number)).collect()
             })
         });
@@ -95,43 +95,43 @@ fn crowd(cluster: &Cluster, server: &Named) {
             .flat_map(|client| client.join().expect("no client fails"))
             .collect()
     });
-    assert_eq!(sockets.len(), CROWD);
+    assert_eq!(sockets.len(), CLIENTS);
     let labels = [("listener", "crowd")];
-    cluster.wait_sample(&NODES, ACTIVE, &labels, |flows| flows == CROWD as f64);
+    cluster.wait_sample(&NODES, ACTIVE, &labels, |flows| flows == CLIENTS as f64);
     // Each flow still works, and it is the same one.
     for (number, socket) in sockets.iter().enumerate().step_by(100) {
-        let question = question(number);
-        datagrams::ask(socket, &question, |answer| is_answer(answer, &question)).expect("an answer");
+        let query = query(number);
+        datagrams::ask(socket, &query, |answer| is_answer(answer, &query)).expect("an answer");
     }
     let now = cluster.sample(&NODES, ACTIVE, &labels);
-    assert_eq!(now, CROWD as f64, "a second question makes no second flow");
+    assert_eq!(now, CLIENTS as f64, "a second query reuses the flow");
 }
 
 fn ask_www(cluster: &Cluster, listener: SocketAddr, number: usize) -> UdpSocket {
     let host = u8::try_from(number % 40).expect("less than 40");
     let socket = datagrams::client(listener, cluster.addresses().client(host)).expect("a socket");
-    let question = question(number);
-    datagrams::ask(&socket, &question, |answer| is_answer(answer, &question))
+    let query = query(number);
+    datagrams::ask(&socket, &query, |answer| is_answer(answer, &query))
         .unwrap_or_else(|problem| panic!("client {number} of {listener}: {problem}"));
     socket
 }
 
-/// A question for the address of www.example.test (RFC 1035, section 4.1), with a number of its own.
-fn question(number: usize) -> Vec<u8> {
-    let id = u16::try_from(number % 65_536).expect("it was made to fit");
+/// An A query for www.example.test (RFC 1035, section 4.1) with this ID.
+fn query(number: usize) -> Vec<u8> {
+    let id = u16::try_from(number % 65_536).expect("below 65 536");
     let mut bytes = id.to_be_bytes().to_vec();
     bytes.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
     bytes.extend(b"\x03www\x07example\x04test\x00\x00\x01\x00\x01");
     bytes
 }
 
-/// The same number, a response without error, with an answer in it.
-fn is_answer(answer: &[u8], question: &[u8]) -> bool {
-    answer.len() > question.len() && answer[..2] == question[..2] && answer[2] & 0x80 != 0 && answer[3] & 0x0f == 0
+/// Whether this is a NOERROR response with the query's ID and an answer.
+fn is_answer(answer: &[u8], query: &[u8]) -> bool {
+    answer.len() > query.len() && answer[..2] == query[..2] && answer[2] & 0x80 != 0 && answer[3] & 0x0f == 0
 }
 
 /// Idle timeout, expected replies and one-way mode, each on a listener of its own.
-fn flows_end_as_told(cluster: &Cluster) {
+fn flows_follow_their_policy(cluster: &Cluster) {
     let echo = DatagramEndpoint::start(cluster.addresses().endpoint(2), false);
     let modes = [
         ("idle", json!({"idleTimeout": "1s"}), "idle_timeout"),
@@ -173,7 +173,7 @@ fn flows_end_as_told(cluster: &Cluster) {
         wait::until(&format!("datagrams of {name} flows arrive"), || {
             rounds += 1;
             for (number, client) in clients.iter().enumerate() {
-                // Not all need arrive; those that do are counted where they arrive.
+                // Losses are fine: the endpoint counts distinct datagrams.
                 client.send(format!("{number}").as_bytes()).ok();
             }
             let arrived = living.received().len();

@@ -1,4 +1,4 @@
-//! Promise: every manifest in the documents is accepted as it stands, and what it asks for is in force.
+//! Promise: every manifest in the documentation is accepted unchanged, and takes effect.
 //!
 //! Needs root, which binds low ports, and kubectl, and the tools: ip.
 
@@ -13,7 +13,7 @@ use guideway_chaos_tests::{Cluster, repository, wait};
 use serde_json::Value;
 
 #[test]
-fn manifests_in_documents_are_in_force() {
+fn documented_manifests_take_effect() {
     // The pages have IPAddressPools, whose addresses must not be announced on the real network.
     let boxes = Boxes::make(1);
     boxes.enter(1);
@@ -59,11 +59,11 @@ fn apply(kubectl: &Kubectl, block: &Block, place: &str) {
     });
 }
 
-/// Whether the standard's conditions say that an object does what it asks for.
+/// Checks that an object's standard conditions are True.
 fn in_force(object: &Value) -> Result<(), String> {
     let generation = &object["metadata"]["generation"];
     let (conditions, wanted): (&Value, &[&str]) = match object["kind"].as_str().unwrap_or_default() {
-        // One machine has each address once, so only one of the nodes here can take an address of the page.
+        // The nodes share a host, so only one of them can bind the page's address.
         "Gateway" if object["spec"]["addresses"].is_array() => (&object["status"]["conditions"], &["Accepted"]),
         "Gateway" => (&object["status"]["conditions"], &["Accepted", "Programmed"]),
         "TCPRoute" | "UDPRoute" | "TLSRoute" => (

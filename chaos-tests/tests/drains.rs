@@ -1,5 +1,5 @@
-//! Promise: a drain is an object with progress: its deadline passes although the leader is lost, it can be cancelled, two of
-//! them run side by side, and it does not take the last endpoint unless it is told to.
+//! Promise: a drain reports progress, keeps its deadline through a leader loss, can be cancelled, runs concurrently
+//! with others, and takes the last endpoint only with `force`.
 //!
 //! See docs/sessions.md.
 
@@ -60,8 +60,8 @@ impl Site {
         })
     }
 
-    /// Waits until new sessions through a node reach these and no other. A drain changes no tables, so nothing says when each node
-    /// has it in force.
+    /// Waits until a node's new sessions reach exactly these endpoints. A drain changes no table, so no generation
+    /// shows when it takes effect.
     fn wait_answering(&self, cluster: &Cluster, index: usize, wanted: &[&str]) {
         wait::until(&format!("{wanted:?} answer through node {index}"), || {
             let found = self.answering(cluster, index);
@@ -106,12 +106,12 @@ fn phase(api: &Api, drain: &Value, wanted: &str) {
 }
 
 #[test]
-fn drains_end_are_cancelled_and_run_side_by_side() {
+fn drains_complete_cancel_and_overlap() {
     let mut cluster = Cluster::start();
     let site = Site::start(&cluster, 4);
     let api = cluster.api(0);
 
-    // Cancelled: the endpoint takes new sessions again, and its session never noticed.
+    // After a cancel, the endpoint takes new sessions again and its open session is intact.
     let mut held = site.session_to(&cluster, 1, 0);
     let cancelled = drain("cancelled", site.address(0), json!({}));
     api.apply(&cancelled);
@@ -124,7 +124,7 @@ fn drains_end_are_cancelled_and_run_side_by_side() {
     held.echo("after the drain was cancelled").expect("the session stays");
     drop(again);
 
-    // Two at once; the one without sessions is done at once.
+    // Two concurrent drains; the one without sessions completes immediately.
     let mut kept = site.session_to(&cluster, 0, 1);
     let one = drain("one", site.address(1), json!({}));
     let two = drain("two", site.address(2), json!({}));
@@ -173,7 +173,7 @@ fn drains_end_are_cancelled_and_run_side_by_side() {
     cluster.restart(leader);
 }
 
-/// UDP clients through every node, whose flows stay with an endpoint by their pins alone.
+/// UDP flows through every node, which only pins keep on their endpoint.
 struct Flows {
     old: DatagramEndpoint,
     new: DatagramEndpoint,
@@ -217,7 +217,7 @@ impl Flows {
         }
     }
 
-    /// Every client sends a word and waits for it.
+    /// Echoes `word` on every flow.
     fn ask(&self, word: &str) -> Result<(), String> {
         let is_echo = |answer: &[u8]| answer == word.as_bytes();
         let mut clients = self.clients.iter();
@@ -231,9 +231,9 @@ fn closed(cluster: &Cluster, reason: &str) -> f64 {
     cluster.sample(&NODES, metric, &[("reason", reason)])
 }
 
-/// Although their clients go on sending, and each flow has a pin that names the endpoint.
+/// The clients keep sending, and each flow is pinned to the drained endpoint.
 #[test]
-fn udp_flows_that_are_left_at_the_deadline_are_closed_in_pace_and_do_not_come_back() {
+fn deadline_closes_udp_flows_at_the_rate() {
     const FLOWS: usize = 24;
     const PACE: usize = 6;
     let cluster = Cluster::start();
@@ -272,9 +272,9 @@ fn udp_flows_that_are_left_at_the_deadline_are_closed_in_pace_and_do_not_come_ba
     );
 }
 
-/// Whoever waits for `Drained` stops the server then: no flow may be on its way there, neither before nor afterwards.
+/// Operators stop the server once it is `Drained`, so no flow may reach it from then on.
 #[test]
-fn the_flow_of_a_lost_node_is_waited_for_and_stays_away_once_it_is_closed() {
+fn drain_waits_for_a_lost_nodes_flow() {
     let mut cluster = Cluster::start();
     let flows = Flows::pinned(&cluster, 1);
     let (lost, others) = (0, [1, 2]);
@@ -285,7 +285,8 @@ fn the_flow_of_a_lost_node_is_waited_for_and_stays_away_once_it_is_closed() {
     wait_pinned(&cluster, &NODES);
     cluster.kill(lost);
     cluster.leader(&others);
-    // Drains are counted together and reported by name: when this one is over, the first has been counted since the loss.
+    // Drains are counted together and reported in name order, so when this one completes, the first has been recounted
+    // since the loss.
     let later = drain("later", SocketAddr::new(flows.old.address().ip(), 1), json!({}));
     api.apply(&later);
     api.wait_condition(&later, "Drained", "True");
@@ -300,16 +301,16 @@ fn the_flow_of_a_lost_node_is_waited_for_and_stays_away_once_it_is_closed() {
     api.apply(&ends);
     api.wait_condition(&ends, "Drained", "True");
     cluster.wait_caught_up(&others);
-    // The endpoint notes a word after it has answered it, and before it answers the next.
+    // The endpoint records a datagram after replying, so only the second reply proves that the first is recorded.
     for word in ["last", "after"] {
         flows.ask(word).expect("the new endpoint answers");
     }
     assert!(flows.new.received().contains(b"last".as_slice()), "the flow is back");
 }
 
-/// A client of UDP would be back at once, and elsewhere, since its pin would have gone with its flow.
+/// Closing a flow would release its pin, and its next datagram would select another endpoint.
 #[test]
-fn a_node_that_is_emptied_closes_connections_and_moves_no_flow() {
+fn node_drain_closes_tcp_and_keeps_udp() {
     let cluster = Cluster::start();
     let site = Site::start(&cluster, 1);
     let flows = Flows::pinned(&cluster, 24);
@@ -327,19 +328,17 @@ fn a_node_that_is_emptied_closes_connections_and_moves_no_flow() {
             Err(_) => Ok(()),
         }
     });
-    // Whoever closed connections has looked at flows, too.
-    wait::until("the node has closed what it closes", || {
-        match closed(&cluster, "drained") {
-            1.0 => Ok(()),
-            count => Err(count.to_string()),
-        }
+    // The scan that closed the connection has also visited the flows.
+    wait::until("exactly one session is closed", || match closed(&cluster, "drained") {
+        1.0 => Ok(()),
+        count => Err(count.to_string()),
     });
     flows.ask("last").expect("the old endpoint answers");
     assert_eq!(flows.new.received().len(), 0, "a flow has moved");
 }
 
 #[test]
-fn the_last_endpoint_is_not_drained_unless_it_is_said_so() {
+fn draining_the_last_endpoint_needs_force() {
     let cluster = Cluster::start();
     let site = Site::start(&cluster, 2);
     let api = cluster.api(0);
@@ -365,7 +364,7 @@ fn the_last_endpoint_is_not_drained_unless_it_is_said_so() {
 
 /// Replacing a node's binary, as docs/operations.md has it: drain, stop, start, undrain.
 #[test]
-fn a_node_is_drained_replaced_and_taken_back() {
+fn node_is_drained_restarted_and_undrained() {
     let mut cluster = Cluster::start();
     let site = Site::start(&cluster, 3);
     let leader = cluster.leader(&NODES);

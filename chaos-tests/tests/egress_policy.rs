@@ -1,16 +1,15 @@
-//! Promise: where endpoints are behind a firewall that drops what it does not know, the rule that `guideway egress-policy`
-//! prints lets the nodes in, and nobody else.
+//! Promise: behind a default-deny firewall, the rule from `guideway egress-policy` admits only the nodes.
 //!
 //! Needs root, which makes network namespaces, and kubectl, and the tools: curl, ip, nc, nft.
 
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::{manifest, wait};
 
-/// In a namespace of its own, where nothing else listens.
+/// Fixed ports are safe in the test's own namespaces.
 const LISTENER: u16 = 6000;
 const ENDPOINT: u16 = 7000;
 
-/// What the box of the endpoint does with packets: it drops those that nothing lets in.
+/// The endpoint host's default-deny ruleset.
 const DEFAULT_DROP: &str = "nft --file - <<'END'
 table inet filter {
   chain input {
@@ -24,8 +23,8 @@ table inet filter {
 END";
 
 #[test]
-fn the_printed_rule_lets_the_nodes_in_and_nobody_else() {
-    // A node, the machine of an endpoint, and one of someone else.
+fn generated_rule_admits_only_the_nodes() {
+    // A node, an endpoint and an unrelated host.
     let boxes = Boxes::make(3);
     let node = Boxes::address(1);
     let settings = format!(
@@ -91,7 +90,7 @@ fn must(boxes: &Boxes, number: u8, lines: &str) -> String {
         .unwrap_or_else(|failure| panic!("box {number}: {failure}"))
 }
 
-/// Between two connections the endpoint does not listen for a moment.
+/// Retries, because `nc` does not listen between two connections.
 fn served(boxes: &Boxes, number: u8, line: &str) {
     wait::until(line, || match boxes.run(number, line, &[])?.as_str() {
         "served" => Ok(()),

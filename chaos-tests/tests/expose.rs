@@ -205,7 +205,7 @@ fn endpoints_that_are_down_are_reported() {
 
 #[test]
 fn a_service_listens_on_the_given_address() {
-    let (folder, addresses) = (tempfile::tempdir().expect("a folder"), Addresses::claim());
+    let (folder, addresses) = (tempfile::tempdir().expect("a directory"), Addresses::claim());
     // One node, because the nodes of one machine cannot all bind the same address.
     let mut node = Member::prepare(folder.path(), "solo", addresses.base());
     node.guideway(&["init"]).expect("a new cluster");

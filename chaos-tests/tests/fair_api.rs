@@ -1,5 +1,5 @@
-//! Promise: one user's stalled uploads or watches leave room for other users and for administrators, and a namespace's admin can hand on
-//! `view` and `edit`.
+//! Promise: one user's stalled uploads or watches leave room for other users and for administrators, and a namespace's
+//! admin can hand on `view` and `edit`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,13 +1,12 @@
-//! Promise: a hostile crowd costs a node what its limits say, and a client that behaves loses nothing by it.
+//! Promise: a flood stays within a node's limits, and a well-behaved client is unaffected.
 //!
-//! 50 000 source addresses open connections as fast as a quarter of a processor lets them, others hammer beyond their limits,
-//! hold connections without a word, say a byte at a time, or never finish a ClientHello or a PROXY header; datagrams with forged addresses ask
-//! small questions with large answers. `GUIDEWAY_SOAK` asks for three rounds of the flood. What the client that behaves waits for
-//! is printed, and not judged: benchmarks measure it. A second flood never finishes a handshake of TCP.
+//! 50 000 source addresses connect as fast as a quarter of a CPU allows. Other clients exceed their limits, stay idle,
+//! send a byte at a time, or never finish a ClientHello or a PROXY header, and small datagrams request large replies.
+//! `GUIDEWAY_SOAK` selects three rounds. Latency is printed, not asserted. A second test is a SYN flood.
 //!
-//! Needs root, which drops packets, and the tools: nft. Runs alone: it paces itself for an idle machine.
+//! Runs alone: it paces itself for an idle machine. Needs root, which drops packets, and the tools: nft.
 //!
-//! That the table of clients stays within its bounds is shown by `dataplane/tests/guard/flood.rs`, where it is small enough.
+//! The data plane's own tests check that the per-client table stays bounded.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -21,21 +20,21 @@ use guideway_chaos_tests::{Cluster, datagrams, descriptors, manifest, program, w
 use serde_json::{Value, json};
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Source addresses of the flood: 127.32.0.0 and up, where no test has anything of its own.
+/// Source addresses of the flood, from 127.32.0.0, which no other test uses.
 const SOURCES: u32 = 50_000;
 /// Source addresses of handshakes that are never finished, 127.33.0.0/16.
-const UNHEARD: Range<u32> = 0x7f21_0001..0x7f22_0000;
-/// Handshakes that begin between two looks, and SYN cookies that show that the queue of a listener is full.
+const SYN_SOURCES: Range<u32> = 0x7f21_0001..0x7f22_0000;
+/// SYNs per batch, and the number of SYN cookies that proves a full SYN queue.
 const UNFINISHED: usize = 1000;
 /// Connections of the flood that are open at a time.
 const HELD: usize = 400;
-/// Answers to the client that behaves before the flood begins.
+/// Successful requests before the flood starts.
 const QUIET: u64 = 40;
-/// Connections of one client in a hurry, one after the other.
+/// Sequential connections of the client that exceeds its rate limit.
 const HAMMERED: usize = 200;
-/// Forged questions.
-const QUESTIONS: u32 = 40;
-/// What a node may hold for the flood beyond what it holds without.
+/// Requests of the amplification test.
+const REQUESTS: u32 = 40;
+/// The allowed memory growth.
 const MEMORY_MIB: u64 = 192;
 
 const ACCEPTED: &str = "guideway_dataplane_sessions_accepted_total";
@@ -43,17 +42,17 @@ const CLOSED: &str = "guideway_dataplane_sessions_closed_total";
 const DROPPED: &str = "guideway_dataplane_datagrams_dropped_total";
 
 #[test]
-fn a_flood_costs_what_limits_say_and_others_lose_nothing() {
+fn flood_is_limited_and_spares_other_clients() {
     descriptors::allow_all();
     let cluster = Cluster::start();
-    let scene = Scene::of(&cluster);
-    scene.slow_clients();
-    scene.slow_headers();
-    let before = scene.memory_mib();
+    let fixture = Fixture::of(&cluster);
+    fixture.slow_clients();
+    fixture.slow_headers();
+    let before = fixture.memory_mib();
     let [flooded, stop] = [false; 2].map(AtomicBool::new);
     let asked = AtomicU64::new(0);
     let answers = |least: u64| {
-        wait::until("the client that behaves goes on", || {
+        wait::until("the well-behaved client makes progress", || {
             match asked.load(Ordering::Relaxed) {
                 now if now >= least => Ok(()),
                 now => Err(format!("{now} answers of {least}")),
@@ -62,7 +61,7 @@ fn a_flood_costs_what_limits_say_and_others_lose_nothing() {
     };
     let [quiet, busy] = std::thread::scope(|scope| {
         let _guard = wait::StopOnDrop(&stop);
-        let polite = scope.spawn(|| scene.polite([&flooded, &stop], &asked));
+        let good_client = scope.spawn(|| fixture.good_client([&flooded, &stop], &asked));
         answers(QUIET);
         flooded.store(true, Ordering::Relaxed);
         let rounds = if std::env::var_os("GUIDEWAY_SOAK").is_some() {
@@ -71,39 +70,39 @@ fn a_flood_costs_what_limits_say_and_others_lose_nothing() {
             1
         };
         for _ in 0..rounds {
-            scene.flood();
+            fixture.flood();
         }
-        scene.hammer();
+        fixture.exceed_limits();
         answers(asked.load(Ordering::Relaxed) + 1);
         stop.store(true, Ordering::Relaxed);
-        polite.join().expect("the client that behaves loses no connection")
+        good_client.join().expect("the well-behaved client loses no connection")
     });
-    println!("a session with an answer takes {} while it is quiet", quiet.told());
-    println!("and {} during the flood", busy.told());
-    let after = scene.memory_mib();
+    println!("a session with an answer takes {} while it is quiet", quiet.summary());
+    println!("and {} during the flood", busy.summary());
+    let after = fixture.memory_mib();
     assert!(
         after < before + MEMORY_MIB,
         "the flood left {after} MiB where there were {before}"
     );
-    scene.forged_questions();
+    fixture.amplification();
     cluster.assert_running(&[0, 1, 2]);
 }
 
-/// The kernel keeps them from the node: it goes over to SYN cookies.
+/// The kernel switches to SYN cookies, so the node never sees the flood.
 #[test]
-fn handshakes_that_nobody_finishes_keep_nobody_out() {
+fn syn_flood_blocks_no_client() {
     // One queue, however many processors there are.
     let cluster = Cluster::start_with(&["data.threads=1"]);
-    let scene = Scene::of(&cluster);
+    let fixture = Fixture::of(&cluster);
     let own = cluster.addresses().client(0);
-    let _deafness = Deafness::begin();
+    let _filter = SynAckFilter::begin();
     let before = cookies_sent();
-    let mut sources = UNHEARD.cycle().map(Ipv4Addr::from_bits);
+    let mut sources = SYN_SOURCES.cycle().map(Ipv4Addr::from_bits);
     wait::until("SYN cookies; net.ipv4.tcp_syncookies must be 1", || {
         for source in sources.by_ref().take(UNFINISHED) {
-            knock(source, scene.tcp);
+            send_syn(source, fixture.tcp);
         }
-        let mut other = Session::open(scene.tcp, own).expect("a new session beside unfinished handshakes");
+        let mut other = Session::open(fixture.tcp, own).expect("a new session beside unfinished handshakes");
         other.echo("me too").expect("it is served");
         other.end().expect("it ends in order");
         match cookies_sent() - before {
@@ -114,30 +113,30 @@ fn handshakes_that_nobody_finishes_keep_nobody_out() {
     cluster.assert_running(&[0]);
 }
 
-/// How long a client has waited each time.
+/// A client's latency samples.
 #[derive(Default)]
-struct Waits(Vec<Duration>);
+struct Latencies(Vec<Duration>);
 
-impl Waits {
-    fn told(mut self) -> String {
+impl Latencies {
+    fn summary(mut self) -> String {
         self.0.sort();
         let at = |percent: usize| self.0.get(self.0.len() * percent / 100).copied().unwrap_or_default();
         format!("{:?} (median) and {:?} (p99 of {})", at(50), at(99), self.0.len())
     }
 }
 
-struct Scene<'a> {
+struct Fixture<'a> {
     cluster: &'a Cluster,
     tcp: SocketAddr,
     tls: SocketAddr,
     udp: SocketAddr,
-    /// Where a PROXY header is required.
+    /// The listener that requires a PROXY header.
     balanced: SocketAddr,
 }
 
-impl<'a> Scene<'a> {
-    /// Listeners with limits, before endpoints that echo, and one that answers a hundredfold.
-    fn of(cluster: &'a Cluster) -> Scene<'a> {
+impl<'a> Fixture<'a> {
+    /// Creates listeners with limits, in front of an echo server and an amplifying UDP server.
+    fn of(cluster: &'a Cluster) -> Fixture<'a> {
         let [tcp, tls, udp, balanced] = [(); 4].map(|()| cluster.free_port());
         let api = cluster.api(0);
         let gateway = manifest::gateway_with(
@@ -157,7 +156,7 @@ impl<'a> Scene<'a> {
         api.apply(&manifest::backend("echo", &[echo]));
         api.apply(&manifest::backend(
             "loud",
-            &[loud(cluster.addresses().endpoint(1).into())],
+            &[amplifier(cluster.addresses().endpoint(1).into())],
         ));
         for (kind, section, backend) in [
             ("TCPRoute", "tcp", "echo"),
@@ -174,7 +173,7 @@ impl<'a> Scene<'a> {
         }
         api.wait_condition(&gateway, "Programmed", "True");
         let at = |port| cluster.listener(0, port);
-        Scene {
+        Fixture {
             cluster,
             tcp: at(tcp),
             tls: at(tls),
@@ -183,10 +182,10 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Keeps one session and opens others one after the other, from one address, until told to stop; gives how long these took
-    /// before the flood and since.
-    fn polite(&self, [flooded, stop]: [&AtomicBool; 2], asked: &AtomicU64) -> [Waits; 2] {
-        let mut waits = [Waits::default(), Waits::default()];
+    /// Keeps one session open and opens others sequentially until stopped. Returns their latencies before and during
+    /// the flood.
+    fn good_client(&self, [flooded, stop]: [&AtomicBool; 2], asked: &AtomicU64) -> [Latencies; 2] {
+        let mut waits = [Latencies::default(), Latencies::default()];
         let own = self.cluster.addresses().client(0);
         let mut kept = Session::open(self.tcp, own).expect("a session before the flood");
         while !stop.load(Ordering::Relaxed) {
@@ -197,14 +196,14 @@ impl<'a> Scene<'a> {
             other.echo("me too").expect("it is served");
             waits[place].0.push(begun.elapsed());
             asked.fetch_add(1, Ordering::Relaxed);
-            // Within its own limit of new sessions.
+            // Stays within the client's rate limit.
             (0..8).for_each(|_| wait::pause());
         }
         kept.echo("to the end").expect("the session is kept");
         waits
     }
 
-    /// Every source opens a connection and holds it for a while; nearly all of them come in.
+    /// Every source opens a connection and holds it briefly; 90 % must be accepted.
     fn flood(&self) {
         let accepted = || self.cluster.sample(&[0], ACCEPTED, &[("listener", "tcp")]);
         let before = accepted();
@@ -225,16 +224,16 @@ impl<'a> Scene<'a> {
         });
     }
 
-    /// One client opens more than it may, at a time and in a time; both are refused and counted.
-    fn hammer(&self) {
+    /// Exceeds the per-client connection limit and rate limit; both rejections are counted.
+    fn exceed_limits(&self) {
         let (many, fast) = (self.cluster.addresses().client(1), self.cluster.addresses().client(2));
         let held: Vec<Socket> = (0..10).filter_map(|_| dial(many, self.tcp)).collect();
         self.wait_closed("tcp", "connection_limit");
         drop(held);
         let labels = [("listener", "tcp"), ("reason", "rate_limited")];
-        wait::until("a client in a hurry is held to its rate", || {
+        wait::until("the rate limit rejects connections", || {
             for _ in 0..HAMMERED {
-                // One at a time, so that its number is no reason.
+                // Sequential, so that the connection limit does not apply.
                 Session::open(self.tcp, fast).ok();
             }
             match self.cluster.sample(&[0], CLOSED, &labels) {
@@ -249,7 +248,7 @@ impl<'a> Scene<'a> {
         self.cluster.wait_sample(&[0], CLOSED, &labels, |count| count > 0.0);
     }
 
-    /// Clients that say nothing, or a byte at a time, where TLS is spoken and where it is not.
+    /// Idle and byte-at-a-time clients, on the TLS and the TCP listener.
     fn slow_clients(&self) {
         let addresses = self.cluster.addresses();
         let mut silent: Vec<Socket> = (10..40)
@@ -270,7 +269,7 @@ impl<'a> Scene<'a> {
             .flat_map(|number| [addresses.client(number); 8])
             .filter_map(|client| dial(client, self.tcp))
             .collect();
-        // Whoever says a byte at a time is heard as long as he talks.
+        // A slow client stays connected while it sends.
         for byte in b"slowly\n" {
             for stream in &mut slow {
                 stream.write_all(&[*byte]).expect("the session is kept");
@@ -284,12 +283,12 @@ impl<'a> Scene<'a> {
         }
         silent.iter_mut().for_each(expect_end);
         self.wait_closed("tls", "hello_timeout");
-        // Four of each client at a time, and no more.
+        // The limit is four connections per client.
         self.wait_closed("tcp", "connection_limit");
         drop(idle);
     }
 
-    /// Headers that never end: some never begin, some stop, and some come a byte at a time.
+    /// Incomplete PROXY headers: absent, stalled, or sent a byte at a time.
     fn slow_headers(&self) {
         let addresses = self.cluster.addresses();
         let mut slow: Vec<Socket> = (10..40)
@@ -304,7 +303,7 @@ impl<'a> Scene<'a> {
             .collect();
         let (mut sent, mut served) = (0, 0);
         wait::until("headers that come a byte at a time to be given up", || {
-            // Whoever has a header is served meanwhile.
+            // Clients with a complete header are served meanwhile.
             let mut other = dial(addresses.client(41), self.balanced).ok_or("no connection")?;
             let asked = other.write_all(b"PROXY TCP4 192.0.2.7 192.0.2.8 4711 443\r\n");
             asked.and_then(|()| other.read_exact(&mut [0; 5])).expect("a greeting");
@@ -318,16 +317,16 @@ impl<'a> Scene<'a> {
                 Err(format!("{} go on after {sent} bytes", dripping.len()))
             }
         });
-        assert!(served > 0, "nobody else was there");
+        assert!(served > 0, "no other client was served");
         slow.iter_mut().for_each(expect_end);
         self.wait_closed("balanced", "proxy_timeout");
     }
 
-    /// Each port asks once, and nobody knows it: no more than the ratio comes back. Fewer than a client may begin at once.
-    fn forged_questions(&self) {
+    /// One request per source port, within the client's burst limit. Replies must not exceed the amplification ratio.
+    fn amplification(&self) {
         let own = self.cluster.addresses().client(5);
         let (mut sent, mut received) = (0, 0);
-        let sockets: Vec<UdpSocket> = (0..QUESTIONS)
+        let sockets: Vec<UdpSocket> = (0..REQUESTS)
             .map(|_| {
                 let socket = datagrams::client(self.udp, own).expect("a socket");
                 sent += socket.send(&[9; 30]).expect("a question");
@@ -336,7 +335,7 @@ impl<'a> Scene<'a> {
             .collect();
         let labels = [("listener", "udp"), ("reason", "amplification")];
         self.cluster
-            .wait_sample(&[0], DROPPED, &labels, |count| count >= f64::from(QUESTIONS));
+            .wait_sample(&[0], DROPPED, &labels, |count| count >= f64::from(REQUESTS));
         for socket in &sockets {
             socket.set_nonblocking(true).expect("a mode");
             while let Ok(length) = socket.recv(&mut [0; 4096]) {
@@ -344,7 +343,7 @@ impl<'a> Scene<'a> {
             }
         }
         assert!(received <= 3 * sent, "{received} bytes for {sent}");
-        // Who goes on from one port has proved nothing by it.
+        // Repeated requests from one port do not validate its address.
         let client = datagrams::client(self.udp, own).expect("a socket");
         client
             .set_read_timeout(Some(Duration::from_millis(200)))
@@ -377,7 +376,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// What the listeners allow each client, and for how long one may say nothing.
+/// The per-client limits and the handshake timeout.
 fn policy() -> Value {
     json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "ClientTrafficPolicy",
@@ -394,10 +393,10 @@ fn policy() -> Value {
     })
 }
 
-/// Begins a connection; `None` if it has failed already.
+/// Connects; `None` on failure.
 fn dial(from: Ipv4Addr, to: SocketAddr) -> Option<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).expect("a socket");
-    // The port of one that is over is free at once.
+    // Avoids `TIME_WAIT`.
     socket.set_linger(Some(Duration::ZERO)).expect("an option");
     socket
         .bind(&SocketAddr::from((from, 0)).into())
@@ -406,24 +405,24 @@ fn dial(from: Ipv4Addr, to: SocketAddr) -> Option<Socket> {
     Some(socket)
 }
 
-/// Begins a handshake and goes away.
-fn knock(from: Ipv4Addr, to: SocketAddr) {
+/// Sends a SYN and closes the socket.
+fn send_syn(from: Ipv4Addr, to: SocketAddr) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP)).expect("a socket");
     socket.set_nonblocking(true).expect("a mode");
     socket
         .bind(&SocketAddr::from((from, 0)).into())
         .expect("an address of this machine");
-    // That it is not made yet is an error to the kernel.
+    // EINPROGRESS.
     socket.connect(&to.into()).ok();
 }
 
-/// While it lasts, what answers a first SYN does not reach the addresses of [`UNHEARD`].
-struct Deafness {
+/// A firewall rule that drops SYN-ACKs to [`SYN_SOURCES`]; removed on drop.
+struct SynAckFilter {
     table: String,
 }
 
-impl Deafness {
-    fn begin() -> Deafness {
+impl SynAckFilter {
+    fn begin() -> SynAckFilter {
         let table = format!("guideway_test_{}_unheard", std::process::id());
         let rules = format!(
             "table inet {table} {{ chain out {{ type filter hook output priority 0; ip daddr 127.33.0.0/16 \
@@ -431,20 +430,20 @@ impl Deafness {
         );
         program::run_with(program::command("nft").args(["--file", "-"]), &rules)
             .unwrap_or_else(|problem| panic!("nft, which needs root: {problem}"));
-        Deafness { table }
+        SynAckFilter { table }
     }
 }
 
-impl Drop for Deafness {
+impl Drop for SynAckFilter {
     fn drop(&mut self) {
-        // A table that stays drops only what is sent to addresses of this test.
+        // A leftover table affects only this test's addresses.
         program::run(program::command("nft").args(["delete", "table", "inet", &self.table])).ok();
     }
 }
 
 /// SYN cookies that the kernel has sent.
 fn cookies_sent() -> usize {
-    let text = std::fs::read_to_string("/proc/net/netstat").expect("the kernel counts");
+    let text = std::fs::read_to_string("/proc/net/netstat").expect("procfs is readable");
     // A line of names and a line of values.
     let mut lines = text.lines().filter(|line| line.starts_with("TcpExt:"));
     let (names, values) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
@@ -454,17 +453,17 @@ fn cookies_sent() -> usize {
     sent.expect("SYN cookies are counted")
 }
 
-/// Waits until the node ends a connection that it has said nothing on.
+/// Waits until the node closes a connection without sending data.
 fn expect_end(socket: &mut Socket) {
     socket.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
     match socket.read(&mut [0]) {
         Ok(0) => {}
         Err(error) if error.kind() == ErrorKind::ConnectionReset => {}
-        other => panic!("a client that never came to the point got {other:?}"),
+        other => panic!("an idle client got {other:?}"),
     }
 }
 
-/// What a thread may use of a processor.
+/// A thread's CPU quota.
 struct Quota {
     since: Instant,
 }
@@ -474,10 +473,10 @@ impl Quota {
         Quota { since: Instant::now() }
     }
 
-    /// Waits while the thread has used more.
+    /// Waits while the thread is over its quota.
     fn keep(&mut self) {
         // Nanoseconds on a processor come first (Documentation/scheduler/sched-stats.rst).
-        let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("the kernel counts");
+        let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("procfs is readable");
         let used = text.split_whitespace().next().and_then(|used| used.parse().ok());
         let used = Duration::from_nanos(used.expect("a number"));
         while used > self.since.elapsed() / 4 + Duration::from_millis(50) {
@@ -486,7 +485,7 @@ impl Quota {
     }
 }
 
-/// Greets and sends back what it receives, a thread for each connection, as long as the process lives.
+/// Starts an echo server with a thread per connection, until the process exits.
 fn echo(address: IpAddr) -> SocketAddr {
     let listener = TcpListener::bind((address, 0)).expect("the block's addresses have free ports");
     let bound = listener.local_addr().expect("a bound socket has an address");
@@ -508,15 +507,15 @@ fn echo(address: IpAddr) -> SocketAddr {
     bound
 }
 
-/// Answers a question of 1 with as much, and one of 9 with a hundred times as much.
-fn loud(address: IpAddr) -> SocketAddr {
+/// Starts a UDP echo server that amplifies a hundredfold if the first byte is 9.
+fn amplifier(address: IpAddr) -> SocketAddr {
     let socket = UdpSocket::bind((address, 0)).expect("the block's addresses have free ports");
     let bound = socket.local_addr().expect("a bound socket has an address");
     std::thread::spawn(move || {
         let mut question = [0; 64];
         while let Ok((length, from)) = socket.recv_from(&mut question) {
             let times = if question[0] == 9 { 100 } else { 1 };
-            // A flow that has ended is nobody's loss.
+            // The flow may have ended.
             socket.send_to(&question[..length].repeat(times), from).ok();
         }
     });

@@ -1,5 +1,5 @@
-//! Promise: a TLS setting takes effect or fails closed: `spec.tls` of a Gateway, a BackendTLSPolicy behind a TCPRoute, a TCPRoute on
-//! a Terminate listener. Passthrough forwards any ClientHello.
+//! Promise: a TLS setting takes effect or fails closed: `spec.tls` of a Gateway, a BackendTLSPolicy behind a TCPRoute,
+//! a TCPRoute on a Terminate listener. Passthrough forwards any ClientHello.
 //!
 //! Needs tools: openssl.
 
@@ -112,7 +112,7 @@ fn frontend_validation_admits_valid_clients_and_fails_closed() {
     api.wait_parent_condition(&routes[3], HEALTHY, "True", "Healthy");
     until("the CA that came later", || greets(no_ca, Some(&member)));
 
-    // A policy adds to what the Gateway requires, and cannot take from it.
+    // A policy can tighten the Gateway's requirement, but not relax it.
     api.apply(&stranger.ca_config_map("strangers"));
     let references = json!([{"group": "", "kind": "ConfigMap", "name": "strangers"}]);
     let asked = json!({"clientCertificate": {"optional": true, "caCertificateRefs": references}});
@@ -122,7 +122,7 @@ fn frontend_validation_admits_valid_clients_and_fails_closed() {
 }
 
 #[test]
-fn a_tcp_route_encrypts_toward_endpoints_with_the_gateways_client_certificate() {
+fn upstream_tls_presents_the_gateway_certificate() {
     let cluster = Cluster::start();
     let api = cluster.api(0);
     let [served, own] = ["db.test", "gateway"].map(|name| Certificate::make(cluster.directory(), name));

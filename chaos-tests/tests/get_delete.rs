@@ -1,4 +1,5 @@
-//! Promise: `guideway get` shows every served type as kubectl does, and `guideway delete` deletes only what was selected.
+//! Promise: `guideway get` shows every served type as kubectl does, and `guideway delete` deletes only what was
+//! selected.
 //!
 //! Needs kubectl.
 

@@ -1,5 +1,5 @@
-//! Promise: an endpoint that most nodes find down gets no new session, and is back when they find it up; sessions that it has
-//! stay, unless a policy says otherwise; no client notices an endpoint that refuses; and what one node alone cannot reach stays
+//! Promise: an endpoint that most nodes find down gets no new sessions until it recovers, and keeps its open ones
+//! unless a policy closes them. Refused connections are redispatched. An endpoint that only one node cannot reach stays
 //! in the tables.
 //!
 //! See docs/health.md.
@@ -45,14 +45,14 @@ impl Site {
         site
     }
 
-    /// Has the endpoints checked so.
+    /// Applies the Backend with this health check.
     fn check(&self, cluster: &Cluster, check: Value) {
         let mut backend = manifest::backend("site", &self.places);
         backend["spec"]["healthCheck"] = check;
         cluster.api(0).apply(&backend);
     }
 
-    /// Ends an endpoint; what connects from then on is refused.
+    /// Stops an endpoint, and waits until it refuses connections.
     fn stop(&mut self, number: usize) {
         self.endpoints[number] = None;
         wait::until("the endpoint refuses", || {
@@ -92,8 +92,8 @@ impl Site {
         asked.collect()
     }
 
-    /// Waits until a node's new sessions reach all of these, and never another. A node that has not yet found an endpoint up
-    /// itself passes it by for a while after the others have agreed.
+    /// Waits until a node's new sessions reach all of these endpoints, and asserts that they reach no other. A node
+    /// skips an endpoint until its own check passes, even if the cluster says it is up.
     fn wait_answering(&self, cluster: &Cluster, index: usize, wanted: &[usize]) {
         let wanted = labels(wanted);
         wait::until(&format!("{wanted:?} answer through node {index}"), || {
@@ -107,12 +107,12 @@ impl Site {
         });
     }
 
-    /// What a node's API says of the health of an endpoint.
+    /// A node's EndpointHealth for an endpoint.
     fn health(&self, cluster: &Cluster, index: usize, number: usize) -> Result<Value, String> {
         healths::of(cluster, index, "site", self.places[number])
     }
 
-    /// Waits until new sessions go to these; one that is up again may have to wait for its turn.
+    /// Waits until exactly these endpoints take sessions; damping may delay a recovered one.
     fn wait_taking(&self, cluster: &Cluster, wanted: [bool; 3]) {
         wait::until(&format!("{wanted:?} take new sessions"), || {
             for (number, wanted) in wanted.iter().enumerate() {
@@ -142,7 +142,7 @@ fn quick() -> Value {
 }
 
 #[test]
-fn an_endpoint_that_is_down_gets_nothing_new_and_comes_back() {
+fn down_endpoint_is_skipped_until_it_recovers() {
     let cluster = Cluster::start();
     let mut site = Site::start(&cluster, 3, quick());
     let mut held = site.session_to(&cluster, 1, 1);
@@ -150,8 +150,7 @@ fn an_endpoint_that_is_down_gets_nothing_new_and_comes_back() {
     let port = site.port;
     std::thread::scope(|scope| {
         let guard = wait::StopOnDrop(&stop);
-        // While all of it happens, no client fails to connect; but for those that a listening socket takes with it when it
-        // closes, which no proxy can save.
+        // No connection may fail meanwhile, except those in the accept queue of a closing endpoint.
         let load = scope.spawn(|| {
             let mut asked = 0_u32;
             while !stop.load(Ordering::Relaxed) {
@@ -226,7 +225,7 @@ fn wait_logged(cluster: &Cluster, parts: &[&str]) {
 }
 
 #[test]
-fn sessions_are_closed_where_a_policy_says_so_and_with_none_up_all_are_used() {
+fn close_on_down_and_fail_open() {
     let cluster = Cluster::start();
     let mut check = quick();
     check["sessionsOnDown"] = json!("Close");
@@ -242,19 +241,19 @@ fn sessions_are_closed_where_a_policy_says_so_and_with_none_up_all_are_used() {
     staying.echo("elsewhere").expect("the other's session stays");
     site.stop(2);
     site.wait_health(&cluster, 2, "Down");
-    // All down: new sessions go to all of them, and are answered as soon as one is there again.
+    // With all endpoints down, all are tried, so sessions succeed as soon as one is back.
     site.stop(1);
     site.wait_health(&cluster, 1, "Down");
     site.wait_taking(&cluster, [true, true, true]);
     wait_logged(&cluster, &["TCPRoute default/site has no endpoint available (0 of 3"]);
     staying
         .echo("there is no other")
-        .expect("nothing is closed for want of another endpoint");
+        .expect("sessions stay open when no endpoint is up");
     site.start_again(2);
     cluster.wait_traffic(&NODES, site.port, "the first that is back", |answer| {
         *answer == Answer::Label("e2".to_owned())
     });
-    // They come back in another order than they went.
+    // The endpoints recover in a different order.
     for (back, taking) in [
         (2, [false, false, true]),
         (0, [true, false, true]),
@@ -273,7 +272,7 @@ fn sessions_are_closed_where_a_policy_says_so_and_with_none_up_all_are_used() {
 }
 
 #[test]
-fn below_the_threshold_all_are_used_whatever_nodes_find_themselves() {
+fn panic_threshold_overrides_local_health() {
     let cluster = Cluster::start();
     // The checks go to a port at which only the first endpoint's address answers.
     let port = cluster.free_port();
@@ -289,9 +288,9 @@ fn below_the_threshold_all_are_used_whatever_nodes_find_themselves() {
 }
 
 #[test]
-fn who_is_back_first_is_used_however_many_have_failed() {
+fn first_recovered_endpoint_bypasses_damping() {
     let cluster = Cluster::start();
-    // More than tables change in a minute for nothing but health.
+    // More failures than damping allows table changes per minute.
     let mut site = Site::start(&cluster, 8, quick());
     for number in 0..8 {
         site.stop(number);
@@ -308,7 +307,7 @@ fn who_is_back_first_is_used_however_many_have_failed() {
     }
 }
 
-/// How often the endpoint that flaps goes and comes in the test; for a minute in the long form.
+/// The number of state changes; a minute's worth in the long version.
 fn flips() -> usize {
     if std::env::var_os("GUIDEWAY_SOAK").is_some() {
         200
@@ -318,7 +317,7 @@ fn flips() -> usize {
 }
 
 #[test]
-fn an_endpoint_that_flaps_changes_tables_rarely_and_nobody_elses_session() {
+fn flapping_endpoint_is_damped() {
     let cluster = Cluster::start();
     let check = json!({"active": {"interval": "100ms", "unhealthyThreshold": 2, "healthyThreshold": 1}});
     let mut site = Site::start(&cluster, 3, check);
@@ -361,20 +360,20 @@ fn an_endpoint_that_flaps_changes_tables_rarely_and_nobody_elses_session() {
     );
     wait_settled(&cluster, &NODES);
     let changes = generation() - before;
-    // As many in any minute.
+    // Damping allows six table changes per minute.
     let minutes = begun.elapsed().as_secs() / 60 + 1;
     assert!((1..=6 * minutes).contains(&changes), "{changes} changes of tables");
 }
 
 #[test]
-fn what_sessions_meet_keeps_those_of_one_node_away_without_any_probe() {
+fn passive_check_ejects_on_one_node() {
     let cluster = Cluster::start();
     let passive = json!({"consecutiveLocalOriginFailures": 2, "baseEjectionTime": "1h"});
     let mut site = Site::start(&cluster, 3, json!({"passive": passive}));
     wait_settled(&cluster, &NODES);
     site.stop(0);
-    // Each of these sessions is answered, whatever it meets first.
-    let ejected = wait::until("the second node to leave it out", || {
+    // Redispatch hides the failures from these sessions.
+    let ejected = wait::until("the second node ejects the endpoint", || {
         assert_eq!(site.answering(&cluster, 1), labels(&[1, 2]));
         let health = site.health(&cluster, 0, 0)?;
         let one = cluster.api(0).read(&health);
@@ -394,11 +393,15 @@ fn what_sessions_meet_keeps_those_of_one_node_away_without_any_probe() {
         assert_eq!(ejected["status"]["nodes"][other]["ejected"], Value::Null, "{ejected}");
     }
     site.start_again(0);
-    assert_eq!(site.answering(&cluster, 1), labels(&[1, 2]), "its time is not over");
+    assert_eq!(
+        site.answering(&cluster, 1),
+        labels(&[1, 2]),
+        "the ejection has not expired"
+    );
     assert_eq!(site.answering(&cluster, 2), labels(&[0, 1, 2]));
 }
 
-/// Waits until a node's `/readyz` answers so, with this in a line.
+/// Waits until a node's `/readyz` has this status and contains `line`.
 fn wait_readiness(cluster: &Cluster, index: usize, status: u16, line: &str) {
     wait::until(&format!("/readyz of node {index} says {status}, {line}"), || {
         let answer = cluster.api(index).get("/readyz?verbose");
@@ -413,7 +416,7 @@ fn wait_readiness(cluster: &Cluster, index: usize, status: u16, line: &str) {
 
 /// Needs root, which makes network namespaces, and the tools: ip, nft.
 #[test]
-fn what_one_node_cannot_reach_stays_in_the_tables_and_is_passed_by_on_that_node() {
+fn locally_unreachable_endpoint_stays_in_tables() {
     let cluster = Cluster::start_in_boxes(&[], 40_000..=49_999);
     let site = Site::start(
         &cluster,
@@ -425,7 +428,7 @@ fn what_one_node_cannot_reach_stays_in_the_tables_and_is_passed_by_on_that_node(
             .api(1)
             .list("/apis/guideway.dev/v1alpha1/nodes", 100)
             .expect("nodes");
-        // One that does not tell its figures in time says nothing.
+        // A node that does not report in time has no generation.
         let generations = nodes
             .iter()
             .filter_map(|node| node["status"]["activeGeneration"].as_u64());
@@ -480,7 +483,7 @@ fn what_one_node_cannot_reach_stays_in_the_tables_and_is_passed_by_on_that_node(
     for index in [1, 2] {
         drop(site.session_to(&cluster, index, 1));
     }
-    // A node that reaches none of them had better get no traffic.
+    // A node that reaches no endpoint is not ready.
     cut(site.places[0]);
     cut(site.places[2]);
     wait_readiness(&cluster, 0, 503, "[-]reaches-endpoints failed");

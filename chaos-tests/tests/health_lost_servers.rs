@@ -1,9 +1,9 @@
-//! Promise: where real servers are stopped, killed or firewalled, no new session fails while another server is there, and the
-//! lost ones are agreed to be down; they are up again when they can be reached. Who asks for the primary of PostgreSQL follows
-//! it to another server. Checks by PROXY header, and of MariaDB, leave their servers as they were.
+//! Promise: when real servers are stopped, killed or firewalled, no new session fails while another server is up, and
+//! they are marked down until they recover. Writes follow the PostgreSQL primary. Checks send PROXY headers where
+//! needed, and do not make MariaDB block the nodes.
 //!
-//! Needs root, which makes network namespaces, and the tools: curl, ip, nft.
-//! Needs PostgreSQL, Redis, MariaDB, BIND, nginx and HAProxy.
+//! Needs root, which makes network namespaces, and the tools: curl, ip, nft. Needs PostgreSQL, Redis, MariaDB, BIND,
+//! nginx and HAProxy.
 //!
 //! docs/health.md.
 
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-/// What docs/protocols/postgresql.md has sent to PostgreSQL, and looks for in its answer.
+/// The check payloads from docs/protocols/postgresql.md.
 const SIGN_IN: &str = "AAAAKQADAAB1c2VyAGd1aWRld2F5AGRhdGFiYXNlAHBvc3RncmVzAABYAAAABA==";
 const IS_PRIMARY: &str = "aW5faG90X3N0YW5kYnkAb2ZmAA==";
 const IS_STANDBY: &str = "aW5faG90X3N0YW5kYnkAb24A";
@@ -63,7 +63,7 @@ impl Service {
         Service { name, port }
     }
 
-    /// Waits until every node knows that a server is agreed to be up, or down.
+    /// Waits until every node reports a server as `Up` or `Down`.
     fn wait(&self, cluster: &Cluster, server: SocketAddr, wanted: &str) {
         let (route, place) = (format!("default/{}", self.name), server.to_string());
         for index in NODES {
@@ -84,7 +84,8 @@ impl Service {
         }
     }
 
-    /// Waits until every node serves: that it listens, or knows an endpoint to be up, does not say that it has the tables.
+    /// Waits until traffic passes every node; neither a bound listener nor an `Up` status proves that the table is
+    /// active.
     fn wait_serving(&self, cluster: &Cluster, ask: impl Fn(SocketAddr) -> Result<String, String>) {
         for index in NODES {
             wait::until(&format!("{} through node {index}", self.name), || {
@@ -93,7 +94,7 @@ impl Service {
         }
     }
 
-    /// Has new sessions through every node; none may fail.
+    /// Asserts that new sessions succeed through every node.
     fn serves(&self, cluster: &Cluster, rounds: usize, ask: impl Fn(SocketAddr) -> Result<String, String>) {
         for round in 0..rounds {
             for index in NODES {
@@ -116,13 +117,13 @@ fn visit(server: SocketAddr) -> Result<String, String> {
     program::run(program::command("curl").args(["--silent", "--show-error", "--fail", &format!("http://{server}/")]))
 }
 
-/// One datagram: a client that asks again would hide one that is lost.
+/// Sends one datagram, because a retry would hide a loss.
 fn look_up(server: SocketAddr) -> Result<String, String> {
     named::dig(server, &["who.example.test", "TXT", "+notcp", "+time=10", "+tries=1"])
 }
 
 #[test]
-fn no_new_session_fails_while_another_server_is_there_after_others_were_stopped_and_killed() {
+fn stopped_servers_fail_no_new_session() {
     let cluster = Cluster::start();
     let place = |number| SocketAddr::from((cluster.addresses().endpoint(number), cluster.free_port()));
     let mut caches = [0, 1, 2].map(|number| Redis::start(cluster.addresses().endpoint(number), cluster.free_port()));
@@ -160,10 +161,10 @@ fn no_new_session_fails_while_another_server_is_there_after_others_were_stopped_
 }
 
 #[test]
-fn who_writes_follows_the_primary_and_who_reads_loses_nothing() {
+fn writes_follow_the_postgres_primary() {
     let cluster = Cluster::start();
     let mut primary = Postgres::start(cluster.addresses().endpoint(0));
-    // Whom the checks of docs/protocols/postgresql.md sign in as; it may do nothing.
+    // The unprivileged check user from docs/protocols/postgresql.md.
     let user = primary.psql(primary.address(), "create role guideway login");
     assert_eq!(user.as_deref(), Ok(""));
     let standby = primary.start_standby(cluster.addresses().endpoint(1));
@@ -193,7 +194,7 @@ fn who_writes_follows_the_primary_and_who_reads_loses_nothing() {
     followers.wait_serving(&cluster, is_standby("t"));
     followers.serves(&cluster, 3, is_standby("t"));
 
-    // It lets its client end in peace, and nobody else in.
+    // A smart shutdown keeps open sessions and refuses new ones.
     let mut client = standby.psql_session(spare.address());
     client.send("set application_name to 'patient';");
     let patient = "select application_name from pg_stat_activity where application_name = 'patient'";
@@ -219,7 +220,7 @@ fn who_writes_follows_the_primary_and_who_reads_loses_nothing() {
 }
 
 #[test]
-fn no_new_session_fails_while_another_server_is_there_after_one_was_firewalled() {
+fn firewalled_servers_fail_no_new_session() {
     let cluster = Cluster::start_in_boxes(&["connect_timeout=\"500ms\""], 40_000..=49_999);
     let endpoint = |number| cluster.addresses().endpoint(number);
     // One of each kind at the address that will be cut off, another one elsewhere.
@@ -242,7 +243,7 @@ fn no_new_session_fails_while_another_server_is_there_after_one_was_firewalled()
         apply("dns", names.each_ref().map(Named::address), by_name),
     ];
     let database = Service::apply(&cluster, "mysql", &[maria.address()], json!({"type": "MySQL"}));
-    // It would have shut the nodes out by now, had their probes left in the middle of a handshake.
+    // By now MariaDB would have blocked the nodes if their probes aborted the handshake.
     wait::until("every node to have probed MariaDB often", || {
         let counted = maria.sql("show global status like 'Aborted_connects'")?;
         let count = counted
@@ -291,7 +292,7 @@ fn no_new_session_fails_while_another_server_is_there_after_one_was_firewalled()
 }
 
 #[test]
-fn who_expects_proxy_headers_gets_them_from_checks_too() {
+fn health_checks_send_proxy_headers() {
     let cluster = Cluster::start();
     let place = SocketAddr::from((cluster.addresses().endpoint(0), cluster.free_port()));
     let behind =
@@ -309,7 +310,7 @@ fn who_expects_proxy_headers_gets_them_from_checks_too() {
     bare.wait(&cluster, place, "Down");
     for service in headed {
         service.wait(&cluster, place, "Up");
-        // Up is also what nobody has found down: the last probe of each node has passed.
+        // `Up` is also the initial state, so check that each node's last probe passed.
         wait::until("every node's probe to pass", || {
             let all = cluster.api(0).list(HEALTHS, 100)?;
             let route = format!("default/{}", service.name);

@@ -1,5 +1,5 @@
-//! Promise: checks that ask for an answer notice a server that is frozen, whose kernel still accepts connections; a plain
-//! connection does not. What clients sent there by UDP goes to another server once it is agreed to be down.
+//! Promise: protocol checks detect a frozen server, whose kernel still accepts connections; a TCP connect check does
+//! not. UDP flows leave the server once it is marked down.
 //!
 //! Needs PostgreSQL, Redis, Mosquitto, BIND and nginx.
 //!
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-/// A check of one server, and what it should find while the server is frozen.
+/// A health check, and its expected result while the server is frozen.
 struct Check {
     name: &'static str,
     server: SocketAddr,
@@ -50,7 +50,7 @@ impl Check {
         api.apply(&manifest::tcp_route_to_backend(self.name, "site", "main", self.name));
     }
 
-    /// Waits until every node knows that it is agreed to be up, or down.
+    /// Waits until every node reports the server as `Up` or `Down`.
     fn wait(&self, cluster: &Cluster, wanted: &str) {
         wait_health(cluster, self.name, self.server, wanted);
     }
@@ -62,7 +62,7 @@ fn wait_health(cluster: &Cluster, route: &str, server: SocketAddr, wanted: &str)
 }
 
 #[test]
-fn a_frozen_server_is_down_for_who_asks_for_an_answer() {
+fn protocol_checks_detect_frozen_servers() {
     let cluster = Cluster::start();
     let endpoint = |number| cluster.addresses().endpoint(number);
     let redis = Redis::start(endpoint(0), cluster.free_port());
@@ -72,7 +72,7 @@ fn a_frozen_server_is_down_for_who_asks_for_an_answer() {
     let nginx = Nginx::labelled("page", (endpoint(3), cluster.free_port()).into());
     let checks = [
         Check::new("redis", redis.address(), json!({"type": "Redis"}), "Down"),
-        // Looked at next: it finds the server up until the backlog is full, where each probe of the other check stays.
+        // Checked early, because it passes only until the other check's probes have filled the backlog.
         Check::new("plain", redis.address(), json!({"type": "TCP", "interval": "1s"}), "Up"),
         Check::new("mqtt", mosquitto.address(), json!({"type": "MQTT"}), "Down"),
         Check::new("postgres", postgres.address(), json!({"type": "PostgreSQL"}), "Down"),
@@ -83,7 +83,7 @@ fn a_frozen_server_is_down_for_who_asks_for_an_answer() {
             "Down",
         ),
         Check::new("http", nginx.address(), json!({"type": "HTTP"}), "Down"),
-        // Of a server that speaks something else: a preset is no plain connection.
+        // The wrong protocol, to prove that a preset does more than connect.
         Check::new("wrong", redis.address(), json!({"type": "SMTP"}), "Down"),
     ];
     let port = cluster.free_port();
@@ -103,7 +103,7 @@ fn a_frozen_server_is_down_for_who_asks_for_an_answer() {
     for check in &checks {
         check.wait(&cluster, check.frozen);
     }
-    // Up takes passes: so each preset is one that its server answers.
+    // Recovery needs successful probes, which proves that each preset fits its server.
     signal_all(Signal::CONT);
     for check in &checks[..6] {
         check.wait(&cluster, "Up");
@@ -112,12 +112,12 @@ fn a_frozen_server_is_down_for_who_asks_for_an_answer() {
     assert_eq!(
         answer.as_deref().map(str::trim),
         Ok("PONG"),
-        "the probes leave it alone"
+        "the probes do not harm the server"
     );
 }
 
 #[test]
-fn a_udp_flow_leaves_a_server_that_is_found_frozen() {
+fn udp_flow_leaves_a_frozen_server() {
     let cluster = Cluster::start();
     let servers = ["first", "second"].map(Named::start);
     let (api, port) = (cluster.api(0), cluster.free_port());
@@ -131,7 +131,7 @@ fn a_udp_flow_leaves_a_server_that_is_found_frozen() {
         manifest::route_to_backend("UDPRoute", "names", "names", "main", "names"),
     ]);
     api.wait_condition(&gateway, "Programmed", "True");
-    // Always from the same port, so that it is one flow; each question is one datagram.
+    // A fixed source port keeps the queries in one flow.
     let from = format!("{}#{}", cluster.addresses().client(0), cluster.free_port());
     let ask = |time: &str| {
         let who = ["-b", &from, "who.example.test", "TXT", "+notcp", time, "+tries=1"];
@@ -139,7 +139,7 @@ fn a_udp_flow_leaves_a_server_that_is_found_frozen() {
         answer.map(|answer| usize::from(answer.contains("\"second\"")))
     };
     let answering = || ask("+time=10").expect("an answer");
-    // That the node listens does not say that it has the route.
+    // A bound listener does not prove that the route is active.
     let who = ["who.example.test", "TXT", "+notcp", "+time=1", "+tries=1"];
     wait::until("the node carries the route", || {
         dig(cluster.listener(1, port), &who).map(drop)
@@ -148,7 +148,7 @@ fn a_udp_flow_leaves_a_server_that_is_found_frozen() {
     assert_eq!(answering(), first, "a flow stays where it is");
     servers[first].signal(Signal::STOP);
     wait_health(&cluster, "names", servers[first].address(), "Down");
-    // The node may have to take up yet what is agreed.
+    // The node may not have applied the new status yet.
     let other = wait::until("another answers", || ask("+time=2"));
     assert_eq!(other, 1 - first);
     servers[first].signal(Signal::CONT);

@@ -67,7 +67,7 @@ fn a_bad_change_is_found_and_undone() {
 }
 
 #[test]
-fn an_old_secret_is_restored_from_a_backup_with_the_rotated_key_alone() {
+fn secret_rolls_back_after_rotation_and_restore() {
     let cluster = Cluster::start();
     let secret = |value: &str| {
         json!({

@@ -1,17 +1,16 @@
-//! Rules of the house that a reader can rely on because they are checked.
+//! Checks the repository's conventions.
 
 use std::path::Path;
 
 use guideway_chaos_tests::repository::{self, Graph};
 
-/// The tail is where the pleasure of reading goes.
 const MOST_LINES: usize = 600;
 
 /// A file over the limit says why in a line that contains this.
 const REASON: &str = "Longer than 600 lines because";
 
 #[test]
-fn no_file_is_longer_than_600_lines_without_a_reason() {
+fn long_files_state_a_reason() {
     for path in repository::files().iter().filter(|path| is_code(path)) {
         let text = repository::read(path);
         let lines = text.lines().count();
@@ -47,7 +46,7 @@ fn no_test_is_ignored_and_no_test_sleeps() {
     }
 }
 
-/// Cargo finds no test by itself in a crate with `tests/main.rs`, so a file that nobody declares would never run.
+/// A crate with `tests/main.rs` has no test autodiscovery, so an undeclared file would never run.
 #[test]
 fn every_test_file_is_a_module_or_a_target() {
     let files = repository::files_with_extension("rs");
@@ -73,7 +72,7 @@ fn every_test_file_is_a_module_or_a_target() {
 }
 
 #[test]
-fn modules_are_named_by_what_they_hold() {
+fn modules_have_no_generic_names() {
     for path in repository::files_with_extension("rs") {
         let name = path
             .file_name()
@@ -86,7 +85,7 @@ fn modules_are_named_by_what_they_hold() {
 }
 
 #[test]
-fn every_dependency_has_its_reason_on_the_page() {
+fn every_dependency_is_documented() {
     let page = Path::new("docs/dependencies.md");
     let text = repository::read(page);
     for member in Graph::load().members() {
@@ -102,7 +101,7 @@ fn every_dependency_has_its_reason_on_the_page() {
 }
 
 #[test]
-fn documents_are_where_people_look() {
+fn standard_documents_exist() {
     for path in [
         "README.md",
         "ARCHITECTURE.md",
@@ -125,7 +124,7 @@ fn documents_are_where_people_look() {
 }
 
 #[test]
-fn links_between_documents_lead_somewhere() {
+fn relative_links_resolve() {
     for path in repository::files_with_extension("md") {
         let text = repository::read(&path);
         let folder = path.parent().map(Path::to_owned).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Promise: with the manifests of `guideway import haproxy`, clients land where the real HAProxy sends them, and a service whose
-//! access control cannot be translated is left out.
+//! Promise: with the manifests of `guideway import haproxy`, clients land where the real HAProxy sends them, and a
+//! service whose access control cannot be translated is left out.
 //!
 //! Needs HAProxy and the tools: openssl.
 
@@ -229,7 +229,7 @@ fn tls_termination_and_client_certificates_agree() {
     let cluster = Cluster::start();
     let port = cluster.free_port();
     let [red, blue, _] = endpoints(&cluster);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let [server, client, untrusted] =
         ["db.example", "client", "untrusted"].map(|name| Certificate::make(folder.path(), name));
     let bundle = folder.path().join("db.pem");
@@ -258,8 +258,8 @@ fn tls_termination_and_client_certificates_agree() {
 }
 
 #[test]
-fn the_exit_code_tells_of_a_service_that_is_left_out() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn skipped_service_sets_the_exit_code() {
+    let folder = tempfile::tempdir().expect("a directory");
     let open = "listen open\n bind :1\n retries 3\n server a 10.0.0.1:1\n";
     let guarded =
         "listen guarded\n bind :2\n tcp-request connection reject unless { src -f office.lst }\n server a 10.0.0.1:2\n";

@@ -1,5 +1,6 @@
-//! Promise: `guideway upgrade` loses no connection, flow or byte and refuses no client, and a new process that fails leaves the old one
-//! serving. `GUIDEWAY_SOAK=1` selects 5 000 connections, 5 000 flows and 500 new connections a second.
+//! Promise: `guideway upgrade` loses no connection, flow or byte and refuses no client, and a new process that fails
+//! leaves the old one serving. `GUIDEWAY_SOAK=1` selects 5 000 connections, 5 000 flows and 500 new connections a
+//! second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -23,17 +24,17 @@ const SMALL: Size = Size {
 /// The points before the commit at which the mutant binary can signal itself.
 const STEPS: [&str; 6] = ["started", "checked", "store-opened", "prepared", "copied", "received"];
 
-struct Scene {
+struct Fixture {
     node: Node,
     addresses: Addresses,
     folder: TempDir,
 }
 
-impl Scene {
-    fn start(settings: &[&str], variables: &[&str]) -> Scene {
-        let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a folder"));
+impl Fixture {
+    fn start(settings: &[&str], variables: &[&str]) -> Fixture {
+        let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
         let node = Node::init(folder.path(), addresses.base(), settings, variables);
-        Scene {
+        Fixture {
             node,
             addresses,
             folder,
@@ -113,16 +114,16 @@ fn ten_upgrades(driver: &str) {
             rate: 100,
         },
     };
-    let mut scene = Scene::start(&[&format!("data.driver = \"{driver}\""), "data.threads = 2"], &[]);
-    let mut load = scene.load(size);
+    let mut fixture = Fixture::start(&[&format!("data.driver = \"{driver}\""), "data.threads = 2"], &[]);
+    let mut load = fixture.load(size);
     for number in 1..=10 {
-        let output = scene.node.upgrade();
+        let output = fixture.node.upgrade();
         assert!(!output.contains("stay in the old process"), "{output}");
-        scene.assert_intact(load.check(), &format!("after upgrade {number}"));
+        fixture.assert_intact(load.check(), &format!("after upgrade {number}"));
     }
-    scene.assert_intact(load.finish(), "at the end");
+    fixture.assert_intact(load.finish(), "at the end");
     wait::until("only the flows are left, and the gauge knows", || {
-        let page = scene.node.member.metrics();
+        let page = fixture.node.member.metrics();
         let active = ["held", "short"]
             .map(|listener| samples::sum(&page, "guideway_dataplane_sessions_active", &[("listener", listener)]));
         let flows = samples::sum(&page, "guideway_dataplane_sessions_active", &[("listener", "flows")]);
@@ -144,46 +145,46 @@ fn ten_upgrades_lose_nothing_with_io_uring() {
 }
 
 #[test]
-fn a_new_process_that_is_killed_at_any_step_leaves_the_old_one_serving() {
-    Scene::start(&[], &[]).assert_survives("KILL", &[], "the new process ended (signal: 9");
+fn old_process_survives_a_killed_successor() {
+    Fixture::start(&[], &[]).assert_survives("KILL", &[], "the new process ended (signal: 9");
 }
 
 #[test]
-fn a_new_process_that_hangs_at_any_step_leaves_the_old_one_serving() {
-    Scene::start(&[], &[]).assert_survives("STOP", &["--timeout", "2"], "did not respond for 2s");
+fn old_process_survives_a_hung_successor() {
+    Fixture::start(&[], &[]).assert_survives("STOP", &["--timeout", "2"], "did not respond for 2s");
 }
 
 #[test]
-fn a_binary_that_is_missing_or_too_old_or_rejects_the_configuration_is_explained() {
-    let mut scene = Scene::start(&[], &[]);
-    let load = scene.load(SMALL);
-    scene.assert_fails(&["--binary", "/no/such/binary"], "cannot run /no/such/binary");
+fn bad_binary_or_configuration_is_explained() {
+    let mut fixture = Fixture::start(&[], &[]);
+    let load = fixture.load(SMALL);
+    fixture.assert_fails(&["--binary", "/no/such/binary"], "cannot run /no/such/binary");
     // Like 0.1.0, the binary then meets a flag that it does not know.
     let line = format!("exec '{}' \"$@\" --unknown", binary::guideway().display());
-    let old = scene.script("old", &line);
-    scene.assert_fails(&["--binary", &old], "too old");
+    let old = fixture.script("old", &line);
+    fixture.assert_fails(&["--binary", &old], "too old");
 
-    let path = scene.node.member.config().to_owned();
+    let path = fixture.node.member.config().to_owned();
     let valid = std::fs::read_to_string(&path).expect("the configuration");
     std::fs::write(&path, format!("{valid}data.threads = \"many\"\n")).expect("written");
-    scene.assert_fails(&[], "data.threads");
-    let busy = std::net::TcpListener::bind((scene.addresses.base(), 0)).expect("a free port");
+    fixture.assert_fails(&[], "data.threads");
+    let busy = std::net::TcpListener::bind((fixture.addresses.base(), 0)).expect("a free port");
     let port = busy.local_addr().expect("bound").port();
     std::fs::write(&path, valid.replace(":7445", &format!(":{port}"))).expect("written");
-    scene.assert_fails(&[], "cannot bind metrics.listen");
-    scene.assert_intact(load.finish(), "at the end");
+    fixture.assert_fails(&[], "cannot bind metrics.listen");
+    fixture.assert_intact(load.finish(), "at the end");
 
-    process::signal(scene.node.pid(), Signal::TERM);
-    scene.node.wait_for_exit(scene.node.pid());
-    let failure = scene.node.try_upgrade(&[]).expect_err("no node runs");
+    process::signal(fixture.node.pid(), Signal::TERM);
+    fixture.node.wait_for_exit(fixture.node.pid());
+    let failure = fixture.node.try_upgrade(&[]).expect_err("no node runs");
     assert!(failure.contains("no node listens on"), "{failure}");
 }
 
 #[test]
 fn a_changed_configuration_takes_effect() {
-    let mut scene = Scene::start(&["data.threads = 2", "data.driver = \"epoll\""], &[]);
-    let mut load = scene.load(SMALL);
-    let path = scene.node.member.config().to_owned();
+    let mut fixture = Fixture::start(&["data.threads = 2", "data.driver = \"epoll\""], &[]);
+    let mut load = fixture.load(SMALL);
+    let path = fixture.node.member.config().to_owned();
     let original = std::fs::read_to_string(&path).expect("the configuration");
     for (threads, driver, port) in [(3, "io_uring", 7446), (1, "epoll", 7447)] {
         let text = original
@@ -191,32 +192,32 @@ fn a_changed_configuration_takes_effect() {
             .replace("epoll", driver)
             .replace(":7445", &format!(":{port}"));
         std::fs::write(&path, text).expect("written");
-        scene.node.upgrade();
-        scene.assert_intact(load.check(), driver);
-        let tasks = std::fs::read_dir(format!("/proc/{}/task", scene.node.pid())).expect("it runs");
+        fixture.node.upgrade();
+        fixture.assert_intact(load.check(), driver);
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", fixture.node.pid())).expect("it runs");
         let names = tasks
             .flatten()
             .filter_map(|task| std::fs::read_to_string(task.path().join("comm")).ok());
         assert_eq!(names.filter(|name| name.starts_with("relay-")).count(), threads);
-        let url = format!("http://{}:{port}/metrics", scene.addresses.base());
+        let url = format!("http://{}:{port}/metrics", fixture.addresses.base());
         assert_eq!(http::get(&url).expect("metrics on the new port").status, 200);
         wait::until("the cluster knows the new settings", || {
-            let status = scene.node.api().nodes()?[0].object["status"].clone();
+            let status = fixture.node.api().nodes()?[0].object["status"].clone();
             let is_new = status["driver"]["name"] == driver && status["metricsURL"] == url.as_str();
             is_new.then_some(()).ok_or(status.to_string())
         });
     }
-    scene.assert_intact(load.finish(), "at the end");
+    fixture.assert_intact(load.finish(), "at the end");
 }
 
 #[test]
-fn sessions_keep_their_ids_ages_and_counters_even_without_a_route() {
-    let mut scene = Scene::start(&[], &[]);
-    let endpoint = Endpoint::start("app", scene.addresses.endpoint(0));
-    let listener = scene.expose(&[endpoint.address()], &[]);
-    let mut session = scene.open(listener, 0);
+fn sessions_keep_ids_ages_and_counters() {
+    let mut fixture = Fixture::start(&[], &[]);
+    let endpoint = Endpoint::start("app", fixture.addresses.endpoint(0));
+    let listener = fixture.expose(&[endpoint.address()], &[]);
+    let mut session = fixture.open(listener, 0);
     session.echo("before").expect("an echo");
-    let api = scene.node.api();
+    let api = fixture.node.api();
     api.delete(&manifest::gateway("edge", &[]));
     let listed = || -> Result<BTreeMap<String, [Option<u64>; 3]>, String> {
         let sessions = api.list("/apis/guideway.dev/v1alpha1/sessions", 10)?;
@@ -234,7 +235,7 @@ fn sessions_keep_their_ids_ages_and_counters_even_without_a_route() {
         old.ok_or("there is none".to_owned())
     });
     assert_eq!(bytes, [Some(7), Some(11)]);
-    scene.node.upgrade();
+    fixture.node.upgrade();
     session.echo("after").expect("an echo");
     let after = listed().expect("a list");
     let [new_age, new_bytes @ ..] = *after.get(&id).unwrap_or_else(|| panic!("{id} is not in {after:?}"));
@@ -244,9 +245,9 @@ fn sessions_keep_their_ids_ages_and_counters_even_without_a_route() {
 }
 
 #[test]
-fn clients_keep_their_affinity_and_count_against_their_limits() {
-    let mut scene = Scene::start(&[], &[]);
-    let endpoints = [0, 1].map(|number| Endpoint::start(&format!("app-{number}"), scene.addresses.endpoint(number)));
+fn clients_keep_affinity_and_limits() {
+    let mut fixture = Fixture::start(&[], &[]);
+    let endpoints = [0, 1].map(|number| Endpoint::start(&format!("app-{number}"), fixture.addresses.endpoint(number)));
     let policies = [
         manifest::backend_traffic_policy("app", "TCPRoute", "app", json!({"affinity": {"type": "ClientIP"}})),
         manifest::client_traffic_policy(
@@ -255,13 +256,13 @@ fn clients_keep_their_affinity_and_count_against_their_limits() {
             json!({"connection": {"connectionLimit": {"perClient": 1}}}),
         ),
     ];
-    let listener = scene.expose(&[endpoints[0].address()], &policies);
+    let listener = fixture.expose(&[endpoints[0].address()], &policies);
     for client in 1..=12 {
-        scene.open(listener, client).end().expect("an orderly end");
+        fixture.open(listener, client).end().expect("an orderly end");
     }
-    let held = scene.open(listener, 0);
+    let held = fixture.open(listener, 0);
     let weights = endpoints.iter().map(Endpoint::address).zip([1, 20]);
-    let api = scene.node.api();
+    let api = fixture.node.api();
     let status = || api.nodes().map(|nodes| nodes[0].object["status"].clone());
     let generation = status().expect("the node")["planGeneration"].as_u64();
     api.apply(&manifest::weighted_backend("app", weights));
@@ -270,29 +271,29 @@ fn clients_keep_their_affinity_and_count_against_their_limits() {
         let is_active = status["planGeneration"].as_u64() > generation && status["preparedGeneration"].is_null();
         is_active.then_some(()).ok_or(status.to_string())
     });
-    scene.node.upgrade();
-    assert!((13..50).any(|client| scene.open(listener, client).label() == "app-1"));
+    fixture.node.upgrade();
+    assert!((13..50).any(|client| fixture.open(listener, client).label() == "app-1"));
     let labels: BTreeSet<String> = (1..=12)
-        .map(|client| scene.open(listener, client).label().to_owned())
+        .map(|client| fixture.open(listener, client).label().to_owned())
         .collect();
     assert_eq!(Vec::from_iter(labels), ["app-0"]);
-    let second = traffic::ask(listener, scene.addresses.client(0));
+    let second = traffic::ask(listener, fixture.addresses.client(0));
     assert!(
         !matches!(second, Ok(traffic::Answer::Label(_))),
         "the limit is one connection: {second:?}"
     );
     held.end().expect("an orderly end");
-    scene.open(listener, 0);
+    fixture.open(listener, 0);
 }
 
 #[test]
 fn no_node_is_marked_down_and_no_quorum_is_needed() {
-    let mut scene = Scene::start(&[], &[]);
+    let mut fixture = Fixture::start(&[], &[]);
     let mut others = [("second", 1), ("third", 2)].map(|(name, offset)| {
-        let address = Ipv4Addr::from_bits(scene.addresses.base().to_bits() + offset);
-        scene.node.add(scene.folder.path(), name, address)
+        let address = Ipv4Addr::from_bits(fixture.addresses.base().to_bits() + offset);
+        fixture.node.add(fixture.folder.path(), name, address)
     });
-    let api = scene.node.api();
+    let api = fixture.node.api();
     wait::until("three voters", || api.voters(3));
     let live_since = || {
         wait::until("three live nodes", || {
@@ -303,32 +304,32 @@ fn no_node_is_marked_down_and_no_quorum_is_needed() {
             are_live.then_some(ready).ok_or(format!("{nodes:?}"))
         })
     };
-    let mut load = scene.load(SMALL);
+    let mut load = fixture.load(SMALL);
     let before = live_since();
     // The store stays closed for longer than the liveness timeout.
     let line = format!(
         "GUIDEWAY_UPGRADE_FAULT=STOP:prepared exec '{}' \"$@\"",
         binary::mutant().display()
     );
-    let script = scene.script("hangs", &line);
-    scene.assert_fails(&["--binary", &script, "--timeout", "3"], "did not respond");
-    for node in others.iter_mut().chain([&mut scene.node]) {
+    let script = fixture.script("hangs", &line);
+    fixture.assert_fails(&["--binary", &script, "--timeout", "3"], "did not respond");
+    for node in others.iter_mut().chain([&mut fixture.node]) {
         node.upgrade();
         node.api()
             .apply(&manifest::config_map("written", &node.pid().to_string()));
     }
-    assert_eq!(live_since(), before, "{}", scene.node.log());
-    scene.assert_intact(load.check(), "with a quorum");
+    assert_eq!(live_since(), before, "{}", fixture.node.log());
+    fixture.assert_intact(load.check(), "with a quorum");
 
     drop(others);
-    scene.node.upgrade();
+    fixture.node.upgrade();
     assert_eq!(api.get("/readyz").expect("the API answers").status, 200);
-    scene.assert_intact(load.finish(), "without a quorum");
+    fixture.assert_intact(load.finish(), "without a quorum");
 }
 
 #[test]
-fn the_service_manager_is_told_every_state() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn systemd_is_notified_of_every_state() {
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("bound");
     socket.set_read_timeout(Some(wait::DEADLINE)).expect("SO_RCVTIMEO");
@@ -350,15 +351,15 @@ fn the_service_manager_is_told_every_state() {
         );
     };
     let variable = format!("NOTIFY_SOCKET={}", path.display());
-    let mut scene = Scene::start(&[], &[&variable, "WATCHDOG_USEC=30000000"]);
+    let mut fixture = Fixture::start(&[], &[&variable, "WATCHDOG_USEC=30000000"]);
     ["READY=1", "WATCHDOG=1", "WATCHDOG=1"].into_iter().for_each(expect);
-    scene.assert_fails(&["--binary", "/no/such/binary"], "cannot run");
+    fixture.assert_fails(&["--binary", "/no/such/binary"], "cannot run");
     ["RELOADING=1\nMONOTONIC_USEC=", "READY=1"].into_iter().for_each(expect);
-    scene.node.upgrade();
-    let main_pid = format!("MAINPID={}", scene.node.pid());
+    fixture.node.upgrade();
+    let main_pid = format!("MAINPID={}", fixture.node.pid());
     ["RELOADING=1", &main_pid, "READY=1", "WATCHDOG=1"]
         .into_iter()
         .for_each(expect);
-    process::signal(scene.node.pid(), Signal::TERM);
+    process::signal(fixture.node.pid(), Signal::TERM);
     expect("STOPPING=1");
 }

@@ -8,11 +8,11 @@ use guideway_chaos_tests::lab::{Lab, NODES, Setup};
 use guideway_chaos_tests::{samples, unit, wait};
 use serde_json::json;
 
-/// Of both address families, at 100 ms each: twice as long as a lease.
+/// Heartbeats of both address families, 100 ms apart, that cover two leases.
 const HEARTBEATS: f64 = 80.0;
 
 #[test]
-fn addresses_stay_with_their_owner_while_every_node_is_upgraded() {
+fn upgrades_move_no_floating_address() {
     let lab = Lab::start(&Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" ")));
     lab.add_pool();
     let servers = Servers::start(&lab);

@@ -1,5 +1,5 @@
-//! Promise: in an in-place upgrade, passthrough sessions move at any stage, and TLS-terminated sessions go on in the old process until
-//! they end or the deadline passes.
+//! Promise: in an in-place upgrade, passthrough sessions move at any stage, and TLS-terminated sessions go on in the
+//! old process until they end or the deadline passes.
 //!
 //! Needs the tools: openssl.
 
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 const NAME: &str = "app.example.test";
 
-struct Scene {
+struct Fixture {
     node: Node,
     endpoint: TcpListener,
     terminate: SocketAddr,
@@ -24,9 +24,9 @@ struct Scene {
     _folder: TempDir,
 }
 
-impl Scene {
-    fn start(setting: &str) -> Scene {
-        let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a folder"));
+impl Fixture {
+    fn start(setting: &str) -> Fixture {
+        let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
         let node = Node::init(folder.path(), addresses.base(), &[setting], &[]);
         let endpoint = TcpListener::bind((addresses.endpoint(0), 0)).expect("a free port");
         endpoint.set_nonblocking(true).expect("O_NONBLOCK");
@@ -48,7 +48,7 @@ impl Scene {
         node.api().apply(&Certificate::make(folder.path(), NAME).secret("app"));
         node.api().apply_together(&objects);
         node.api().wait_condition(&objects[0], "Programmed", "True");
-        Scene {
+        Fixture {
             node,
             endpoint,
             terminate,
@@ -96,66 +96,66 @@ fn assert_relays(client: &Process, server: &mut TcpStream, line: &str) {
 }
 
 #[test]
-fn a_terminated_session_stays_in_the_old_process_until_it_ends() {
-    let mut scene = Scene::start("");
-    let (client, mut server) = scene.connect(scene.terminate);
+fn terminated_tls_stays_in_the_old_process() {
+    let mut fixture = Fixture::start("");
+    let (client, mut server) = fixture.connect(fixture.terminate);
     assert_relays(&client, &mut server, "before");
-    let old = scene.node.pid();
-    let output = scene.node.try_upgrade(&[]).expect("upgraded");
+    let old = fixture.node.pid();
+    let output = fixture.node.try_upgrade(&[]).expect("upgraded");
     assert!(output.contains("upgrade.deadline passes: 1."), "{output}");
     // The second process has no such session, so it exits.
-    scene.node.upgrade();
+    fixture.node.upgrade();
     assert_relays(&client, &mut server, "after");
     assert!(process::is_running(old));
-    let status = scene.status();
+    let status = fixture.status();
     assert!(
         status.contains("TLS-terminated sessions in old processes of first: 1."),
         "{status}"
     );
-    let (newcomer, mut accepted) = scene.connect(scene.terminate);
+    let (newcomer, mut accepted) = fixture.connect(fixture.terminate);
     assert_relays(&newcomer, &mut accepted, "new");
 
     drop((client, server));
-    scene.node.wait_for_exit(old);
-    let status = scene.status();
+    fixture.node.wait_for_exit(old);
+    let status = fixture.status();
     assert!(!status.contains("old processes"), "{status}");
 }
 
 #[test]
 fn the_deadline_ends_the_old_process() {
-    let mut scene = Scene::start("upgrade.deadline = \"1s\"");
-    let (mut client, mut server) = scene.connect(scene.terminate);
+    let mut fixture = Fixture::start("upgrade.deadline = \"1s\"");
+    let (mut client, mut server) = fixture.connect(fixture.terminate);
     assert_relays(&client, &mut server, "before");
-    scene.node.upgrade();
+    fixture.node.upgrade();
     client.wait();
 }
 
 #[test]
-fn passthrough_sessions_move_before_during_and_after_their_client_hello() {
-    let mut scene = Scene::start("data.handshake_timeout = \"5m\"");
+fn passthrough_is_handed_over_at_any_stage() {
+    let mut fixture = Fixture::start("data.handshake_timeout = \"5m\"");
     let hello = {
-        let (_client, mut server) = scene.connect(scene.endpoint.local_addr().expect("bound"));
+        let (_client, mut server) = fixture.connect(fixture.endpoint.local_addr().expect("bound"));
         let mut record = vec![0; 5];
         server.read_exact(&mut record).expect("a record header");
         record.resize(5 + usize::from(u16::from_be_bytes([record[3], record[4]])), 0);
         server.read_exact(&mut record[5..]).expect("a ClientHello");
         record
     };
-    let from = SocketAddr::from((scene.addresses.client(0), 0));
+    let from = SocketAddr::from((fixture.addresses.client(0), 0));
     let clients = [hello.len(), hello.len() / 2, 0].map(|sent| {
-        let mut client = traffic::connect_from(scene.passthrough, from).expect("connected");
+        let mut client = traffic::connect_from(fixture.passthrough, from).expect("connected");
         client.write_all(&hello[..sent]).expect("sent");
         (client, sent)
     });
-    wait::until("three sessions", || match scene.node.api().nodes()?[0].sessions {
+    wait::until("three sessions", || match fixture.node.api().nodes()?[0].sessions {
         Some(3) => Ok(()),
         sessions => Err(format!("{sessions:?}")),
     });
-    let output = scene.node.upgrade();
+    let output = fixture.node.upgrade();
     assert!(output.contains("Handed over 3 TCP connections"), "{output}");
     for (mut client, sent) in clients {
         client.write_all(&[&hello[sent..], b"more"].concat()).expect("sent");
-        let (mut server, mut received) = (scene.accept(), vec![0; hello.len() + 4]);
+        let (mut server, mut received) = (fixture.accept(), vec![0; hello.len() + 4]);
         server.read_exact(&mut received).expect("every byte");
         assert_eq!(
             received,

@@ -1,5 +1,5 @@
-//! Promise: after `guideway cluster rotate-keys`, what a removed node kept is useless. Writes, traffic and floating addresses go on
-//! meanwhile, and nodes that miss a rotation catch up by themselves.
+//! Promise: after `guideway cluster rotate-keys`, a removed node's keys are useless. Writes, traffic and floating
+//! addresses continue meanwhile, and nodes that miss a rotation catch up by themselves.
 //!
 //! Needs root and the tools: ip, openssl, curl.
 
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 const WATCH: &str = "/api/v1/namespaces/default/services?watch=true";
 
 #[test]
-fn what_a_removed_node_kept_is_useless() {
+fn rotation_invalidates_a_removed_nodes_keys() {
     let cluster = Cluster::start();
     let secret = secret(&cluster);
     let before = cluster.api(0).apply(&secret);
@@ -58,7 +58,7 @@ fn what_a_removed_node_kept_is_useless() {
     );
     guideway(&cluster, &["cluster", "rotate-keys", "--prepare"]);
     assert_eq!(cluster.api(2).read(&secret), before, "the old kubeconfig still works");
-    sign_in_anew(&cluster);
+    renew_kubeconfig(&cluster);
     while_writing(&cluster, &[0, 1, 2], || {
         drop(guideway(&cluster, &["cluster", "rotate-keys", "--finish"]))
     });
@@ -153,7 +153,7 @@ fn a_node_that_misses_rotations_catches_up() {
             });
             assert!(said.contains("until they reach another member: node-3"), "{said}");
         }
-        sign_in_anew(&cluster);
+        renew_kubeconfig(&cluster);
         match is_restarted {
             true => cluster.restart(2),
             false => process::signal(cluster.node(2).pid, Signal::CONT),
@@ -264,7 +264,7 @@ fn guideway(cluster: &Cluster, arguments: &[&str]) -> String {
     member::guideway(&config(cluster, 0), arguments).unwrap_or_else(|error| panic!("{error}\n{}", cluster.output()))
 }
 
-fn sign_in_anew(cluster: &Cluster) {
+fn renew_kubeconfig(cluster: &Cluster) {
     guideway(cluster, &["kubeconfig"]);
     credentials::read(&kubeconfig(cluster));
 }

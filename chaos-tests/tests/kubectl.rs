@@ -1,5 +1,5 @@
-//! Promise: plain `kubectl` works with manifests written for Kubernetes, validation included, and what is wrong with a
-//! route or a listener shows in the standard's conditions.
+//! Promise: plain `kubectl` works with manifests written for Kubernetes, including validation, and the standard
+//! conditions report invalid routes and listeners.
 //!
 //! Needs kubectl 1.29 or newer; `KUBECTL` names it. Needs Go, which downloads the Gateway API's examples.
 
@@ -18,7 +18,7 @@ fn kubectl_applies_changes_and_deletes() {
     let cluster = Cluster::start();
     let kubectl = Kubectl::new(cluster.kubeconfig());
     manifests_written_for_kubernetes(&cluster, &kubectl);
-    wrong_routes_say_what_is_wrong(&cluster, &kubectl);
+    invalid_routes_have_conditions(&cluster, &kubectl);
     invalid_objects_are_refused_with_their_field(&kubectl);
     upstream_manifests(&kubectl);
     an_occupied_port_is_named(&cluster, &kubectl);
@@ -103,14 +103,14 @@ fn manifests_written_for_kubernetes(cluster: &Cluster, kubectl: &Kubectl) {
     cluster.wait_traffic(&[0, 1, 2], port, "nobody", |answer| *answer == Answer::Refused);
 }
 
-/// `resourceVersion` and `generation` of each object of the shop. What `kubectl apply` prints does not tell: for kinds it has
-/// no types for, it takes defaults that the server filled into lists for a difference, and says "configured".
+/// The `resourceVersion` and `generation` of each object. The output of `kubectl apply` is unreliable: for kinds that
+/// it has no types for, it reports server defaults in lists as "configured".
 fn versions(kubectl: &Kubectl) -> String {
     let columns = "jsonpath={range .items[*]}{.kind} {.metadata.resourceVersion} {.metadata.generation}{\"\\n\"}{end}";
     kubectl.must(&["get", "gateways,tcproutes,services,endpointslices", "-o", columns])
 }
 
-/// The route, then type, status and reason of the condition that says what is wrong.
+/// Namespace and name of a route, then type, status and reason of the expected condition.
 const WRONG: [(&str, &str, &str, &str, &str); 9] = [
     ("default", "missing-service", "ResolvedRefs", "False", "BackendNotFound"),
     (
@@ -147,7 +147,7 @@ const WRONG: [(&str, &str, &str, &str, &str); 9] = [
     ),
 ];
 
-fn wrong_routes_say_what_is_wrong(cluster: &Cluster, kubectl: &Kubectl) {
+fn invalid_routes_have_conditions(cluster: &Cluster, kubectl: &Kubectl) {
     let [first, second, third] = distinct_ports(cluster);
     let ports = [
         ("SAME_NAMESPACE_PORT", first.as_str()),
@@ -273,7 +273,7 @@ fn an_occupied_port_is_named(cluster: &Cluster, kubectl: &Kubectl) {
         }
     });
     assert!(!found.reason.is_empty(), "{condition:?}");
-    // The other nodes listen all the same; without a route they take connections and close them.
+    // The other nodes still listen; without a route they accept and close.
     cluster.wait_traffic(&[0, 2], port, "a listener without route", |answer| {
         *answer == Answer::Rejected
     });

@@ -1,7 +1,7 @@
 //! Promise: Guideway is the load balancer of a real Kubernetes cluster.
 //!
-//! Needs Kubernetes and root, which makes a network namespace, and kubectl, PostgreSQL, BIND, Chromium and the tools: ip, openssl.
-//! `make test-kubernetes` runs these tests.
+//! Needs Kubernetes and root, which makes a network namespace, and kubectl, PostgreSQL, BIND, Chromium and the tools:
+//! ip, openssl. `make test-kubernetes` runs these tests.
 
 mod conditions;
 mod dashboard;

@@ -53,13 +53,13 @@ fn acknowledged_writes_survive_the_leader() {
     let with_first = [living[0], living[1], leader];
     cluster.wait_caught_up(&with_first);
     for index in 0..3 {
-        // What the node itself has applied, without asking the leader.
+        // A local read, which does not go through the leader.
         assert_has(&cluster.api(index), "?resourceVersion=0", &all);
     }
 }
 
-/// Returns once the write is acknowledged. An answer may be lost with the leader after the write was committed: then
-/// the retry finds the name taken, and that is an acknowledgement too.
+/// Retries until the write is acknowledged. 409 counts too: an earlier attempt committed, and lost its response with
+/// the leader.
 fn write(api: &Api, name: &str) {
     wait::until(&format!("{name} is written"), || {
         let answer = api

@@ -1,4 +1,5 @@
-//! Every package that is built has a licence that Guideway may be shipped with, comes from crates.io, and is not banned.
+//! Every package that is built has a licence that Guideway may be shipped with, comes from crates.io, and is not
+//! banned.
 //!
 //! deny.toml says the same to cargo-deny, which also knows advisories; this test needs nothing installed.
 
@@ -36,7 +37,8 @@ fn licenses_sources_and_bans() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// An SPDX expression of AND, OR, WITH and parentheses, read loosely: some alternative must be allowed in all its parts.
+/// An SPDX expression of AND, OR, WITH and parentheses, read loosely: some alternative must be allowed in all its
+/// parts.
 fn is_allowed(expression: &str, allowed: &[String]) -> bool {
     let flat = expression.replace(['(', ')'], " ").replace('/', " OR ");
     // `MPL-2.0+` offers that version and later ones.
@@ -58,7 +60,7 @@ fn quoted_list(toml: &str, key: &str) -> Vec<String> {
     strings(list.split(']').next().unwrap_or_default())
 }
 
-/// The `crate` of each entry of `[bans] deny`, and its `wrappers`: who may ask for it all the same.
+/// The `crate` of each entry of `[bans] deny`, and the `wrappers` that may depend on it.
 fn bans(toml: &str) -> Vec<(String, Vec<String>)> {
     let table = toml.split("[bans]").nth(1).unwrap_or_default();
     table
@@ -81,7 +83,7 @@ fn strings(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn expressions_are_read_as_spdx_means_them() {
+fn spdx_expressions_are_evaluated() {
     let allowed = ["MIT".to_owned(), "Unicode-3.0".to_owned()];
     for good in [
         "MIT",

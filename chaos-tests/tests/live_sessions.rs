@@ -11,14 +11,14 @@ use serde_json::Value;
 
 const CHANGES: usize = 50;
 
-/// What is sent while each change is made.
+/// Bytes sent during each change.
 const PIECE_BYTES: usize = 20 << 20;
 
-/// What is sent after the last change: just over 1 GiB in all.
+/// Bytes sent after the last change, for a total of just over 1 GiB.
 const REST_BYTES: usize = (1 << 30) - CHANGES * PIECE_BYTES + 1;
 
 #[test]
-fn sessions_and_a_large_transfer_survive_fifty_plan_changes() {
+fn sessions_survive_fifty_plan_changes() {
     let cluster = Cluster::start();
     let addresses = cluster.addresses();
     let endpoints: Vec<Endpoint> = ["kept", "left", "right", "right"]
@@ -58,7 +58,7 @@ fn sessions_and_a_large_transfer_survive_fifty_plan_changes() {
     }
     send_piece.send(REST_BYTES).expect("the transfer goes on");
     drop(send_piece);
-    let (sent, received) = transfer.join().expect("the transfer ends well");
+    let (sent, received) = transfer.join().expect("the transfer succeeds");
     assert!(sent.bytes > 1 << 30, "more than 1 GiB was sent: {sent:?}");
     assert_eq!(sent, received, "what came back is what was sent");
     cluster.assert_running(&[0, 1, 2]);
@@ -68,7 +68,7 @@ fn is(answer: &Answer, label: &str) -> bool {
     *answer == Answer::Label(label.to_owned())
 }
 
-/// One route over the Services `kept`, `left` and `right`, whose weights the changes turn.
+/// A route to the Services `kept`, `left` and `right`, with changing weights.
 struct Setup {
     api: Api,
     port: u16,
@@ -87,7 +87,7 @@ impl Setup {
         self.api.wait_condition(&gateway, "Programmed", "True");
     }
 
-    /// Makes one of five kinds of change and returns who answers fresh connections after it.
+    /// Makes one of five kinds of change, and returns the label that new connections should get.
     fn change(&self, number: usize) -> &'static str {
         match number % 5 {
             0 => self.turn_to("left"),
@@ -119,16 +119,16 @@ impl Setup {
     }
 }
 
-/// How much went one way, and its checksum.
+/// The byte count and checksum of one direction.
 #[derive(Debug, PartialEq, Eq)]
 struct Sum {
     bytes: usize,
     crc32: u32,
 }
 
-/// Sends pieces of the sizes it receives through an echo and reads all back; ends the stream after the last piece.
+/// Sends a chunk of each size in `pieces` through the echo server, then closes. Returns the sent and received sums.
 fn transfer(stream: &TcpStream, pieces: &Receiver<usize>) -> (Sum, Sum) {
-    // Between two pieces lies a change, which may take as long as any state.
+    // The change between two chunks may take a whole deadline.
     stream
         .set_read_timeout(Some(wait::DEADLINE * 2))
         .expect("a live socket");

@@ -1,11 +1,11 @@
-//! Promise: two nodes carry the load of three. While thousands of sessions are held and connections come and go, nodes are lost,
-//! and nothing is lost that could be kept; when all have gone, memory and descriptors are what they were.
+//! Promise: two nodes carry the load of three. Node losses under thousands of sessions and a stream of new connections
+//! violate no oracle, and leak no memory or file descriptors.
 //!
-//! This is the short form, with small numbers: `make chaos LOAD=sessions` and `LOAD=flows` have the whole load, and run in
-//! `make soak`. Needs root, which makes network namespaces, and the tools: ip, nft.
-//! Runs alone: its load needs both cores.
+//! Runs alone: its load needs both cores. Needs root, which makes network namespaces, and the tools: ip, nft.
+//!
+//! This is the short version; `make soak` runs `make chaos LOAD=sessions` and `LOAD=flows`.
 
-use guideway_chaos_tests::chaos::{self, Fault, Length, Load, Verdict, Wanted};
+use guideway_chaos_tests::chaos::{self, Fault, Length, Load, RunConfig, Verdict};
 
 /// Its first steps kill a node, and cut one off.
 const SEED: u64 = 2;
@@ -13,7 +13,7 @@ const STEPS: usize = 3;
 
 #[test]
 fn two_nodes_carry_the_load_of_three() {
-    let wanted = Wanted {
+    let config = RunConfig {
         seed: SEED,
         length: Length::Steps(STEPS),
         control: None,
@@ -27,10 +27,10 @@ fn two_nodes_carry_the_load_of_three() {
         spared: Some(0),
     };
     let mut journal = Vec::new();
-    let report = chaos::run(&wanted, &mut journal);
+    let report = chaos::run(&config, &mut journal);
     let journal = String::from_utf8_lossy(&journal);
     assert_eq!(report.verdict, Verdict::Ok, "{report}\n{journal}");
     assert!(report.faults.contains_key(Fault::Kill.name()), "{report}\n{journal}");
-    // Beside flows and held sessions.
+    // There were short connections as well as flows and long-lived sessions.
     assert!(report.sessions > 3 * (4 * 100 + 300), "{report}\n{journal}");
 }

@@ -21,7 +21,7 @@ fn slice(name: &str, protocol: &str, endpoint: SocketAddr) -> Value {
 }
 
 #[test]
-fn a_service_alone_is_served_as_its_fields_say() {
+fn load_balancer_service_fields_take_effect() {
     let lab = Lab::start(&Setup::Plain);
     let (api, kubectl, servers) = (lab.api(1), Kubectl::new(&lab.kubeconfig(1)), Servers::start(&lab));
     let other = Endpoint::start("other", lab.v4(OUTSIDE));

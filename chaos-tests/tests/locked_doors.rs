@@ -1,7 +1,7 @@
-//! Promise: who is no member gets in nowhere, and what members say to each other is seen by no one.
+//! Promise: only members can connect as peers, and peer traffic is encrypted.
 //!
-//! Each kind of stranger is tried against the transport in `consensus/tests/cluster/strangers.rs`; here are the commands
-//! of an operator, what the members write about it, and what a wire shows.
+//! `consensus` tests each kind of unauthenticated peer against the transport. These tests cover the CLI, the log and a
+//! packet capture.
 //!
 //! Needs root, which captures packets, and the tools: ip, tcpdump.
 
@@ -15,11 +15,11 @@ use rustix::process::Signal;
 /// peer.listen of a demo's nodes.
 const PEER_PORT: u16 = 7444;
 
-/// What must not be seen: the name of an object, and how HTTP/2 begins.
+/// Plaintext that must not appear: an object name and the HTTP/2 preface.
 const CLEAR: [&[u8]; 2] = [b"a-name-that-is-in-no-other-test", b"PRI * HTTP/2.0"];
 
 #[test]
-fn a_token_is_worth_nothing_twice_and_the_members_say_so() {
+fn reused_join_token_is_rejected_and_logged() {
     let cluster = Cluster::start();
     let token = guideway(&config(&cluster.data_dir(0)), &["invite"]).expect("a token");
     let token = token
@@ -27,7 +27,7 @@ fn a_token_is_worth_nothing_twice_and_the_members_say_so() {
         .find(|line| !line.starts_with('#'))
         .expect("a line")
         .to_owned();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let [first, second] = ["one-more", "and-another"].map(|name| {
         let file = folder.path().join(format!("{name}.toml"));
         let text = format!(
@@ -38,7 +38,7 @@ fn a_token_is_worth_nothing_twice_and_the_members_say_so() {
         std::fs::write(&file, text).expect("written");
         file
     });
-    guideway(&first, &["join", "--token", &token]).expect("it has a place");
+    guideway(&first, &["join", "--token", &token]).expect("the first join succeeds");
     let refused = guideway(&second, &["join", "--token", &token]).expect_err("the token has been used");
     assert!(
         refused.contains("has been used") && refused.contains("guideway invite"),
@@ -46,10 +46,10 @@ fn a_token_is_worth_nothing_twice_and_the_members_say_so() {
     );
     assert!(
         !folder.path().join("and-another/identity.json").exists(),
-        "it has no place"
+        "a rejected node gets no identity"
     );
-    // After the one who was refused has been told.
-    let line = wait::until("the member says so", || {
+    // The member logs the rejection after it has responded.
+    let line = wait::until("the member logs the rejection", || {
         let log = std::fs::read_to_string(cluster.log_file(0)).map_err(|error| error.to_string())?;
         let line = log.lines().find(|line| line.contains("token_used"));
         line.map(str::to_owned).ok_or(log)
@@ -67,8 +67,8 @@ fn a_token_is_worth_nothing_twice_and_the_members_say_so() {
 }
 
 #[test]
-fn a_wire_shows_tls_and_nothing_else() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn peer_traffic_is_only_tls() {
+    let folder = tempfile::tempdir().expect("a directory");
     let file = folder.path().join("peers.pcap");
     let filter = format!("tcp port {PEER_PORT}");
     let written = file.display().to_string();
@@ -136,7 +136,7 @@ fn tls_only(mut bytes: &[u8]) -> Result<(), String> {
 
 type Ends = ([u8; 6], [u8; 6]);
 
-/// The bytes of each direction of each connection of this test's addresses, put in order.
+/// Reassembles each direction of each TCP connection of this test.
 fn streams(capture: &[u8], addresses: &Addresses) -> BTreeMap<Ends, Vec<u8>> {
     let std::net::IpAddr::V4(base) = std::net::IpAddr::from(addresses.base()) else {
         panic!("demos have IPv4 addresses");
@@ -172,7 +172,7 @@ fn streams(capture: &[u8], addresses: &Addresses) -> BTreeMap<Ends, Vec<u8>> {
     whole.filter(|(_, bytes)| !bytes.is_empty()).collect()
 }
 
-/// What is there without a gap; what was sent twice counts once.
+/// Joins segments up to the first gap, ignoring retransmissions.
 fn in_order(pieces: &BTreeMap<u32, Vec<u8>>) -> Vec<u8> {
     let mut bytes: Vec<u8> = Vec::new();
     for (start, piece) in pieces {
@@ -184,9 +184,9 @@ fn in_order(pieces: &BTreeMap<u32, Vec<u8>>) -> Vec<u8> {
     bytes
 }
 
-/// The configuration of the node with this data folder.
+/// The configuration of the node with this data directory.
 fn config(data_dir: &Path) -> PathBuf {
-    data_dir.parent().expect("a node has a folder").join("guideway.toml")
+    data_dir.parent().expect("a node has a directory").join("guideway.toml")
 }
 
 fn guideway(config: &Path, arguments: &[&str]) -> Result<String, String> {

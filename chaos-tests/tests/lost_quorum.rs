@@ -1,5 +1,5 @@
-//! Promise: a quorum that is lost for good is rebuilt from one node, and nothing that it had is lost: objects, Secrets, the
-//! choice of endpoints, and the sessions that it carries, since it need not even stop.
+//! Promise: a lost quorum is rebuilt from one running node, which keeps its objects, Secrets, endpoint selection and
+//! open sessions.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 const ENDPOINTS: u8 = 5;
 const TUPLES: usize = 40;
 
-/// What an operator writes, and what must be there afterwards.
-struct World {
+/// The configuration that must survive.
+struct Fixture {
     endpoints: Vec<Endpoint>,
     port: u16,
     objects: Vec<Value>,
 }
 
-impl World {
-    fn make(cluster: &Cluster) -> World {
+impl Fixture {
+    fn make(cluster: &Cluster) -> Fixture {
         let endpoints: Vec<Endpoint> = (0..ENDPOINTS)
             .map(|number| Endpoint::start(&format!("endpoint-{number}"), cluster.addresses().endpoint(number)))
             .collect();
@@ -41,14 +41,14 @@ impl World {
         cluster.wait_traffic(&[0, 1, 2], port, "an endpoint", |answer| {
             matches!(answer, Answer::Label(_))
         });
-        World {
+        Fixture {
             endpoints,
             port,
             objects,
         }
     }
 
-    /// Every object as it is, without what only the server writes.
+    /// Reads every object, without its status.
     fn seen(&self, api: &Api) -> Vec<Value> {
         let part = |object: &Value| {
             let found = api.read(object);
@@ -77,13 +77,13 @@ impl World {
 }
 
 #[test]
-fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
+fn quorum_is_recovered_from_one_node() {
     let mut cluster = Cluster::start();
-    let world = World::make(&cluster);
+    let fixture = Fixture::make(&cluster);
     let tuples = tuples(&cluster);
     let node = cluster.node(0).address;
-    let (objects, chosen) = (world.seen(&cluster.api(0)), world.chosen(node, &tuples));
-    let mut session = Session::open(cluster.listener(0, world.port), cluster.addresses().client(9)).expect("opens");
+    let (objects, chosen) = (fixture.seen(&cluster.api(0)), fixture.chosen(node, &tuples));
+    let mut session = Session::open(cluster.listener(0, fixture.port), cluster.addresses().client(9)).expect("opens");
     let config = config(&cluster.data_dir(0));
 
     let refused = guideway(&config, &["recover", "--yes"]).expect_err("nothing is lost");
@@ -97,9 +97,9 @@ fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
         std::fs::remove_dir_all(cluster.data_dir(index)).expect("its disk is gone");
     }
     session.echo("without a quorum").expect("the session lives");
-    let told = guideway(&config, &["recover"]).expect_err("it is only said what would be lost");
+    let preview = guideway(&config, &["recover"]).expect_err("without --yes it only previews");
     for part in ["node-2", "node-3", "not responding", "log index", "--yes"] {
-        assert!(told.contains(part), "{part} in {told}");
+        assert!(preview.contains(part), "{part} in {preview}");
     }
     let pid = cluster.node(0).pid;
     let done = guideway(&config, &["recover", "--yes"]).expect("it is recovered");
@@ -107,7 +107,7 @@ fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
     cluster.assert_running(&[0]);
     assert_eq!(cluster.node(0).pid, pid);
     session.echo("alone").expect("the session lives");
-    // Writes go on, which takes a quorum.
+    // A write proves that there is a quorum.
     cluster.api(0).apply(&manifest::service("after", 80));
 
     let mut joined: Vec<Member> = Vec::new();
@@ -121,7 +121,7 @@ fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
     let apis: Vec<Api> = joined.iter().map(Member::api).chain([cluster.api(0)]).collect();
     for api in &apis {
         wait::until("three voters", || api.voters(3));
-        assert_eq!(world.seen(api), objects, "every object is there");
+        assert_eq!(fixture.seen(api), objects, "every object is there");
     }
     let nodes: Vec<IpAddr> = joined
         .iter()
@@ -130,13 +130,13 @@ fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
         .collect();
     for node in nodes {
         assert_eq!(
-            world.chosen(node, &tuples),
+            fixture.chosen(node, &tuples),
             chosen,
             "endpoints are chosen as before through {node}"
         );
     }
     session.echo("at the end").expect("the session lived through all of it");
-    // The rebuilt node is one like any other: the new ones go on without it.
+    // The recovered node is not special: the new nodes survive its loss.
     cluster.kill(0);
     let api = joined[0].api();
     wait::until("the new ones agree on a write", || {
@@ -148,16 +148,16 @@ fn one_node_of_three_goes_on_alone_and_two_new_ones_join_it() {
             status => Err(format!("{status}: {}", answer.text())),
         }
     });
-    assert_eq!(world.endpoints.len(), usize::from(ENDPOINTS));
+    assert_eq!(fixture.endpoints.len(), usize::from(ENDPOINTS));
 }
 
 #[test]
-fn a_backup_is_restored_where_everything_is_lost() {
+fn cluster_is_restored_from_a_backup() {
     let mut cluster = Cluster::start();
-    let world = World::make(&cluster);
+    let fixture = Fixture::make(&cluster);
     let tuples = tuples(&cluster);
     let node = cluster.node(0).address;
-    let (objects, chosen) = (world.seen(&cluster.api(0)), world.chosen(node, &tuples));
+    let (objects, chosen) = (fixture.seen(&cluster.api(0)), fixture.chosen(node, &tuples));
     let config = config(&cluster.data_dir(0));
     let [file, stopped, kept] =
         ["running.backup", "stopped.backup", "identity"].map(|name| cluster.directory().join(name));
@@ -166,7 +166,7 @@ fn a_backup_is_restored_where_everything_is_lost() {
     for index in 0..3 {
         cluster.kill(index);
     }
-    let busy = guideway(&config, &["backup", "--to", &stopped.to_string_lossy()]).expect_err("nobody answers");
+    let busy = guideway(&config, &["backup", "--to", &stopped.to_string_lossy()]).expect_err("no node is running");
     assert!(busy.contains("--stopped"), "{busy}");
     let said = guideway(&config, &["backup", "--stopped", "--to", &stopped.to_string_lossy()]).expect("a backup");
     assert!(said.contains("1 encrypted Secrets"), "{said}");
@@ -174,7 +174,7 @@ fn a_backup_is_restored_where_everything_is_lost() {
         for text in ["a word to keep", "YSB3b3JkIHRvIGtlZX"] {
             assert!(
                 !String::from_utf8_lossy(&bytes).contains(text),
-                "Secrets are sealed in a backup"
+                "Secrets are encrypted in a backup"
             );
         }
     }
@@ -201,51 +201,55 @@ fn a_backup_is_restored_where_everything_is_lost() {
     let refused = restore(&bad, Some(&kept)).expect_err("it is damaged");
     assert!(refused.contains("is corrupt"), "{refused}");
     restore(&stopped, Some(&kept)).expect("it is restored");
-    let again = restore(&stopped, Some(&kept)).expect_err("the folder is not empty any more");
+    let again = restore(&stopped, Some(&kept)).expect_err("the directory is not empty any more");
     assert!(again.contains("holds node"), "{again}");
 
     member.start();
     let api = member.api();
-    api.voters(1).expect("it is alone");
-    assert_eq!(world.seen(&api), objects, "every object is there, Secrets open");
+    api.voters(1).expect("there is one voter");
     assert_eq!(
-        world.chosen(member.address().into(), &tuples),
+        fixture.seen(&api),
+        objects,
+        "every object is restored, and Secrets decrypt"
+    );
+    assert_eq!(
+        fixture.chosen(member.address().into(), &tuples),
         chosen,
         "endpoints are chosen as before"
     );
     let mut second = Member::prepare(cluster.directory(), "second", cluster.addresses().endpoint(21));
     second.join(member.config());
     second.start();
-    assert_eq!(world.seen(&second.api()), objects, "a node that joins has them too");
+    assert_eq!(fixture.seen(&second.api()), objects, "a node that joins has them too");
 }
 
 #[test]
-fn a_node_that_does_not_run_is_recovered_too() {
+fn stopped_node_can_be_recovered() {
     let mut cluster = Cluster::start();
-    let world = World::make(&cluster);
-    let objects = world.seen(&cluster.api(0));
+    let fixture = Fixture::make(&cluster);
+    let objects = fixture.seen(&cluster.api(0));
     let config = config(&cluster.data_dir(0));
     for index in 0..3 {
         cluster.kill(index);
     }
-    let told = guideway(&config, &["recover"]).expect_err("it is only said what would be lost");
-    assert!(told.contains("node-2") && told.contains("node-3"), "{told}");
+    let preview = guideway(&config, &["recover"]).expect_err("without --yes it only previews");
+    assert!(preview.contains("node-2") && preview.contains("node-3"), "{preview}");
     let done = guideway(&config, &["recover", "--yes"]).expect("it is recovered");
     assert!(done.contains("guideway run"), "{done}");
     cluster.restart(0);
     let api = cluster.api(0);
-    wait::until("it is alone", || api.voters(1));
-    assert_eq!(world.seen(&api), objects, "every object is there");
+    wait::until("there is one voter", || api.voters(1));
+    assert_eq!(fixture.seen(&api), objects, "every object is there");
     api.apply(&manifest::service("after", 80));
 }
 
 fn config(data_dir: &Path) -> std::path::PathBuf {
-    data_dir.parent().expect("a node has a folder").join("guideway.toml")
+    data_dir.parent().expect("a node has a directory").join("guideway.toml")
 }
 
 fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir(to).expect("a folder");
-    for entry in std::fs::read_dir(from).expect("a folder") {
+    std::fs::create_dir(to).expect("a directory");
+    for entry in std::fs::read_dir(from).expect("a directory") {
         let entry = entry.expect("an entry");
         std::fs::copy(entry.path(), to.join(entry.file_name())).expect("copied");
     }

@@ -1,10 +1,7 @@
-//! Promise: a Gateway serves as many listeners as it takes, those of the oldest ListenerSets first, on every node; what comes
-//! after them says so, and moves up when an older set goes.
+//! Promise: a Gateway serves listeners up to its limit, oldest ListenerSets first, on every node. The rest get a
+//! condition, and are served when an older set is deleted.
 //!
-//! Gateway API, ListenerSet: merged listeners and `TooManyListeners`.
-//!
-//! Needs root, which makes network namespaces, and the tools: ip. They give each node more than a thousand ports that
-//! nobody else wants.
+//! Needs root, which makes network namespaces, and the tools: ip. The namespaces provide over a thousand free ports.
 
 use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::{Api, Cluster, Endpoint, descriptors, manifest, wait};
@@ -12,7 +9,7 @@ use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-/// Listeners of a full set, and full sets of a Gateway that has two listeners of its own: the last set has two too many.
+/// With the Gateway's own two listeners, these sets exceed the limit by two.
 const FULL: u16 = 64;
 const SETS: u16 = 16;
 
@@ -20,7 +17,7 @@ const SETS: u16 = 16;
 const FIRST_PORT: u16 = 11_000;
 
 #[test]
-fn the_oldest_sets_are_served_and_the_next_moves_up() {
+fn listener_limit_prefers_the_oldest_sets() {
     descriptors::allow_all();
     let cluster = Cluster::start_in_boxes(&[], 40_000..=49_999);
     let api = cluster.api(0);

@@ -1,4 +1,4 @@
-//! Promise: every node serves its metrics, each name follows the house's form and is documented, and traffic moves them.
+//! Promise: every node serves metrics that follow the naming convention, are documented, and count traffic.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -47,7 +47,7 @@ fn each_node_serves_documented_metrics() {
     }
 }
 
-/// Names of the metric families: what `# TYPE` lines say.
+/// The metric family names in the `# TYPE` lines.
 fn names(samples: &str) -> BTreeSet<&str> {
     samples
         .lines()

@@ -1,5 +1,6 @@
-//! Promise: the files in deploy/prometheus and deploy/grafana work as docs/monitoring.md says. Prometheus scrapes a cluster with
-//! a token that reads only metrics, every query of the dashboard has data, and a killed node fires an alert.
+//! Promise: the files in deploy/prometheus and deploy/grafana work as docs/monitoring.md says. Prometheus scrapes a
+//! cluster with a token that reads only metrics, every query of the dashboard has data, and a killed node fires an
+//! alert.
 //!
 //! Needs Prometheus, kubectl and the tools: openssl.
 
@@ -75,10 +76,10 @@ impl Prometheus {
     }
 }
 
-/// Runs the commands of the page in a new folder, and returns that.
+/// Runs the commands of the page in a new directory, and returns that.
 fn create_credentials(cluster: &Cluster) -> PathBuf {
     let folder = cluster.directory().join("prometheus");
-    std::fs::create_dir(&folder).expect("a folder");
+    std::fs::create_dir(&folder).expect("a directory");
     let page = repository::read(Path::new("docs/monitoring.md"));
     let commands: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("    ")).collect();
     let script = format!(

@@ -1,4 +1,5 @@
-//! Promise: name servers are asked in order, so a split-horizon name resolves as the first server says, even if another is faster.
+//! Promise: name servers are asked in order, so a split-horizon name resolves as the first server says, even if another
+//! is faster.
 //!
 //! Needs BIND: named and dig, as Debian packages them.
 
@@ -12,13 +13,13 @@ use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
 use serde_json::json;
 
 #[test]
-fn the_first_server_decides() {
+fn name_servers_are_queried_in_order() {
     let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
     let hosts = [addresses.endpoint(0), addresses.endpoint(1)];
     let port = addresses.free_port(&[hosts[0].into(), hosts[1].into(), addresses.base().into()]);
     let [(internal, _a), (public, _b)] = [("internal", hosts[0]), ("public", hosts[1])].map(|(view, host)| {
         let server = Named::start(view);
-        server.stand_for("db", &[host]);
+        server.set_records("db", &[host]);
         (server, Endpoint::start_at(view, (host, port).into()))
     });
     let mut node = Member::prepare(folder.path(), "one", addresses.base());

@@ -1,5 +1,5 @@
-//! Promise: endpoints that are given by a DNS name are those that it stands for, the same on every node: an address that comes
-//! gets sessions, one that goes keeps those it has, and a node whose resolver fails keeps up with the others.
+//! Promise: DNS endpoints follow their name on every node. A new address gets sessions, a removed one keeps its open
+//! sessions, and a node with a failing resolver follows the others.
 //!
 //! See docs/health.md. Needs BIND: named and dig, as Debian packages them.
 
@@ -17,10 +17,10 @@ const NAME: &str = "db.example.test";
 const EVENTS: &str = "/api/v1/namespaces/default/events";
 
 #[test]
-fn a_name_stands_for_the_same_on_every_node() {
+fn dns_endpoints_agree_on_every_node() {
     let names = Named::start("names");
     let servers = format!("dns.servers=[\"{}\"]", names.address());
-    // Three times the TTL of a second is longer.
+    // The effective minimum is three times the TTL of one second.
     let mut cluster = Cluster::start_with(&[&servers, "dns.keep=\"1s\""]);
     let places: Vec<Ipv4Addr> = (0..3).map(|number| cluster.addresses().endpoint(number)).collect();
     let all: Vec<IpAddr> = places.iter().copied().map(IpAddr::from).collect();
@@ -30,11 +30,11 @@ fn a_name_stands_for_the_same_on_every_node() {
         .map(|(place, label)| Endpoint::start_at(label, SocketAddr::from((*place, port))))
         .collect();
 
-    names.stand_for("db", &places[..2]);
+    names.set_records("db", &places[..2]);
     let listener = serve(&cluster, port);
     wait_answering(&cluster, listener, &["e0", "e1"]);
 
-    names.stand_for("db", &places);
+    names.set_records("db", &places);
     wait_answering(&cluster, listener, &["e0", "e1", "e2"]);
 
     let mut session = wait::until("a session to e0", || {
@@ -46,20 +46,24 @@ fn a_name_stands_for_the_same_on_every_node() {
             Err(session.label().to_owned())
         }
     });
-    names.stand_for("db", &places[1..]);
+    names.set_records("db", &places[1..]);
     wait_answering(&cluster, listener, &["e1", "e2"]);
     session
         .echo("still here")
-        .expect("what it has stays with an address that has gone");
+        .expect("a removed address keeps its sessions");
     let events = cluster.api(1).list(EVENTS, 500).expect("events");
     let gone = format!("no longer resolves to {}", places[0]);
-    let is_told = |event: &Value| event["message"].as_str().is_some_and(|message| message.contains(&gone));
-    assert!(events.iter().any(is_told), "{events:?}");
+    let is_reported = |event: &Value| event["message"].as_str().is_some_and(|message| message.contains(&gone));
+    assert!(events.iter().any(is_reported), "{events:?}");
 
     one_resolver_fails(&mut cluster, &names);
-    names.stand_for("db", &places);
+    names.set_records("db", &places);
     wait_answering(&cluster, listener, &["e0", "e1", "e2"]);
-    assert!(told(&cluster).contains("node node-3"), "{}", told(&cluster));
+    assert!(
+        resolved_refs_message(&cluster).contains("node node-3"),
+        "{}",
+        resolved_refs_message(&cluster)
+    );
 }
 
 /// Gives the last node a name server of its own that does not answer.
@@ -71,18 +75,18 @@ fn one_resolver_fails(cluster: &mut Cluster, names: &Named) {
     let configuration = std::fs::read_to_string(&file).expect("the demo has written it");
     let (before, after) = (names.address().to_string(), silent.address().to_string());
     assert!(configuration.contains(&before), "{configuration}");
-    std::fs::write(&file, configuration.replace(&before, &after)).expect("it can be written");
+    std::fs::write(&file, configuration.replace(&before, &after)).expect("the file can be written");
     cluster.restart(2);
-    wait::until("the cluster tells whose resolver fails", || {
-        let told = told(cluster);
-        if told.contains("node node-3: DNS query timed out") {
+    wait::until("the condition names the failing resolver's node", || {
+        let resolved_refs_message = resolved_refs_message(cluster);
+        if resolved_refs_message.contains("node node-3: DNS query timed out") {
             Ok(())
         } else {
-            Err(told)
+            Err(resolved_refs_message)
         }
     });
     cluster.wait_sample(&[2], "guideway_node_names_failing", &[], |failing| failing > 0.0);
-    // It ends here, and the node's questions go unanswered all the same.
+    // The server stops here, so the node's queries keep failing.
 }
 
 fn serve(cluster: &Cluster, port: u16) -> u16 {
@@ -102,8 +106,8 @@ fn backend(port: u16) -> Value {
     backend
 }
 
-/// What the Backend says of its names.
-fn told(cluster: &Cluster) -> String {
+/// The message of the Backend's ResolvedRefs condition.
+fn resolved_refs_message(cluster: &Cluster) -> String {
     let backend = cluster.api(0).read(&backend(1));
     let conditions = backend["status"]["conditions"].as_array().cloned().unwrap_or_default();
     let resolved = conditions.iter().find(|condition| condition["type"] == "ResolvedRefs");
@@ -112,7 +116,7 @@ fn told(cluster: &Cluster) -> String {
         .unwrap_or_default()
 }
 
-/// Waits until forty new sessions through each node are answered by exactly these.
+/// Waits until forty new sessions through each node reach exactly these endpoints.
 fn wait_answering(cluster: &Cluster, port: u16, wanted: &[&str]) {
     let wanted: BTreeSet<String> = wanted.iter().map(|label| (*label).to_owned()).collect();
     for index in NODES {
@@ -127,7 +131,7 @@ fn wait_answering(cluster: &Cluster, port: u16, wanted: &[&str]) {
             if found == wanted {
                 Ok(())
             } else {
-                Err(format!("{found:?}; {}", told(cluster)))
+                Err(format!("{found:?}; {}", resolved_refs_message(cluster)))
             }
         });
     }

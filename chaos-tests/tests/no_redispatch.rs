@@ -1,15 +1,15 @@
-//! Promise: with `data.max_tries = 1` no session is sent on from an endpoint that refuses it, and a passive check keeps
-//! those after the first from failing.
+//! Promise: with `data.max_tries = 1` a refused connection is not redispatched, and a passive check protects the
+//! following ones.
 
 use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::json;
 
-/// Each goes to the endpoint that is gone with a chance of a half.
+/// Half of these would select the stopped endpoint.
 const CONNECTIONS: usize = 100;
 
 #[test]
-fn the_one_client_fails_that_finds_an_endpoint_gone() {
+fn only_one_connection_fails_before_ejection() {
     let cluster = Cluster::start_with(&["data.max_tries=1"]);
     let addresses = cluster.addresses();
     let [stays, goes] = ["stays", "goes"].map(|label| Endpoint::start(label, addresses.endpoint(0)));

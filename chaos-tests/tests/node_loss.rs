@@ -1,9 +1,8 @@
-//! Promise: kill any node, and every UDP flow whose endpoint is alive goes on at that endpoint through another node: when the
-//! endpoints were changed before the loss (pins), and when they are changed after it (grace).
+//! Promise: after any node is killed, its UDP flows keep their endpoints through another node, whether the pool changed
+//! before the loss (pins) or after it (grace period).
 //!
-//! See docs/sessions.md. Each half is tried again with nodes that lack its mechanism, and must then fail: a test that cannot fail
-//! would prove nothing. One of the nodes has too few local ports for its flows: those it has go on as well.
-//! `GUIDEWAY_SOAK` asks for the long form.
+//! See docs/sessions.md. Each mechanism has a negative control. One node has too few ephemeral ports, and the flows
+//! that it did open must survive too. `GUIDEWAY_SOAK` selects the long version.
 //!
 //! Needs root, which makes network namespaces, and the tools: ip.
 
@@ -30,7 +29,6 @@ fn size() -> (usize, RangeInclusive<u16>) {
     }
 }
 
-/// Which came first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Order {
     /// The endpoints changed, then the node was lost.
@@ -66,7 +64,7 @@ fn without_grace_a_change_after_a_loss_moves_flows() {
     assert_breaks(&moved);
 }
 
-/// The set grows from four endpoints to five: a fifth of the rows moves. Of the flows of one node that is about as many.
+/// A fifth endpoint takes a fifth of the table rows, and so about a fifth of a node's flows.
 fn assert_breaks(round: &Round) {
     let share = round.moves() as f64 / (round.moves() + round.kept) as f64;
     assert!(
@@ -75,9 +73,10 @@ fn assert_breaks(round: &Round) {
     );
 }
 
-/// Loses node after node with a change before or after each loss; the flows of the lost node go on through the next one.
-/// Returns what became of those flows. With a faulty part the first loss that moves some is the last: a busy machine may have passed the
-/// node over, and its flows are chosen by the tables before the change then.
+/// Kills each node in turn, with a change before or after, and probes its flows through another node.
+///
+/// With an injected bug it stops at the first loss that moves flows. That need not be the first loss: after a barrier
+/// timeout on a busy machine, the flows still use the old table.
 fn lose_each_node(order: Order, part: Option<FaultyPart>) -> Round {
     descriptors::allow_all();
     let (clients, few_ports) = size();
@@ -85,7 +84,7 @@ fn lose_each_node(order: Order, part: Option<FaultyPart>) -> Round {
     let mut mesh = Mesh::start(&cluster, ENDPOINTS, &[(0, 1), (1, 1), (2, 1), (3, 1)]);
     mesh.open(&cluster, clients, Some(SHORT));
     assert!(mesh.served() < mesh.flows(), "node {SHORT} has a port for every flow");
-    // Flows that it opens later, at an endpoint that was not their first choice, are pinned only when they have lasted.
+    // Flows that open later at a fallback endpoint are pinned only after a delay.
     mesh.give_up_unserved();
     let mut all = Round::default();
     for lost in NODES {
@@ -110,7 +109,7 @@ fn lose_each_node(order: Order, part: Option<FaultyPart>) -> Round {
         let mut ways = NODES.to_vec();
         ways[lost] = others[0];
         let only_lost = mesh.ask_crowd_through(&cluster, lost, others[0]);
-        // The flows of the nodes that live have not moved either, whatever is switched off.
+        // The surviving nodes' flows do not move, even with an injected bug.
         let rest = mesh.ask_through(&cluster, &ways, None);
         assert_eq!(rest.moves(), 0, "{order:?} {part:?}: {:?}", rest.moved);
         if part.is_some() && only_lost.moves() > 0 {

@@ -5,7 +5,7 @@ use guideway_chaos_tests::{Addresses, wait};
 
 #[test]
 fn a_membership_error_names_the_node() {
-    let (folder, addresses) = (tempfile::tempdir().expect("a folder"), Addresses::claim());
+    let (folder, addresses) = (tempfile::tempdir().expect("a directory"), Addresses::claim());
     let mut node = Member::prepare(folder.path(), "solo", addresses.base());
     node.guideway(&["init"]).expect("a new cluster");
     node.start();

@@ -1,5 +1,5 @@
-//! Promise: certificates and keys from common `openssl` commands work at listeners, endpoints and clients. Where one is refused, a
-//! condition names the rule.
+//! Promise: certificates and keys from common `openssl` commands work at listeners, endpoints and clients. Where one is
+//! refused, a condition names the rule.
 //!
 //! Needs tools: openssl.
 
@@ -16,7 +16,7 @@ const SIGN: &str = "openssl x509 -req -in $N.csr -CA ca.crt -CAkey ca.key -CAcre
 const RSA: &str = "openssl genrsa -out $N.key 2048";
 const EC: &str = "openssl ecparam -genkey -name prime256v1 -out $N.key";
 
-/// A certificate with what must be trusted for it: itself, or the CA.
+/// A certificate and its trust anchor: itself, or the CA.
 struct Case {
     name: &'static str,
     certificate: Certificate,

@@ -1,4 +1,5 @@
-//! Promise: one listener serves a range of ports, each to the same port of the endpoint, and client-IP affinity holds across them.
+//! Promise: one listener serves a range of ports, each to the same port of the endpoint, and client-IP affinity holds
+//! across them.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};

@@ -32,7 +32,7 @@ fn transactions_through_every_node_and_through_a_loss() {
     visits::transactions_through_each(&postgres, &listeners);
     let leader = cluster.leader(&[0, 1, 2]);
     let (stays, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    visits::traffic_goes_on(&postgres, listeners[stays], listeners[leader], || {
+    visits::assert_traffic_survives(&postgres, listeners[stays], listeners[leader], || {
         cluster.kill(leader);
         // A change that the dead node misses, so that it has something to catch up with.
         cluster.api(other).apply(&manifest::service("changed-meanwhile", 80));

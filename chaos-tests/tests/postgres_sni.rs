@@ -1,4 +1,5 @@
-//! Promise: with `startTLS: PostgreSQL`, `psql` reaches the server that its host name selects, on a TLS port of either mode.
+//! Promise: with `startTLS: PostgreSQL`, `psql` reaches the server that its host name selects, on a TLS port of either
+//! mode.
 //!
 //! Needs PostgreSQL, and the tools: openssl.
 

@@ -1,7 +1,7 @@
-//! Promise: what was acknowledged survives a power cut of every node at once, whatever their disks had not written yet; and where
-//! disks do not sync, the same run says so.
+//! Promise: acknowledged writes survive a simultaneous power cut of all nodes. Disks that only pretend to sync are the
+//! negative control.
 //!
-//! Needs root, which makes network namespaces, and the tools: ip. A C compiler makes what stands between a node and its disk.
+//! Needs root, which makes network namespaces, a C compiler, and the tools: ip.
 
 use std::process::Command;
 
@@ -16,14 +16,14 @@ fn acknowledged_writes_survive_a_power_cut_of_all() {
 }
 
 #[test]
-fn disks_that_do_not_sync_are_found_out() {
+fn fake_syncs_are_caught() {
     let (writes, journal) = run(&[Kept::Nothing], false);
     assert!(writes.lost > 0, "{writes:?}\n{journal}");
 }
 
 #[test]
-fn a_death_between_a_call_and_its_record_is_told_from_a_call_that_is_not_recorded() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn torn_record_is_not_a_missed_call() {
+    let folder = tempfile::tempdir().expect("a directory");
     let data = folder.path().join("data");
     let mut hardware = Hardware::make(&folder.path().join("hardware"), &data);
     let file = data.join("file");
@@ -34,7 +34,7 @@ fn a_death_between_a_call_and_its_record_is_told_from_a_call_that_is_not_recorde
         shell.output().expect("a shell").status.success()
     };
 
-    // Files must stay empty, so the first byte of the record ends the shell.
+    // With a file size limit of 0, writing the journal record kills the shell.
     assert!(!create(&mut hardware, 0) && file.exists());
     assert!(hardware.unseen().is_empty());
     hardware.cut_power(Kept::Everything);

@@ -1,6 +1,5 @@
-//! Promise: the address of a client comes through by PROXY protocol, from the HAProxy in front of a listener to the nginx and the
-//! HAProxy behind it, in either version; what comes without a header, or from somewhere else, or too slowly, is closed with the
-//! reason, and costs nobody else.
+//! Promise: the PROXY protocol, v1 and v2, carries a client's address from HAProxy through a listener to nginx and
+//! HAProxy. A missing, untrusted or slow header closes only its own connection, with a reason.
 //!
 //! Needs HAProxy and nginx, as Debian packages them.
 
@@ -14,32 +13,32 @@ use guideway_chaos_tests::traffic::connect_from;
 use guideway_chaos_tests::{Cluster, manifest, wait};
 use serde_json::{Value, json};
 
-/// Versions in front, as HAProxy's option for a server has them.
+/// HAProxy's server options for v1 and v2.
 const VERSIONS: [&str; 2] = ["send-proxy", "send-proxy-v2"];
 /// Connections that begin a header and never end it.
 const SLOW: usize = 100;
 
-/// A listener and what is behind it.
-struct Line {
+/// A listener and its endpoint.
+struct Route {
     name: &'static str,
     port: u16,
     endpoint: SocketAddr,
 }
 
 #[test]
-fn clients_are_known_behind_two_proxies() {
+fn client_address_survives_two_proxies() {
     let cluster = Cluster::start();
     let place = |number| {
         let address = cluster.addresses().endpoint(number);
         let port = cluster.addresses().free_port(&[address.into()]);
         SocketAddr::from((address, port))
     };
-    let [to_nginx, to_haproxy] = ["to-nginx", "to-haproxy"].map(|name| Line {
+    let [to_nginx, to_haproxy] = ["to-nginx", "to-haproxy"].map(|name| Route {
         name,
         port: cluster.free_port(),
         endpoint: place(if name == "to-nginx" { 0 } else { 1 }),
     });
-    let _nginx = Nginx::telling_sources(to_nginx.endpoint);
+    let _nginx = Nginx::echoing_proxy_source(to_nginx.endpoint);
     let behind = format!(
         "frontend behind\n  bind {} accept-proxy\n  mode http\n  http-request return status 200 content-type text/plain \
          lf-string \"%[src]:%[src_port] %[fc_pp_unique_id]\\n\"\n",
@@ -51,21 +50,21 @@ fn clients_are_known_behind_two_proxies() {
 
     for index in 0..cluster.size() {
         let mut sections = String::new();
-        let mut entrances = Vec::new();
+        let mut frontends = Vec::new();
         for (number, version) in VERSIONS.iter().enumerate() {
             for line in [&to_nginx, &to_haproxy] {
-                let entrance = SocketAddr::from((source, cluster.addresses().free_port(&[source.into()])));
+                let frontend = SocketAddr::from((source, cluster.addresses().free_port(&[source.into()])));
                 let listener = cluster.listener(index, line.port);
                 sections += &format!(
-                    "listen {}-{number}\n  mode tcp\n  bind {entrance}\n  server node {listener} {version} source {source}\n",
+                    "listen {}-{number}\n  mode tcp\n  bind {frontend}\n  server node {listener} {version} source {source}\n",
                     line.name
                 );
-                entrances.push((entrance, line.name));
+                frontends.push((frontend, line.name));
             }
         }
-        let _front = HaProxy::start(&sections, entrances[0].0);
-        for (entrance, name) in entrances {
-            let mut client = open(entrance, cluster.addresses().client(1));
+        let _front = HaProxy::start(&sections, frontends[0].0);
+        for (frontend, name) in frontends {
+            let mut client = open(frontend, cluster.addresses().client(1));
             let own = client.local_addr().expect("an address").to_string();
             let answer = ask(&mut client).expect("an answer");
             let mut words = answer.split_whitespace();
@@ -89,8 +88,8 @@ fn clients_are_known_behind_two_proxies() {
     refusals(&cluster, &to_nginx);
 }
 
-/// What is no header is refused by what it is, and a slow one ends; beside it the others are served.
-fn refusals(cluster: &Cluster, line: &Line) {
+/// Invalid and slow headers are rejected with their reasons, while other clients are served.
+fn refusals(cluster: &Cluster, line: &Route) {
     let listener = cluster.listener(0, line.port);
     let trusted = cluster.addresses().client(5);
     let cases: [(&str, Ipv4Addr, &[u8]); 4] = [
@@ -117,9 +116,11 @@ fn refusals(cluster: &Cluster, line: &Line) {
     let mut slow: Vec<TcpStream> = (0..SLOW).map(|_| open(listener, trusted)).collect();
     for (number, client) in slow.iter_mut().enumerate() {
         let beginning = if number % 2 == 0 { "PROXY TCP4 192." } else { "P" };
-        client.write_all(beginning.as_bytes()).expect("there is room");
+        client
+            .write_all(beginning.as_bytes())
+            .expect("the send buffer has room");
     }
-    // One that sends byte by byte is no better for it: the time is for the whole header.
+    // The timeout covers the whole header, so sending a byte at a time does not extend it.
     let mut dripping = open(listener, trusted);
     let mut dripped = 0;
     wait::until("the header that comes byte by byte to be given up", || {
@@ -141,7 +142,7 @@ fn refusals(cluster: &Cluster, line: &Line) {
     wait_closed(cluster, "proxy_timeout", SLOW as f64 + 1.0);
 }
 
-fn configure(cluster: &Cluster, lines: &[&Line], source: Ipv4Addr) {
+fn configure(cluster: &Cluster, lines: &[&Route], source: Ipv4Addr) {
     let api = cluster.api(0);
     let listeners: Vec<Value> = lines
         .iter()
@@ -174,13 +175,13 @@ fn configure(cluster: &Cluster, lines: &[&Line], source: Ipv4Addr) {
 fn open(address: SocketAddr, from: Ipv4Addr) -> TcpStream {
     wait::until(&format!("a connection to {address}"), || {
         let stream = connect_from(address, SocketAddr::from((from, 0))).map_err(|error| error.to_string())?;
-        let patience = Some(Duration::from_secs(30));
-        stream.set_read_timeout(patience).map_err(|error| error.to_string())?;
+        let timeout = Some(Duration::from_secs(30));
+        stream.set_read_timeout(timeout).map_err(|error| error.to_string())?;
         Ok(stream)
     })
 }
 
-/// Asks for a page and keeps the connection; its body.
+/// Sends a keep-alive GET, and returns the body.
 fn ask(stream: &mut TcpStream) -> io::Result<String> {
     stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")?;
     let mut page = Vec::new();
@@ -196,7 +197,7 @@ fn ask(stream: &mut TcpStream) -> io::Result<String> {
     body.ok_or_else(|| io::Error::other(page))
 }
 
-/// Whether nothing more comes.
+/// Whether the connection closes without more data.
 fn ended(stream: &mut TcpStream) -> bool {
     let mut rest = Vec::new();
     match stream.read_to_end(&mut rest) {
@@ -211,7 +212,7 @@ fn wait_closed(cluster: &Cluster, reason: &str, count: f64) {
     cluster.wait_sample(&[0], metric, &labels, |found| found >= count);
 }
 
-/// The session of a client, as the API tells of it.
+/// A client's Session object.
 fn session_of(cluster: &Cluster, client: &str) -> Value {
     wait::until(&format!("the session of {client}"), || {
         let path = "/apis/guideway.dev/v1alpha1/sessions";

@@ -1,4 +1,4 @@
-//! Promise: what README tells a new user to type does what README says.
+//! Promise: the README's quick start works as described.
 //!
 //! Needs kubectl 1.29 or newer; `KUBECTL` names it.
 
@@ -8,7 +8,7 @@ use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::{Cluster, Endpoint, binary, repository};
 
 #[test]
-fn a_new_user_gets_from_a_route_to_a_killed_node() {
+fn quick_start_commands_work() {
     let readme = repository::read(Path::new("README.md"));
     let mut cluster = Cluster::start();
     let kubectl = Kubectl::new(cluster.kubeconfig());

@@ -1,7 +1,6 @@
-//! Promise: certificates renew themselves and are rotated by command under load; no connection is refused and no leader
-//! lost.
+//! Promise: certificates are renewed and rotated under load, without a refused connection or a leader change.
 //!
-//! The short form has certificates of seconds; `GUIDEWAY_SOAK` asks for two minutes each, through ten renewals.
+//! Certificates last seconds; `GUIDEWAY_SOAK` selects two minutes and ten renewals.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,17 +16,17 @@ use serde_json::json;
 const NODES: [usize; 3] = [0, 1, 2];
 const CERTIFICATES: &str = "guideway_consensus_certificates_total";
 
-/// How often it is tried at most.
+/// The maximum number of attempts.
 const ROUNDS: usize = 3;
 
 #[test]
-fn certificates_come_and_go_under_load() {
-    // A machine that stalls for a second gets another leader, which has nothing to do with certificates.
-    let led_on = (0..ROUNDS).any(|_| renew_under_load());
-    assert!(led_on, "in {ROUNDS} rounds the leader was lost each time");
+fn certificates_renew_and_rotate_under_load() {
+    // A stalled machine can cause an unrelated leader change.
+    let kept_leader = (0..ROUNDS).any(|_| renew_under_load());
+    assert!(kept_leader, "in {ROUNDS} rounds the leader was lost each time");
 }
 
-/// Renews and rotates; `false` if the leader has not led on all the time.
+/// Renews and rotates; `false` if the leader changed.
 fn renew_under_load() -> bool {
     let long = std::env::var_os("GUIDEWAY_SOAK").is_some();
     let (life, renewals) = if long { ("2m", 10) } else { ("12s", 3) };
@@ -46,7 +45,7 @@ fn renew_under_load() -> bool {
 
     let leader = cluster.leader(&NODES);
     let terms = NODES.map(|node| cluster.sample(&[node], "guideway_consensus_term", &[]));
-    let turned_away = NODES.map(|node| turned_away(&cluster, node));
+    let rejected_handshakes = NODES.map(|node| rejected_handshakes(&cluster, node));
     let stop = AtomicBool::new(false);
     let (sessions, writes) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let refused = Mutex::new(Vec::new());
@@ -75,7 +74,7 @@ fn renew_under_load() -> bool {
                     let deleted = api.send("DELETE", &path_of(&service), &json!({})).expect("an answer");
                     let failed = [written, deleted].into_iter().filter(|answer| !answer.is_success());
                     let failed: Vec<String> = failed.map(|answer| answer.text()).collect();
-                    refused.lock().expect("no holder panics").extend(failed);
+                    refused.lock().expect("the lock is not poisoned").extend(failed);
                     writes.fetch_add(2, Ordering::Relaxed);
                     wait::pause();
                 }
@@ -92,7 +91,7 @@ fn renew_under_load() -> bool {
                         Err(format!("node {node}: {renewed}"))
                     }
                 });
-                // A new connection at both of whose ends is the new certificate.
+                // Opens a connection with the new certificate at both ends.
                 guideway(&cluster, node, &["invite", "--minutes", "1"]);
             }
             guideway(
@@ -112,27 +111,27 @@ fn renew_under_load() -> bool {
         }
         drop(guard);
     });
-    let has_led_on = |node: usize| {
+    let has_same_term = |node: usize| {
         let term = cluster.sample(&[node], "guideway_consensus_term", &[]);
         (term - terms[node]).abs() < 0.5
     };
-    if cluster.leader(&NODES) != leader || !NODES.into_iter().all(has_led_on) {
+    if cluster.leader(&NODES) != leader || !NODES.into_iter().all(has_same_term) {
         return false;
     }
-    let refused = refused.into_inner().expect("no holder panics");
+    let refused = refused.into_inner().expect("the lock is not poisoned");
     assert!(refused.is_empty(), "{refused:?}");
     for node in NODES {
         assert_eq!(
-            turned_away[node],
-            self::turned_away(&cluster, node),
-            "node {node} let everyone in"
+            rejected_handshakes[node],
+            self::rejected_handshakes(&cluster, node),
+            "node {node} rejected no peer"
         );
     }
     true
 }
 
-/// Callers that a member did not let in: by their outcome, with how many.
-fn turned_away(cluster: &Cluster, node: usize) -> Vec<String> {
+/// A node's metric samples of rejected peer handshakes.
+fn rejected_handshakes(cluster: &Cluster, node: usize) -> Vec<String> {
     let page = http::get(&cluster.node(node).metrics)
         .expect("metrics are served")
         .text();
@@ -145,10 +144,10 @@ fn turned_away(cluster: &Cluster, node: usize) -> Vec<String> {
         .collect()
 }
 
-/// Runs a command beside a node.
+/// Runs a command with a node's configuration.
 fn guideway(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
     let data_dir = cluster.data_dir(node);
-    let config = data_dir.parent().expect("a node has a folder").join("guideway.toml");
+    let config = data_dir.parent().expect("a node has a directory").join("guideway.toml");
     let mut command = std::process::Command::new(binary::guideway());
     program::must(command.args(arguments).arg("--config").arg(config))
 }

@@ -1,5 +1,5 @@
-//! Promise: a machine is replaced, and a node gets another address, by the commands of docs/operations.md, and neither stops
-//! the cluster.
+//! Promise: a machine is replaced, and a node gets another address, by the commands of docs/operations.md, and neither
+//! stops the cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -29,9 +29,9 @@ fn a_lost_machine_is_replaced_under_its_own_name() {
         wait::until("three voters", || api.voters(3));
     }
     let now = number_of(&member.api(), "node-3");
-    assert!(now > number, "numbers are never given again: {number}, {now}");
+    assert!(now > number, "node IDs are never reused: {number}, {now}");
     guideway(&config, &["certs", "rotate"]).expect("another key");
-    let lines = written_down(&cluster.data_dir(0));
+    let lines = membership_audit(&cluster.data_dir(0));
     let of = |verb: &str, outcome: &str| {
         let is_it = |line: &&Value| line["verb"] == verb && line["outcome"] == outcome;
         lines
@@ -54,8 +54,8 @@ fn a_lost_machine_is_replaced_under_its_own_name() {
     // With another one lost, the replacement is needed for a majority.
     cluster.kill(1);
     wait::until("two agree on a write", || write(&cluster.api(0), "after-replacing"));
-    // Nothing is needed of the one before: it may be lost, or its certificate have ended.
-    std::fs::remove_file(cluster.data_dir(0).join("admin.kubeconfig")).expect("it was there");
+    // The old kubeconfig is not needed; it may be lost or expired.
+    std::fs::remove_file(cluster.data_dir(0).join("admin.kubeconfig")).expect("the file exists");
     let contexts = guideway(&config, &["kubeconfig", "--print"]).expect("a kubeconfig");
     let named = |name: &str| contexts.contains(&format!("- name: \"{name}\"\n  context:"));
     assert!(["node-1", "node-2", "node-3"].into_iter().all(named), "{contexts}");
@@ -63,7 +63,7 @@ fn a_lost_machine_is_replaced_under_its_own_name() {
 }
 
 #[test]
-fn a_node_gets_another_address_and_is_found_again() {
+fn node_can_change_its_address() {
     let mut cluster = Cluster::start();
     let config = config(&cluster.data_dir(0));
     let mut member = Member::prepare(cluster.directory(), "mover", cluster.addresses().endpoint(20));
@@ -88,15 +88,15 @@ fn a_node_gets_another_address_and_is_found_again() {
     for part in ["mover", &there.to_string(), "encryption   key", "CA           key"] {
         assert!(shown.contains(part), "{part} in {shown}");
     }
-    // It votes from there: of four, two others and it are needed.
+    // A quorum of three out of four now needs the moved node.
     cluster.kill(1);
     wait::until("three of four agree on a write", || {
         write(&member.api(), "after-moving")
     });
 }
 
-/// What the audit log of a node says of members.
-fn written_down(data_dir: &Path) -> Vec<Value> {
+/// The membership entries of a node's audit log.
+fn membership_audit(data_dir: &Path) -> Vec<Value> {
     let is_of_members = |line: &Value| line["event"] == "membership";
     wait::until("the audit log has the rotation", || {
         let text = std::fs::read_to_string(data_dir.join("audit.log")).map_err(|error| error.to_string())?;
@@ -129,5 +129,5 @@ fn number_of(api: &Api, name: &str) -> u64 {
 }
 
 fn config(data_dir: &Path) -> PathBuf {
-    data_dir.parent().expect("a node has a folder").join("guideway.toml")
+    data_dir.parent().expect("a node has a directory").join("guideway.toml")
 }

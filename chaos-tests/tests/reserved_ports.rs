@@ -1,4 +1,5 @@
-//! Promise: stored configuration never stops a node from starting. A Gateway on a node's own port gets a condition instead.
+//! Promise: stored configuration never stops a node from starting. A Gateway on a node's own port gets a condition
+//! instead.
 //!
 //! Needs root and the tools: ip.
 

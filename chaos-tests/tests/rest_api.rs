@@ -10,7 +10,7 @@ use guideway_chaos_tests::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, binary, wait};
 
 #[test]
-fn curl_gets_from_a_token_to_a_route() {
+fn rest_guide_commands_work() {
     let cluster = Cluster::start();
     let endpoint = Endpoint::start("db", cluster.addresses().endpoint(0));
     let port = cluster.free_port();

@@ -1,5 +1,5 @@
-//! Promise: while all endpoints of a service are restarted, a fifth of them at a time, no new connection fails; nor does one
-//! while a fifth is gone and nobody checks them.
+//! Promise: no new connection fails during a rolling restart of the endpoints, a fifth at a time, or while a fifth are
+//! down without health checks.
 //!
 //! See docs/health.md. Two hundred endpoints; `GUIDEWAY_SOAK` asks for a thousand.
 
@@ -16,19 +16,18 @@ use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-/// Parts that are away one after the other.
+/// The number of restart batches.
 const PARTS: usize = 5;
 
-/// Connections that each node must have relayed while a part is away. Of so many in all a dozen meet three endpoints in a row
-/// that are away.
+/// Connections per node while a batch is down. About a dozen in total then hit three stopped endpoints in a row.
 const MEANWHILE: u64 = 100;
 
 #[test]
-fn no_new_connection_fails_while_all_endpoints_restart() {
-    // As many probes a second in both forms.
+fn rolling_endpoint_restart_fails_no_connection() {
+    // Keeps the probe rate equal in the short and the long version.
     let interval = format!("{}s", count() / 200);
     let checked = json!({"active": {"interval": interval, "timeout": "5s"}});
-    Scene::start(Some(checked)).with_load(|fleet, places, load| {
+    Fixture::start(Some(checked)).with_load(|fleet, places, load| {
         for part in places.chunks(places.len() / PARTS) {
             load.closings.close(|| fleet.stop(part));
             load.wait_progress(MEANWHILE);
@@ -39,8 +38,8 @@ fn no_new_connection_fails_while_all_endpoints_restart() {
 }
 
 #[test]
-fn no_new_connection_fails_while_a_fifth_is_gone_that_nobody_checks() {
-    Scene::start(None).with_load(|fleet, places, load| {
+fn unchecked_dead_endpoints_fail_no_connection() {
+    Fixture::start(None).with_load(|fleet, places, load| {
         load.closings.close(|| fleet.stop(&places[..places.len() / PARTS]));
         load.wait_progress(MEANWHILE * 5);
     });
@@ -56,15 +55,15 @@ fn count() -> usize {
 }
 
 /// Many endpoints behind one port of three nodes.
-struct Scene {
+struct Fixture {
     cluster: Cluster,
     places: Vec<SocketAddr>,
     fleet: Fleet,
     port: u16,
 }
 
-impl Scene {
-    fn start(health_check: Option<Value>) -> Scene {
+impl Fixture {
+    fn start(health_check: Option<Value>) -> Fixture {
         descriptors::allow_all();
         let cluster = Cluster::start();
         let places = places(&cluster, count());
@@ -81,7 +80,7 @@ impl Scene {
         api.apply(&manifest::tcp_route_to_backend("fleet", "fleet", "main", "fleet"));
         api.wait_condition(&gateway, "Programmed", "True");
         cluster.wait_traffic(&NODES, port, "an endpoint", |answer| matches!(answer, Answer::Label(_)));
-        Scene {
+        Fixture {
             cluster,
             places,
             fleet,
@@ -89,7 +88,7 @@ impl Scene {
         }
     }
 
-    /// Does something to the endpoints while clients connect through every node; none may fail.
+    /// Runs `act` while clients connect through every node; no connection may fail.
     fn with_load(mut self, act: impl FnOnce(&mut Fleet, &[SocketAddr], &Load)) {
         let load = Load::default();
         std::thread::scope(|scope| {
@@ -97,7 +96,7 @@ impl Scene {
                 let (load, cluster, port) = (&load, &self.cluster, self.port);
                 scope.spawn(move || load.run(index, cluster, port));
             }
-            // Whatever fails here, the load ends, or the scope would wait for it.
+            // Also stops the load on a panic, or the scope would never end.
             let _end = StopOnDrop(&load.over);
             act(&mut self.fleet, &self.places, &load);
         });
@@ -110,7 +109,7 @@ impl Scene {
 /// Ten endpoints at most share an address.
 fn places(cluster: &Cluster, count: usize) -> Vec<SocketAddr> {
     let numbers = (0..100_u8).cycle().take(count);
-    // All are held until each has its own.
+    // Keeps all sockets open, so that the ports are distinct.
     let held = numbers.map(|number| TcpListener::bind((cluster.addresses().endpoint(number), 0)));
     let held: Vec<TcpListener> = held
         .map(|held| held.expect("a loopback address has free ports"))
@@ -121,7 +120,7 @@ fn places(cluster: &Cluster, count: usize) -> Vec<SocketAddr> {
     places.collect()
 }
 
-/// Clients that connect anew, again and again, through every node.
+/// Clients that connect in a loop through every node.
 #[derive(Default)]
 struct Load {
     answered: [AtomicU64; 3],
@@ -150,7 +149,7 @@ impl Load {
         }
     }
 
-    /// Waits until each node has relayed so many more.
+    /// Waits for `more` successful connections through each node.
     fn wait_progress(&self, more: u64) {
         for (index, answered) in self.answered.iter().enumerate() {
             let target = answered.load(Ordering::Relaxed) + more;

@@ -1,5 +1,5 @@
-//! Promise: endpoints are replaced under open transactions. A drain lets each session live to the deadline and sends new ones
-//! to the new endpoint; what is left at the deadline is closed at the pace that was asked for, and comes back at that.
+//! Promise: endpoints can be replaced under open transactions. A drain keeps sessions until its deadline and sends new
+//! ones to the new endpoint. It then closes the rest at the configured rate, which paces the reconnects.
 //!
 //! Needs PostgreSQL, as Debian packages it. See docs/sessions.md.
 
@@ -23,7 +23,7 @@ const LONG: usize = 8 * NODES;
 const PACE: usize = 3;
 
 #[test]
-fn a_rollout_cuts_no_transaction_before_the_deadline_and_closes_the_rest_in_pace() {
+fn drain_keeps_transactions_until_its_deadline() {
     let cluster = Cluster::start();
     let servers = [0, 1].map(|number| Postgres::start(cluster.addresses().endpoint(number)));
     let port = cluster.free_port();
@@ -51,7 +51,7 @@ fn a_rollout_cuts_no_transaction_before_the_deadline_and_closes_the_rest_in_pace
     let long: Vec<PsqlSession> = (0..LONG)
         .map(|number| {
             let mut session = transaction(&cluster, &servers[0], port, SHORT + number);
-            // It waits for its server, and so hears at once when it is cut.
+            // A running query makes psql notice the close immediately.
             session.send("select pg_sleep(600);");
             session
         })
@@ -68,16 +68,16 @@ fn a_rollout_cuts_no_transaction_before_the_deadline_and_closes_the_rest_in_pace
     for index in 0..NODES {
         wait::until(
             &format!("new sessions through node {index} go to the new endpoint"),
-            || who_answers(&cluster, &servers[1], index, port, servers[1].address()),
+            || check_server(&cluster, &servers[1], index, port, servers[1].address()),
         );
     }
     for index in 0..NODES {
         for _ in 0..5 {
-            who_answers(&cluster, &servers[1], index, port, servers[1].address())
+            check_server(&cluster, &servers[1], index, port, servers[1].address())
                 .expect("no new session goes to an endpoint that is drained");
         }
     }
-    // Transactions that end before the deadline end well.
+    // Transactions commit before the deadline.
     for (number, mut session) in short.drain(..).enumerate() {
         session.send("commit;");
         session
@@ -89,12 +89,12 @@ fn a_rollout_cuts_no_transaction_before_the_deadline_and_closes_the_rest_in_pace
     let status = api.read(&begins)["status"].clone();
     assert_eq!(status["phase"], "Draining", "{status}");
 
-    // The others are closed when it has passed, and their clients come back at once.
+    // The rest are closed after the deadline, and reconnect immediately.
     let ends = drain("old", servers[0].address(), "1s");
     api.apply(&ends);
-    let back = come_back(&cluster, &servers[1], port, long);
+    let back = reconnect(&cluster, &servers[1], port, long);
     let span = back[LONG - 1] - back[0];
-    // The first and the last count, and each node may begin or end with some that are due together.
+    // The margin covers both ends of the interval, where each node may close several sessions at once.
     assert!(
         LONG as f64 <= PACE as f64 * span.as_secs_f64() + 3.0 * NODES as f64,
         "{LONG} clients came back within {span:?}, at a pace of {PACE} in a second"
@@ -104,7 +104,7 @@ fn a_rollout_cuts_no_transaction_before_the_deadline_and_closes_the_rest_in_pace
     cluster.wait_sample(&[0, 1, 2], closed, &[("reason", "drained")], |count| {
         count == LONG as f64
     });
-    // By the nodes' own clocks. Closes that come late lengthen one pause and shorten the next: the median is that of the pace.
+    // Uses the nodes' timestamps. A late close lengthens one gap and shortens the next, so the median shows the rate.
     let pauses = wait::until("every close is in a log", || pauses(&cluster));
     let (median, asked) = (pauses[pauses.len() / 2], 1000 * NODES as u64 / PACE as u64);
     assert!(
@@ -112,7 +112,7 @@ fn a_rollout_cuts_no_transaction_before_the_deadline_and_closes_the_rest_in_pace
         "each node is to close one session in {asked} ms, and closed them after {pauses:?}"
     );
 
-    // The old endpoint is updated meanwhile, and taken in again.
+    // The old endpoint returns to service.
     api.delete(&ends);
     let seen: BTreeSet<SocketAddr> = wait::until("both endpoints answer", || {
         let mut seen = BTreeSet::new();
@@ -142,8 +142,8 @@ fn a_rollout_cuts_no_transaction_before_the_deadline_and_closes_the_rest_in_pace
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Waits until each session is cut and its client has found the new server; tells when they came back, the first first.
-fn come_back(cluster: &Cluster, server: &Postgres, port: u16, sessions: Vec<PsqlSession>) -> Vec<Instant> {
+/// Waits until each session is closed and its client reaches the new server. Returns the sorted reconnect times.
+fn reconnect(cluster: &Cluster, server: &Postgres, port: u16, sessions: Vec<PsqlSession>) -> Vec<Instant> {
     let mut back: Vec<Instant> = std::thread::scope(|scope| {
         let clients = sessions.into_iter().enumerate().map(|(number, session)| {
             scope.spawn(move || {
@@ -151,8 +151,8 @@ fn come_back(cluster: &Cluster, server: &Postgres, port: u16, sessions: Vec<Psql
                     .finish()
                     .expect_err("a session that is left at the deadline is closed");
                 let back = Instant::now();
-                who_answers(cluster, server, number % NODES, port, server.address())
-                    .expect("who was cut finds the new endpoint");
+                check_server(cluster, server, number % NODES, port, server.address())
+                    .expect("a closed client reaches the new endpoint");
                 back
             })
         });
@@ -172,7 +172,7 @@ fn transaction(cluster: &Cluster, server: &Postgres, port: u16, number: usize) -
     session
 }
 
-fn who_answers(
+fn check_server(
     cluster: &Cluster,
     client: &Postgres,
     index: usize,
@@ -214,7 +214,7 @@ fn wait_sessions(api: &Api, endpoint: SocketAddr, wanted: usize) {
     });
 }
 
-/// Milliseconds from each close with the reason `drained` to the next on its node, as access logs have them; ascending.
+/// The sorted gaps in milliseconds between each node's `drained` closes, from the access logs.
 fn pauses(cluster: &Cluster) -> Result<Vec<u64>, String> {
     let (mut closes, mut pauses) = (0, Vec::new());
     for index in 0..cluster.size() {

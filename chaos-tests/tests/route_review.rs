@@ -1,5 +1,5 @@
-//! Promise: what a RouteReview says is where traffic goes, for a thousand random clients; also for an endpoint that would be
-//! gone. And every session is listed with where it went, and why.
+//! Promise: a RouteReview predicts the endpoint of a thousand random clients, also for a hypothetical removal. Every
+//! session is listed with its endpoint and the reason for it.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 const CLIENTS: usize = 1000;
 
 #[test]
-fn a_review_agrees_with_where_traffic_goes() {
+fn review_predicts_the_endpoint() {
     let cluster = Cluster::start();
     let endpoints: Vec<Endpoint> = (0..5)
         .map(|number| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
@@ -45,13 +45,13 @@ fn a_review_agrees_with_where_traffic_goes() {
         assert_eq!(answer, Answer::Label(labels[endpoint].to_owned()), "{client}: {review}");
     }
 
-    // If the first endpoint were gone: said before, both ways, and true after.
+    // Predicts the first endpoint's removal in both ways, then removes it and compares.
     let rest = manifest::backend("reviewed", &addresses[1..]);
     let questions = [
         json!({"without": [addresses[0].to_string()]}),
         json!({"withObject": rest}),
     ];
-    let foretold: Vec<[String; 2]> = clients[..100]
+    let predicted: Vec<[String; 2]> = clients[..100]
         .iter()
         .map(|client| {
             questions.clone().map(|question| {
@@ -62,22 +62,22 @@ fn a_review_agrees_with_where_traffic_goes() {
         .collect();
     api.apply(&rest);
     wait_settled(&cluster, &[0, 1, 2]);
-    for (place, (client, foretold)) in clients.iter().zip(&foretold).enumerate() {
+    for (place, (client, predicted)) in clients.iter().zip(&predicted).enumerate() {
         let answer = traffic::ask_from(cluster.listener(place % 3, port), *client).expect("an answer");
-        for (foretold, question) in foretold.iter().zip(&questions) {
+        for (predicted, question) in predicted.iter().zip(&questions) {
             assert_eq!(
                 answer,
-                Answer::Label(labels[foretold].to_owned()),
-                "{client}: the review with {question} said {foretold}"
+                Answer::Label(labels[predicted].to_owned()),
+                "{client}: the review with {question} said {predicted}"
             );
         }
     }
 
-    sessions_say_where_and_why(&cluster, &api, port, &labels);
+    sessions_show_endpoint_and_reason(&cluster, &api, port, &labels);
 }
 
 /// Live sessions of all nodes are listed by any of them; deleting one closes it.
-fn sessions_say_where_and_why(cluster: &Cluster, api: &Api, port: u16, labels: &BTreeMap<String, &str>) {
+fn sessions_show_endpoint_and_reason(cluster: &Cluster, api: &Api, port: u16, labels: &BTreeMap<String, &str>) {
     let from = cluster.addresses().client(7);
     let mut open: Vec<Session> = (0..9)
         .map(|number| Session::open(cluster.listener(number % 3, port), from).expect("a session"))
@@ -109,7 +109,7 @@ fn sessions_say_where_and_why(cluster: &Cluster, api: &Api, port: u16, labels: &
         let name = item["metadata"]["name"].as_str().expect("a name");
         let one = api.get(&format!("{path}/{name}")).expect("an answer").json();
         assert!(one["status"]["tcp"]["client"].is_object(), "{one}");
-        // Where its key lies is what a review of its client says.
+        // The session's table row matches a review of its client.
         let client = item["spec"]["client"].as_str().expect("a client");
         let review = review(api, client.parse().expect("an address"), json!({}));
         let choice = &one["status"]["choice"];
@@ -119,7 +119,7 @@ fn sessions_say_where_and_why(cluster: &Cluster, api: &Api, port: u16, labels: &
             (&review["row"], &review["generation"]),
             "{one}: {review}"
         );
-        // Nothing passes, so nothing is measured, over a span that was.
+        // An idle session has a zero rate over a non-empty interval.
         let rates = &one["status"]["rates"];
         assert_eq!(rates["bytesFromClient"], 0, "{one}");
         assert!(rates["measuredMilliseconds"].as_u64() > Some(0), "{one}");

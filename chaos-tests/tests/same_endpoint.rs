@@ -12,7 +12,7 @@ const ENDPOINTS: u8 = 8;
 const TUPLES: usize = 120;
 
 #[test]
-fn a_tuple_keeps_its_endpoint_through_any_node_and_any_restart() {
+fn five_tuple_always_gets_the_same_endpoint() {
     let mut cluster = Cluster::start();
     let endpoints: Vec<Endpoint> = (0..ENDPOINTS)
         .map(|number| Endpoint::start(&format!("endpoint-{number}"), cluster.addresses().endpoint(number)))
@@ -62,7 +62,7 @@ fn a_tuple_keeps_its_endpoint_through_any_node_and_any_restart() {
     for index in [0, 1, 2] {
         cluster.kill(index);
     }
-    // A node alone has no quorum: all start before one is waited for.
+    // One node has no quorum, so start all before waiting.
     for index in [0, 1, 2] {
         cluster.start_again(index);
     }

@@ -1,5 +1,5 @@
-//! Promise: what is in a Secret is on no disk: not in the log, not in a snapshot, not in what a node writes about itself.
-//! Each node shows it all the same, and one without the key says so instead of starting.
+//! Promise: a Secret is never on disk in plaintext: not in the Raft log, a snapshot or a log file. Every node can
+//! decrypt it, and a node without the key refuses to start.
 
 use std::path::{Path, PathBuf};
 
@@ -8,18 +8,18 @@ use base64::engine::general_purpose::STANDARD;
 use guideway_chaos_tests::{Cluster, http, wait};
 use serde_json::{Value, json};
 
-/// In the Secret's data.
+/// A marker in the Secret's data.
 const DATA: &str = "tell-nobody-7c1f";
-/// In an annotation.
+/// A marker in an annotation.
 const NOTE: &str = "nor-of-this-b04e";
-/// Its name, which is no secret and shows that the search finds things.
+/// The name is not encrypted, so it proves that the search works.
 const NAME: &str = "a-name-in-clear-55aa";
 
-/// Of the larger Secret, in bytes: two of them make a snapshot due.
+/// The Secret's size in bytes; two writes trigger a snapshot.
 const LARGE: usize = 600 * 1024;
 
 #[test]
-fn what_is_in_a_secret_is_on_no_disk() {
+fn secrets_are_encrypted_at_rest() {
     let mut cluster = Cluster::start_with(&["store.snapshot_log_bytes=\"1MiB\""]);
     for round in 0..4 {
         cluster.api(round % 3).apply(&secret(round));
@@ -37,17 +37,17 @@ fn what_is_in_a_secret_is_on_no_disk() {
             }
         });
         let found = cluster.api(index).read(&secret(3));
-        assert_eq!(found["data"]["text"], STANDARD.encode(DATA), "node {index} opens it");
+        assert_eq!(found["data"]["text"], STANDARD.encode(DATA), "node {index} decrypts it");
         assert_eq!(found["metadata"]["annotations"]["example.com/note"], NOTE);
     }
     cluster.wait_caught_up(&[0, 1, 2]);
     let folder = cluster.directory().to_owned();
-    assert!(!holders(&folder, NAME).is_empty(), "the search looks where objects are");
+    assert!(!holders(&folder, NAME).is_empty(), "the search covers the store");
     assert_not_on_disk(&folder);
 
     let key = cluster.data_dir(1).join("identity/sealing.key");
     let (own, mode) = (std::fs::read(&key).expect("a key"), mode(&key));
-    assert_eq!(mode, 0o600, "nobody else reads it");
+    assert_eq!(mode, 0o600, "only the owner can read the key");
     for index in [0, 2] {
         let other = std::fs::read(cluster.data_dir(index).join("identity/sealing.key")).expect("a key");
         assert_eq!(other, own, "one key in the cluster");
@@ -75,7 +75,7 @@ fn what_is_in_a_secret_is_on_no_disk() {
 }
 
 fn secret(round: usize) -> Value {
-    // As `kubectl apply` does it, which keeps a copy of what it has sent.
+    // `kubectl apply` copies the data into an annotation.
     let sent = json!({ "apiVersion": "v1", "kind": "Secret", "stringData": { "text": DATA } }).to_string();
     let annotations = json!({ "kubectl.kubernetes.io/last-applied-configuration": sent, "example.com/note": NOTE });
     json!({
@@ -96,7 +96,7 @@ fn assert_not_on_disk(folder: &Path) {
     }
 }
 
-/// A text and its base64, wherever in a longer one it begins.
+/// A text, and its base64 encoding at each of the three alignments.
 fn forms(text: &str) -> Vec<String> {
     let at = |offset: usize| {
         let whole = STANDARD.encode(format!("{}{text}", "x".repeat(offset)));
@@ -106,10 +106,10 @@ fn forms(text: &str) -> Vec<String> {
     (0..3).map(at).chain([text.to_owned()]).collect()
 }
 
-/// The files below a folder that hold a text.
+/// The files below a directory that hold a text.
 fn holders(folder: &Path, wanted: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("a folder") {
+    for entry in std::fs::read_dir(folder).expect("a directory") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             found.extend(holders(&path, wanted));
@@ -127,7 +127,7 @@ fn mode(path: &Path) -> u32 {
     std::fs::metadata(path).expect("a file").permissions().mode() & 0o777
 }
 
-/// What node 1 says when it does not start.
+/// Starts node 1, expects it to fail, and returns its output.
 fn refusal(cluster: &mut Cluster) -> String {
     cluster.start_again(1);
     let process = cluster.restarted(1);

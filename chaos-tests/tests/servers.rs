@@ -1,5 +1,5 @@
-//! Promise: PostgreSQL with TLS, Redis and MQTT work through every node with their own clients, passwords included, and a
-//! session that is silent for longer than its idle timeout, and no other, is ended.
+//! Promise: PostgreSQL with TLS, Redis and MQTT work through every node with their own clients and passwords. Only
+//! sessions that exceed their idle timeout are closed.
 //!
 //! Needs PostgreSQL, Redis and Mosquitto, as Debian packages them.
 
@@ -70,7 +70,7 @@ fn with_postgres(postgres: &Postgres, listener: SocketAddr) {
     });
     assert_eq!(answer, "t");
     let refused = postgres
-        .psql_in_the_clear(listener, "select 1")
+        .psql_without_tls(listener, "select 1")
         .expect_err("the server requires TLS");
     assert!(refused.contains("no encryption"), "{refused}");
 }
@@ -100,8 +100,7 @@ fn with_mqtt(listener: SocketAddr, index: usize) {
     mosquitto::publish_as(listener, "wrong", "greetings", "x").expect_err("the password is wrong");
 }
 
-/// A keepalive longer than the idle timeout means that the device is thrown out, over and over; the page on MQTT says
-/// to set the timeout above it.
+/// An MQTT keepalive above the idle timeout disconnects the client repeatedly, as the MQTT page warns.
 fn silence(cluster: &Cluster, mqtt: u16, patient: u16, impatient: u16) {
     let closed = |listener: &'static str| {
         let labels = [("listener", listener), ("reason", "idle_timeout")];
@@ -125,7 +124,7 @@ fn silence(cluster: &Cluster, mqtt: u16, patient: u16, impatient: u16) {
         if count >= 2.0 { Ok(()) } else { Err(count.to_string()) }
     });
     assert_eq!(closed("patient"), 0.0, "a session within its timeout is left alone");
-    assert_eq!(accepted(), 1.0, "and its client has not had to come back");
+    assert_eq!(accepted(), 1.0, "the client did not reconnect");
     wait::until("the message after the silence", || {
         mosquitto::publish(cluster.listener(1, mqtt), "silence", "it is over")?;
         let received = subscriber.output();

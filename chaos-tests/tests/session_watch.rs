@@ -1,5 +1,5 @@
-//! Promise: a watch of sessions at one node tells of every session that opens or closes on any, once, with the reason why it was
-//! closed; and when a node is lost it ends with 410 instead of going on without that node's sessions.
+//! Promise: a session watch on one node reports each open and close on any node exactly once, with the close reason.
+//! When a node is lost, it ends with 410 instead of omitting that node's sessions.
 
 use guideway_chaos_tests::http::Watch;
 use guideway_chaos_tests::traffic::{Answer, Session};
@@ -9,7 +9,7 @@ use serde_json::Value;
 const SESSIONS: &str = "/apis/guideway.dev/v1alpha1/sessions";
 
 #[test]
-fn a_watch_at_one_node_tells_of_the_sessions_of_all() {
+fn watch_covers_sessions_of_all_nodes() {
     let mut cluster = Cluster::start();
     let endpoint = Endpoint::start("e0", cluster.addresses().endpoint(0));
     let port = cluster.free_port();
@@ -22,7 +22,7 @@ fn a_watch_at_one_node_tells_of_the_sessions_of_all() {
     cluster.wait_traffic(&[0, 1, 2], port, "the endpoint", |answer| {
         matches!(answer, Answer::Label(_))
     });
-    // What asked whether there is traffic is over before the list is made.
+    // The probe connections must have closed before the list.
     wait::until("no session lives", || match api.list(SESSIONS, 100) {
         Ok(sessions) if sessions.is_empty() => Ok(()),
         other => Err(format!("{other:?}")),
@@ -64,7 +64,7 @@ fn a_watch_at_one_node_tells_of_the_sessions_of_all() {
     expected.sort_unstable();
     assert_eq!(ended.iter().map(name).collect::<Vec<_>>(), expected);
 
-    // Resumed at another node behind the kill, only what came after it comes.
+    // A watch that resumes on another node after the kill gets only later events.
     let after = field(&closed, "/metadata/resourceVersion");
     let query = format!("watch=true&resourceVersion={after}");
     let mut resumed = Watch::open(&cluster.api(1).url(&format!("{SESSIONS}?{query}"))).expect("a watch");
@@ -82,7 +82,7 @@ fn a_watch_at_one_node_tells_of_the_sessions_of_all() {
         );
         watch.event().expect_err("the watch ends with it");
     }
-    // Listed again, the watch goes on with the nodes that are left.
+    // After a relist, the watch covers the remaining nodes.
     let mut watch = wait::until("a list without the lost node", || {
         let list = cluster.api(0).get(SESSIONS).map_err(|error| error.to_string())?;
         match list.header("warning") {

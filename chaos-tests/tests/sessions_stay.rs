@@ -1,9 +1,9 @@
-//! Promise: no planned change moves a living session. Endpoints are added, drained, re-weighted and removed at random under
-//! live UDP flows and TCP sessions through every node; a session whose endpoint is still in the set, or is being drained,
-//! never meets another one, no TCP session is cut, and nothing new goes to an endpoint that was taken out. One of the nodes
-//! has too few local ports for its flows: what it cannot open it drops, and what it has stays.
+//! Promise: no planned change moves an active session. Endpoints are added, drained, reweighted and removed at random,
+//! under UDP flows and TCP sessions through every node. A session keeps an endpoint that is in the pool or draining, no
+//! TCP session is cut, and a removed or draining endpoint gets no new one. One node has too few ephemeral ports: it
+//! drops new flows and keeps the open ones.
 //!
-//! See docs/sessions.md, the table of what happens to sessions. `GUIDEWAY_SOAK` asks for the long form.
+//! See docs/sessions.md, the table of what happens to sessions. `GUIDEWAY_SOAK` selects the long version.
 //!
 //! Needs root, which makes network namespaces, and the tools: ip.
 
@@ -23,19 +23,19 @@ const ENDPOINTS: u8 = 8;
 /// Fresh connections through each node after each change.
 const FRESH: usize = 8;
 
-/// Changes that are made however long they take.
+/// The minimum number of changes, even past the time limit.
 const LEAST_CHANGES: usize = 10;
 
 /// The node with too few local ports.
 const SHORT: usize = 2;
 
-/// How much there is to hold.
+/// The size of the load.
 struct Size {
     clients_of_a_node: usize,
-    /// Local ports of one node, each good for one flow to each endpoint: less than a quarter of the flows that it is asked
-    /// for, since there are four endpoints in the beginning.
+    /// One node's ephemeral ports, each good for one flow per endpoint. With four endpoints they must be fewer than a
+    /// quarter of its flows.
     few_ports: RangeInclusive<u16>,
-    /// Flows that the nodes have together at least, for all the lack of ports.
+    /// The minimum number of served flows.
     flows: usize,
     sessions_of_a_node: usize,
     changes: usize,
@@ -68,7 +68,7 @@ impl Size {
 }
 
 #[test]
-fn no_session_moves_while_its_endpoint_is_there() {
+fn planned_changes_move_no_session() {
     descriptors::allow_all();
     let size = Size::asked();
     let cluster = Cluster::start_in_boxes(&[], size.few_ports);
@@ -85,7 +85,7 @@ fn no_session_moves_while_its_endpoint_is_there() {
         changes += 1;
         let api = cluster.api(random.below(3));
         let removed = change(&api, &mut mesh, &tcp, &mut draining, &mut random);
-        // Some questions come while the change is on its way, the others after it.
+        // One round of probes during the change, and one after it.
         for _ in 0..2 {
             let round = mesh.ask(&cluster, removed.as_deref());
             let wrong: Vec<_> = round
@@ -127,7 +127,7 @@ fn no_session_moves_while_its_endpoint_is_there() {
     cluster.assert_running(&NODES);
 }
 
-/// One node lacks ports for some of its flows, and has as many as it can, the other two have all of theirs.
+/// Asserts that exactly one node has exhausted its ephemeral ports.
 fn assert_short(cluster: &Cluster, mesh: &Mesh, least: usize) {
     let served = mesh.served();
     assert!(
@@ -201,7 +201,7 @@ fn drain(number: usize, endpoint: SocketAddr) -> Value {
     manifest::drain(&format!("drain-{number}"), endpoint)
 }
 
-/// A TCPRoute beside the mesh, with an endpoint of the same number for each of the mesh's.
+/// A TCPRoute whose endpoints mirror those of the UDP mesh.
 struct Tcp {
     endpoints: Vec<Endpoint>,
     port: u16,
@@ -236,7 +236,7 @@ impl Tcp {
         api.apply(&manifest::weighted_backend("held", endpoints));
     }
 
-    /// Fresh connections through each node reach none but the endpoints of the set that are not drained.
+    /// Asserts that new connections reach only pool endpoints that are not draining.
     fn assert_nothing_new(&self, cluster: &Cluster, set: &[(usize, u32)], draining: &BTreeSet<usize>) {
         let open = set.iter().filter(|(number, _)| !draining.contains(number));
         let open: BTreeSet<String> = open.map(|(number, _)| format!("t{number}")).collect();
@@ -251,8 +251,8 @@ impl Tcp {
             }
             Ok(())
         };
-        // A drain changes no table, so that a node may still be about to take it up.
-        wait::until("nothing new goes to what was taken out", ask);
+        // A drain changes no table, so a node may not have applied it yet.
+        wait::until("new connections avoid removed and draining endpoints", ask);
         if let Err(wrong) = ask() {
             panic!("{wrong}\n{}", cluster.output());
         }

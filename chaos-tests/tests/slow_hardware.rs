@@ -1,5 +1,5 @@
-//! Promise: with default settings a cluster elects leaders and takes writes on disks that sync in 500 ms and links with 300 ms round
-//! trips, and goes back to its fast timeouts afterwards. Where it cannot write, the error names the cause.
+//! Promise: with default settings a cluster elects leaders and takes writes on disks that sync in 500 ms and links with
+//! 300 ms round trips, and goes back to its fast timeouts afterwards. Where it cannot write, the error names the cause.
 //!
 //! Needs root.
 

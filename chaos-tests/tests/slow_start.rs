@@ -1,4 +1,5 @@
-//! Promise: an endpoint that is added to others, or comes back, takes its share of new sessions in steps, the same on every node.
+//! Promise: an endpoint that is added to others, or comes back, takes its share of new sessions in steps, the same on
+//! every node.
 //!
 //! See docs/health.md.
 
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 const POOLS: &str = "/apis/guideway.dev/v1alpha1/pools";
 
 #[test]
-fn an_endpoint_that_is_added_takes_its_share_in_steps() {
+fn added_endpoint_ramps_up_in_steps() {
     let cluster = Cluster::start();
     let endpoints: Vec<Endpoint> = (0..4)
         .map(|number| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
@@ -37,14 +38,14 @@ fn an_endpoint_that_is_added_takes_its_share_in_steps() {
         let rows = |endpoint: &Value| endpoint["rows"].as_u64().unwrap_or_default();
         let all: u64 = endpoints.iter().map(rows).sum();
         let own = endpoints.iter().find(|endpoint| endpoint["endpoint"] == added.as_str());
-        // Of a hundred new sessions, rounded.
+        // In percent, rounded.
         let share = own.map_or(0, |own| (rows(own) * 100 + all / 2) / all.max(1));
         if seen.last() != Some(&share) {
             seen.push(share);
         }
         if share == 25 { Ok(()) } else { Err(format!("{seen:?}")) }
     });
-    // A 13th, a 7th, a 5th and a 4th; before them the tables without it.
+    // 0 before the change, then 1/13, 1/7, 1/5 and 1/4.
     let steps = [0, 8, 14, 20, 25];
     assert!(
         seen.iter().all(|share| steps.contains(share)) && seen.is_sorted(),
@@ -57,7 +58,7 @@ fn an_endpoint_that_is_added_takes_its_share_in_steps() {
 }
 
 #[test]
-fn an_endpoint_that_comes_back_gets_few_of_the_new_sessions_at_first() {
+fn recovered_endpoint_starts_slowly() {
     let cluster = Cluster::start();
     let start = |number: u8| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number));
     let mut endpoints: Vec<Option<Endpoint>> = (0..4).map(|number| Some(start(number))).collect();
@@ -105,7 +106,7 @@ fn an_endpoint_that_comes_back_gets_few_of_the_new_sessions_at_first() {
         0 => Err("it is not".to_owned()),
         _ => Ok(()),
     });
-    // A 13th are 46; without slow start it would be a quarter, 150, and hardly ever fewer than 100.
+    // 1/13 of 600 is 46. Without slow start it would be 150, and hardly ever below 100.
     let own = share(600);
     eprintln!("{own} of 600 new sessions in the first step");
     assert!((1..100).contains(&own), "{own} of 600");

@@ -1,5 +1,5 @@
-//! Promise: TLS services share a port by name; the bytes of a ClientHello may arrive in any pieces; a client without a name
-//! is refused unless some route is for everybody.
+//! Promise: TLS services share a port by SNI, however the ClientHello is fragmented. A client without SNI is rejected
+//! unless there is a catch-all route.
 //!
 //! Needs tools: openssl.
 
@@ -19,7 +19,7 @@ use serde_json::json;
 const NAMES: [&str; 2] = ["a.example.test", "b.example.test"];
 
 #[test]
-fn services_share_a_port_by_name() {
+fn services_share_a_port_by_sni() {
     let cluster = Cluster::start();
     let [named, open] = [cluster.free_port(), cluster.free_port()];
     let certificates = NAMES.map(|name| Certificate::make(cluster.directory(), name));
@@ -38,7 +38,7 @@ fn services_share_a_port_by_name() {
             });
             assert_eq!(found, format!("CN={name}"));
         }
-        // A wildcard takes what no exact name has, in any case.
+        // The wildcard matches other names, case-insensitively.
         assert_eq!(
             subject(listener, &["-servername", "X.Example.Test"]),
             Ok("CN=b.example.test".to_owned())
@@ -50,7 +50,7 @@ fn services_share_a_port_by_name() {
         assert_eq!(
             old,
             Ok("CN=a.example.test".to_owned()),
-            "a route for everybody takes an old client"
+            "the catch-all route serves a client without SNI"
         );
     }
     for (reason, least) in [("no_sni", 3.0), ("no_sni_match", 3.0)] {
@@ -95,7 +95,7 @@ fn configure(cluster: &Cluster, named: u16, open: u16, servers: &[TlsServer; 2])
     for (name, section, backend, hostnames) in routes {
         let mut route = manifest::route_to_backend("TLSRoute", name, "sni", section, backend);
         if hostnames == json!([]) {
-            // Newer versions of the kind cannot say that no name is fine, too.
+            // Only v1alpha2 allows a route without hostnames.
             route["apiVersion"] = json!("gateway.networking.k8s.io/v1alpha2");
         } else {
             route["spec"]["hostnames"] = hostnames;
@@ -106,8 +106,8 @@ fn configure(cluster: &Cluster, named: u16, open: u16, servers: &[TlsServer; 2])
     api.wait_condition(&gateway, "Programmed", "True");
 }
 
-/// Shakes hands with X25519MLKEM768 first, sending one byte in a segment, until both sides have finished. Returns the
-/// length of the first flight and the version agreed on.
+/// Completes a handshake that offers X25519MLKEM768, sending one byte per segment. Returns the length of the first
+/// flight and the negotiated version.
 fn byte_by_byte(listener: SocketAddr, name: &str, trusted: &Certificate) -> (usize, Option<rustls::ProtocolVersion>) {
     let mut roots = RootCertStore::empty();
     roots
@@ -122,10 +122,10 @@ fn byte_by_byte(listener: SocketAddr, name: &str, trusted: &Certificate) -> (usi
     let name = ServerName::try_from(name.to_owned()).expect("a DNS name");
     let mut tls = ClientConnection::new(Arc::new(config), name).expect("a connection");
     let mut socket = TcpStream::connect(listener).expect("the listener accepts");
-    socket.set_nodelay(true).expect("it can be set");
+    socket.set_nodelay(true).expect("the socket option can be set");
     socket
         .set_read_timeout(Some(Duration::from_secs(30)))
-        .expect("it is not zero");
+        .expect("the timeout is not zero");
     let first = send_in_bytes(&mut tls, &mut socket).expect("the hello is sent");
     while tls.is_handshaking() {
         let read = tls.read_tls(&mut socket).expect("the endpoint answers");
@@ -136,7 +136,7 @@ fn byte_by_byte(listener: SocketAddr, name: &str, trusted: &Certificate) -> (usi
     }
     tls.writer()
         .write_all(b"GET / HTTP/1.0\r\n\r\n")
-        .expect("there is room");
+        .expect("the send buffer has room");
     send_in_bytes(&mut tls, &mut socket).expect("the request is sent");
     let mut page = [0; 64];
     loop {
@@ -147,7 +147,7 @@ fn byte_by_byte(listener: SocketAddr, name: &str, trusted: &Certificate) -> (usi
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 tls.read_tls(&mut socket).expect("the endpoint answers");
-                tls.process_new_packets().expect("what it says is TLS");
+                tls.process_new_packets().expect("the response is valid TLS");
             }
             Err(error) => panic!("{error}"),
         }

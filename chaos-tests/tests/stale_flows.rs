@@ -1,5 +1,5 @@
-//! Promise: a UDP flow that has changed its endpoint on one node keeps the new one when it returns to a node that still has an entry
-//! with the old one.
+//! Promise: a UDP flow that has changed its endpoint on one node keeps the new one when it returns to a node that still
+//! has an entry with the old one.
 
 use guideway_chaos_tests::Cluster;
 use guideway_chaos_tests::chaos::close_some;
@@ -8,7 +8,7 @@ use guideway_chaos_tests::mesh::{Mesh, wait_pinned};
 const DRAINED: usize = 0;
 
 #[test]
-fn a_flow_that_returns_from_a_lost_node_does_not_return_to_its_drained_endpoint() {
+fn returning_flow_ignores_its_stale_entry() {
     let mut cluster = Cluster::start();
     let mut mesh = Mesh::start(&cluster, 2, &[(DRAINED, 1), (1, 1)]);
     mesh.open(&cluster, 100, None);

@@ -1,5 +1,5 @@
-//! Promise: new sessions write nothing to the log. Ten thousand connections and a thousand UDP flows leave the log index
-//! where it was.
+//! Promise: new sessions write nothing to the log. Ten thousand connections and a thousand UDP flows leave the log
+//! index where it was.
 //!
 //! See docs/sessions.md: under `OnChange` nothing is written to Raft in steady state.
 
@@ -14,11 +14,11 @@ use serde_json::json;
 const CONNECTIONS: usize = 10_000;
 const FLOWS: usize = 1_000;
 
-/// How often it is tried at most.
+/// The maximum number of attempts.
 const ROUNDS: usize = 3;
 
 #[test]
-fn the_log_does_not_move_under_new_sessions() {
+fn new_sessions_write_no_log_entry() {
     let cluster = Cluster::start();
     let endpoints: Vec<Endpoint> = (0..3)
         .map(|number| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
@@ -49,8 +49,7 @@ fn the_log_does_not_move_under_new_sessions() {
         matches!(answer, Answer::Label(_))
     });
     wait_settled(&cluster, &[0, 1, 2]);
-    // A machine that stalls for a second makes the leader say that a node is down, which has nothing to do with sessions: what
-    // these write, they write each time.
+    // A stalled machine can cause an unrelated liveness entry. Writes caused by sessions would show in every attempt.
     let moved: Vec<u64> = (0..ROUNDS)
         .map(|_| {
             let before = applied(&cluster);
@@ -71,7 +70,7 @@ fn the_log_does_not_move_under_new_sessions() {
     assert!(pins.is_empty(), "nothing has changed, so nothing needs a pin: {pins:?}");
 }
 
-/// Makes connections that end, and flows that are kept.
+/// Opens and closes the connections, and returns the open flows.
 fn sessions(cluster: &Cluster, port: u16, udp_port: u16) -> Vec<UdpSocket> {
     std::thread::scope(|scope| {
         for index in 0..3 {

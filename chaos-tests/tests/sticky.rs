@@ -1,5 +1,5 @@
-//! Promise: with client-IP affinity that is always replicated, a client keeps its endpoint through the loss of the node it
-//! came through and then a change of endpoints by the nodes that are left.
+//! Promise: with client-IP affinity that is always replicated, a client keeps its endpoint through the loss of the node
+//! it came through and then a change of endpoints by the nodes that are left.
 //!
 //! See docs/sessions.md, `affinity.replication: Always`.
 
@@ -14,7 +14,7 @@ use serde_json::json;
 const CLIENTS: u8 = 48;
 
 #[test]
-fn a_client_keeps_its_endpoint_through_a_loss_and_then_a_change() {
+fn affinity_survives_node_loss_then_change() {
     let mut cluster = Cluster::start();
     let endpoints: Vec<Endpoint> = (0..6)
         .map(|number| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
@@ -36,7 +36,7 @@ fn a_client_keeps_its_endpoint_through_a_loss_and_then_a_change() {
         matches!(answer, Answer::Label(_))
     });
 
-    // Three sessions of each client through the first node meet one endpoint.
+    // Three sessions of each client reach the same endpoint.
     let first = homes(&cluster, 0, port);
     for _ in 0..2 {
         assert_eq!(homes(&cluster, 0, port), first, "further sockets of the same clients");
@@ -66,7 +66,7 @@ fn a_client_keeps_its_endpoint_through_a_loss_and_then_a_change() {
             "through node {index} after the loss and the change"
         );
     }
-    // An endpoint that goes takes its clients with it, and nobody else's.
+    // Removing an endpoint moves only its own clients.
     let gone = "e1";
     let rest: Vec<SocketAddr> = addresses
         .iter()
@@ -89,7 +89,7 @@ fn a_client_keeps_its_endpoint_through_a_loss_and_then_a_change() {
     );
 }
 
-/// Who answers each client.
+/// Each client's endpoint label.
 fn homes(cluster: &Cluster, index: usize, port: u16) -> BTreeMap<IpAddr, String> {
     let clients = (0..CLIENTS).map(|number| IpAddr::from(cluster.addresses().client(number)));
     clients

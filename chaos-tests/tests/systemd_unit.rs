@@ -1,5 +1,4 @@
-//! Promise: the systemd unit in deploy/ is one that systemd takes, gives a node little that it does not need, and takes
-//! nothing that it does.
+//! Promise: the systemd unit in deploy/ is valid and least-privilege, and allows every system call that a node needs.
 //!
 //! Needs systemd, of which only systemd-analyze is run.
 
@@ -11,15 +10,14 @@ use tempfile::TempDir;
 
 const INSTALLED: &str = "/usr/local/bin/guideway";
 
-/// What `systemd-analyze security` gives at most, in tenths: from 0, nothing is allowed, to 100, everything is. 12 of these
-/// are the network, which a load balancer is for.
+/// The maximum score of `systemd-analyze security`, from 0 (no exposure) to 100. Network access accounts for 12.
 const EXPOSURE_AT_MOST: u32 = 22;
 
-/// The unit with the binary of this build in its line.
+/// A copy of the unit that runs this build's binary.
 fn unit() -> (TempDir, PathBuf) {
     let text = repository::read(Path::new(UNIT));
     assert!(text.contains(&format!("ExecStart={INSTALLED} run --config ")), "{text}");
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("guideway.service");
     let binary = binary::guideway().display().to_string();
     std::fs::write(&path, text.replace(INSTALLED, &binary)).expect("written");
@@ -27,18 +25,18 @@ fn unit() -> (TempDir, PathBuf) {
 }
 
 #[test]
-fn systemd_takes_every_line() {
+fn unit_passes_systemd_verify() {
     let (_folder, path) = unit();
     let mut command = program::command("systemd-analyze");
     let output = command.arg("verify").arg(&path).output().expect("it runs");
     let said = String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
-    // It warns of a line that it does not know, and goes on.
+    // An unknown directive only causes a warning.
     let about_us: Vec<&str> = said.lines().filter(|line| line.contains("guideway.service")).collect();
     assert!(output.status.success() && about_us.is_empty(), "{said}");
 }
 
 #[test]
-fn it_exposes_little() {
+fn exposure_score_is_low() {
     let (_folder, path) = unit();
     let threshold = format!("--threshold={EXPOSURE_AT_MOST}");
     let mut command = program::command("systemd-analyze");
@@ -51,9 +49,8 @@ fn it_exposes_little() {
     );
 }
 
-/// What the node calls beyond the ordinary is in the groups that the unit allows and in none that it forbids.
 #[test]
-fn what_the_node_calls_is_let_through() {
+fn required_system_calls_are_allowed() {
     let allowed = allowed_calls();
     for call in [
         "io_uring_setup",

@@ -1,6 +1,6 @@
-//! Promise: someone with a role in one namespace works in it through any node, and reaches, sees and learns nothing of
-//! others: not their listeners, their Secrets or whether they exist, their sessions, or what was done to them. When the
-//! role or the sign-in is taken away, whatever goes on by it ends on every node.
+//! Promise: a user with a role in one namespace can work in it through any node, and can neither use nor discover other
+//! namespaces' listeners, Secrets, sessions and Events. Revoking the role or the token ends its watches and cookies on
+//! every node.
 //!
 //! Needs kubectl and the tools: curl.
 
@@ -28,15 +28,15 @@ struct Tenancy {
 #[test]
 fn a_tenant_stays_in_its_namespace_on_every_node() {
     let tenancy = Tenancy::start();
-    listeners_of_others_are_not_to_be_had(&tenancy);
-    secrets_of_others_are_not_read_and_may_be_there_or_not(&tenancy);
-    sessions_and_events_of_others_are_not_seen(&tenancy);
-    a_dashboard_is_signed_in_at_every_node(&tenancy);
-    what_goes_on_ends_with_the_role(&tenancy);
+    foreign_listeners_are_protected(&tenancy);
+    foreign_secrets_are_hidden(&tenancy);
+    foreign_sessions_and_events_are_hidden(&tenancy);
+    cookie_works_on_every_node_until_revoked(&tenancy);
+    watches_end_with_the_role(&tenancy);
 }
 
 #[test]
-fn a_tenant_keeps_to_its_quota_and_takes_no_port_from_another() {
+fn tenant_cannot_exceed_quota_or_steal_ports() {
     let tenancy = Tenancy::start();
     let (cluster, jane) = (&tenancy.cluster, tenancy.jane(0));
     let (api, port) = (cluster.api(0), cluster.free_port());
@@ -78,7 +78,7 @@ fn a_tenant_keeps_to_its_quota_and_takes_no_port_from_another() {
     apply(&manifest::gateway("third", &[("a", port)])).expect("within the quota");
 }
 
-fn listeners_of_others_are_not_to_be_had(tenancy: &Tenancy) {
+fn foreign_listeners_are_protected(tenancy: &Tenancy) {
     let cluster = &tenancy.cluster;
     let api = cluster.api(0);
     let endpoint = Endpoint::start("jane", cluster.addresses().endpoint(0));
@@ -134,12 +134,12 @@ fn listeners_of_others_are_not_to_be_had(tenancy: &Tenancy) {
             });
         }
     }
-    // The Gateway itself is not hers to read.
+    // She cannot access the Gateway itself.
     tenancy.refused(&["get", "gateway", "edge", "-n", "bank"]);
     tenancy.refused(&["delete", "gateway", "edge", "-n", "bank"]);
 }
 
-fn secrets_of_others_are_not_read_and_may_be_there_or_not(tenancy: &Tenancy) {
+fn foreign_secrets_are_hidden(tenancy: &Tenancy) {
     let secret = ["create", "secret", "generic", "--from-literal=key=value"];
     tenancy.admin.must(&[&secret[..], &["there", "-n", "bank"]].concat());
     tenancy.jane(2).must(&[&secret[..], &["own", "-n", "shop"]].concat());
@@ -150,22 +150,22 @@ fn secrets_of_others_are_not_read_and_may_be_there_or_not(tenancy: &Tenancy) {
         for verb in ["get", "delete"] {
             let answers = ["there", "gone"].map(|name| {
                 let refused = jane.run(&[verb, "secret", name, "-n", "bank"]);
-                refused.expect_err("it is not hers").replace(name, "NAME")
+                refused.expect_err("access is forbidden").replace(name, "NAME")
             });
             assert_eq!(answers[0], answers[1], "through node {node}");
             assert!(answers[0].contains("(Forbidden)"), "{}", answers[0]);
         }
         let answers = ["bank", "nowhere"].map(|place| {
             let refused = jane.run(&["get", "secrets", "-n", place]);
-            refused.expect_err("it is not hers").replace(place, "PLACE")
+            refused.expect_err("access is forbidden").replace(place, "PLACE")
         });
-        assert_eq!(answers[0], answers[1], "nor is told whether there is such a namespace");
+        assert_eq!(answers[0], answers[1], "the namespace's existence is hidden");
     }
     tenancy.refused(&["get", "secrets", "-A"]);
     tenancy.refused(&["get", "secrets", "-n", "bank", "-w"]);
 }
 
-fn sessions_and_events_of_others_are_not_seen(tenancy: &Tenancy) {
+fn foreign_sessions_and_events_are_hidden(tenancy: &Tenancy) {
     let cluster = &tenancy.cluster;
     let api = cluster.api(0);
     let endpoint = Endpoint::start("bank", cluster.addresses().endpoint(1));
@@ -196,12 +196,12 @@ fn sessions_and_events_of_others_are_not_seen(tenancy: &Tenancy) {
     ] {
         tenancy.refused(arguments);
     }
-    // By its name it is not found in her namespace either.
+    // Nor can she get it by name through her own namespace.
     let other = tenancy.jane(0).run(&["get", "session", &name, "-n", "shop"]);
     assert!(other.expect_err("it is not there").contains("(NotFound)"));
     tenancy.admin.must(&["delete", "session", &name, "-n", "bank"]);
     drop(session);
-    // Who closed it is shown with the route, whichever node is asked, and to nobody else.
+    // Every node shows the Event on the route, but not to her.
     for node in 0..3 {
         let admin = tenancy.kubectl(node, None);
         let described = wait::until("the event is shown", || {
@@ -214,12 +214,12 @@ fn sessions_and_events_of_others_are_not_seen(tenancy: &Tenancy) {
         });
         assert!(described.contains("admin closed 1 session"), "{described}");
         let own = tenancy.jane(node).must(&["get", "events", "-n", "shop", "-o", "name"]);
-        // Of their own namespace they may see what has happened to its tables.
+        // Her namespace has Events of its own.
         assert!(!own.contains("vault"), "{own}");
     }
 }
 
-fn a_dashboard_is_signed_in_at_every_node(tenancy: &Tenancy) {
+fn cookie_works_on_every_node_until_revoked(tenancy: &Tenancy) {
     let token = tenancy.guideway(&["token", "create", "joe", "--group", "system:masters"]);
     let bearer = format!("Authorization: Bearer {token}");
     let page = ["-H", "Sec-Fetch-Site: same-origin", "-H", "X-Guideway-Page: dashboard"];
@@ -246,14 +246,14 @@ fn a_dashboard_is_signed_in_at_every_node(tenancy: &Tenancy) {
     let id = token.split('_').nth(1).expect("an id");
     tenancy.guideway(&["token", "revoke", id]);
     for node in 0..3 {
-        wait::until("the cookie has ended", || match code(node, "GET").as_str() {
+        wait::until("the cookie is rejected", || match code(node, "GET").as_str() {
             "401" => Ok(()),
             other => Err(other.to_owned()),
         });
     }
 }
 
-fn what_goes_on_ends_with_the_role(tenancy: &Tenancy) {
+fn watches_end_with_the_role(tenancy: &Tenancy) {
     let kubeconfig = tenancy.kubeconfig(1, Some(&tenancy.token));
     let kubectl = std::env::var("KUBECTL").unwrap_or_else(|_| "kubectl".to_owned());
     let watching = |resource: &str| {
@@ -275,7 +275,7 @@ fn what_goes_on_ends_with_the_role(tenancy: &Tenancy) {
     };
     let mut watches = ["configmaps", "sessions"].map(watching);
     tenancy.admin.must(&["create", "configmap", "before", "-n", "shop"]);
-    wait::until("the watch tells", || {
+    wait::until("the watch delivers an event", || {
         let tail = watches[0].tail();
         if tail.contains("configmap/before") {
             Ok(())
@@ -286,7 +286,7 @@ fn what_goes_on_ends_with_the_role(tenancy: &Tenancy) {
     tenancy.admin.must(&["delete", "rolebinding", "jane", "-n", "shop"]);
     tenancy.admin.must(&["create", "configmap", "after", "-n", "shop"]);
     for watch in &mut watches {
-        // Long before a watch ends by itself, which is after 45 minutes.
+        // Without the revocation, the watch would last 45 minutes.
         watch.wait();
         let tail = watch.tail();
         assert!(!tail.contains("configmap/after"), "{tail}");
@@ -296,7 +296,7 @@ fn what_goes_on_ends_with_the_role(tenancy: &Tenancy) {
 impl Tenancy {
     fn start() -> Tenancy {
         let cluster = Cluster::start();
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let admin = Kubectl::new(cluster.kubeconfig());
         for name in ["bank", "shop"] {
             admin.must(&["create", "namespace", name]);
@@ -361,10 +361,10 @@ impl Tenancy {
         path
     }
 
-    /// Jane may not, through any node.
+    /// Asserts that every node forbids jane this command.
     fn refused(&self, arguments: &[&str]) {
         for node in 0..3 {
-            let refused = self.jane(node).run(arguments).expect_err("it is not hers");
+            let refused = self.jane(node).run(arguments).expect_err("access is forbidden");
             assert!(
                 refused.contains("(Forbidden)"),
                 "{arguments:?} through node {node}: {refused}"

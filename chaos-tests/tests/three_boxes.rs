@@ -1,8 +1,8 @@
-//! Promise: a stranger who follows docs/install.md has a cluster of three boxes that carries a real PostgreSQL at one address,
-//! and goes on when the box with that address loses power.
+//! Promise: following docs/install.md gives a three-node cluster that carries PostgreSQL on one address, and survives a
+//! power cut of the address's owner.
 //!
-//! The boxes share this machine's file system and have no systemd, so the test runs the unit's command itself and leaves the
-//! installation of the package to `package.rs`.
+//! The boxes share this machine's file system and have no systemd, so the test runs the unit's command itself and
+//! leaves the installation of the package to `package.rs`.
 //!
 //! Needs root, which makes network namespaces, and PostgreSQL, and the tools: ip.
 
@@ -41,7 +41,7 @@ fn run_on(boxes: &Boxes, number: u8, lines: &str, token: &str) -> Result<String,
 }
 
 /// Follows the page. Returns the nodes' processes, and the box that owns the floating address.
-fn follow_the_page(boxes: &Boxes) -> (Vec<Process>, u8) {
+fn follow_install_guide(boxes: &Boxes) -> (Vec<Process>, u8) {
     assert_eq!(unit::setting("ExecStart"), [format!("/usr/local/bin/{RUN}")]);
     let (mut running, mut owner, mut token) = (Vec::new(), 0, String::new());
     for block in page::blocks(Path::new("docs/install.md")) {
@@ -90,15 +90,15 @@ fn follow_the_page(boxes: &Boxes) -> (Vec<Process>, u8) {
 }
 
 #[test]
-fn the_page_makes_a_cluster_of_three_boxes() {
+fn install_guide_builds_a_working_cluster() {
     // The fourth is the machine of the database, and of its clients.
     let boxes = Boxes::make(4);
     let postgres = Postgres::start_inside(boxes.inside(4), Boxes::address(4), PORT);
-    let (mut running, owner) = follow_the_page(&boxes);
+    let (mut running, owner) = follow_install_guide(&boxes);
     assert_eq!(running.len(), 3);
 
     let kubeconfig = boxes.run(1, "cat /var/lib/guideway/admin.kubeconfig", &[]);
-    let kubeconfig = kubeconfig.expect("the page has it made");
+    let kubeconfig = kubeconfig.expect("the guide creates a kubeconfig");
     for number in [1, 2, 3] {
         let server = format!("https://{}:7443", Boxes::address(number));
         assert!(
@@ -131,7 +131,7 @@ fn the_page_makes_a_cluster_of_three_boxes() {
     );
 }
 
-/// The box that owns the address, by a table that shows no problem with it.
+/// The address's owner in a status table that has no failing condition.
 fn owner_in(table: &str) -> Result<u8, String> {
     let row = table
         .lines()

@@ -1,5 +1,5 @@
-//! Promise: an operator sees failures through any node: the counts of each listener, route and endpoint with their history,
-//! and the sessions behind them. A tenant sees those of its namespace and no others.
+//! Promise: an operator sees failures through any node: the counts of each listener, route and endpoint with their
+//! history, and the sessions behind them. A tenant sees those of its namespace and no others.
 //!
 //! Needs kubectl.
 
@@ -148,7 +148,7 @@ fn failures_are_summed_over_nodes_and_lead_to_their_sessions() {
 }
 
 #[test]
-fn a_retried_session_is_an_error_of_the_endpoint_and_not_of_the_route() {
+fn retry_counts_against_the_endpoint_only() {
     let cluster = Cluster::start();
     let (live, dead) = (
         Endpoint::start("live", cluster.addresses().endpoint(0)),

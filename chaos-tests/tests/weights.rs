@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 
-/// The promise is ±5 points over 500 connections. The table gives each endpoint its share to a fraction of a point, but
-/// which rows 500 random ports hit has a standard deviation of 2 points; over 4 500 it is 0.7, so that ±5 is never luck.
+/// The requirement is ±5 points over 500 connections, where random source ports give a standard deviation of 2 points.
+/// Over 4 500 it is 0.7, so ±5 is safe.
 const CONNECTIONS: u32 = 4_500;
 
 #[test]
@@ -51,7 +51,7 @@ fn shares_follow_weights_and_invalid_refs_keep_theirs() {
     assert_eq!(split.len(), 2, "nothing else happened: {split:?}");
 }
 
-/// What became of fresh connections, spread over the three nodes.
+/// Counts the outcomes of new connections through all three nodes.
 fn split_of(cluster: &Cluster, port: u16) -> BTreeMap<Answer, u32> {
     let mut split = BTreeMap::new();
     for (number, index) in (0..CONNECTIONS).zip([0, 1, 2].into_iter().cycle()) {

@@ -1,4 +1,4 @@
-//! One address that stands for whichever node it is switched to, as a client sees it behind a VIP.
+//! A TCP proxy with a switchable target, which acts like a floating address.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Passes connections on to the present node; a switch cuts those that are open.
+/// Relays connections to the current node; switching closes the open ones.
 pub(crate) struct Switch {
     pub(crate) address: SocketAddr,
     node: watch::Sender<SocketAddr>,

@@ -1,7 +1,7 @@
-//! Runs a seeded schedule of changes and faults against three or five real nodes. The last line on standard output is one JSON object;
-//! the exit code is 0 only if its verdict is `ok`.
+//! Runs a seeded schedule of changes and faults against three or five real nodes. The last line on standard output is a
+//! JSON report; the exit code is 0 only if its verdict is `ok`.
 //!
-//! Usage: `chaos SEED MINUTES [CONTROL [NODES [FAULTS [LOAD]]]]`; an argument that is empty is as if it were not there.
+//! Usage: `chaos SEED MINUTES [CONTROL [NODES [FAULTS [LOAD]]]]`. An empty argument selects the default.
 
 #![forbid(unsafe_code)]
 
@@ -9,7 +9,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, Verdict, Wanted};
+use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, RunConfig, Verdict};
 
 const USAGE: &str = "usage: chaos SEED MINUTES [CONTROL [3 | 5 [all | plain [LOAD]]]]: \
                      SEED a whole number; MINUTES from 1 to 1440; \
@@ -18,16 +18,16 @@ const USAGE: &str = "usage: chaos SEED MINUTES [CONTROL [3 | 5 [all | plain [LOA
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let wanted = match wanted(&arguments) {
-        Ok(wanted) => wanted,
+    let config = match config(&arguments) {
+        Ok(config) => config,
         Err(problem) => {
             writeln!(std::io::stderr(), "{problem}\n{USAGE}").ok();
             return ExitCode::from(2);
         }
     };
-    // The thread that runs it moves into a network namespace, and is gone before that is removed.
-    let run = std::thread::spawn(move || chaos::run(&wanted, &mut std::io::stderr()));
-    let report = run.join().unwrap_or_else(|_| Report::unfinished(wanted.seed));
+    // The run moves its thread into a network namespace, and the thread must exit before that is removed.
+    let run = std::thread::spawn(move || chaos::run(&config, &mut std::io::stderr()));
+    let report = run.join().unwrap_or_else(|_| Report::unfinished(config.seed));
     if writeln!(std::io::stdout(), "{report}").is_err() {
         return ExitCode::from(2);
     }
@@ -38,17 +38,17 @@ fn main() -> ExitCode {
     }
 }
 
-fn wanted(arguments: &[String]) -> Result<Wanted, String> {
+fn config(arguments: &[String]) -> Result<RunConfig, String> {
     let [seed, minutes, rest @ ..] = arguments else {
         return Err("a seed and minutes are missing".to_owned());
     };
     if rest.len() > 4 {
-        return Err("there is too much".to_owned());
+        return Err("too many arguments".to_owned());
     }
     let rest = |place: usize| rest.get(place).map_or("", String::as_str);
     let control = match rest(0) {
         "" => None,
-        name => Some(Control::named(name).ok_or_else(|| format!("{name:?} is no control"))?),
+        name => Some(Control::named(name).ok_or_else(|| format!("unknown control {name:?}"))?),
     };
     let nodes = match rest(1) {
         "" | "3" => 3,
@@ -57,27 +57,25 @@ fn wanted(arguments: &[String]) -> Result<Wanted, String> {
     };
     let load = match rest(3) {
         "" => None,
-        load => Some(load_of(load).ok_or_else(|| format!("{load:?} is no load"))?),
+        load => Some(load_of(load).ok_or_else(|| format!("invalid load {load:?}"))?),
     };
     let faults: &[Fault] = match rest(2) {
         "" if load.is_some() => &Fault::PLAIN,
         "" | "all" => &Fault::ALL,
         "plain" => &Fault::PLAIN,
-        faults => return Err(format!("{faults:?} are no faults")),
+        faults => return Err(format!("unknown fault set {faults:?}")),
     };
-    let minutes: u64 = minutes
-        .parse()
-        .map_err(|_| format!("{minutes:?} is no number of minutes"))?;
+    let minutes: u64 = minutes.parse().map_err(|_| format!("invalid minutes {minutes:?}"))?;
     if !(1..=1440).contains(&minutes) {
         return Err(format!("{minutes} minutes"));
     }
-    Ok(Wanted {
-        seed: seed.parse().map_err(|_| format!("{seed:?} is no seed"))?,
+    Ok(RunConfig {
+        seed: seed.parse().map_err(|_| format!("invalid seed {seed:?}"))?,
         length: Length::Time(Duration::from_secs(60 * minutes)),
         control,
         nodes,
         faults,
-        // What a load leaves behind is seen where it was all the time.
+        // Leaks show only in a process that lives through the whole run.
         spared: load.map(|_| 0),
         load: load.unwrap_or(Load::USUAL),
     })

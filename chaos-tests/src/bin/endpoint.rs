@@ -1,4 +1,4 @@
-//! An endpoint for thousands of sessions: greets with LABEL, then echoes.
+//! An echo server for thousands of connections, which sends LABEL first.
 //!
 //! Usage: `endpoint LABEL ADDRESS:PORT`
 

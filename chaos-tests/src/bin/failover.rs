@@ -1,6 +1,7 @@
 //! Measures floating addresses in network namespaces; `make bench-failover` runs it. Needs root.
 //!
-//! `failover [GROUP...]` prints Markdown rows. `RUNS` (20) is the number of events per row, `MINUTES` (10) the length of `saturated`.
+//! `failover [GROUP...]` prints Markdown rows. `RUNS` (20) is the number of events per row, `MINUTES` (10) the length
+//! of `saturated`.
 #![forbid(unsafe_code)]
 
 use std::io::Write;

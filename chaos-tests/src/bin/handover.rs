@@ -21,7 +21,7 @@ fn main() {
 }
 
 fn measure(driver: &str) -> Vec<Duration> {
-    let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a folder"));
+    let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
     let setting = format!("data.driver = \"{driver}\"");
     let mut node = Node::init(folder.path(), addresses.base(), &[&setting], &[]);
     let mut load = Load::start(&node, &addresses, Size::FULL);

@@ -1,7 +1,8 @@
-//! Measures how long an endpoint change in Kubernetes takes to reach all three nodes; `make bench-kubernetes` runs it. Needs root.
+//! Measures how long an endpoint change in Kubernetes takes to reach all three nodes; `make bench-kubernetes` runs it.
+//! Needs root.
 //!
-//! `SERVICES` (1000) Services with ten endpoints each are mirrored, and `RUNS` (50) changes are timed: from just before the write to the
-//! API server until a new connection through every node reaches the new endpoint.
+//! `SERVICES` (1000) Services with ten endpoints each are mirrored, and `RUNS` (50) changes are timed: from just before
+//! the write to the API server until a new connection through every node reaches the new endpoint.
 #![forbid(unsafe_code)]
 
 use std::io::{self, Write};

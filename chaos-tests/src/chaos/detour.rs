@@ -6,16 +6,16 @@ use crate::crowd::Round;
 use crate::mesh::{Mesh, wait_pinned, wait_settled};
 use crate::{Cluster, manifest, wait};
 
-/// About how many flows a detour closes, in about how many seconds. Nodes close in random order, so most of these flows keep their
-/// entries on the nodes that they have left.
+/// The approximate number and rate of flows that a detour closes. Nodes close in random order, so most of these flows
+/// keep stale entries on their previous nodes.
 const CLOSED: usize = 20;
 const PER_SECOND: usize = 60;
 
-/// Drains an endpoint past its deadline while the flows go through `ways`, until some have another endpoint. Returns the Drain, which is
-/// still closing, and what the flows have met.
+/// Drains an endpoint past its deadline while the flows go through the nodes `ways`, until some have moved. Returns the
+/// Drain, which is still closing flows, and the probe results.
 ///
 /// # Panics
-/// Flows have no answer, or the drain moves none.
+/// If flows get no reply, or the drain moves none.
 pub fn close_some(cluster: &Cluster, mesh: &mut Mesh, ways: &[usize], endpoint: usize) -> (Value, Round) {
     let label = mesh.endpoints[endpoint].label().to_owned();
     let mut all = mesh.ask_through(cluster, ways, None);
@@ -35,7 +35,7 @@ pub fn close_some(cluster: &Cluster, mesh: &mut Mesh, ways: &[usize], endpoint: 
     (drain, all)
 }
 
-/// Cancels that Drain, and lets the flows that it has closed choose their next endpoint. Returns what the flows have met.
+/// Cancels the Drain, and probes so that the closed flows select new endpoints.
 pub(super) fn cancel(cluster: &Cluster, mesh: &mut Mesh, ways: &[usize], drain: &Value) -> Round {
     let nodes: Vec<usize> = (0..cluster.size()).collect();
     cluster.api(0).delete(drain);

@@ -1,4 +1,4 @@
-//! Breaking nodes, and healing them. Each fault that could pass unnoticed is seen to work before the run goes on.
+//! Injects and heals faults. The run confirms that a fault took effect before it continues.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -9,38 +9,37 @@ use super::schedule::Fault;
 use crate::hardware::Kept;
 use crate::{Cluster, manifest, process, wait};
 
-/// Where nodes listen to one another.
-const PEERS: u16 = 7444;
+/// The peer port.
+const PEER_PORT: u16 = 7444;
 
-/// How long a packet takes to and from a distant node, each way: between towns, and not so long that it counts as lost.
+/// The one-way delay of a distant node: a WAN link, well below the liveness timeout.
 const DISTANCE_MS: u32 = 25;
 
-/// How long every sync of a slow disk waits.
+/// The delay of each sync on a slow disk.
 const SYNC_DELAY_MS: u32 = 300;
 
-/// How far a clock jumps: less than the five minutes that certificates allow.
+/// The clock jump; certificates tolerate five minutes.
 const JUMP_S: i64 = 240;
 
-/// Writes that a node must have missed to be sent a snapshot: more than the 1 000 entries that are kept after one, and enough bytes
-/// for two.
+/// Missed writes that force a snapshot transfer: more than the 1 000 entries kept after a snapshot, and enough bytes
+/// for two snapshots.
 const MISSED_WRITES: usize = 2500;
 const MISSED_BYTES: usize = 1024;
 
-/// Who writes them.
 const BULK_WRITERS: usize = 8;
 
-/// A fault, and on whom.
+/// A fault and its target.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Blow {
+pub(super) struct Injection {
     pub(super) fault: Fault,
     pub(super) victim: usize,
-    /// A node that is not hit.
+    /// An unaffected node, for API requests.
     pub(super) ask: usize,
-    /// Draws what is left to chance.
+    /// Seeds the fault's random choices.
     pub(super) draw: u64,
 }
 
-/// The nodes that a fault hits: the victim, and where it parts the cluster as many others as a minority has.
+/// The affected nodes: the victim, or for a partition the largest minority.
 pub(super) fn group(fault: Fault, victim: usize, size: usize) -> Vec<usize> {
     match fault {
         Fault::CutOff | Fault::Deaf => (0..(size - 1) / 2).map(|more| (victim + more) % size).collect(),
@@ -49,19 +48,19 @@ pub(super) fn group(fault: Fault, victim: usize, size: usize) -> Vec<usize> {
     }
 }
 
-impl Blow {
-    /// Breaks a node, and waits until the others have noticed where they must. Returns the nodes whose process is another one.
-    pub(super) fn strike(self, cluster: &mut Cluster) -> Vec<usize> {
-        let Blow { victim, ask, .. } = self;
+impl Injection {
+    /// Injects the fault and waits until it takes effect. Returns the restarted nodes.
+    pub(super) fn inject(self, cluster: &mut Cluster) -> Vec<usize> {
+        let Injection { victim, ask, .. } = self;
         match self.fault {
             Fault::Kill | Fault::LeftBehind => cluster.kill(victim),
             Fault::PowerCut => cluster.cut_power(&[victim], Kept::Some(self.draw)),
             Fault::Freeze => process::signal(cluster.node(victim).pid, Signal::STOP),
-            Fault::CutOff | Fault::Deaf | Fault::Loss => self.part(cluster),
+            Fault::CutOff | Fault::Deaf | Fault::Loss => self.partition(cluster),
             Fault::Distance => {
                 cluster.move_away(victim, DISTANCE_MS);
-                let node = cluster.listener(victim, PEERS);
-                wait::until("the node is far away", || {
+                let node = cluster.listener(victim, PEER_PORT);
+                wait::until("the latency takes effect", || {
                     let begun = Instant::now();
                     TcpStream::connect(node).map_err(|error| error.to_string())?;
                     let took = begun.elapsed();
@@ -73,18 +72,18 @@ impl Blow {
             Fault::FullDisk => {
                 cluster.hardware(victim).fill_disk();
                 let mut number = 0;
-                wait::until("a write is refused for want of space", || {
+                wait::until("a write is refused with 507", || {
                     number += 1;
                     let object = manifest::config_map(&format!("full-{}-{number}", self.draw), "0");
-                    let answer = cluster.api(ask).create(&object);
-                    match answer.map_err(|error| error.to_string())?.status {
+                    let response = cluster.api(ask).create(&object);
+                    match response.map_err(|error| error.to_string())?.status {
                         507 => Ok(()),
                         status => Err(status.to_string()),
                     }
                 });
             }
             Fault::Clock => self.move_clock(cluster),
-            Fault::Rolling => return roll(cluster),
+            Fault::Rolling => return rolling_restart(cluster),
             Fault::Replace => {
                 cluster.remove(victim, ask);
                 return Vec::new();
@@ -101,14 +100,14 @@ impl Blow {
         Vec::new()
     }
 
-    /// Ends a fault; returns the nodes whose process is another one now.
+    /// Heals the fault. Returns the restarted nodes.
     pub(super) fn heal(self, cluster: &mut Cluster) -> Vec<usize> {
-        let Blow { victim, ask, .. } = self;
+        let Injection { victim, ask, .. } = self;
         if self.fault == Fault::LeftBehind {
-            // Not before: a flow that is silent for longer than the grace may be moved.
-            write_much(cluster, ask);
+            // Only after the probes, because a flow that is idle beyond the grace period may move.
+            write_bulk(cluster, ask);
         }
-        // A node that was frozen for long may end by itself: its relay threads gave no sign of life.
+        // After a long freeze, the workers' watchdog may end the node.
         let ended = match self.fault {
             Fault::Kill | Fault::PowerCut | Fault::LeftBehind => true,
             Fault::Freeze => {
@@ -158,9 +157,8 @@ impl Blow {
         if ended { vec![victim] } else { Vec::new() }
     }
 
-    /// Drops packets between the nodes that are hit and the rest.
-    fn part(self, cluster: &Cluster) {
-        // For what comes in, and for what goes out.
+    /// Drops peer traffic between the affected nodes and the rest.
+    fn partition(self, cluster: &Cluster) {
         let (all, none, some) = ("drop", "accept", "numgen random mod 100 < 20 drop");
         let [inbound, outbound] = match self.fault {
             Fault::CutOff => [all, all],
@@ -175,7 +173,8 @@ impl Blow {
         for (hook, side, verdict) in [("input", "saddr", inbound), ("output", "daddr", outbound)] {
             script += &format!("add chain inet chaos {hook} {{ type filter hook {hook} priority 0; }}\n");
             for end in ["sport", "dport"] {
-                script += &format!("add rule inet chaos {hook} ip {side} {{ {rest} }} tcp {end} {PEERS} {verdict}\n");
+                script +=
+                    &format!("add rule inet chaos {hook} ip {side} {{ {rest} }} tcp {end} {PEER_PORT} {verdict}\n");
             }
         }
         for node in hit {
@@ -202,15 +201,15 @@ impl Blow {
         let hardware = cluster.hardware(self.victim);
         let before = hardware.moved_times();
         hardware.move_clock(jump);
-        wait::until("the node has looked at its clock", || match hardware.moved_times() {
+        wait::until("the node reads the shifted clock", || match hardware.moved_times() {
             count if count > before => Ok(()),
             count => Err(count.to_string()),
         });
     }
 }
 
-/// Ends every node in its turn, as an upgrade does, and starts it again.
-fn roll(cluster: &mut Cluster) -> Vec<usize> {
+/// Restarts the nodes one by one, like a rolling upgrade.
+fn rolling_restart(cluster: &mut Cluster) -> Vec<usize> {
     let all: Vec<usize> = (0..cluster.size()).collect();
     for node in &all {
         cluster.restarted(*node).signal(Signal::TERM);
@@ -221,8 +220,8 @@ fn roll(cluster: &mut Cluster) -> Vec<usize> {
     all
 }
 
-/// Writes so much that a node that is away needs a snapshot.
-fn write_much(cluster: &Cluster, ask: usize) {
+/// Writes enough that a node that is down will need a snapshot.
+fn write_bulk(cluster: &Cluster, ask: usize) {
     let api = cluster.api(ask);
     std::thread::scope(|scope| {
         for writer in 0..BULK_WRITERS {
@@ -233,7 +232,7 @@ fn write_much(cluster: &Cluster, ask: usize) {
                 let path = crate::api::path_of(&object);
                 for round in 0..MISSED_WRITES / BULK_WRITERS {
                     object["data"]["value"] = format!("{round:0>MISSED_BYTES$}").into();
-                    // One that fails is made up for by no other: whether they were enough is seen in the end.
+                    // Failed writes are not retried; the caller checks that a snapshot was received.
                     api.send("PUT", &path, &object).ok();
                 }
             });
@@ -245,10 +244,10 @@ fn answers_or_ended(cluster: &Cluster, victim: usize) -> Result<bool, String> {
     if !process::is_running(cluster.node(victim).pid) {
         return Ok(true);
     }
-    let answer = cluster.api(victim).get("/livez").map_err(|error| error.to_string())?;
-    if answer.status == 200 {
+    let response = cluster.api(victim).get("/livez").map_err(|error| error.to_string())?;
+    if response.status == 200 {
         Ok(false)
     } else {
-        Err(answer.text())
+        Err(response.text())
     }
 }

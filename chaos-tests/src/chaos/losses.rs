@@ -1,20 +1,20 @@
-//! Losses that the schedule has not made: a machine that is busy with other things may silence a node for a second.
+//! Unscheduled node losses: a busy machine may stall a node for a second.
 //!
-//! Why that matters: where several losses and changes overlap, fewer promises hold (docs/sessions.md).
+//! The guarantees are weaker when several losses and changes overlap (docs/sessions.md).
 
 use std::collections::BTreeSet;
 
 use crate::Cluster;
 use crate::{manifest, wait};
 
-/// Events about losses that are known by now, by their uids.
+/// The UIDs of the NodeLost Events seen so far.
 #[derive(Debug, Default)]
 pub(super) struct Losses {
     known: BTreeSet<String>,
 }
 
 impl Losses {
-    /// The nodes that were lost since the last time, each as often as it was; beside one loss of each of `planned`.
+    /// The node of each new NodeLost Event, apart from one Event for each node in `planned`.
     pub(super) fn unplanned(&mut self, cluster: &Cluster, ask: usize, planned: &[usize]) -> Vec<String> {
         let path = format!("/api/v1/namespaces/{}/events", manifest::NAMESPACE);
         let events = wait::until("the events are listed", || cluster.api(ask).list(&path, 500));

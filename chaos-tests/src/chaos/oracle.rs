@@ -1,4 +1,4 @@
-//! What a run may not break, one promise a file.
+//! The invariants of a run, one per module.
 
 pub mod arrivals;
 pub mod bounds;

@@ -1,4 +1,4 @@
-//! What a run has found.
+//! The report of a run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,39 +8,39 @@ use serde::Serialize;
 /// The last line of a run, as JSON: a public interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// What drew the schedule.
+    /// The schedule's seed.
     pub seed: u64,
-    /// Changes of the set of endpoints, and writes that were answered.
+    /// Endpoint changes and acknowledged writes.
     pub operations: u64,
     /// Faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// UDP flows, TCP sessions that are held, and connections that came and went.
+    /// UDP flows, long-lived TCP sessions and short connections.
     pub sessions: u64,
-    /// Flows that met another endpoint although theirs was in the set, proxied connections that were cut although their node lived, and
-    /// forwarded connections that were lost.
+    /// Flows that left a valid endpoint, proxied connections that were cut on a live node, and lost forwarded
+    /// connections.
     pub moved: u64,
-    /// Acknowledged writes that are not there.
+    /// Acknowledged writes that are missing.
     pub lost_writes: u64,
-    /// Writes that may or may not have been made: they had no answer in time.
+    /// Writes without a response, which may have been committed.
     pub unknown: u64,
-    /// What it comes to.
+    /// The overall result.
     pub verdict: Verdict,
 }
 
-/// What a run comes to.
+/// The overall result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
-    /// Every promise was kept, and everything that the run is for was tried.
+    /// No oracle was violated, and the run exercised what it should.
     Ok,
-    /// A promise was broken.
+    /// An oracle was violated.
     Violated,
-    /// The run did not try what it is for, or could not be brought to its end.
+    /// The run did not exercise what it should, or could not finish.
     Unknown,
 }
 
 impl Report {
-    /// Of a run that could not be brought to its end.
+    /// The report of a run that could not finish.
     pub fn unfinished(seed: u64) -> Report {
         Report {
             seed,

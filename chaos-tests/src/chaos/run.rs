@@ -1,4 +1,4 @@
-//! A run: the cluster, what goes through it, and the schedule.
+//! The main loop of a run, and its verdict.
 
 use std::io::Write;
 use std::net::IpAddr;
@@ -7,150 +7,156 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::newcomers::Newcomers;
 use super::oracle::arrivals::Arrivals;
 use super::oracle::writes::Writes;
 use super::report::{Report, Verdict};
+use super::scenario::{Results, Scenario};
 use super::schedule::Schedule;
 use super::service::Service;
-use super::stage::{Found, Stage};
-use super::writers::{self, Desk, EndOfWork};
-use super::{Control, Length, Wanted};
+use super::short_connections::ShortConnections;
+use super::writers::{self, StopWriters, Workload};
+use super::{Control, Length, RunConfig};
 use crate::cluster::FaultyPart;
 use crate::wait::StopOnDrop;
 use crate::{Cluster, descriptors};
 
-/// The addresses that clients have who come and go: a port is good for one connection a minute.
-const COMING_FROM: Range<u8> = 21..32;
+/// Client numbers of the short connections. `TIME_WAIT` limits each source port to one connection a minute.
+const SHORT_CONNECTION_CLIENTS: Range<u8> = 21..32;
 
-/// Runs a schedule and judges what came of it; what is done and what is broken goes into `journal`. Needs root, and moves the calling thread into a network namespace.
+/// Runs a schedule, and writes progress and violations to `journal`. Needs root, and moves the calling thread into a
+/// network namespace.
 ///
-/// Where a state does not come although everything is healed the run ends, with a verdict on what was found until then.
+/// If a step times out, the run ends with a verdict on the results so far.
 ///
 /// # Panics
 /// When the cluster and its clients cannot be set up.
-pub fn run(wanted: &Wanted, journal: &mut dyn Write) -> Report {
+pub fn run(config: &RunConfig, journal: &mut dyn Write) -> Report {
     descriptors::allow_all();
-    let mut cluster = Cluster::start_on_hardware(wanted.nodes, wanted.control.and_then(Control::part));
-    let schedule = Schedule::new(wanted.seed, wanted.faults);
+    let mut cluster = Cluster::start_on_hardware(config.nodes, config.control.and_then(Control::part));
+    let schedule = Schedule::new(config.seed, config.faults);
     let service = Service::start(&cluster, schedule.set());
-    let clients = COMING_FROM.map(|number| IpAddr::V4(cluster.addresses().client(number)));
-    let newcomers = Newcomers::new(
+    let clients = SHORT_CONNECTION_CLIENTS.map(|number| IpAddr::V4(cluster.addresses().client(number)));
+    let short_connections = ShortConnections::new(
         service.listeners(&cluster),
         clients.collect(),
-        wanted.load.arrivals_per_s,
+        config.load.arrivals_per_s,
     );
-    let desk = Desk::new(&cluster);
+    let workload = Workload::new(&cluster);
     let writers: Vec<_> = (0..cluster.size())
-        .map(|node| (cluster.api(node), wanted.seed ^ node as u64))
+        .map(|node| (cluster.api(node), config.seed ^ node as u64))
         .collect();
-    let (desk, newcomers) = (&desk, &newcomers);
-    let (mut stage, lasted, mut is_whole) = std::thread::scope(|scope| {
-        let _end = EndOfWork(desk);
-        let _gone = StopOnDrop(&newcomers.ended);
+    let (workload, short_connections) = (&workload, &short_connections);
+    let (mut scenario, lasted, mut is_complete) = std::thread::scope(|scope| {
+        let _end = StopWriters(workload);
+        let _gone = StopOnDrop(&short_connections.ended);
         for (api, seed) in &writers {
-            scope.spawn(|| desk.work(api, *seed));
+            scope.spawn(|| workload.work(api, *seed));
         }
-        let mut stage = Stage::set_up(&cluster, (wanted, schedule), (&service, newcomers));
-        for thread in newcomers.threads() {
-            scope.spawn(move || newcomers.come(thread));
+        let mut scenario = Scenario::set_up(&cluster, (config, schedule), (&service, short_connections));
+        for thread in short_connections.threads() {
+            scope.spawn(move || short_connections.connect_loop(thread));
         }
         let began = Instant::now();
         let mut steps = 0;
-        let mut is_whole = true;
-        while match wanted.length {
+        let mut is_complete = true;
+        while match config.length {
             Length::Steps(count) => steps < count,
             Length::Time(time) => began.elapsed() < time,
         } {
-            let step = stage.schedule.next().expect("a schedule has no end");
+            let step = scenario.schedule.next().expect("a schedule has no end");
             note(
                 journal,
                 &format!(
                     "{} s, step {steps}: {step:?}, the set is {:?}",
                     began.elapsed().as_secs(),
-                    stage.schedule.set()
+                    scenario.schedule.set()
                 ),
             );
-            let before = stage.found.flows.clone();
-            let acted = AssertUnwindSafe(|| stage.act(&mut cluster, desk, (steps, step)));
-            let Ok(unplanned) = catch_unwind(acted) else {
-                note(journal, &format!("step {steps} did not come to its end"));
-                // Nobody knows which nodes were lost meanwhile. A run that must break something is excused nothing.
-                if wanted.control.is_none() {
-                    stage.found.flows.excuse_since(&before);
+            let before = scenario.results.flows.clone();
+            let attempt = AssertUnwindSafe(|| scenario.run_step(&mut cluster, workload, (steps, step)));
+            let Ok(unplanned) = catch_unwind(attempt) else {
+                note(journal, &format!("step {steps} did not finish"));
+                // Unscheduled losses in this step are unknown. Negative controls get no excuse.
+                if config.control.is_none() {
+                    scenario.results.flows.excuse_since(&before);
                 }
-                is_whole = false;
+                is_complete = false;
                 break;
             };
             if !unplanned.is_empty() {
-                note(journal, &format!("lost beside the schedule: {unplanned:?}"));
+                note(journal, &format!("unscheduled node losses: {unplanned:?}"));
             }
             steps += 1;
-            let is_caught = |control| stage.found.shows(control, &newcomers.arrivals());
-            if wanted.control.is_some_and(is_caught) {
+            let is_caught = |control| scenario.results.has_caught(control, &short_connections.arrivals());
+            if config.control.is_some_and(is_caught) {
                 break;
             }
         }
-        // Rates are told of the time in which somebody could be served.
-        let served_for = began.elapsed().saturating_sub(stage.found.shut);
-        (stage, served_for, is_whole)
+        // Rates exclude the time in which no node was available.
+        let served_for = began.elapsed().saturating_sub(scenario.results.downtime);
+        (scenario, served_for, is_complete)
     });
     let mut writes = Writes::default();
-    if is_whole {
+    if is_complete {
         let ended = catch_unwind(AssertUnwindSafe(|| {
-            writes = desk.ledger.judge(&writers::values(&cluster.api(0)));
-            stage.end(&cluster, journal);
+            writes = workload.history.check(&writers::values(&cluster.api(0)));
+            scenario.end(&cluster, journal);
         }));
-        is_whole = ended.is_ok();
-        if !is_whole {
-            note(journal, "the end of the run could not be judged");
+        is_complete = ended.is_ok();
+        if !is_complete {
+            note(journal, "the final checks did not finish");
         }
-        let tries = desk.tries.load(Ordering::Relaxed);
+        let tries = workload.tries.load(Ordering::Relaxed);
         note(
             journal,
             &format!("figure: {} of {tries} writes acknowledged", writes.acknowledged),
         );
     }
-    let arrivals = newcomers.arrivals();
-    tell(journal, &stage.found, &writes, (&arrivals, lasted));
-    let mut report = sum_up(wanted, stage, &writes, (&arrivals, lasted));
-    if !is_whole && report.verdict == Verdict::Ok {
+    let arrivals = short_connections.arrivals();
+    log_results(journal, &scenario.results, &writes, (&arrivals, lasted));
+    let mut report = summarize(config, scenario, &writes, (&arrivals, lasted));
+    if !is_complete && report.verdict == Verdict::Ok {
         report.verdict = Verdict::Unknown;
     }
     report
 }
 
-impl Found {
-    /// Whether a control has done what it is for.
-    fn shows(&self, control: Control, arrivals: &Arrivals) -> bool {
+impl Results {
+    /// Whether an oracle has caught the control's bug.
+    fn has_caught(&self, control: Control, arrivals: &Arrivals) -> bool {
         match control {
             Control::Part(FaultyPart::PinsOff | FaultyPart::GraceOff | FaultyPart::SeedsDiffer) => self.flows.moved > 0,
-            Control::ClosedByHand => self.flows.moved > 0 || self.reasons.without_cause > 0,
+            Control::DeletedSessions => self.flows.moved > 0 || self.reasons.without_cause > 0,
             Control::Part(
                 FaultyPart::OwnClock | FaultyPart::StaleReads | FaultyPart::EveryNodeOwns | FaultyPart::NoNodeOwns,
-            ) => !self.broken.is_empty(),
+            ) => !self.violations.is_empty(),
             Control::Part(FaultyPart::ClosedForChanges) => arrivals.lost > 0,
             Control::Part(FaultyPart::ReplicationOff) => self.forwarded_lost > 0,
-            // Seen when all sessions have ended.
+            // Leaks are checked at the end of the run.
             Control::Part(FaultyPart::DescriptorsKept) => false,
         }
     }
 }
 
-/// Says what was broken, and what was seen.
-fn tell(journal: &mut dyn Write, found: &Found, writes: &Writes, (arrivals, lasted): (&Arrivals, Duration)) {
-    let examples = [&found.flows.examples, &arrivals.examples, &found.broken, &writes.faults];
-    for line in examples.into_iter().flatten().chain(found.reasons.examples.values()) {
+/// Writes violations and statistics to the journal.
+fn log_results(journal: &mut dyn Write, results: &Results, writes: &Writes, (arrivals, lasted): (&Arrivals, Duration)) {
+    let examples = [
+        &results.flows.examples,
+        &arrivals.examples,
+        &results.violations,
+        &writes.faults,
+    ];
+    for line in examples.into_iter().flatten().chain(results.reasons.examples.values()) {
         note(journal, &format!("broken: {line}"));
     }
-    let flows = &found.flows;
+    let flows = &results.flows;
     note(
         journal,
         &format!(
-            "figure: flows met their endpoint {} times; another one {} times after theirs had left the set, {} times after losses beside the \
-             schedule, and {} times without an excuse: {} in a million; {} times there was none to compare with",
+            "figure: flow probes: {} kept their endpoint, {} moved after its removal, {} moved after unscheduled \
+             losses, {} were violations ({} per million), {} had no previous endpoint",
             flows.kept,
-            flows.chosen_anew,
+            flows.reselected,
             flows.disturbed,
             flows.moved,
             flows.moved_per_million(),
@@ -163,7 +169,7 @@ fn tell(journal: &mut dyn Write, found: &Found, writes: &Writes, (arrivals, last
         journal,
         &format!("figure: {served} new connections served, {rate} a second; {excused} were lost with their node"),
     );
-    let ended = found
+    let ended = results
         .reasons
         .ended
         .iter()
@@ -175,29 +181,34 @@ fn tell(journal: &mut dyn Write, found: &Found, writes: &Writes, (arrivals, last
     );
 }
 
-fn sum_up(wanted: &Wanted, stage: Stage<'_>, writes: &Writes, (arrivals, lasted): (&Arrivals, Duration)) -> Report {
-    let held = u64::try_from(stage.sessions()).expect("fits");
-    let found = stage.found;
-    let moved = found.flows.moved + found.cut + found.forwarded_lost + arrivals.lost;
-    let is_broken = !found.broken.is_empty()
+fn summarize(
+    config: &RunConfig,
+    scenario: Scenario<'_>,
+    writes: &Writes,
+    (arrivals, lasted): (&Arrivals, Duration),
+) -> Report {
+    let held = u64::try_from(scenario.sessions()).expect("the number fits");
+    let results = scenario.results;
+    let moved = results.flows.moved + results.cut + results.forwarded_lost + arrivals.lost;
+    let is_violated = !results.violations.is_empty()
         || moved > 0
-        || found.reasons.without_cause > 0
+        || results.reasons.without_cause > 0
         || writes.lost > 0
         || !writes.faults.is_empty();
-    let was_tried = found.changes > 0
-        && is_proved(&found)
-        && found.flows.kept > 0
+    let was_tried = results.changes > 0
+        && covers_faults(&results)
+        && results.flows.kept > 0
         && writes.acknowledged > 0
-        && have_come(wanted, arrivals.served, lasted);
+        && reached_rate(config, arrivals.served, lasted);
     Report {
-        seed: wanted.seed,
-        operations: found.changes + writes.acknowledged,
-        faults: found.faults,
+        seed: config.seed,
+        operations: results.changes + writes.acknowledged,
+        faults: results.faults,
         sessions: held + arrivals.served,
         moved,
         lost_writes: writes.lost,
         unknown: writes.unknown,
-        verdict: match (is_broken, was_tried) {
+        verdict: match (is_violated, was_tried) {
             (true, _) => Verdict::Violated,
             (false, true) => Verdict::Ok,
             (false, false) => Verdict::Unknown,
@@ -205,24 +216,24 @@ fn sum_up(wanted: &Wanted, stage: Stage<'_>, writes: &Writes, (arrivals, lasted)
     }
 }
 
-/// Whether flows were compared after some fault, and after one of each kind that there was more than twice.
-fn is_proved(found: &Found) -> bool {
-    let clear = &found.clear_faults;
-    let mut often = found.faults.iter().filter(|(_, count)| **count > 2);
+/// Whether flows were compared after at least one fault, and after each kind that was injected more than twice.
+fn covers_faults(results: &Results) -> bool {
+    let clear = &results.tested_faults;
+    let mut often = results.faults.iter().filter(|(_, count)| **count > 2);
     !clear.is_empty() && often.all(|(fault, _)| clear.contains(fault))
 }
 
-/// Whether nine tenths of the new connections that were wanted were served. A run of a few steps says nothing about rates.
-fn have_come(wanted: &Wanted, served: u64, lasted: Duration) -> bool {
-    let rate_per_s = u64::from(wanted.load.arrivals_per_s);
-    let least = match wanted.length {
+/// Whether 90 % of the target connection rate was reached. A run of a few steps needs only one connection.
+fn reached_rate(config: &RunConfig, served: u64, lasted: Duration) -> bool {
+    let rate_per_s = u64::from(config.load.arrivals_per_s);
+    let least = match config.length {
         Length::Steps(_) => rate_per_s.min(1),
         Length::Time(_) => rate_per_s * lasted.as_secs() * 9 / 10,
     };
     served >= least
 }
 
-/// A journal that cannot be written to is no reason to stop.
+/// Writes a line, ignoring errors.
 pub(super) fn note(journal: &mut dyn Write, line: &str) {
     writeln!(journal, "{line}").ok();
 }

@@ -1,89 +1,89 @@
-//! What is changed and broken, in which order: drawn from a seed, so that a run can be repeated.
+//! The seeded, repeatable schedule of changes and faults.
 
 use crate::random::Random;
 
-/// Endpoints there are; the set has some of them.
+/// Running endpoints; the pool has a subset.
 pub(super) const ENDPOINTS: u8 = 8;
 
-/// Endpoints that stay in the set at least.
-const FEWEST: usize = 3;
+/// The minimum pool size.
+const MIN_POOL_SIZE: usize = 3;
 
 /// A change of the set of endpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// One that was not in it is.
+    /// Adds an endpoint.
     Add(usize),
-    /// One is no more.
+    /// Removes an endpoint.
     Remove(usize),
-    /// One has another weight.
+    /// Sets an endpoint's weight.
     Weigh(usize, u32),
-    /// The set is what it was before the last change.
+    /// Reverts the last change.
     RollBack,
 }
 
-/// A drain of an endpoint, which begins or is cancelled while nothing else happens.
+/// Starts or cancels an endpoint's drain, between faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drain {
-    /// It begins.
+    /// Starts the drain.
     Begin(usize),
-    /// It is cancelled.
+    /// Cancels the drain.
     Cancel(usize),
 }
 
-/// What is broken.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// `kill -9`.
     Kill,
     /// SIGSTOP until the others have noticed, then SIGCONT.
     Freeze,
-    /// No packet passes between the node and the others; of five nodes, between two and the others.
+    /// A network partition of one node, or two of five.
     CutOff,
-    /// The node hears nothing of what the others send; they hear it. Of five nodes, two.
+    /// A one-way partition: one node, or two of five, receives nothing from the others.
     Deaf,
     /// A fifth of the packets between the node and the others is lost.
     Loss,
-    /// Every packet to and from the node takes its time, those of clients and endpoints too.
+    /// Latency on all the node's packets, including client and endpoint traffic.
     Distance,
-    /// Its power fails, and its disk keeps a part of what was not synced.
+    /// A power cut, which loses a random part of the unsynced data.
     PowerCut,
-    /// Every sync of its disk takes long.
+    /// Every sync is delayed.
     SlowDisk,
-    /// Its disk is full.
+    /// The disk is full.
     FullDisk,
-    /// Its wall clock jumps by minutes, and back in the end.
+    /// The wall clock jumps by minutes, and returns.
     Clock,
-    /// Every node is ended and started again, one after the other.
+    /// A rolling restart of all nodes.
     Rolling,
-    /// It is lost for good: removed, and made a member again with an empty disk.
+    /// The node is killed, removed, and rejoins with an empty disk.
     Replace,
-    /// It is dead for so many writes that it is sent a snapshot.
+    /// The node is down for so many writes that it needs a snapshot.
     LeftBehind,
 }
 
-/// Who is broken.
+/// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Victim {
-    /// The node that leads at that moment.
+    /// The current leader.
     Leader,
-    /// One of the others: the first, or the last.
+    /// The follower with this index.
     Follower(usize),
 }
 
-/// Which comes first.
+/// The order of a step's change and fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// The change.
+    /// The change, then the fault.
     ChangeFirst,
-    /// The fault.
+    /// The fault, then the change.
     FaultFirst,
 }
 
-/// Flows that go through other living nodes and come back, as under ECMP. Meanwhile an endpoint is drained past its deadline, and
-/// the drain is cancelled before the nodes have closed all of its flows.
+/// Flows that go through other living nodes and come back, as under ECMP. Meanwhile an endpoint is drained past its
+/// deadline, and the drain is cancelled before the nodes have closed all of its flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Detour {
-    /// How many nodes further each flow goes.
+    /// The flows of node `n` move to node `n + shift`.
     pub shift: usize,
     /// The endpoint that is drained.
     pub endpoint: usize,
@@ -92,23 +92,23 @@ pub struct Detour {
 /// One step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// What is drained before anything else.
+    /// The drain action at the start of the step.
     pub drain: Option<Drain>,
-    /// Where flows go when everything else is over.
+    /// The reroute at the end of the step.
     pub detour: Option<Detour>,
-    /// What is changed.
+    /// The endpoint change.
     pub change: Option<Change>,
-    /// What is broken.
+    /// The fault and its target.
     pub fault: Option<(Fault, Victim)>,
-    /// Which of the two comes first.
+    /// The order of change and fault.
     pub order: Order,
 }
 
-/// Draws steps; knows the set as its own steps have made it.
+/// Generates steps, and tracks the resulting pool.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     random: Random,
-    /// Draws drains: what else is drawn does not depend on them.
+    /// A separate generator, so that drains do not affect the other choices.
     drains: Random,
     /// The same for detours.
     detours: Random,
@@ -120,10 +120,10 @@ pub struct Schedule {
 }
 
 impl Fault {
-    /// Those of processes and of the network.
+    /// Process and network faults.
     pub const PLAIN: [Fault; 5] = [Fault::Kill, Fault::Freeze, Fault::CutOff, Fault::Deaf, Fault::Loss];
 
-    /// All of them.
+    /// Every fault.
     pub const ALL: [Fault; 13] = [
         Fault::Kill,
         Fault::Freeze,
@@ -140,7 +140,7 @@ impl Fault {
         Fault::Distance,
     ];
 
-    /// As a report names it.
+    /// The name in reports.
     pub fn name(self) -> &'static str {
         match self {
             Fault::Kill => "kill",
@@ -159,7 +159,7 @@ impl Fault {
         }
     }
 
-    /// Whether the node serves nobody while it lasts.
+    /// Whether the node carries no traffic during the fault.
     pub(super) fn silences(self) -> bool {
         matches!(
             self,
@@ -172,7 +172,7 @@ impl Fault {
         self.silences() && self != Fault::Freeze
     }
 
-    /// Whether the others must come to count the node as down.
+    /// Whether the other nodes must mark the node down.
     pub(super) fn is_noticed(self) -> bool {
         matches!(
             self,
@@ -182,7 +182,7 @@ impl Fault {
 }
 
 impl Schedule {
-    /// Of a seed, with these faults.
+    /// Creates a schedule that picks from `faults`.
     pub fn new(seed: u64, faults: &'static [Fault]) -> Schedule {
         Schedule {
             random: Random::new(seed),
@@ -206,7 +206,7 @@ impl Schedule {
         let (inside, outside): (Vec<usize>, Vec<usize>) = all.partition(|number| self.weight(*number).is_some());
         let mut kinds = vec![2];
         kinds.extend((!outside.is_empty()).then_some(0));
-        kinds.extend((inside.len() > FEWEST).then_some(1));
+        kinds.extend((inside.len() > MIN_POOL_SIZE).then_some(1));
         kinds.extend(self.before.is_some().then_some(3));
         match self.random.of(&kinds) {
             0 => Change::Add(self.random.of(&outside)),
@@ -221,7 +221,7 @@ impl Schedule {
         }
     }
 
-    /// One step of three begins a drain, or ends the one there is; never of an endpoint that is changed at the same time.
+    /// One step in three starts or cancels a drain. It never starts one for the endpoint that the step changes.
     fn drain(&mut self, change: Option<Change>) -> Option<Drain> {
         if self.drains.below(3) > 0 {
             return None;
@@ -239,7 +239,7 @@ impl Schedule {
         self.drained.map(Drain::Begin)
     }
 
-    /// Every fifth step has one, never with the endpoint that is drained already.
+    /// Every fifth step has a detour, with an endpoint that is not draining.
     fn detour(&mut self) -> Option<Detour> {
         self.steps += 1;
         if !self.steps.is_multiple_of(5) {
@@ -277,9 +277,9 @@ impl Schedule {
 impl Iterator for Schedule {
     type Item = Step;
 
-    /// The next step, as made: [`Schedule::set`] is the set after it.
+    /// Generates a step, and applies its change to [`Schedule::set`].
     fn next(&mut self) -> Option<Step> {
-        // Of ten: six have both, two a change alone, two a fault alone.
+        // 60 % change and fault, 20 % change only, 20 % fault only.
         let kind = self.random.below(10);
         let change = (kind < 8).then(|| self.change());
         let fault = (!(6..8).contains(&kind)).then(|| {
@@ -310,25 +310,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_draws_the_same_steps_every_time_and_another_seed_others() {
+    fn seed_determines_the_steps() {
         let drawn = |seed| Schedule::new(seed, &Fault::PLAIN).take(50).collect::<Vec<Step>>();
         assert_eq!(drawn(1), drawn(1));
         assert_ne!(drawn(1), drawn(2));
     }
 
     #[test]
-    fn sets_have_endpoints_and_every_kind_of_step_comes() {
+    fn steps_are_valid_and_cover_every_fault() {
         let mut schedule = Schedule::new(7, &Fault::ALL);
         let mut faults = std::collections::BTreeSet::new();
         let mut drains = 0;
         for _ in 0..500 {
-            let step = schedule.next().expect("it has no end");
+            let step = schedule.next().expect("a schedule is infinite");
             faults.extend(step.fault.map(|(fault, _)| fault));
             drains += usize::from(step.drain.is_some());
             assert!(step.change.is_some() || step.fault.is_some());
             let numbers: std::collections::BTreeSet<usize> = schedule.set().iter().map(|(number, _)| *number).collect();
             assert_eq!(numbers.len(), schedule.set().len(), "each once: {:?}", schedule.set());
-            assert!((FEWEST..=usize::from(ENDPOINTS)).contains(&numbers.len()));
+            assert!((MIN_POOL_SIZE..=usize::from(ENDPOINTS)).contains(&numbers.len()));
             assert!(schedule.set().iter().all(|(_, weight)| (1..=4).contains(weight)));
         }
         assert_eq!(faults.len(), Fault::ALL.len());

@@ -1,28 +1,28 @@
-//! What TCP sessions and new connections go through: a TCPRoute whose endpoints change as the schedule says, each a process of its own.
+//! The TCPRoute of a run. Each endpoint is a separate process.
 
 use std::net::SocketAddr;
 
 use serde_json::Value;
 
 use super::schedule::ENDPOINTS;
-use crate::{Cluster, EndpointApart, manifest};
+use crate::{Cluster, EndpointProcess, manifest};
 
 /// Name of its Gateway, TCPRoute and Backend.
 pub(super) const NAME: &str = "held";
 
 #[derive(Debug)]
 pub(super) struct Service {
-    /// By number; the set may hold only some of them.
-    endpoints: Vec<EndpointApart>,
+    /// All endpoints; the pool has a subset.
+    endpoints: Vec<EndpointProcess>,
     port: u16,
 }
 
 impl Service {
-    /// Serves `set` of the endpoints.
+    /// Starts all endpoints, and routes to those in `set`.
     pub(super) fn start(cluster: &Cluster, set: &[(usize, u32)]) -> Service {
         let endpoints = (0..ENDPOINTS).map(|number| {
             let address = SocketAddr::new(cluster.addresses().endpoint(number).into(), cluster.free_port());
-            EndpointApart::start(&format!("t{number}"), address)
+            EndpointProcess::start(&format!("t{number}"), address)
         });
         let service = Service {
             endpoints: endpoints.collect(),
@@ -48,7 +48,7 @@ impl Service {
         self.endpoints[number].address()
     }
 
-    /// Where each node takes sessions.
+    /// Each node's listener address.
     pub(super) fn listeners(&self, cluster: &Cluster) -> Vec<SocketAddr> {
         (0..cluster.size())
             .map(|node| cluster.listener(node, self.port))

@@ -1,66 +1,65 @@
-//! Writers, one through each node, that raise counters, and make, replace and remove objects, while everything else goes on.
+//! The write workload: one writer per node increments counters, and creates, replaces and deletes objects.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::{Value, json};
 
 use super::oracle::objects::{Content, Objects};
-use super::oracle::writes::{Ledger, Written};
+use super::oracle::writes::{CounterHistory, Written};
 use crate::random::Random;
 use crate::{Api, Cluster, manifest, wait};
 
-/// Objects that only count.
 const COUNTERS: usize = 8;
 
-/// Objects that come and go.
+/// Objects that are created, replaced and deleted.
 const OBJECTS: usize = 4;
 
-/// What the writers of a run share.
+/// The writers' shared state.
 #[derive(Debug)]
-pub(super) struct Desk {
-    pub(super) ledger: Ledger,
+pub(super) struct Workload {
+    pub(super) history: CounterHistory,
     objects: Objects,
-    /// Tries, of whatever outcome.
+    /// Write attempts.
     pub(super) tries: AtomicU64,
-    /// While it is set nobody begins anything.
-    resting: AtomicBool,
-    /// Writers that are in the middle of something.
+    /// While set, writers start no request.
+    paused: AtomicBool,
+    /// Writers with a request in flight.
     busy: AtomicU64,
     ended: AtomicBool,
 }
 
 /// Ends the writers when it is dropped.
-pub(super) struct EndOfWork<'a>(pub(super) &'a Desk);
+pub(super) struct StopWriters<'a>(pub(super) &'a Workload);
 
-impl Drop for EndOfWork<'_> {
+impl Drop for StopWriters<'_> {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::SeqCst);
     }
 }
 
-impl Desk {
-    /// Makes the counters.
-    pub(super) fn new(cluster: &Cluster) -> Desk {
+impl Workload {
+    /// Creates the counters.
+    pub(super) fn new(cluster: &Cluster) -> Workload {
         (0..COUNTERS).for_each(|number| drop(cluster.api(0).apply(&counter(number))));
-        Desk {
-            ledger: Ledger::new(COUNTERS),
+        Workload {
+            history: CounterHistory::new(COUNTERS),
             objects: Objects::new(OBJECTS),
             tries: AtomicU64::new(0),
-            resting: AtomicBool::new(false),
+            paused: AtomicBool::new(false),
             busy: AtomicU64::new(0),
             ended: AtomicBool::new(false),
         }
     }
 
-    /// Writes through one node until told to end.
+    /// Writes through one node until stopped.
     pub(super) fn work(&self, api: &Api, seed: u64) {
         let mut random = Random::new(seed);
         while !self.ended.load(Ordering::SeqCst) {
             self.busy.fetch_add(1, Ordering::SeqCst);
-            if !self.resting.load(Ordering::SeqCst) {
+            if !self.paused.load(Ordering::SeqCst) {
                 match random.below(2) {
-                    0 => self.raise(api, random.below(COUNTERS)),
-                    _ => self.touch(api, random.below(OBJECTS), &mut random),
+                    0 => self.increment(api, random.below(COUNTERS)),
+                    _ => self.mutate(api, random.below(OBJECTS), &mut random),
                 }
             }
             self.busy.fetch_sub(1, Ordering::SeqCst);
@@ -68,34 +67,31 @@ impl Desk {
         }
     }
 
-    /// Does something while nobody writes.
-    pub(super) fn at_rest<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.resting.store(true, Ordering::SeqCst);
-        wait::until("the writers rest", || match self.busy.load(Ordering::SeqCst) {
+    /// Runs `work` while the writers are paused.
+    pub(super) fn while_paused<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.paused.store(true, Ordering::SeqCst);
+        wait::until("the writers pause", || match self.busy.load(Ordering::SeqCst) {
             0 => Ok(()),
             busy => Err(format!("{busy} are busy")),
         });
         let done = work();
-        self.resting.store(false, Ordering::SeqCst);
+        self.paused.store(false, Ordering::SeqCst);
         done
     }
 
-    /// Judges what was answered about the objects since the last time, while nobody writes.
-    ///
-    /// # Errors
-    /// No order fits the answers.
-    pub(super) fn judge_objects(&self, api: &Api) -> Result<(), String> {
+    /// Checks that the objects' histories since the last call are linearizable. Writers must be paused.
+    pub(super) fn check_objects(&self, api: &Api) -> Result<(), String> {
         let contents: Vec<Content> = (0..OBJECTS)
             .map(|number| wait::until("an object is read", || content(api, number).map(|(content, _)| content)))
             .collect();
-        self.objects.rest(&contents)
+        self.objects.checkpoint(&contents)
     }
 
-    /// Makes an object that is not there, and replaces or removes one that is, if nobody else does between the read and that.
-    fn touch(&self, api: &Api, number: usize, random: &mut Random) {
+    /// Creates, replaces or deletes an object by compare-and-set.
+    fn mutate(&self, api: &Api, number: usize, random: &mut Random) {
         let request = self.objects.begin(number);
         let Ok((from, mut found)) = content(api, number) else {
-            return self.objects.gave_up(&request);
+            return self.objects.discard(&request);
         };
         self.objects.read(&request, from);
         let (object, fresh) = (object(number), self.tries.fetch_add(1, Ordering::Relaxed));
@@ -103,7 +99,7 @@ impl Desk {
         let is_removed = from.is_some() && random.below(3) == 0;
         let to = (!is_removed).then_some(fresh);
         let request = self.objects.begin(number);
-        let answer = if is_removed {
+        let response = if is_removed {
             let version = &found["metadata"]["resourceVersion"];
             api.send("DELETE", &path, &json!({"preconditions": {"resourceVersion": version}}))
         } else if from.is_some() {
@@ -114,56 +110,56 @@ impl Desk {
             object["data"]["value"] = fresh.to_string().into();
             api.create(&object)
         };
-        let written = match answer.map(|answer| answer.status) {
+        let written = match response.map(|response| response.status) {
             Ok(200 | 201) => Written::Acknowledged,
             Ok(404 | 409) => Written::Refused,
-            Ok(507) => return self.objects.gave_up(&request),
+            Ok(507) => return self.objects.discard(&request),
             Ok(_) | Err(_) => Written::Unknown,
         };
         self.objects.changed(&request, (from, to), written);
     }
 
-    /// Raises a counter by one, if nobody else does between the read and the write.
-    fn raise(&self, api: &Api, number: usize) {
+    /// Increments a counter by compare-and-set.
+    fn increment(&self, api: &Api, number: usize) {
         let path = crate::api::path_of(&counter(number));
-        let least = self.ledger.least(number);
-        let Ok(answer) = api.get(&path) else { return };
-        if answer.status != 200 {
+        let least = self.history.least(number);
+        let Ok(response) = api.get(&path) else { return };
+        if response.status != 200 {
             return;
         }
-        let mut object = answer.json();
+        let mut object = response.json();
         let value = value_of(&object);
-        self.ledger.read(number, least, value);
+        self.history.read(number, least, value);
         object["data"]["value"] = (value + 1).to_string().into();
         self.tries.fetch_add(1, Ordering::Relaxed);
-        let written = match api.send("PUT", &path, &object).map(|answer| answer.status) {
+        let written = match api.send("PUT", &path, &object).map(|response| response.status) {
             Ok(200) => Written::Acknowledged,
-            // Where there is no space, nothing is begun.
+            // With a full disk, the write is never proposed.
             Ok(409 | 507) => Written::Refused,
             Ok(_) | Err(_) => Written::Unknown,
         };
-        self.ledger.wrote(number, value + 1, written);
+        self.history.wrote(number, value + 1, written);
     }
 }
 
-/// The values that the counters have.
+/// Reads all counters.
 pub(super) fn values(api: &Api) -> Vec<u64> {
     (0..COUNTERS)
         .map(|number| value_of(&api.read(&counter(number))))
         .collect()
 }
 
-/// What an object has, and the object itself.
+/// Reads an object, and returns its value and its JSON.
 fn content(api: &Api, number: usize) -> Result<(Content, Value), String> {
-    let answer = api.get(&crate::api::path_of(&object(number)));
-    let answer = answer.map_err(|error| error.to_string())?;
-    match answer.status {
+    let response = api.get(&crate::api::path_of(&object(number)));
+    let response = response.map_err(|error| error.to_string())?;
+    match response.status {
         200 => {
-            let object = answer.json();
+            let object = response.json();
             Ok((Some(value_of(&object)), object))
         }
         404 => Ok((None, Value::Null)),
-        status => Err(format!("{status}: {}", answer.text())),
+        status => Err(format!("{status}: {}", response.text())),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Clusters whose nodes have a machine each. Needs root and `ip`.
+//! Clusters with a network namespace (a box) per node. Needs root and `ip`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,45 +15,45 @@ use crate::hardware::{Hardware, Kept};
 use crate::process::{self, Process};
 use crate::{binary, credentials, wait};
 
-/// Nodes of such a cluster, unless a test asks for more.
+/// The default cluster size.
 const NODES: u8 = 3;
 
-/// Addresses of endpoints and of clients that the outside has.
+/// The number of endpoint and client addresses in the test's namespace.
 const ENDPOINTS: u8 = 8;
 const CLIENTS: u8 = 32;
 
-/// The client that asks whether there is traffic, the last there may be.
-const ASKING_CLIENT: u8 = 49;
+/// The client number that `wait_traffic` uses.
+const PROBE_CLIENT: u8 = 49;
 
-/// Ends soon when it is told to, cuts its log often, and keeps the lines of its sessions beside its disk.
-const IMPATIENT: &str = "[shutdown]\ndeadline = \"1s\"\n[store]\nsnapshot_log_bytes = \"1MiB\"\n\
+/// A quick shutdown, frequent snapshots, and an access log outside the faulty disk.
+const CHAOS_SETTINGS: &str = "[shutdown]\ndeadline = \"1s\"\n[store]\nsnapshot_log_bytes = \"1MiB\"\n\
                          [access_log]\nto = \"/etc/guideway/access.log\"\n";
 
 const FILE: &str = "/etc/guideway/guideway.toml";
 
-/// Every local port that there is by itself.
+/// The kernel's default ephemeral port range.
 const ALL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 
-/// What a machine needs that opens hundreds of connections a second to one endpoint: once half of its ports are in `TIME_WAIT` toward
-/// that one, the kernel looks through all of those at each `connect`.
+/// Needed for hundreds of connections per second to one endpoint: once half of the ports are in `TIME_WAIT`, each
+/// `connect` scans all of those.
 const REUSE_PORTS: &str = "echo 1 >/proc/sys/net/ipv4/tcp_tw_reuse";
 
-/// A part of every node that does not do its work, as a negative control: the nodes run another binary.
+/// A bug that the mutant binary injects into every node, as a negative control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultyPart {
     /// No session is ever pinned.
     PinsOff,
-    /// Sessions of a lost node are chosen as any others.
+    /// There is no failover grace period.
     GraceOff,
     /// Each node hashes flows with a seed of its own.
     SeedsDiffer,
-    /// Entries of the log have the time of the node that applies them.
+    /// Nodes apply log entries with their local time.
     OwnClock,
-    /// A read gives what its node has, without asking the others.
+    /// Reads skip the quorum check.
     StaleReads,
     /// No new connection is served while tables are prepared.
     ClosedForChanges,
-    /// Descriptors of each plan stay open.
+    /// Each plan leaks file descriptors.
     DescriptorsKept,
     /// Every node holds every floating address.
     EveryNodeOwns,
@@ -63,12 +63,12 @@ pub enum FaultyPart {
     ReplicationOff,
 }
 
-/// What the nodes of a cluster run on, and what they run.
-struct Machines<'a> {
+/// The options of a cluster in namespaces.
+struct Options<'a> {
     count: u8,
-    /// Keys of `data` in every node's configuration, each as `KEY=VALUE`.
+    /// `KEY=VALUE` settings for every node's `data` section.
     data: &'a [&'a str],
-    /// The local ports of the last one.
+    /// The last node's ephemeral port range.
     few_ports: RangeInclusive<u16>,
     with_hardware: bool,
     part: Option<FaultyPart>,
@@ -79,7 +79,7 @@ pub(super) fn box_of(index: usize) -> u8 {
     u8::try_from(index + 1).expect("few nodes")
 }
 
-/// Starts the node of a box, on hardware of its own if it has some.
+/// Starts the node of a box, with the fault-injection library if `hardware` is given.
 pub(super) fn run(boxes: &Boxes, number: u8, hardware: Option<&mut Hardware>, part: Option<FaultyPart>) -> Process {
     let variables = hardware.map(Hardware::begin).unwrap_or_default();
     let variables = variables
@@ -93,7 +93,7 @@ pub(super) fn run(boxes: &Boxes, number: u8, hardware: Option<&mut Hardware>, pa
 }
 
 impl FaultyPart {
-    /// All of them.
+    /// Every injected bug.
     pub const ALL: [FaultyPart; 10] = [
         FaultyPart::PinsOff,
         FaultyPart::GraceOff,
@@ -107,7 +107,7 @@ impl FaultyPart {
         FaultyPart::ReplicationOff,
     ];
 
-    /// As the other binary names it.
+    /// The value of `GUIDEWAY_FAULTY_PART`.
     pub fn name(self) -> &'static str {
         match self {
             FaultyPart::PinsOff => "pins-off",
@@ -125,13 +125,12 @@ impl FaultyPart {
 }
 
 impl Cluster {
-    /// Starts three nodes in network namespaces of their own, with keys of `data` in every node's configuration set, each as
-    /// `KEY=VALUE`, and waits until all vote. The last node has no other local ports than `few_ports`.
+    /// Starts three nodes in network namespaces, and waits until all are voters. `data` has `KEY=VALUE` settings for
+    /// the `data` section, and `few_ports` is the last node's ephemeral port range.
     ///
-    /// Moves the calling thread into a fourth namespace, which has the addresses of endpoints and clients; what a test does
-    /// afterwards happens there.
+    /// Moves the calling thread into a fourth namespace, which has the addresses of endpoints and clients.
     pub fn start_in_boxes(data: &[&str], few_ports: RangeInclusive<u16>) -> Cluster {
-        Cluster::make_boxes(&Machines {
+        Cluster::make_boxes(&Options {
             count: NODES,
             data,
             few_ports,
@@ -140,9 +139,9 @@ impl Cluster {
         })
     }
 
-    /// [`Cluster::start_in_boxes`] with a faulty part in every node, if one is named.
+    /// [`Cluster::start_in_boxes`] with an optional injected bug.
     pub fn start_with_fault(part: Option<FaultyPart>, few_ports: RangeInclusive<u16>) -> Cluster {
-        Cluster::make_boxes(&Machines {
+        Cluster::make_boxes(&Options {
             count: NODES,
             data: &[],
             few_ports,
@@ -151,9 +150,9 @@ impl Cluster {
         })
     }
 
-    /// [`Cluster::start_with_fault`] with so many nodes, each on [`Hardware`] that can be tampered with, and with all its ports.
+    /// [`Cluster::start_with_fault`] with `nodes` nodes, each with [`Hardware`] and the default ephemeral ports.
     pub fn start_on_hardware(nodes: u8, part: Option<FaultyPart>) -> Cluster {
-        Cluster::make_boxes(&Machines {
+        Cluster::make_boxes(&Options {
             count: nodes,
             data: &[],
             few_ports: ALL_PORTS,
@@ -162,23 +161,23 @@ impl Cluster {
         })
     }
 
-    fn make_boxes(machines: &Machines<'_>) -> Cluster {
-        let &Machines {
+    fn make_boxes(options: &Options<'_>) -> Cluster {
+        let &Options {
             count,
             data,
             with_hardware,
             part,
             ..
-        } = machines;
-        let few_ports = &machines.few_ports;
-        // The box that has neither node nor address of one: endpoints and clients are in it.
+        } = options;
+        let few_ports = &options.few_ports;
+        // The namespace of endpoints and clients.
         let outside = count + 1;
         let boxes = Boxes::make_apart(outside);
         let network = boxes.host(0).octets();
         let addresses = Addresses::alone([network[0], network[1], network[2]]);
         let endpoints = (0..ENDPOINTS).map(|number| addresses.endpoint(number));
         let clients = (0..CLIENTS)
-            .chain([ASKING_CLIENT])
+            .chain([PROBE_CLIENT])
             .map(|number| addresses.client(number));
         for address in endpoints.chain(clients) {
             boxes.add_address(outside, address);
@@ -223,23 +222,23 @@ impl Cluster {
         cluster
     }
 
-    /// What a node's process runs on.
+    /// A node's disk and clock fault injector.
     ///
     /// # Panics
-    /// The cluster was not started on hardware that can be tampered with.
+    /// Unless [`Cluster::start_on_hardware`] started the cluster.
     pub fn hardware(&self, index: usize) -> &Hardware {
         &self.hardware[index]
     }
 
-    /// Where a node that runs on hardware writes a line for each session that has ended.
+    /// The access log of a node that [`Cluster::start_on_hardware`] started.
     pub fn access_log(&self, index: usize) -> PathBuf {
         let Origin::Boxes(boxes) = &self.origin else {
-            panic!("nodes of a demo write such lines among others");
+            panic!("demo nodes have no separate access log");
         };
         boxes.folder(box_of(index)).join("access.log")
     }
 
-    /// Kills a node and removes it from the cluster, by the command of another.
+    /// Kills a node, and runs `guideway remove` for it on the node `through`.
     pub fn remove(&mut self, index: usize, through: usize) {
         self.kill(index);
         let number = wait::until("the number of the node", || {
@@ -249,7 +248,7 @@ impl Cluster {
         self.in_box(through, &format!("guideway remove --config {FILE} {number}"));
     }
 
-    /// Makes a node the only member of its cluster, by its own command: it believes that the others are lost for good.
+    /// Runs `guideway recover`, which makes a node the only member of its cluster.
     pub fn recover(&self, index: usize) {
         self.in_box(index, &format!("guideway recover --config {FILE} --yes"));
     }
@@ -258,7 +257,7 @@ impl Cluster {
     pub fn join_again(&mut self, index: usize, through: usize) {
         self.hardware(index).wipe_disk();
         let Origin::Boxes(boxes) = &self.origin else {
-            panic!("nodes of a demo have no machines of their own");
+            panic!("demo nodes have no namespaces");
         };
         join(boxes, box_of(index), box_of(through));
         self.start_again(index);
@@ -266,8 +265,7 @@ impl Cluster {
         self.wait_voting();
     }
 
-    /// Cuts the power of these nodes at once: their processes die, and their disks have what was synced and as much of the rest
-    /// as `kept` says.
+    /// Cuts the power of these nodes at once. `kept` says how much unsynced data survives.
     pub fn cut_power(&mut self, indexes: &[usize], kept: Kept) {
         for index in indexes {
             process::signal(self.node(*index).pid, Signal::KILL);
@@ -275,38 +273,38 @@ impl Cluster {
         for index in indexes {
             self.kill(*index);
             let unseen = self.hardware(*index).unseen();
-            assert!(unseen.is_empty(), "what was done to these was not recorded: {unseen:?}");
+            assert!(unseen.is_empty(), "the journal missed changes to {unseen:?}");
             self.hardware(*index).cut_power(kept);
         }
     }
 
-    /// The machines of the nodes; the first node is in box 1.
+    /// The nodes' namespaces; the first node is in box 1.
     ///
     /// # Panics
-    /// The nodes have no machines of their own.
+    /// For a demo cluster.
     pub fn boxes(&self) -> &Boxes {
         let Origin::Boxes(boxes) = &self.origin else {
-            panic!("nodes of a demo have no machines of their own");
+            panic!("demo nodes have no namespaces");
         };
         boxes
     }
 
-    /// Runs lines of shell on a node's machine.
+    /// Runs a shell script in a node's namespace.
     ///
     /// # Panics
-    /// The nodes have no machines of their own, or the lines fail.
+    /// For a demo cluster, or if the script fails.
     pub fn in_box(&self, index: usize, lines: &str) {
         must(self.boxes(), box_of(index), lines, &[]);
     }
 
-    /// Lets packets take so long between a node and all others, clients and endpoints too, each way; one node at a time.
+    /// Delays all of a node's packets in each direction. Only one node can be delayed at a time.
     pub fn move_away(&mut self, index: usize, delay_ms: u32) {
         if let Origin::Boxes(boxes) = &mut self.origin {
             boxes.move_away(box_of(index), delay_ms);
         }
     }
 
-    /// Ends what [`Cluster::move_away`] has begun.
+    /// Removes the delay of [`Cluster::move_away`].
     pub fn move_back(&mut self) {
         if let Origin::Boxes(boxes) = &mut self.origin {
             boxes.move_back();
@@ -334,7 +332,7 @@ impl Cluster {
     }
 }
 
-/// Makes a node a member, by a token of another.
+/// Joins a node with a token from the node `through`.
 fn join(boxes: &Boxes, number: u8, through: u8) {
     let token = wait::until("a node gives out a token", || {
         boxes.run(through, &format!("guideway invite --config {FILE}"), &[])
@@ -351,7 +349,7 @@ fn configure(boxes: &Boxes, number: u8, data: &[&str], with_hardware: bool) {
     let file = format!(
         "name = \"box-{number}\"\ndata_dir = \"/var/lib/guideway\"\n[peer]\nlisten = \"{address}:7444\"\n\
          [api]\nlisten = \"{address}:7443\"\n{}[data]\n{}\n",
-        if with_hardware { IMPATIENT } else { "" },
+        if with_hardware { CHAOS_SETTINGS } else { "" },
         data.join("\n")
     );
     must(boxes, number, &format!("cat >{FILE} <<'END'\n{file}END"), &[]);
@@ -363,7 +361,7 @@ fn node(boxes: &Boxes, number: u8, pid: u32) -> Node {
         name: format!("box-{number}"),
         pid,
         address: IpAddr::V4(boxes.host(number)),
-        // The page of metrics itself is on loopback.
+        // The metrics listener is on the node's loopback, so this uses the API.
         metrics: Api::new(&api).url("/metrics"),
         api,
     }

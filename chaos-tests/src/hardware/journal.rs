@@ -1,34 +1,34 @@
-//! What a power cut leaves of a folder: the files as they were, and what was done to them since, in its order.
+//! Reconstructs a directory after a power cut, from its initial files and a journal of operations.
 //!
-//! Linux writes a changed page back when it likes, and all of them at a sync. So of what was written after the last sync of a file
-//! each page may be on the disk as it was at any moment since, whatever became of the others; the same goes for the file's length,
-//! and for the names in a folder, which a sync of the folder keeps. This is the weakest that POSIX allows; file systems with a
-//! journal keep a little more.
+//! Linux may write a dirty page back at any time, and writes all of them at a sync. So each page independently has its
+//! content from some moment since the last sync. The same holds for a file's length, and for directory entries since
+//! the directory's last sync. This is the weakest behaviour that POSIX allows; journaling file systems guarantee a
+//! little more.
 
 use std::collections::BTreeMap;
 
 use crate::random::Random;
 
-/// What is written back as one.
+/// The unit of writeback.
 const PAGE: usize = 4096;
 
 /// Fixed part of a record: kind, length of the path, number, length of the data.
 const HEAD: usize = 24;
 
-/// Which of the writes that no sync covers are on the disk after the cut.
+/// The unsynced writes that survive a power cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kept {
-    /// None.
+    /// No write.
     Nothing,
-    /// Those that this seed draws.
+    /// A random subset, from this seed.
     Some(u64),
-    /// All: the folder as the process saw it.
+    /// Every write.
     Everything,
 }
 
-/// One thing that was done; `C` where the preload has it in capitals.
+/// A journal record; see `enum kind` in preload.c.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Deed<'a> {
+enum Operation<'a> {
     Created,
     Written { offset: usize, data: &'a [u8] },
     Resized { length: usize },
@@ -40,9 +40,9 @@ enum Deed<'a> {
 /// Names and contents of files, by their paths.
 pub(super) type Files = BTreeMap<String, Vec<u8>>;
 
-/// The files after a power cut; `before` are those that were there, all of them on the disk, when the journal began.
-pub(super) fn after_a_cut(before: Files, journal: &[u8], kept: Kept) -> Files {
-    let deeds = read(journal);
+/// The files after a power cut. `before` has the synced files from the start of the journal.
+pub(super) fn after_power_cut(before: Files, journal: &[u8], kept: Kept) -> Files {
+    let operations = read(journal);
     let mut files: Vec<File<'_>> = Vec::new();
     let mut names = BTreeMap::new();
     for (name, content) in before {
@@ -53,39 +53,39 @@ pub(super) fn after_a_cut(before: Files, journal: &[u8], kept: Kept) -> Files {
         });
     }
     let mut on_disk = names.clone();
-    let covers = covers_of_folders(&deeds);
-    for (number, (path, deed)) in deeds.iter().enumerate() {
-        match deed {
-            Deed::Created => {
+    let covers = directory_syncs(&operations);
+    for (number, (path, operation)) in operations.iter().enumerate() {
+        match operation {
+            Operation::Created => {
                 names.insert((*path).to_owned(), files.len());
                 files.push(File::default());
             }
-            Deed::Renamed { to } => {
+            Operation::Renamed { to } => {
                 if let Some(file) = names.remove(*path) {
                     names.insert((*to).to_owned(), file);
                 }
             }
-            Deed::Removed => drop(names.remove(*path)),
-            Deed::Synced { covered } => {
+            Operation::Removed => drop(names.remove(*path)),
+            Operation::Synced { covered } => {
                 if let Some(file) = names.get(*path) {
                     files[*file].covered = *covered;
                 }
             }
-            Deed::Written { .. } | Deed::Resized { .. } => {
+            Operation::Written { .. } | Operation::Resized { .. } => {
                 if let Some(file) = names.get(*path) {
-                    files[*file].deeds.push((number, *deed));
+                    files[*file].operations.push((number, *operation));
                 }
             }
         }
-        let changed = match deed {
-            Deed::Created | Deed::Removed => vec![*path],
-            Deed::Renamed { to } => vec![*path, *to],
-            Deed::Written { .. } | Deed::Resized { .. } | Deed::Synced { .. } => Vec::new(),
+        let changed = match operation {
+            Operation::Created | Operation::Removed => vec![*path],
+            Operation::Renamed { to } => vec![*path, *to],
+            Operation::Written { .. } | Operation::Resized { .. } | Operation::Synced { .. } => Vec::new(),
         };
         for name in changed {
             let folder = folder_of(name);
             let covered = covers.get(folder).copied().unwrap_or_default();
-            if number < until(kept, covered, deeds.len(), (folder, 0)) {
+            if number < until(kept, covered, operations.len(), (folder, 0)) {
                 match names.get(name) {
                     Some(file) => on_disk.insert(name.to_owned(), *file),
                     None => on_disk.remove(name),
@@ -94,28 +94,28 @@ pub(super) fn after_a_cut(before: Files, journal: &[u8], kept: Kept) -> Files {
         }
     }
     let content = |(name, file): (String, usize)| {
-        let content = files[file].after_a_cut(kept, deeds.len(), &name);
+        let content = files[file].after_power_cut(kept, operations.len(), &name);
         (name, content)
     };
     on_disk.into_iter().map(content).collect()
 }
 
-/// A file, whatever it is called.
+/// An inode, which keeps its identity through renames.
 #[derive(Debug, Default)]
 struct File<'a> {
     before: Vec<u8>,
-    deeds: Vec<(usize, Deed<'a>)>,
-    /// Deeds below this number are on the disk.
+    operations: Vec<(usize, Operation<'a>)>,
+    /// Operations below this index are synced.
     covered: usize,
 }
 
 impl File<'_> {
-    fn after_a_cut(&self, kept: Kept, end: usize, name: &str) -> Vec<u8> {
+    fn after_power_cut(&self, kept: Kept, end: usize, name: &str) -> Vec<u8> {
         let mut content = self.before.clone();
-        for (number, deed) in &self.deeds {
+        for (number, operation) in &self.operations {
             let is_kept = |what: (&str, usize)| *number < until(kept, self.covered, end, what);
-            match deed {
-                Deed::Written { offset, data } => {
+            match operation {
+                Operation::Written { offset, data } => {
                     let mut from = 0;
                     while from < data.len() {
                         let at = offset + from;
@@ -127,15 +127,19 @@ impl File<'_> {
                         from += length;
                     }
                 }
-                Deed::Resized { length } if is_kept((name, usize::MAX)) => content.resize(*length, 0),
-                Deed::Resized { .. } | Deed::Created | Deed::Synced { .. } | Deed::Renamed { .. } | Deed::Removed => {}
+                Operation::Resized { length } if is_kept((name, usize::MAX)) => content.resize(*length, 0),
+                Operation::Resized { .. }
+                | Operation::Created
+                | Operation::Synced { .. }
+                | Operation::Renamed { .. }
+                | Operation::Removed => {}
             }
         }
         content
     }
 }
 
-/// Up to which deed `what` is on the disk, of `end` deeds of which a sync has covered some.
+/// Picks how many operations survive for one page, length or directory: from `covered` to `end`.
 fn until(kept: Kept, covered: usize, end: usize, (name, part): (&str, usize)) -> usize {
     match kept {
         Kept::Nothing => covered,
@@ -148,10 +152,10 @@ fn until(kept: Kept, covered: usize, end: usize, (name, part): (&str, usize)) ->
     }
 }
 
-/// How far the last sync of each folder reaches.
-fn covers_of_folders<'a>(deeds: &[(&'a str, Deed<'a>)]) -> BTreeMap<&'a str, usize> {
-    let synced = deeds.iter().filter_map(|(path, deed)| match deed {
-        Deed::Synced { covered } => Some((*path, *covered)),
+/// The number of operations that each directory's last sync covers.
+fn directory_syncs<'a>(operations: &[(&'a str, Operation<'a>)]) -> BTreeMap<&'a str, usize> {
+    let synced = operations.iter().filter_map(|(path, operation)| match operation {
+        Operation::Synced { covered } => Some((*path, *covered)),
         _ => None,
     });
     synced.collect()
@@ -161,9 +165,9 @@ fn folder_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// The records of a journal, less one that its process did not finish.
-fn read(mut journal: &[u8]) -> Vec<(&str, Deed<'_>)> {
-    let mut deeds = Vec::new();
+/// Parses a journal, ignoring a torn last record.
+fn read(mut journal: &[u8]) -> Vec<(&str, Operation<'_>)> {
+    let mut operations = Vec::new();
     while let Some((head, rest)) = journal.split_at_checked(HEAD) {
         let short = |at: usize| u32::from_ne_bytes(head[at..at + 4].try_into().expect("four bytes")) as usize;
         let long = |at: usize| {
@@ -178,26 +182,26 @@ fn read(mut journal: &[u8]) -> Vec<(&str, Deed<'_>)> {
             break;
         };
         let text = |bytes| std::str::from_utf8(bytes).expect("a path is text");
-        let deed = match kind {
-            1 => Deed::Created,
-            2 => Deed::Written { offset: number, data },
-            3 => Deed::Resized { length: number },
-            4 => Deed::Synced { covered: number },
-            5 => Deed::Renamed { to: text(data) },
-            6 => Deed::Removed,
+        let operation = match kind {
+            1 => Operation::Created,
+            2 => Operation::Written { offset: number, data },
+            3 => Operation::Resized { length: number },
+            4 => Operation::Synced { covered: number },
+            5 => Operation::Renamed { to: text(data) },
+            6 => Operation::Removed,
             _ => panic!("the journal has a record of kind {kind}"),
         };
-        deeds.push((text(path), deed));
+        operations.push((text(path), operation));
         journal = rest;
     }
-    deeds
+    operations
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The journal of these: kind, path, number, data.
+    /// Encodes records of kind, path, number and data.
     fn journal(records: &[(u32, &str, u64, &[u8])]) -> Vec<u8> {
         let mut bytes = Vec::new();
         for (kind, path, number, data) in records {
@@ -216,11 +220,11 @@ mod tests {
     }
 
     #[test]
-    fn a_write_is_there_if_a_sync_began_after_it_and_ended() {
+    fn only_synced_writes_are_durable() {
         let written = (2, "/d/a", 0, &b"new"[..]);
         let later = (2, "/d/a", 3, &b"er"[..]);
         let synced = |covered| (4, "/d/a", covered, &b""[..]);
-        let left = |records: &[_], kept| after_a_cut(before(), &journal(records), kept)["/d/a"].clone();
+        let left = |records: &[_], kept| after_power_cut(before(), &journal(records), kept)["/d/a"].clone();
         assert_eq!(left(&[written], Kept::Nothing), b"old");
         assert_eq!(left(&[written], Kept::Everything), b"new");
         assert_eq!(left(&[written, synced(1), later], Kept::Nothing), b"new");
@@ -232,30 +236,30 @@ mod tests {
         assert_eq!(left(&[written, later, synced(1)], Kept::Everything), b"newer");
         let mut torn = journal(&[written, synced(1)]);
         torn.pop();
-        assert_eq!(after_a_cut(before(), &torn, Kept::Nothing)["/d/a"], b"old");
+        assert_eq!(after_power_cut(before(), &torn, Kept::Nothing)["/d/a"], b"old");
     }
 
     #[test]
-    fn names_are_kept_by_a_sync_of_their_folder() {
+    fn rename_needs_a_directory_sync() {
         let moved = [
             (1, "/d/b", 0, &b""[..]),
             (2, "/d/b", 0, &b"new"[..]),
             (4, "/d/b", 2, &b""[..]),
             (5, "/d/b", 0, &b"/d/a"[..]),
         ];
-        assert_eq!(after_a_cut(before(), &journal(&moved), Kept::Nothing), before());
+        assert_eq!(after_power_cut(before(), &journal(&moved), Kept::Nothing), before());
         let synced = [&moved[..], &[(4, "/d", 4, &b""[..])]].concat();
         let after: Files = [("/d/a".to_owned(), b"new".to_vec())].into();
-        assert_eq!(after_a_cut(before(), &journal(&synced), Kept::Nothing), after);
-        assert_eq!(after_a_cut(before(), &journal(&moved), Kept::Everything), after);
+        assert_eq!(after_power_cut(before(), &journal(&synced), Kept::Nothing), after);
+        assert_eq!(after_power_cut(before(), &journal(&moved), Kept::Everything), after);
     }
 
     #[test]
-    fn pages_come_to_the_disk_each_on_its_own() {
+    fn pages_persist_independently() {
         let data = vec![7; 2 * PAGE];
         let records = journal(&[(2, "/d/a", 0, &data)]);
         let outcomes = (0..100).map(|seed| {
-            let content = &after_a_cut(before(), &records, Kept::Some(seed))["/d/a"];
+            let content = &after_power_cut(before(), &records, Kept::Some(seed))["/d/a"];
             (content[0] == 7, content.get(PAGE) == Some(&7))
         });
         let outcomes: std::collections::BTreeSet<(bool, bool)> = outcomes.collect();

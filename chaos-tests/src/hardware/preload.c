@@ -1,8 +1,7 @@
-/* Stands between a node's process and its machine, loaded by LD_PRELOAD: writes down what becomes of the files in one folder, and
- * when they are synced; makes syncs slow or leaves them out; moves the wall clock. chaos-tests/src/hardware.rs is the other end of the
- * journal and of the switches, and hardware/journal.rs says what the journal means.
+/* An LD_PRELOAD library that journals the writes and syncs in one directory, delays or skips syncs, and shifts the
+ * wall clock. hardware.rs sets the switches, and hardware/journal.rs interprets the journal.
  *
- * A call on a file and its record are made under one lock, so that the journal has them in the order in which they happened. */
+ * One lock covers a file operation and its record, so that the journal has the real order. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -25,15 +24,15 @@ struct switches {
     int64_t clock_offset_ns;
     uint32_t sync_delay_ms;
     uint32_t syncs_off;
-    /* Written here: how often the process was told a time that is moved. */
+    /* Output: how often the process has read a shifted time. */
     uint64_t moved_times;
-    /* Written here: 1 from before a call on a file until its record is whole. */
+    /* Output: 1 from the start of a file operation until its record is complete. */
     volatile uint64_t in_a_call;
 };
 
 enum kind { CREATED = 1, WRITTEN, RESIZED, SYNCED, RENAMED, REMOVED };
 
-/* Before the bytes of the path and those of the data. */
+/* The record header; the path and the data follow. */
 struct record {
     uint32_t kind;
     uint32_t path_length;
@@ -49,7 +48,7 @@ static int journal = -1;
 static uint64_t records;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* Descriptors that were opened on a file of the folder at some time: spares the others a look at their path. */
+/* Descriptors that have referred to a file in the directory; the others need no path lookup. */
 enum { DESCRIPTORS = 1 << 16 };
 static unsigned char seen[DESCRIPTORS];
 
@@ -101,7 +100,7 @@ static int is_inside(const char *path) {
     return folder && strncmp(path, folder, folder_length) == 0 && (path[folder_length] == '/' || !path[folder_length]);
 }
 
-/* Finds the path of a descriptor that may be one of the folder's. */
+/* Finds the path of a descriptor that may be in the directory. */
 static int find(int file, char path[PATH_MAX]) {
     if (file < 0 || file >= DESCRIPTORS || !seen[file]) return 0;
     char link[64];
@@ -200,7 +199,7 @@ WRITES_AT(pwrite64)
 RESIZES(ftruncate)
 RESIZES(ftruncate64)
 
-/* A sync covers what was written before it began, and only once it has returned. sync_file_range is none: it leaves out the
+/* A sync covers what was written before it began, and only once it has returned. sync_file_range does not count: it omits the
  * disk's cache and the file's length. */
 #define SYNCS(name) \
     int name(int file) { \
@@ -247,7 +246,7 @@ int unlink(const char *path) {
     return failed;
 }
 
-/* The wall clock; what measures time, and every timer, goes on as before. */
+/* Shifts only the wall clock; monotonic clocks and timers are unaffected. */
 int clock_gettime(clockid_t clock, struct timespec *now) {
     REAL(clock_gettime);
     int failed = real(clock, now);

@@ -40,11 +40,11 @@ impl FaultyProxy {
         self.port
     }
 
-    /// From now on, watches of EndpointSlices ask for resourceVersion 1, and requests for a second page of them are dropped. The
-    /// current watches end as if they had timed out.
+    /// From now on, watches of EndpointSlices ask for resourceVersion 1, and requests for a second page of them are
+    /// dropped. The current watches end as if they had timed out.
     pub fn break_slices(&self) {
         self.shared.is_faulty.store(true, Ordering::SeqCst);
-        for mut watch in self.shared.watches.lock().expect("no holder panics").drain(..) {
+        for mut watch in self.shared.watches.lock().expect("the lock is not poisoned").drain(..) {
             // The last chunk of the response.
             watch.write_all(b"0\r\n\r\n").ok();
             watch.shutdown(Shutdown::Both).ok();
@@ -82,7 +82,7 @@ fn relay(mut client: TcpStream, upstream: u16, shared: &Shared) -> io::Result<()
             shared
                 .watches
                 .lock()
-                .expect("no holder panics")
+                .expect("the lock is not poisoned")
                 .push(client.try_clone()?);
         }
         match text.split_once("resourceVersion=").filter(|_| is_faulty) {

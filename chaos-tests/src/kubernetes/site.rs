@@ -57,7 +57,8 @@ impl Site {
         (endpoint, pod)
     }
 
-    /// Creates the Gateway `edge` and the TCPRoute and Service `app` in Kubernetes. Returns the port and the three objects.
+    /// Creates the Gateway `edge` and the TCPRoute and Service `app` in Kubernetes. Returns the port and the three
+    /// objects.
     pub fn expose_app(&self) -> (u16, [Value; 3]) {
         let port = super::unused_port();
         let objects = [

@@ -57,7 +57,7 @@ fn by_udp(cluster: &Cluster, node: usize, port: u16, client: u8) -> String {
 }
 
 #[test]
-fn a_client_reaches_one_server_on_every_port_through_any_node() {
+fn affinity_spans_ports_and_nodes() {
     let cluster = Cluster::start();
     let servers = servers(&cluster);
     let [auth, accounting, login] = serve_group(&cluster, &servers[..3]);
@@ -72,7 +72,7 @@ fn a_client_reaches_one_server_on_every_port_through_any_node() {
 }
 
 #[test]
-fn a_second_port_follows_the_first_after_a_change_and_a_node_loss() {
+fn affinity_survives_change_and_node_loss() {
     let mut cluster = Cluster::start();
     let servers = servers(&cluster);
     let [auth, accounting, login] = serve_group(&cluster, &servers[..3]);

@@ -29,7 +29,7 @@ fn round_robin_follows_the_weights_exactly() {
 }
 
 #[test]
-fn least_connections_refills_the_endpoint_whose_sessions_have_ended() {
+fn least_connections_prefers_the_idle_endpoint() {
     let cluster = Cluster::start();
     let (port, _endpoints) = serve_weighted(&cluster, "LeastConnections");
     let open = || Session::open(cluster.listener(0, port), cluster.addresses().client(0)).expect("a session");
@@ -48,7 +48,7 @@ fn least_connections_refills_the_endpoint_whose_sessions_have_ended() {
 }
 
 #[test]
-fn flows_and_clients_placed_by_an_algorithm_survive_their_node() {
+fn algorithm_placements_survive_node_loss() {
     const CLIENTS: u8 = 24;
     let mut cluster = Cluster::start();
     let ips = [0, 1, 2].map(|number| cluster.addresses().endpoint(number));

@@ -17,7 +17,7 @@ fn has_arrived(collectors: &[DatagramEndpoint], burst: usize) -> bool {
 }
 
 #[test]
-fn datagrams_of_one_sender_are_spread_by_weight_and_avoid_a_dead_collector() {
+fn datagrams_follow_weights_and_avoid_dead_endpoints() {
     let cluster = Cluster::start();
     let start = |number| DatagramEndpoint::start(cluster.addresses().endpoint(number), true);
     let mut collectors: Vec<DatagramEndpoint> = (0..3).map(start).collect();

@@ -1,4 +1,4 @@
-//! Standby endpoints, before and after the health verdict.
+//! Standby endpoints, with and without health checks.
 
 use std::net::{IpAddr, SocketAddr};
 

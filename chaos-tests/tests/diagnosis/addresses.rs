@@ -11,11 +11,11 @@ use serde_json::json;
 const HEALTHY: &str = "guideway.dev/Healthy";
 
 #[test]
-fn an_address_that_no_node_has_is_named() {
+fn unassigned_address_is_diagnosed() {
     let boxes = Boxes::make(1);
     boxes.enter(1);
     let ip = |arguments: String| program::must(program::command("ip").args(arguments.split(' ')));
-    // As keepalived setups have it: every bind succeeds.
+    // As in keepalived setups, every bind succeeds.
     std::fs::write("/proc/sys/net/ipv4/ip_nonlocal_bind", "1").expect("a setting of the test's namespace");
     let directory = tempfile::tempdir().expect("a directory");
     let mut node = Member::prepare(directory.path(), "one", Ipv4Addr::LOCALHOST);

@@ -1,4 +1,4 @@
-//! What clients do in one round.
+//! Client behaviours; each function runs one round.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -9,17 +9,17 @@ use std::time::Duration;
 use guideway_chaos_tests::{Cluster, datagrams, program, traffic};
 use socket2::{SockRef, TcpKeepalive};
 
-use super::scene::NAME;
+use super::case::NAME;
 
-/// Who a client is, and where it goes.
+/// A client's source and target.
 pub(crate) struct Client {
     pub(crate) listener: SocketAddr,
     pub(crate) from: Ipv4Addr,
-    /// The server that it asks for.
+    /// The SNI.
     pub(crate) name: &'static str,
-    /// Where a certificate for that name lies, if one was made.
+    /// The directory of the certificate for that name, if any.
     folder: PathBuf,
-    /// A session that it has from round to round.
+    /// A session that stays open across rounds.
     kept: OnceLock<TcpStream>,
 }
 
@@ -36,12 +36,12 @@ impl Client {
     }
 }
 
-/// One round; that it comes to nothing is what it is for.
+/// One round of traffic. Failures are expected, and ignored.
 pub(crate) type Round = fn(&Client);
 
-/// Longer than anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// As long a client must wait for its wait to count.
+/// Longer than any timeout under test.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Long enough for the detector to count the endpoint as silent.
 const LONG: Duration = Duration::from_millis(1500);
 /// Sessions that are held at a time.
 const HELD: usize = 4;
@@ -51,61 +51,61 @@ pub(crate) fn ask(client: &Client) {
     traffic::ask(client.listener, client.from).ok();
 }
 
-/// The same, and keeps the first session that is greeted for good.
+/// Connects, and keeps the first successful session open.
 pub(crate) fn ask_and_keep_one(client: &Client) {
-    if let Some(mut stream) = asked(client, PATIENCE)
+    if let Some(mut stream) = send_request(client, TIMEOUT)
         && stream.read_exact(&mut [0]).is_ok()
     {
         client.kept.get_or_init(|| stream);
     }
 }
 
-/// Connects, speaks plain text, and hears what comes until the end.
-pub(crate) fn speak(client: &Client) {
-    let Some(mut stream) = asked(client, PATIENCE) else {
+/// Sends a plaintext request, and reads to the end of the stream.
+pub(crate) fn plaintext(client: &Client) {
+    let Some(mut stream) = send_request(client, TIMEOUT) else {
         return;
     };
     stream.read_to_end(&mut Vec::new()).ok();
 }
 
-/// Connects, speaks plain text, and leaves when nothing has come.
-pub(crate) fn wait_in_vain(client: &Client) {
-    if let Some(mut stream) = asked(client, LONG) {
+/// Sends a plaintext request, and gives up after a timeout.
+pub(crate) fn plaintext_with_timeout(client: &Client) {
+    if let Some(mut stream) = send_request(client, LONG) {
         stream.read_exact(&mut [0]).ok();
     }
 }
 
-/// Begins TLS, and leaves when nothing has come.
-pub(crate) fn say_hello_in_vain(client: &Client) {
+/// Starts a TLS handshake, and gives up after a timeout.
+pub(crate) fn tls_with_timeout(client: &Client) {
     let Ok(mut stream) = TcpStream::connect(client.listener) else {
         return;
     };
-    stream.set_read_timeout(Some(LONG)).expect("it is not zero");
-    // As far as anyone looks who does not speak TLS.
+    stream.set_read_timeout(Some(LONG)).expect("the timeout is not zero");
+    // Just enough of a ClientHello for protocol detection.
     stream.write_all(&[22, 3, 1, 2, 0, 1]).ok();
     stream.read_exact(&mut [0]).ok();
 }
 
-/// Holds some sessions open until someone else ends them.
+/// Holds sessions open until the peer closes them.
 pub(crate) fn hold(client: &Client) {
-    let held: Vec<TcpStream> = (0..HELD).filter_map(|_| asked(client, PATIENCE)).collect();
+    let held: Vec<TcpStream> = (0..HELD).filter_map(|_| send_request(client, TIMEOUT)).collect();
     for mut stream in held {
         stream.read_to_end(&mut Vec::new()).ok();
     }
 }
 
-/// The same, and asks again when they are over, as a client does that has not noticed.
-pub(crate) fn hold_and_go_on(client: &Client) {
-    let held: Vec<TcpStream> = (0..HELD).filter_map(|_| asked(client, PATIENCE)).collect();
+/// Like [`hold`], but writes after the close, like a client that has not noticed it.
+pub(crate) fn hold_then_write(client: &Client) {
+    let held: Vec<TcpStream> = (0..HELD).filter_map(|_| send_request(client, TIMEOUT)).collect();
     for mut stream in held {
         stream.read_to_end(&mut Vec::new()).ok();
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok();
     }
 }
 
-/// Holds some sessions open with probes that say that they are still wanted.
+/// Holds sessions open with TCP keepalive.
 pub(crate) fn hold_with_keepalive(client: &Client) {
-    let held: Vec<TcpStream> = (0..HELD).filter_map(|_| asked(client, PATIENCE)).collect();
+    let held: Vec<TcpStream> = (0..HELD).filter_map(|_| send_request(client, TIMEOUT)).collect();
     let probes = TcpKeepalive::new()
         .with_time(Duration::from_secs(1))
         .with_interval(Duration::from_secs(1));
@@ -119,13 +119,13 @@ pub(crate) fn hold_with_keepalive(client: &Client) {
     }
 }
 
-/// Begins TLS with the name.
-pub(crate) fn say_hello(client: &Client) {
+/// A TLS handshake with SNI.
+pub(crate) fn tls(client: &Client) {
     hello(client, &["-servername", client.name]);
 }
 
-/// The same, with a certificate that nobody has signed but its owner.
-pub(crate) fn say_hello_with_a_certificate(client: &Client) {
+/// A TLS handshake with a self-signed client certificate.
+pub(crate) fn tls_with_certificate(client: &Client) {
     let file = |extension: &str| client.folder.join(format!("{}.{extension}", client.name));
     let (certificate, key) = (file("crt").display().to_string(), file("key").display().to_string());
     hello(
@@ -134,28 +134,28 @@ pub(crate) fn say_hello_with_a_certificate(client: &Client) {
     );
 }
 
-/// Begins TLS without a name.
-pub(crate) fn say_hello_to_nobody(client: &Client) {
+/// A TLS handshake without SNI.
+pub(crate) fn tls_without_sni(client: &Client) {
     hello(client, &["-noservername"]);
 }
 
-/// Begins TLS with a name that nobody has.
-pub(crate) fn say_hello_to_a_stranger(client: &Client) {
+/// A TLS handshake with an SNI that no route has.
+pub(crate) fn tls_with_unknown_sni(client: &Client) {
     hello(client, &["-servername", "stranger.example.com"]);
 }
 
-/// Begins TLS with the name, in a version that is not everybody's.
-pub(crate) fn say_hello_in_tls13(client: &Client) {
+/// A handshake that offers only TLS 1.3.
+pub(crate) fn tls13(client: &Client) {
     hello(client, &["-tls1_3", "-servername", client.name]);
 }
 
-/// Begins TLS with the name, in a version that nobody should speak any more.
-pub(crate) fn say_hello_in_tls11(client: &Client) {
+/// A handshake that offers only TLS 1.1.
+pub(crate) fn tls11(client: &Client) {
     let old = ["-tls1_1", "-cipher", "DEFAULT:@SECLEVEL=0", "-servername", client.name];
     hello(client, &old);
 }
 
-/// Comes as a balancer does, and waits for a greeting.
+/// Sends a PROXY header, and waits for the label.
 pub(crate) fn ask_with_header(client: &Client) {
     let Ok(mut stream) = TcpStream::connect(client.listener) else {
         return;
@@ -164,8 +164,8 @@ pub(crate) fn ask_with_header(client: &Client) {
     stream.read_exact(&mut [0]).ok();
 }
 
-/// Begins a PROXY header that ends too early.
-pub(crate) fn garble(client: &Client) {
+/// Sends a truncated PROXY header.
+pub(crate) fn truncated_header(client: &Client) {
     let Ok(mut stream) = TcpStream::connect(client.listener) else {
         return;
     };
@@ -192,9 +192,9 @@ fn hello(client: &Client, arguments: &[&str]) {
     program::run_with(&mut command, "").ok();
 }
 
-fn asked(client: &Client, patience: Duration) -> Option<TcpStream> {
+fn send_request(client: &Client, timeout: Duration) -> Option<TcpStream> {
     let mut stream = TcpStream::connect(client.listener).ok()?;
-    stream.set_read_timeout(Some(patience)).expect("it is not zero");
+    stream.set_read_timeout(Some(timeout)).expect("the timeout is not zero");
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").ok()?;
     Some(stream)
 }

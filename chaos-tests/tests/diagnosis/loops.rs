@@ -7,7 +7,7 @@ use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::{Value, json};
 
-use super::scene::HEALTHY;
+use super::case::HEALTHY;
 
 const NODES: [usize; 3] = [0, 1, 2];
 

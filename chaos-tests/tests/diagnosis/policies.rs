@@ -1,4 +1,4 @@
-//! Policies that turn everyone away, or what everyone is answered.
+//! Policies that reject every client or drop every reply.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
@@ -6,15 +6,15 @@ use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::{Endpoint, manifest};
 use serde_json::{Value, json};
 
+use super::case::{Cases, NAME, TERMINATE, apply_certificate, assert_diagnosed, configure, start};
 use super::clients::{self, Round};
-use super::scene::{NAME, Stage, TERMINATE, certify, configure, play, start};
 
 #[test]
-fn policies_that_let_nobody_in_are_explained() {
+fn blocking_policies_are_diagnosed() {
     let (cluster, kubectl) = start();
     let plain = Endpoint::start("plain", cluster.addresses().endpoint(0));
     let authority = Certificate::make(cluster.directory(), "authority.example.com");
-    let text = std::fs::read_to_string(&authority.certificate).expect("it was made");
+    let text = std::fs::read_to_string(&authority.certificate).expect("the file exists");
     let api = cluster.api(0);
     api.apply(&json!({
         "apiVersion": "v1", "kind": "ConfigMap",
@@ -24,8 +24,8 @@ fn policies_that_let_nobody_in_are_explained() {
         "caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": "authority"}],
     }});
     let elsewhere = json!([{"action": "Allow", "principal": {"clientCIDRs": ["192.0.2.0/24"]}}]);
-    let mut stage = Stage::of(&cluster);
-    let entrances: [(&str, &str, Value, Round, &str); 5] = [
+    let mut setup = Cases::of(&cluster);
+    let listeners: [(&str, &str, Value, Round, &str); 5] = [
         (
             "denied",
             "TCP",
@@ -51,43 +51,43 @@ fn policies_that_let_nobody_in_are_explained() {
             "nameless",
             TERMINATE,
             signed.clone(),
-            clients::say_hello,
+            clients::tls,
             "NoClientCertificate",
         ),
         (
             "unknown",
             TERMINATE,
             signed,
-            clients::say_hello_with_a_certificate,
+            clients::tls_with_certificate,
             "BadClientCertificate",
         ),
     ];
-    for (name, protocol, policy, round, reason) in entrances {
-        stage.add(name, protocol, plain.address(), (round, reason));
+    for (name, protocol, policy, round, reason) in listeners {
+        setup.add(name, protocol, plain.address(), (round, reason));
         api.apply(&manifest::client_traffic_policy("diagnosis", name, policy));
     }
-    stage.add("crowded", "TCP", plain.address(), (clients::hold, "EndpointLimit"));
+    setup.add("crowded", "TCP", plain.address(), (clients::hold, "EndpointLimit"));
     let places = json!({"circuitBreaker": {"perEndpoint": {"maxConnections": 1}, "maxPendingRequests": 0}});
     api.apply(&manifest::backend_traffic_policy(
         "crowded", "TCPRoute", "crowded", places,
     ));
-    let loud = loud(cluster.addresses().endpoint(1));
-    stage.add("withheld", "UDP", loud, (clients::send, "RepliesWithheld"));
+    let amplifier = amplifier(cluster.addresses().endpoint(1));
+    setup.add("withheld", "UDP", amplifier, (clients::send, "RepliesWithheld"));
     let guard = json!({"udp": {"amplification": {"ratio": 3}}});
     api.apply(&manifest::client_traffic_policy("diagnosis", "withheld", guard));
-    certify(&cluster, &Certificate::make(cluster.directory(), NAME));
-    configure(&cluster, &stage.scenes);
-    play(&cluster, &kubectl, &stage.scenes);
+    apply_certificate(&cluster, &Certificate::make(cluster.directory(), NAME));
+    configure(&cluster, &setup.cases);
+    assert_diagnosed(&cluster, &kubectl, &setup.cases);
 }
 
-/// Answers a datagram with a hundred times as much, as long as the process lives.
-fn loud(address: Ipv4Addr) -> SocketAddr {
+/// Starts a UDP server that amplifies a hundredfold, until the process exits.
+fn amplifier(address: Ipv4Addr) -> SocketAddr {
     let socket = UdpSocket::bind((address, 0)).expect("the block's addresses have free ports");
     let bound = socket.local_addr().expect("a bound socket has an address");
     std::thread::spawn(move || {
         let mut question = [0; 64];
         while let Ok((length, from)) = socket.recv_from(&mut question) {
-            // A flow that has ended is nobody's loss.
+            // The flow may have ended.
             socket.send_to(&question[..length].repeat(100), from).ok();
         }
     });

@@ -5,11 +5,11 @@ use guideway_chaos_tests::tls_server::TlsServer;
 use guideway_chaos_tests::{Endpoint, manifest};
 use serde_json::json;
 
+use super::case::{Cases, NAME, TERMINATE, apply_certificate, assert_diagnosed, configure, start};
 use super::clients;
-use super::scene::{NAME, Stage, TERMINATE, certify, configure, play, start};
 
 #[test]
-fn tls_that_meets_no_tls_and_names_that_nobody_has_are_explained() {
+fn tls_and_sni_mismatches_are_diagnosed() {
     let (cluster, kubectl) = start();
     let host = |number| cluster.addresses().endpoint(number);
     let certificate = Certificate::make(cluster.directory(), NAME);
@@ -21,92 +21,87 @@ fn tls_that_meets_no_tls_and_names_that_nobody_has_are_explained() {
     let port = cluster.addresses().free_port(&[host(3).into()]);
     let old = TlsServer::start_with(host(3), port, &certificate, &["-tls1_2"]);
 
-    let mut stage = Stage::of(&cluster);
-    stage.add(
+    let mut setup = Cases::of(&cluster);
+    setup.add(
         "tls-to-plain",
         "TCP",
         plain.address(),
-        (clients::say_hello, "TLSToPlaintextEndpoint"),
+        (clients::tls, "TLSToPlaintextEndpoint"),
     );
-    stage.add(
+    setup.add(
         "passed-to-plain",
         "TLS",
         plain.address(),
-        (clients::say_hello, "TLSToPlaintextEndpoint"),
+        (clients::tls, "TLSToPlaintextEndpoint"),
     );
-    stage.add(
+    setup.add(
         "strict",
         "TLS",
         strict.address(),
-        (clients::say_hello, "ClientCertificateRequired"),
+        (clients::tls, "ClientCertificateRequired"),
     );
-    stage.add(
+    setup.add(
         "nameless",
         "TLS",
         tls.address(),
-        (clients::say_hello_to_nobody, "NoServerName"),
+        (clients::tls_without_sni, "NoServerName"),
     );
-    stage.add(
+    setup.add(
         "stranger",
         "TLS",
         tls.address(),
-        (clients::say_hello_to_a_stranger, "UnknownServerName"),
+        (clients::tls_with_unknown_sni, "UnknownServerName"),
     );
-    stage.add(
+    setup.add(
         "plain-client",
         "TLS",
         tls.address(),
-        (clients::speak, "PlaintextToTLSListener"),
+        (clients::plaintext, "PlaintextToTLSListener"),
     );
-    stage.add(
+    setup.add(
         "old-server",
         "TCP",
         old.address(),
-        (clients::say_hello_in_tls13, "EndpointRefusesHello"),
+        (clients::tls13, "EndpointRefusesHello"),
     );
-    stage.add(
-        "old-client",
-        TERMINATE,
-        tls.address(),
-        (clients::say_hello_in_tls11, "TLSTooOld"),
-    );
-    stage.add("mute-client", "TLS", tls.address(), (clients::ask, "ClientSilent"));
+    setup.add("old-client", TERMINATE, tls.address(), (clients::tls11, "TLSTooOld"));
+    setup.add("mute-client", "TLS", tls.address(), (clients::ask, "ClientSilent"));
     let hurry = json!({"timeout": {"tls": {"handshakeTimeout": "1s"}}});
     cluster
         .api(0)
         .apply(&manifest::client_traffic_policy("diagnosis", "mute-client", hurry));
-    // OpenSSL ends plain text without a word; rustls, which reads what clients of a listener say, answers with an alert.
-    let plain_client = stage.scenes.iter().find(|scene| scene.name == "plain-client");
+    // OpenSSL closes silently on plaintext, so the endpoint is another listener, where rustls sends an alert.
+    let plain_client = setup.cases.iter().find(|case| case.name == "plain-client");
     let listener = plain_client.expect("it was added").port;
     let answering = cluster.listener(2, listener);
-    stage.add(
+    setup.add(
         "plain-to-tls",
         "TCP",
         answering,
-        (clients::speak, "PlaintextToTLSEndpoint"),
+        (clients::plaintext, "PlaintextToTLSEndpoint"),
     );
-    certify(&cluster, &certificate);
-    configure(&cluster, &stage.scenes);
-    play(&cluster, &kubectl, &stage.scenes);
+    apply_certificate(&cluster, &certificate);
+    configure(&cluster, &setup.cases);
+    assert_diagnosed(&cluster, &kubectl, &setup.cases);
 }
 
 #[test]
-fn tls_that_a_node_cannot_speak_with_an_endpoint_is_explained() {
+fn upstream_handshake_failure_is_diagnosed() {
     let (cluster, kubectl) = start();
     let host = cluster.addresses().endpoint(0);
     let certificate = Certificate::make(cluster.directory(), NAME);
     let port = cluster.addresses().free_port(&[host.into()]);
     let server = TlsServer::start(host, port, &certificate);
-    let mut stage = Stage::of(&cluster);
-    let trouble = (clients::say_hello as clients::Round, "EndpointHandshakeFailed");
-    stage.add("distrusted", TERMINATE, server.address(), trouble);
+    let mut setup = Cases::of(&cluster);
+    let trouble = (clients::tls as clients::Round, "EndpointHandshakeFailed");
+    setup.add("distrusted", TERMINATE, server.address(), trouble);
     let api = cluster.api(0);
-    certify(&cluster, &certificate);
-    configure(&cluster, &stage.scenes);
+    apply_certificate(&cluster, &certificate);
+    configure(&cluster, &setup.cases);
     for object in manifest::service_with("distrusted", port, &[server.address()]) {
         api.apply(&object);
     }
-    // Nobody whom the machine trusts has signed that certificate.
+    // The system's CAs did not sign this certificate.
     api.apply(&json!({
         "apiVersion": "gateway.networking.k8s.io/v1", "kind": "BackendTLSPolicy",
         "metadata": {"name": "distrusted", "namespace": manifest::NAMESPACE},
@@ -115,8 +110,8 @@ fn tls_that_a_node_cannot_speak_with_an_endpoint_is_explained() {
             "validation": {"wellKnownCACertificates": "System", "hostname": NAME},
         },
     }));
-    let mut route = stage.scenes[0].route();
+    let mut route = setup.cases[0].route();
     route["spec"]["rules"][0]["backendRefs"] = json!([{"name": "distrusted", "port": port}]);
     api.apply(&route);
-    play(&cluster, &kubectl, &stage.scenes);
+    assert_diagnosed(&cluster, &kubectl, &setup.cases);
 }

@@ -1,8 +1,7 @@
-//! When all sessions have ended, a node has the memory and the descriptors that it had before the first, whatever has happened; and
-//! it never had more descriptors than many systems give a process.
+//! No leaks: after all sessions have ended, a node's memory and file descriptors are back at their baseline. Their peak
+//! stays below a common file descriptor limit.
 //!
-//! Source: docs/correctness.md, a session is two sockets at most, and a peak gives back what it took; what a fault leaves behind would
-//! be seen here.
+//! A session has at most two sockets, and no fault may leak any (docs/correctness.md).
 
 use std::time::{Duration, Instant};
 
@@ -10,111 +9,112 @@ use serde_json::Value;
 
 use crate::{Cluster, http, manifest, samples, wait};
 
-/// What a process may have where nobody has raised the limit of the system.
+/// A common file descriptor limit.
 const DESCRIPTORS: f64 = 20_000.0;
 
-/// Descriptors beside those of sessions that may come and go: connections of peers, of the API, pipes of transfers.
+/// The allowance for peer connections, API connections and splice pipes.
 const OTHER_DESCRIPTORS: f64 = 256.0;
 
-/// Memory beside that of sessions that may have come: the store's cache, buffers that threads keep, and where [`fill_history`] has not
-/// been first, changes that are kept for watches. Seventy bytes that each of a million connections had left would be more.
+/// The allowance for the store's cache, per-thread buffers and, without [`fill_history`], the watch history. A leak of
+/// 70 bytes per connection exceeds it after a million connections.
 const OTHER_MEBIBYTES: f64 = 64.0;
 
-/// As many changes as a node keeps for watches. Their objects have more than the 16 MiB that it keeps of them.
+/// The capacity of the watch history. Together these objects also exceed its limit of 16 MiB.
 const CHANGES_KEPT: usize = 16_384;
 const CHANGE_BYTES: usize = 1024;
 
-/// Changes that are made at one moment.
-const TOGETHER: usize = 256;
+/// Objects per ChangeSet.
+const BATCH: usize = 256;
 
 const MEBIBYTE: f64 = 1024.0 * 1024.0;
 
-/// What one node has at a moment.
+/// A sample of one node's resource usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Usage {
     sessions: f64,
     descriptors: f64,
     mebibytes: f64,
-    /// When its process began, as seconds since 1970.
+    /// The process start time, in Unix seconds.
     began_s: f64,
 }
 
-/// What each node had before the first session, and the most it has had since.
+/// Each node's baseline and peak usage.
 #[derive(Clone, Debug)]
 pub struct Bounds {
-    first: Vec<Usage>,
-    most: Vec<Usage>,
+    baseline: Vec<Usage>,
+    peak: Vec<Usage>,
 }
 
-/// What the end has shown, for people: figures of each node, and what is too much.
+/// The result of the leak check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rest {
-    /// Of each node, before, at the peak, after.
+pub struct LeakCheck {
+    /// Each node's baseline, peak and final usage.
     pub figures: Vec<String>,
-    /// What is left of sessions that have ended.
-    pub broken: Vec<String>,
+    /// The leaks and exceeded limits.
+    pub violations: Vec<String>,
 }
 
-/// Lets every node keep as many changes for watches as it ever will: memory does not grow by them afterwards.
+/// Fills every node's watch history, so that it adds no memory afterwards.
 pub fn fill_history(cluster: &Cluster) {
     let api = cluster.api(0);
-    for round in 0..CHANGES_KEPT / TOGETHER {
+    for round in 0..CHANGES_KEPT / BATCH {
         let value = format!("{round:0>CHANGE_BYTES$}");
-        let objects = (0..TOGETHER).map(|number| manifest::config_map(&format!("history-{number}"), &value));
+        let objects = (0..BATCH).map(|number| manifest::config_map(&format!("history-{number}"), &value));
         api.apply_together(&objects.collect::<Vec<Value>>());
     }
 }
 
 impl Bounds {
-    /// As things are before the first session.
+    /// Samples the baseline, before the first session.
     pub fn begin(cluster: &Cluster) -> Bounds {
-        let first: Vec<Usage> = (0..cluster.size())
-            .map(|node| wait::until("a node tells its figures", || Usage::of(cluster, node)))
+        let baseline: Vec<Usage> = (0..cluster.size())
+            .map(|node| wait::until("a node serves its metrics", || Usage::of(cluster, node)))
             .collect();
         Bounds {
-            most: first.clone(),
-            first,
+            peak: baseline.clone(),
+            baseline,
         }
     }
 
-    /// Takes note of what each node has now; `silent` is one that is not asked, since it may stand still.
-    pub fn look(&mut self, cluster: &Cluster, silent: Option<usize>) {
-        let asked = self.most.iter_mut().enumerate();
-        for (node, most) in asked.filter(|(node, _)| Some(*node) != silent) {
+    /// Updates the peaks. Skips the node `silent`, which may be frozen.
+    pub fn sample_peaks(&mut self, cluster: &Cluster, silent: Option<usize>) {
+        let asked = self.peak.iter_mut().enumerate();
+        for (node, peak) in asked.filter(|(node, _)| Some(*node) != silent) {
             if let Ok(now) = Usage::of(cluster, node) {
-                *most = most.highest(now);
+                *peak = peak.highest(now);
             }
         }
     }
 
-    /// Judges the end, for which each node has so long.
-    pub fn judge(&self, cluster: &Cluster, patience: Duration) -> Rest {
-        let mut rest = Rest::default();
-        for (node, (first, most)) in self.first.iter().zip(&self.most).enumerate() {
+    /// Waits up to `timeout` for each node to return to its baseline.
+    pub fn check(&self, cluster: &Cluster, timeout: Duration) -> LeakCheck {
+        let mut rest = LeakCheck::default();
+        for (node, (baseline, peak)) in self.baseline.iter().zip(&self.peak).enumerate() {
             let begun = Instant::now();
             let (last, found) = loop {
-                let last = wait::until("a node tells its figures", || Usage::of(cluster, node));
-                let found = first.explain(last);
-                if found.is_ok() || begun.elapsed() > patience {
+                let last = wait::until("a node serves its metrics", || Usage::of(cluster, node));
+                let found = baseline.check_final(last);
+                if found.is_ok() || begun.elapsed() > timeout {
                     break (last, found);
                 }
                 wait::pause();
             };
-            let most = most.highest(last);
+            let peak = peak.highest(last);
             let name = &cluster.node(node).name;
-            // Told to the second: it is reckoned from the machine's clock.
-            let process = if (first.began_s - last.began_s).abs() < 1.0 {
+            // The start time is derived from the wall clock, so it is exact only to a second.
+            let process = if (baseline.began_s - last.began_s).abs() < 1.0 {
                 "the same process"
             } else {
                 "another process"
             };
             rest.figures.push(format!(
-                "{name}: {first} before; {most} at the most; {last} after, {process}"
+                "{name}: {baseline} before; {peak} at the peak; {last} after, {process}"
             ));
-            rest.broken.extend(found.err().map(|left| format!("{name}: {left}")));
-            if most.descriptors > DESCRIPTORS {
-                rest.broken
-                    .push(format!("{name}: {} descriptors at the most", most.descriptors));
+            rest.violations
+                .extend(found.err().map(|left| format!("{name}: {left}")));
+            if peak.descriptors > DESCRIPTORS {
+                rest.violations
+                    .push(format!("{name}: a peak of {} file descriptors", peak.descriptors));
             }
         }
         rest
@@ -143,18 +143,17 @@ impl Usage {
         }
     }
 
-    /// Judges the end by the beginning.
-    ///
-    /// # Errors
-    /// There is more than may come beside sessions.
-    fn explain(self, last: Usage) -> Result<(), String> {
+    /// Checks the final usage against this baseline and the allowances.
+    fn check_final(self, last: Usage) -> Result<(), String> {
         let is_kept = last.sessions == 0.0
             && last.descriptors <= self.descriptors + OTHER_DESCRIPTORS
             && last.mebibytes <= self.mebibytes + OTHER_MEBIBYTES;
         if is_kept {
             Ok(())
         } else {
-            Err(format!("nobody has a session, and there are {last}; {self} at first"))
+            Err(format!(
+                "after all clients closed, there are {last}; the baseline is {self}"
+            ))
         }
     }
 }
@@ -174,33 +173,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_sessions_leave_behind_is_found() {
-        let first = Usage {
+    fn leaks_are_reported() {
+        let baseline = Usage {
             sessions: 0.0,
             descriptors: 100.0,
             mebibytes: 40.0,
             began_s: 1.0,
         };
         assert_eq!(
-            first.explain(Usage {
+            baseline.check_final(Usage {
                 descriptors: 300.0,
                 mebibytes: 90.0,
-                ..first
+                ..baseline
             }),
             Ok(())
         );
         for left in [
-            Usage { sessions: 1.0, ..first },
+            Usage {
+                sessions: 1.0,
+                ..baseline
+            },
             Usage {
                 descriptors: 400.0,
-                ..first
+                ..baseline
             },
             Usage {
                 mebibytes: 140.0,
-                ..first
+                ..baseline
             },
         ] {
-            first.explain(left).expect_err("it is left by somebody");
+            baseline.check_final(left).expect_err("a leak");
         }
     }
 }

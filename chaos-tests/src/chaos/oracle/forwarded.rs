@@ -1,7 +1,7 @@
 //! No forwarded TCP connection is lost, whatever happens to the nodes or to the set of endpoints.
 //!
-//! The same NAT connections stay open for the whole run, through the floating addresses of [`owners`]. No schedule stops all nodes at
-//! once or closes a TCP connection, so no loss is excused.
+//! The same NAT connections stay open for the whole run, through the floating addresses of [`owners`]. No schedule
+//! stops all nodes at once or closes a TCP connection, so no loss is excused.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -45,7 +45,7 @@ struct Connection {
     stream: TcpStream,
 }
 
-/// The address of their client.
+/// The source address of the forwarded connections.
 pub(in crate::chaos) fn client(cluster: &Cluster) -> IpAddr {
     cluster.addresses().client(CLIENT).into()
 }
@@ -105,10 +105,10 @@ impl Forwarded {
         });
     }
 
-    /// Sends a line through each connection and expects it back within `patience`. Describes and drops those that fail.
+    /// Sends a line through each connection and expects it back within `timeout`. Describes and drops those that fail.
     ///
     /// They share one deadline, because a node drops the packets of an unknown flow without a reset.
-    pub(in crate::chaos) fn probe(&mut self, patience: Duration) -> Vec<String> {
+    pub(in crate::chaos) fn probe(&mut self, timeout: Duration) -> Vec<String> {
         self.probes += 1;
         let line = format!("probe {}\n", self.probes);
         let mut lost = Vec::new();
@@ -116,7 +116,7 @@ impl Forwarded {
             |name: &str, result: io::Result<()>| result.map_err(|error| lost.push(format!("{name}: {error}"))).is_ok();
         self.open
             .retain_mut(|open| survives(&open.name, open.stream.write_all(line.as_bytes())));
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         self.open
             .retain_mut(|open| survives(&open.name, receive(&mut open.stream, &line, deadline)));
         lost

@@ -1,10 +1,8 @@
-//! The API is linearizable for each object: every answer is one that a single machine could have given, which does one thing at a
-//! time, each at some moment between its request and its answer.
+//! The API is linearizable for each object (docs/correctness.md).
 //!
-//! Source: docs/correctness.md, reads are linearizable and writes are agreed. Objects are made, replaced and removed, each time on
-//! condition that they are as they were read, and no value comes twice. The search for an order is that of Wing and Gong with Lowe's
-//! memory of what was tried, by the crate `todc-utils`. It is made for each span between two rests: nobody asks for anything then, so
-//! that what was read at a rest ends one history and begins the next.
+//! Objects are created, replaced and deleted by compare-and-set, and no value repeats. The checker is Wing and Gong's
+//! search with Lowe's memoization, from `todc-utils`. The history is split at checkpoints, where no request is in
+//! flight: the value read there ends one segment and starts the next.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -17,11 +15,11 @@ use super::writes::Written;
 /// The value of an object; `None` while there is no such object.
 pub type Content = Option<u64>;
 
-/// Something that was asked for, with its answer.
+/// An operation with its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Deed {
+enum Operation {
     Read(Content),
-    /// If it is `from`, let it be `to`.
+    /// A compare-and-set.
     Change {
         from: Content,
         to: Content,
@@ -29,143 +27,146 @@ enum Deed {
     },
 }
 
-/// What is asked of one object between two rests.
+/// One object's history between two checkpoints.
 #[derive(Debug, Default)]
-struct Span {
-    /// In the order of requests and answers, each with the number of its request.
-    actions: Vec<(usize, Action<Deed>)>,
+struct Segment {
+    /// Calls and responses in real-time order, with their request numbers.
+    actions: Vec<(usize, Action<Operation>)>,
     requests: usize,
-    /// Requests without an answer: what they ask for may happen later, or never.
-    open: Vec<(usize, Deed)>,
-    /// Requests below this number are of the span before.
+    /// Requests without a response, which may take effect later or never.
+    open: Vec<(usize, Operation)>,
+    /// Requests below this number were carried over from the previous segment.
     carried: usize,
 }
 
-/// Everything that was asked of some objects.
+/// The histories of a set of objects.
 #[derive(Debug)]
 pub struct Objects {
-    spans: Mutex<Vec<Span>>,
+    segments: Mutex<Vec<Segment>>,
 }
 
-/// A request that is under way.
+/// A request in flight.
 #[derive(Debug)]
-#[must_use = "a request is answered, or nobody knows"]
+#[must_use = "a request needs a result, or must be discarded"]
 pub struct Request {
     object: usize,
     number: usize,
 }
 
 impl Objects {
-    /// Of so many objects, none of which is there.
+    /// Creates the histories of `count` objects that do not exist yet.
     pub fn new(count: usize) -> Objects {
         Objects {
-            spans: Mutex::new((0..count).map(|_| Span::default().next(None)).collect()),
+            segments: Mutex::new((0..count).map(|_| Segment::default().next(None)).collect()),
         }
     }
 
-    /// Somebody begins to ask for something.
+    /// Records the start of a request.
     pub fn begin(&self, object: usize) -> Request {
-        self.with(object, |span| Request {
+        self.with(object, |segment| Request {
             object,
-            number: span.call(),
+            number: segment.call(),
         })
     }
 
-    /// A read was answered.
+    /// Records the result of a read.
     pub fn read(&self, request: &Request, content: Content) {
-        self.with(request.object, |span| span.answer(request.number, Deed::Read(content)));
+        self.with(request.object, |segment| {
+            segment.answer(request.number, Operation::Read(content))
+        });
     }
 
-    /// A change had this outcome.
+    /// Records the result of a compare-and-set.
     pub fn changed(&self, request: &Request, (from, to): (Content, Content), written: Written) {
-        let deed = Deed::Change { from, to, written };
-        self.with(request.object, |span| match written {
-            Written::Acknowledged | Written::Refused => span.answer(request.number, deed),
-            Written::Unknown => span.open.push((request.number, deed)),
+        let operation = Operation::Change { from, to, written };
+        self.with(request.object, |segment| match written {
+            Written::Acknowledged | Written::Refused => segment.answer(request.number, operation),
+            Written::Unknown => segment.open.push((request.number, operation)),
         });
     }
 
-    /// Nothing came of a read, or a change was not even tried.
-    pub fn gave_up(&self, request: &Request) {
-        self.with(request.object, |span| {
-            span.actions.retain(|(number, _)| *number != request.number);
+    /// Discards a failed read, or a write that was never proposed.
+    pub fn discard(&self, request: &Request) {
+        self.with(request.object, |segment| {
+            segment.actions.retain(|(number, _)| *number != request.number);
         });
     }
 
-    /// Ends a span, at a rest at which the objects have these contents, and begins the next.
+    /// Checks and ends the current segments, given the objects' values at a checkpoint.
     ///
     /// # Errors
-    /// The answers about an object fit no order; the first such object is named.
-    pub fn rest(&self, contents: &[Content]) -> Result<(), String> {
-        let mut spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut broken = Ok(());
-        for (object, (span, content)) in spans.iter_mut().zip(contents).enumerate() {
-            let number = span.call();
-            span.answer(number, Deed::Read(*content));
-            let next = span.next(*content);
-            let actions = span.actions.clone();
-            if !std::mem::replace(span, next).fits_an_order() && broken.is_ok() {
-                broken = Err(format!("object {object}: no order fits these answers: {actions:?}"));
+    /// Names the first object whose history is not linearizable.
+    pub fn checkpoint(&self, contents: &[Content]) -> Result<(), String> {
+        let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut violations = Ok(());
+        for (object, (segment, content)) in segments.iter_mut().zip(contents).enumerate() {
+            let number = segment.call();
+            segment.answer(number, Operation::Read(*content));
+            let next = segment.next(*content);
+            let actions = segment.actions.clone();
+            if !std::mem::replace(segment, next).is_linearizable() && violations.is_ok() {
+                violations = Err(format!("object {object} is not linearizable: {actions:?}"));
             }
         }
-        broken
+        violations
     }
 
-    fn with<T>(&self, object: usize, work: impl FnOnce(&mut Span) -> T) -> T {
-        let mut spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
-        work(&mut spans[object])
+    fn with<T>(&self, object: usize, work: impl FnOnce(&mut Segment) -> T) -> T {
+        let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
+        work(&mut segments[object])
     }
 }
 
-impl Span {
+impl Segment {
     fn call(&mut self) -> usize {
         let number = self.requests;
         self.requests += 1;
-        // What is asked for is looked up in the answer.
-        self.actions.push((number, Action::Call(Deed::Read(None))));
+        // A placeholder: the checker takes the operation from the response.
+        self.actions.push((number, Action::Call(Operation::Read(None))));
         number
     }
 
-    fn answer(&mut self, number: usize, deed: Deed) {
-        self.actions.push((number, Action::Response(deed)));
+    fn answer(&mut self, number: usize, operation: Operation) {
+        self.actions.push((number, Action::Response(operation)));
     }
 
-    /// The span after a rest. What had no answer may still happen in it, but in none after that: its node has long been healed.
-    fn next(&self, content: Content) -> Span {
-        let mut next = Span::default();
+    /// The segment after a checkpoint. An unanswered request may still take effect in it, but no later, because its
+    /// node has been healed by then.
+    fn next(&self, content: Content) -> Segment {
+        let mut next = Segment::default();
         let number = next.call();
-        next.answer(number, Deed::Read(content));
-        for (_, deed) in self.open.iter().filter(|(number, _)| *number >= self.carried) {
+        next.answer(number, Operation::Read(content));
+        for (_, operation) in self.open.iter().filter(|(number, _)| *number >= self.carried) {
             let number = next.call();
-            next.open.push((number, *deed));
+            next.open.push((number, *operation));
         }
         next.carried = next.requests;
         next
     }
 
-    fn fits_an_order(mut self) -> bool {
-        for (number, deed) in std::mem::take(&mut self.open) {
-            self.answer(number, deed);
+    fn is_linearizable(mut self) -> bool {
+        for (number, operation) in std::mem::take(&mut self.open) {
+            self.answer(number, operation);
         }
         WGLChecker::<Object>::is_linearizable(History::from_actions(self.actions))
     }
 }
 
-/// One object as a single machine would keep it; `None` until the first read.
+/// The sequential specification of an object; the state is `None` until the first read.
 struct Object;
 
 impl Specification for Object {
     type State = Option<Content>;
-    type Operation = Deed;
+    type Operation = Operation;
 
     fn init() -> Self::State {
         None
     }
 
-    fn apply(deed: &Deed, state: &Self::State) -> (bool, Self::State) {
-        match *deed {
-            Deed::Read(content) => (state.is_none_or(|is| is == content), Some(content)),
-            Deed::Change { from, to, written } => {
+    fn apply(operation: &Operation, state: &Self::State) -> (bool, Self::State) {
+        match *operation {
+            Operation::Read(content) => (state.is_none_or(|is| is == content), Some(content)),
+            Operation::Change { from, to, written } => {
                 let fits = *state == Some(from);
                 let after = if fits { Some(to) } else { *state };
                 match written {
@@ -185,7 +186,7 @@ mod tests {
     const MAKE: (Content, Content) = (None, Some(1));
     const REPLACE: (Content, Content) = (Some(1), Some(2));
 
-    /// An object that was made, and is replaced while somebody else reads it twice, one after the other.
+    /// A history with two sequential reads that are concurrent with a replace.
     fn replaced_while_read(reads: [u64; 2], written: Written) -> Objects {
         let objects = Objects::new(1);
         objects.changed(&objects.begin(0), MAKE, Written::Acknowledged);
@@ -198,42 +199,44 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_at_once_has_any_order_that_fits() {
+    fn concurrent_reads_may_see_either_value() {
         for reads in [[1, 1], [1, 2], [2, 2]] {
             let objects = replaced_while_read(reads, Written::Acknowledged);
-            assert_eq!(objects.rest(&[Some(2)]), Ok(()), "{reads:?}");
+            assert_eq!(objects.checkpoint(&[Some(2)]), Ok(()), "{reads:?}");
         }
     }
 
     #[test]
     fn a_stale_read_is_found() {
         let objects = replaced_while_read([2, 1], Written::Acknowledged);
-        objects.rest(&[Some(2)]).expect_err("what was seen is not unseen");
+        objects.checkpoint(&[Some(2)]).expect_err("a read went back in time");
         let objects = replaced_while_read([1, 1], Written::Acknowledged);
         objects.read(&objects.begin(0), Some(1));
-        objects.rest(&[Some(2)]).expect_err("an acknowledged write is missed");
+        objects
+            .checkpoint(&[Some(2)])
+            .expect_err("an acknowledged write is missed");
     }
 
     #[test]
-    fn a_lost_write_and_a_refusal_without_a_reason_are_found() {
+    fn lost_write_and_false_conflict_are_caught() {
         let objects = replaced_while_read([1, 1], Written::Acknowledged);
-        objects.rest(&[Some(1)]).expect_err("it is lost");
+        objects.checkpoint(&[Some(1)]).expect_err("the write is lost");
         let objects = replaced_while_read([1, 1], Written::Refused);
-        objects.rest(&[Some(1)]).expect_err("nobody else had changed it");
+        objects.checkpoint(&[Some(1)]).expect_err("there was no conflict");
     }
 
     #[test]
-    fn what_had_no_answer_happens_once_or_never() {
+    fn unanswered_write_applies_at_most_once() {
         for end in [1, 2] {
             let objects = replaced_while_read([1, 1], Written::Unknown);
-            assert_eq!(objects.rest(&[Some(end)]), Ok(()), "{end}");
+            assert_eq!(objects.checkpoint(&[Some(end)]), Ok(()), "{end}");
         }
-        let late = |rests: usize| {
+        let late = |checkpoints: usize| {
             let objects = replaced_while_read([1, 1], Written::Unknown);
-            (0..rests).for_each(|_| assert_eq!(objects.rest(&[Some(1)]), Ok(())));
-            objects.rest(&[Some(2)])
+            (0..checkpoints).for_each(|_| assert_eq!(objects.checkpoint(&[Some(1)]), Ok(())));
+            objects.checkpoint(&[Some(2)])
         };
         assert_eq!(late(1), Ok(()));
-        late(2).expect_err("nobody has asked for it for long");
+        late(2).expect_err("the request is two segments old");
     }
 }

@@ -28,7 +28,7 @@ pub(in crate::chaos) fn set_up(cluster: &Cluster) {
 ///
 /// # Errors
 /// At the deadline an address has two owners, or none.
-pub(in crate::chaos) fn judge(cluster: &Cluster, deadline: Duration) -> Result<(), String> {
+pub(in crate::chaos) fn check(cluster: &Cluster, deadline: Duration) -> Result<(), String> {
     let (began, boxes) = (Instant::now(), cluster.boxes());
     for address in addresses(cluster) {
         loop {

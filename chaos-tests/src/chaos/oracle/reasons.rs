@@ -1,8 +1,7 @@
-//! No session ends without a reason of the closed list, and a cause that the run knows of.
+//! The schedule explains every close reason in the access logs (docs/correctness.md).
 //!
-//! Source: docs/correctness.md, every close has a reason from one closed enum. Each node writes a line with it for every session that
-//! has ended. What a reason needs for a cause is in `Causes::explain`; one that is not there has none in any schedule: endpoints
-//! live, nothing is limited, and nobody is silent for an hour.
+//! `Causes::explain` has the cause that each reason requires. No schedule explains any other reason: endpoints stay up,
+//! no limit is set, and no session is idle for an hour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -14,39 +13,39 @@ use serde::Deserialize;
 
 use crate::{Cluster, wait};
 
-/// What has been done that ends sessions.
+/// The run's actions that can end sessions.
 #[derive(Clone, Debug, Default)]
 pub struct Causes {
-    /// Endpoints that are not in the set, or were not for a while.
+    /// Endpoints that have been out of the pool.
     pub removed: BTreeSet<SocketAddr>,
     /// Endpoints that were drained past a deadline.
     pub drained: BTreeSet<SocketAddr>,
-    /// Clients whose sessions were closed by hand, each with the node.
+    /// Node and client of the sessions that were deleted through the API.
     pub closed: BTreeSet<(usize, IpAddr)>,
-    /// Nodes that were told to end.
+    /// Nodes that got SIGTERM.
     pub stopped: BTreeSet<usize>,
-    /// The listeners of the flows are gone.
+    /// The UDP listeners have been deleted.
     pub is_over: bool,
     /// The client of the forwarded connections, which only it may end.
     pub forwarded_client: Option<IpAddr>,
 }
 
-/// Reads the lines of all nodes, and judges them.
+/// Checks the access logs of all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Reasons {
-    /// What is known by now.
+    /// The causes so far.
     pub causes: Causes,
     /// Sessions that ended, by reason.
     pub ended: BTreeMap<String, u64>,
     /// Sessions that ended without a cause.
     pub without_cause: u64,
-    /// Of those, the first of each protocol and reason, for people.
+    /// The first unexplained line for each protocol and reason.
     pub examples: BTreeMap<[String; 2], String>,
     /// Proxied TCP sessions that ended, by node.
     streams: BTreeMap<usize, usize>,
 }
 
-/// One line, as far as it matters here.
+/// The relevant fields of an access log line.
 #[derive(Clone, Debug, Deserialize)]
 struct Line {
     protocol: String,
@@ -60,12 +59,12 @@ impl Causes {
         self.forwarded_client == Some(line.client.ip())
     }
 
-    /// Says whether a session may have ended so.
+    /// Whether a known cause explains this close reason.
     fn explain(&self, node: usize, line: &Line) -> bool {
         let is_in =
             |endpoints: &BTreeSet<SocketAddr>| line.endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint));
         match (line.reason.as_str(), line.protocol.as_str()) {
-            // Clients end theirs in order, or let them fall.
+            // Clients may close or reset at any time.
             ("client_fin" | "client_rst", "tcp") => true,
             _ if self.is_forwarded(line) => false,
             ("endpoint_gone", "udp") => is_in(&self.removed) || is_in(&self.drained),
@@ -79,9 +78,9 @@ impl Causes {
 }
 
 impl Reasons {
-    /// Judges what every node has written since the last time; each of them must run.
+    /// Checks the new lines of every access log. All nodes must be running.
     pub fn read(&mut self, cluster: &Cluster) {
-        // A log that is moved away is begun anew within a second, and then the old one is whole.
+        // A node reopens a renamed log within a second; the old file is complete then.
         let nodes = (0..cluster.size()).map(|node| (node, cluster.access_log(node)));
         let moved: Vec<_> = nodes
             .filter(|(_, path)| match std::fs::rename(path, path.with_extension("old")) {
@@ -91,17 +90,17 @@ impl Reasons {
             })
             .collect();
         for (node, path) in moved {
-            wait::until("the access log is begun anew", || {
+            wait::until("the access log is reopened", || {
                 path.exists().then_some(()).ok_or_else(|| path.display().to_string())
             });
             self.read_file(node, &path.with_extension("old"));
         }
     }
 
-    /// Waits until every one of so many TCP sessions that a node had has its line.
+    /// Waits until a node has logged exactly `wanted` TCP sessions.
     ///
     /// # Errors
-    /// There are more, or fewer.
+    /// It logged more, or fewer by the deadline.
     pub fn count_streams(&mut self, cluster: &Cluster, node: usize, wanted: usize) -> Result<(), String> {
         let begun = std::time::Instant::now();
         loop {
@@ -112,9 +111,7 @@ impl Reasons {
             }
             if found > wanted || begun.elapsed() > wait::DEADLINE {
                 let name = &cluster.node(node).name;
-                return Err(format!(
-                    "{name} has had {wanted} TCP sessions, and says of {found} why they ended"
-                ));
+                return Err(format!("{name} had {wanted} TCP sessions, and logged {found}"));
             }
         }
     }
@@ -123,11 +120,11 @@ impl Reasons {
         let file = File::open(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         for text in BufReader::new(file).lines() {
             let text = text.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-            self.judge(node, &text);
+            self.check(node, &text);
         }
     }
 
-    fn judge(&mut self, node: usize, text: &str) {
+    fn check(&mut self, node: usize, text: &str) {
         let line: Result<Line, _> = serde_json::from_str(text);
         let is_explained = line.as_ref().is_ok_and(|line| self.causes.explain(node, line));
         let is_forwarded = line.as_ref().is_ok_and(|line| self.causes.is_forwarded(line));
@@ -155,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_needs_its_cause() {
+    fn close_reason_requires_its_cause() {
         let client = "192.0.2.9".parse().expect("an address");
         let endpoint = "192.0.2.7:53".parse().expect("an address");
         let causes = Causes {
@@ -172,7 +169,7 @@ mod tests {
                     causes: causes.clone(),
                     ..Reasons::default()
                 };
-                reasons.judge(node, &line("udp", reason));
+                reasons.check(node, &line("udp", reason));
                 reasons.without_cause
             };
             assert_eq!(found(&causes, 0), 0, "{reason}");
@@ -181,20 +178,20 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_does_not_explain_the_end_of_a_forwarded_connection() {
+    fn shutdown_does_not_excuse_forwarded_close() {
         let mut reasons = Reasons::default();
         reasons.causes.stopped.insert(0);
         reasons.causes.forwarded_client = "192.0.2.9".parse().ok();
-        reasons.judge(0, &line("tcp", "client_rst"));
+        reasons.check(0, &line("tcp", "client_rst"));
         assert_eq!(reasons.without_cause, 0);
-        reasons.judge(0, &line("tcp", "node_shutdown"));
+        reasons.check(0, &line("tcp", "node_shutdown"));
         assert_eq!((reasons.without_cause, reasons.streams.len()), (1, 0));
     }
 
     #[test]
-    fn what_no_schedule_does_is_found_and_so_is_a_line_without_a_reason() {
+    fn unexpected_and_missing_reasons_are_caught() {
         let mut reasons = Reasons::default();
-        reasons.judge(0, &line("tcp", "client_fin"));
+        reasons.check(0, &line("tcp", "client_fin"));
         assert_eq!(reasons.without_cause, 0);
         for text in [
             line("tcp", "overload"),
@@ -202,7 +199,7 @@ mod tests {
             line("tcp", "tired"),
             line("tcp", "client_fin").replace("reason", "motive"),
         ] {
-            reasons.judge(0, &text);
+            reasons.check(0, &text);
         }
         assert_eq!(
             (reasons.without_cause, reasons.examples.len()),

@@ -1,6 +1,4 @@
-//! A TCP session lives as long as the process of the node that relays it, whatever becomes of the set of endpoints.
-//!
-//! Source: docs/sessions.md, the row of existing TCP sessions: they outlive the removal of their endpoint from the set.
+//! A proxied TCP session lives as long as its node's process, even if its endpoint leaves the pool (docs/sessions.md).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,18 +6,18 @@ use std::net::SocketAddr;
 
 use crate::traffic::{Origin, Session};
 
-/// Sessions that are opened, or asked, before the first of them has to answer.
-const TOGETHER: usize = 64;
+/// Sessions that are opened or probed concurrently.
+const BATCH: usize = 64;
 
-/// Sessions of the clients of one node.
+/// The long-lived sessions of one node's clients.
 #[derive(Debug)]
-pub struct Relayed {
+pub struct HeldSessions {
     home: SocketAddr,
     from: Origin,
     wanted: usize,
     open: Vec<Open>,
-    is_away: bool,
-    /// How many were ever opened, by listener.
+    has_failed_over: bool,
+    /// Sessions opened so far, by listener.
     opened: BTreeMap<SocketAddr, usize>,
 }
 
@@ -29,54 +27,54 @@ struct Open {
     session: Session,
 }
 
-impl Relayed {
-    /// Of clients that will open `wanted` sessions through a node's listener.
-    pub fn new(listener: SocketAddr, from: &Origin, wanted: usize) -> Relayed {
-        Relayed {
+impl HeldSessions {
+    /// Prepares `wanted` sessions through a node's listener.
+    pub fn new(listener: SocketAddr, from: &Origin, wanted: usize) -> HeldSessions {
+        HeldSessions {
             home: listener,
             from: from.clone(),
             wanted,
             open: Vec::new(),
-            is_away: false,
+            has_failed_over: false,
             opened: BTreeMap::new(),
         }
     }
 
-    /// Opens as many as are missing.
+    /// Opens the missing sessions.
     ///
     /// # Errors
-    /// One cannot be opened.
+    /// A connection failed.
     pub fn fill(&mut self) -> Result<(), String> {
         self.open_through(&[self.home])
     }
 
-    /// The node's process has ended, and these with it: opens as many through others, in equal parts.
+    /// Reopens the sessions of a dead node, spread over these listeners.
     ///
     /// # Errors
-    /// One cannot be opened.
-    pub fn go_away(&mut self, through: &[SocketAddr]) -> Result<(), String> {
+    /// A connection failed.
+    pub fn fail_over(&mut self, through: &[SocketAddr]) -> Result<(), String> {
         self.end();
-        self.is_away = true;
+        self.has_failed_over = true;
         self.open_through(through)
     }
 
-    /// Whether they are with other nodes than their own.
-    pub fn is_away(&self) -> bool {
-        self.is_away
+    /// Whether the sessions have failed over to other nodes.
+    pub fn has_failed_over(&self) -> bool {
+        self.has_failed_over
     }
 
-    /// Ends all of them.
+    /// Closes all sessions.
     pub fn end(&mut self) {
         self.open.clear();
-        self.is_away = false;
+        self.has_failed_over = false;
     }
 
-    /// Sends a line through each and reads it back; says which did not live. Those are gone from here on.
+    /// Echoes a line through each session. Describes and drops those that fail.
     pub fn ask(&mut self, line: &str) -> Vec<String> {
         let mut lost = Vec::new();
         let mut left = std::mem::take(&mut self.open).into_iter().peekable();
         while left.peek().is_some() {
-            let asked = left.by_ref().take(TOGETHER).map(|mut open| {
+            let asked = left.by_ref().take(BATCH).map(|mut open| {
                 let sent = open.session.send(line);
                 (open, sent)
             });
@@ -95,14 +93,14 @@ impl Relayed {
         lost
     }
 
-    /// How many were ever opened through a listener.
+    /// The number of sessions opened through a listener so far.
     pub fn opened_through(&self, listener: SocketAddr) -> usize {
         self.opened.get(&listener).copied().unwrap_or_default()
     }
 
     fn open_through(&mut self, listeners: &[SocketAddr]) -> Result<(), String> {
         while self.open.len() < self.wanted {
-            let next = self.open.len()..self.wanted.min(self.open.len() + TOGETHER);
+            let next = self.open.len()..self.wanted.min(self.open.len() + BATCH);
             let places = next.map(|number| listeners[number % listeners.len()]);
             for (through, session) in open_together(places, &self.from) {
                 let session = session.map_err(|error| format!("no session through {through}: {error}"))?;
@@ -114,7 +112,7 @@ impl Relayed {
     }
 }
 
-/// Opens a session through each place, all at the same time: on a busy machine the answer to each takes its while.
+/// Opens the sessions concurrently, because round trips are slow on a busy machine.
 fn open_together(places: impl Iterator<Item = SocketAddr>, from: &Origin) -> Vec<(SocketAddr, io::Result<Session>)> {
     std::thread::scope(|scope| {
         let opening: Vec<_> = places

@@ -1,28 +1,27 @@
-//! Nodes that have applied as much have the same state, to the byte, and share their tables out alike.
+//! Nodes at one log index have byte-identical state, and the same endpoint shares in their tables.
 //!
-//! Source: ARCHITECTURE.md: `apply` is deterministic. A backup is the replicated state as each node has it, with the index it
-//! is of; backups of one index must be equal.
+//! `State::apply` is deterministic, and a backup is a node's replicated state, so backups at one index must be equal.
 
 use serde_json::Value;
 
 use crate::{Cluster, wait};
 
-/// Which endpoint has how many rows of which table, as each node has compiled it.
+/// Lists each endpoint's table rows, as the node compiled them.
 const POOLS: &str = "/apis/guideway.dev/v1alpha1/pools";
 
-/// Says whether all nodes have the same state, once they have applied as much; nobody may be writing.
+/// Compares the nodes' states at one log index. Writers must be paused.
 ///
 /// # Errors
-/// Two have not, and of which index.
+/// Two nodes differ.
 pub fn same_everywhere(cluster: &Cluster) -> Result<(), String> {
     let backups = wait::until("backups of one index from every node", || {
         let backups: Vec<Vec<u8>> = (0..cluster.size())
             .map(|index| {
-                let answer = cluster.api(index).get("/backup").map_err(|error| error.to_string())?;
-                if answer.status == 200 {
-                    Ok(answer.body)
+                let response = cluster.api(index).get("/backup").map_err(|error| error.to_string())?;
+                if response.status == 200 {
+                    Ok(response.body)
                 } else {
-                    Err(answer.text())
+                    Err(response.text())
                 }
             })
             .collect::<Result<_, String>>()?;
@@ -38,7 +37,6 @@ pub fn same_everywhere(cluster: &Cluster) -> Result<(), String> {
     same_tables(cluster)
 }
 
-/// Says whether these backups, one of each node, are the same.
 fn compare(backups: &[Vec<u8>]) -> Result<(), String> {
     match (1..backups.len()).find(|node| backups[*node] != backups[0]) {
         Some(node) => Err(format!("nodes 0 and {node} differ at index {}", index_of(&backups[0]))),
@@ -56,7 +54,7 @@ fn same_tables(cluster: &Cluster) -> Result<(), String> {
     }
 }
 
-/// The second line of a backup says what it is of.
+/// The second line of a backup is its JSON header.
 fn index_of(backup: &[u8]) -> String {
     let header = backup.split(|byte| *byte == b'\n').nth(1).unwrap_or_default();
     let header: Value = serde_json::from_slice(header).unwrap_or_default();
@@ -68,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_byte_is_enough() {
+    fn one_differing_byte_is_caught() {
         let backup = |value: char| format!("guideway\n{{\"index\":7}}\n{value}\n").into_bytes();
         assert_eq!(compare(&[backup('a'), backup('a'), backup('a')]), Ok(()));
         let differ = compare(&[backup('a'), backup('a'), backup('b')]);

@@ -1,26 +1,24 @@
-//! Every acknowledged write is there, once, and no read that began after it misses it.
+//! An acknowledged write is applied exactly once, and no later read misses it (docs/correctness.md).
 //!
-//! Source: docs/correctness.md: writes are acknowledged after a majority has synced them, reads are linearizable. Objects are
-//! counters that writers raise by one through compare-and-set (`resourceVersion`), each through a node of its own. For such an
-//! object linearizability is plain arithmetic: no value is acknowledged twice; a read gives at least the highest value that
-//! was acknowledged before it began; and in the end the value is the number of acknowledged writes plus at most as many as had
-//! no answer.
+//! Writers increment counters by compare-and-set on `resourceVersion`, each through its own node. For a counter,
+//! linearizability reduces to three checks. No value is acknowledged twice. A read returns at least the highest value
+//! acknowledged before it started. The final value is the number of acknowledged writes, plus at most the number of
+//! unanswered ones.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-/// What became of one write.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// It was made.
+    /// Committed.
     Acknowledged,
-    /// It was not made, and will not be.
+    /// Definitely not committed.
     Refused,
-    /// Nobody knows.
+    /// No definite response.
     Unknown,
 }
 
-/// What is known of one counter.
 #[derive(Clone, Debug, Default)]
 struct Counter {
     acknowledged: BTreeSet<u64>,
@@ -29,28 +27,28 @@ struct Counter {
 
 /// All counters, shared by the writers.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub struct CounterHistory {
     counters: Mutex<Vec<Counter>>,
     faults: Mutex<Vec<String>>,
 }
 
-/// What a run comes to.
+/// The result of the write check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Writes {
     /// Writes that were acknowledged.
     pub acknowledged: u64,
     /// Writes without an answer.
     pub unknown: u64,
-    /// Acknowledged writes that are not there.
+    /// Acknowledged writes that are missing.
     pub lost: u64,
-    /// Everything else that is wrong, for people.
+    /// Descriptions of other violations.
     pub faults: Vec<String>,
 }
 
-impl Ledger {
-    /// Of so many counters, all 0.
-    pub fn new(counters: usize) -> Ledger {
-        Ledger {
+impl CounterHistory {
+    /// Creates the history of `counters` counters at 0.
+    pub fn new(counters: usize) -> CounterHistory {
+        CounterHistory {
             counters: Mutex::new(vec![Counter::default(); counters]),
             faults: Mutex::default(),
         }
@@ -60,17 +58,17 @@ impl Ledger {
     pub fn acknowledged(&self) -> u64 {
         let counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
         let all = counters.iter().map(|counter| counter.acknowledged.len()).sum::<usize>();
-        u64::try_from(all).expect("fits")
+        u64::try_from(all).expect("the number fits")
     }
 
-    /// What a read that begins now must give at least.
+    /// The lower bound for a read that starts now.
     pub fn least(&self, counter: usize) -> u64 {
         self.with(counter, |counter| {
             counter.acknowledged.last().copied().unwrap_or_default()
         })
     }
 
-    /// A read that began when [`Ledger::least`] said `least` gave `value`.
+    /// Checks a read against the [`CounterHistory::least`] from before its start.
     pub fn read(&self, counter: usize, least: u64, value: u64) {
         if value < least {
             self.fault(format!(
@@ -79,7 +77,7 @@ impl Ledger {
         }
     }
 
-    /// A write that would make the value `value` had this outcome.
+    /// Records the outcome of a write of `value`.
     pub fn wrote(&self, counter: usize, value: u64, written: Written) {
         match written {
             Written::Acknowledged => {
@@ -92,15 +90,15 @@ impl Ledger {
         }
     }
 
-    /// Judges everything by the values that the counters have in the end.
-    pub fn judge(&self, values: &[u64]) -> Writes {
+    /// Checks the history against the counters' final values.
+    pub fn check(&self, values: &[u64]) -> Writes {
         let counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
         let mut writes = Writes {
             faults: self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             ..Writes::default()
         };
         for (number, (counter, value)) in counters.iter().zip(values).enumerate() {
-            let made = u64::try_from(counter.acknowledged.len()).expect("fits");
+            let made = u64::try_from(counter.acknowledged.len()).expect("the number fits");
             let highest = counter.acknowledged.last().copied().unwrap_or_default();
             writes.acknowledged += made;
             writes.unknown += counter.unknown;
@@ -129,38 +127,42 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    fn ledger(acknowledged: &[u64], unknown: u64) -> Ledger {
-        let ledger = Ledger::new(1);
+    fn history(acknowledged: &[u64], unknown: u64) -> CounterHistory {
+        let history = CounterHistory::new(1);
         acknowledged
             .iter()
-            .for_each(|value| ledger.wrote(0, *value, Written::Acknowledged));
-        (0..unknown).for_each(|_| ledger.wrote(0, 99, Written::Unknown));
-        ledger.wrote(0, 77, Written::Refused);
-        ledger
+            .for_each(|value| history.wrote(0, *value, Written::Acknowledged));
+        (0..unknown).for_each(|_| history.wrote(0, 99, Written::Unknown));
+        history.wrote(0, 77, Written::Refused);
+        history
     }
 
     #[test]
-    fn what_was_acknowledged_must_be_there() {
-        let whole = ledger(&[1, 2, 3], 0).judge(&[3]);
+    fn lost_acknowledged_write_is_caught() {
+        let whole = history(&[1, 2, 3], 0).check(&[3]);
         assert_eq!((whole.acknowledged, whole.lost, whole.faults.len()), (3, 0, 0));
-        assert_eq!(ledger(&[1, 2, 3], 0).judge(&[2]).lost, 1);
-        assert_eq!(ledger(&[1, 3], 1).judge(&[3]).lost, 0, "the unknown one was made");
-    }
-
-    #[test]
-    fn nothing_is_made_twice_or_by_nobody() {
-        assert_eq!(ledger(&[1, 2], 0).judge(&[3]).faults.len(), 1);
-        assert_eq!(ledger(&[1, 1], 0).judge(&[1]).faults.len(), 1);
-    }
-
-    #[test]
-    fn a_read_does_not_go_back() {
-        let ledger = ledger(&[1, 2], 0);
-        let least = ledger.least(0);
-        ledger.read(0, least, 2);
-        ledger.read(0, least, 1);
+        assert_eq!(history(&[1, 2, 3], 0).check(&[2]).lost, 1);
         assert_eq!(
-            ledger.judge(&[2]).faults,
+            history(&[1, 3], 1).check(&[3]).lost,
+            0,
+            "the unanswered write was committed"
+        );
+    }
+
+    #[test]
+    fn duplicate_and_phantom_writes_are_caught() {
+        assert_eq!(history(&[1, 2], 0).check(&[3]).faults.len(), 1);
+        assert_eq!(history(&[1, 1], 0).check(&[1]).faults.len(), 1);
+    }
+
+    #[test]
+    fn stale_counter_read_is_caught() {
+        let history = history(&[1, 2], 0);
+        let least = history.least(0);
+        history.read(0, least, 2);
+        history.read(0, least, 1);
+        assert_eq!(
+            history.check(&[2]).faults,
             ["counter 0: a read gave 1 after 2 was acknowledged"]
         );
     }

@@ -1,4 +1,4 @@
-//! Listeners with their routes and their trouble, and clients that run into it until it is named.
+//! Failure cases: a listener, a route, and clients that fail until the cause is diagnosed.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;
@@ -15,25 +15,25 @@ use super::clients::{Client, Round};
 
 pub(crate) const HEALTHY: &str = "guideway.dev/Healthy";
 pub(crate) const NAME: &str = "shop.example.com";
-/// Protocol of a scene where TLS ends at the node.
+/// The protocol of a case that terminates TLS.
 pub(crate) const TERMINATE: &str = "Terminate";
-/// The certificate that nodes show there.
+/// The Secret of terminating listeners.
 const SECRET: &str = "shop";
 
-/// One listener with its route and its trouble.
-pub(crate) struct Scene {
+/// A listener, its route and the expected diagnosis.
+pub(crate) struct Case {
     pub(crate) name: &'static str,
-    /// Of the listener; `Terminate` for TLS that ends there.
+    /// The listener's protocol, or `Terminate`.
     protocol: &'static str,
     endpoint: SocketAddr,
-    /// What clients do, again and again.
+    /// The client behaviour, which is repeated.
     pub(crate) round: Round,
-    /// What is named.
+    /// The expected condition reason.
     reason: &'static str,
     pub(crate) port: u16,
 }
 
-impl Scene {
+impl Case {
     pub(crate) fn kind(&self) -> &'static str {
         match self.protocol {
             "UDP" => "UDPRoute",
@@ -70,25 +70,25 @@ impl Scene {
     }
 }
 
-/// Clients make rounds of each scene until its cause is named, through node 0; it is named by node 1, and by kubectl. How soon is
-/// printed; what is promised of it is a test of the judgement in `guideway-node`, where time is made up.
+/// Sends each case's traffic through node 0 until node 1 and kubectl show its reason. The detection time is only
+/// printed; the detector's unit tests assert it with a simulated clock.
 #[expect(
     clippy::print_stdout,
     reason = "how long each cause takes is worth knowing, and depends on the machine"
 )]
-pub(crate) fn play(cluster: &Cluster, kubectl: &Kubectl, scenes: &[Scene]) {
+pub(crate) fn assert_diagnosed(cluster: &Cluster, kubectl: &Kubectl, cases: &[Case]) {
     std::thread::scope(|scope| {
-        for (scene, number) in scenes.iter().zip(0_u8..) {
+        for (case, number) in cases.iter().zip(0_u8..) {
             scope.spawn(move || {
-                let client = Client::of(cluster, number, 0, scene.port);
+                let client = Client::of(cluster, number, 0, case.port);
                 let done = AtomicBool::new(false);
-                // Seen less often a cause is not named.
+                // The detector needs three occurrences.
                 let third = OnceLock::new();
                 std::thread::scope(|inner| {
                     let _done = StopOnDrop(&done);
                     inner.spawn(|| {
                         for round in 1_u32.. {
-                            (scene.round)(&client);
+                            (case.round)(&client);
                             if round == 3 {
                                 third.get_or_init(Instant::now);
                             }
@@ -100,21 +100,21 @@ pub(crate) fn play(cluster: &Cluster, kubectl: &Kubectl, scenes: &[Scene]) {
                     });
                     let found = cluster
                         .api(1)
-                        .wait_parent_condition(&scene.route(), HEALTHY, "False", scene.reason);
+                        .wait_parent_condition(&case.route(), HEALTHY, "False", case.reason);
                     let since = match third.get() {
                         Some(third) => format!("{:?} after the third round", third.elapsed()),
                         None => "before the third round was over".to_owned(),
                     };
-                    println!("{}: {} was named {since}", scene.name, scene.reason);
-                    assert!(found.message.len() > 40, "{}: {}", scene.name, found.message);
+                    println!("{}: {} was named {since}", case.name, case.reason);
+                    assert!(found.message.len() > 40, "{}: {}", case.name, found.message);
                 });
             });
         }
     });
-    for scene in scenes {
-        let told = kubectl.must(&["describe", &scene.kind().to_lowercase(), scene.name]);
-        for word in [HEALTHY, scene.reason, "Reason:"] {
-            assert!(told.contains(word), "{}: no {word:?} in:\n{told}", scene.name);
+    for case in cases {
+        let described = kubectl.must(&["describe", &case.kind().to_lowercase(), case.name]);
+        for word in [HEALTHY, case.reason, "Reason:"] {
+            assert!(described.contains(word), "{}: no {word:?} in:\n{described}", case.name);
         }
     }
 }
@@ -123,26 +123,26 @@ pub(crate) fn start() -> (Cluster, Kubectl) {
     start_with(&["data.connect_timeout=\"500ms\""])
 }
 
-/// The same with other keys of every node's configuration.
+/// Starts a cluster with these settings.
 pub(crate) fn start_with(settings: &[&str]) -> (Cluster, Kubectl) {
     let cluster = Cluster::start_with(settings);
     let kubectl = Kubectl::new(cluster.kubeconfig());
     (cluster, kubectl)
 }
 
-pub(crate) fn configure(cluster: &Cluster, scenes: &[Scene]) -> Value {
-    let listeners: Vec<Value> = scenes.iter().map(Scene::listener).collect();
+pub(crate) fn configure(cluster: &Cluster, cases: &[Case]) -> Value {
+    let listeners: Vec<Value> = cases.iter().map(Case::listener).collect();
     let gateway = manifest::gateway_with("diagnosis", Value::from(listeners));
     cluster.api(0).apply(&gateway);
-    for scene in scenes {
-        scene.apply(cluster);
+    for case in cases {
+        case.apply(cluster);
     }
     gateway
 }
 
-/// Gives nodes the certificate that they show where TLS ends at them.
-pub(crate) fn certify(cluster: &Cluster, certificate: &Certificate) {
-    let read = |path| std::fs::read_to_string(path).expect("it was made");
+/// Applies the Secret of terminating listeners.
+pub(crate) fn apply_certificate(cluster: &Cluster, certificate: &Certificate) {
+    let read = |path| std::fs::read_to_string(path).expect("the file exists");
     cluster.api(0).apply(&json!({
         "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
         "metadata": {"name": SECRET, "namespace": manifest::NAMESPACE},
@@ -150,17 +150,17 @@ pub(crate) fn certify(cluster: &Cluster, certificate: &Certificate) {
     }));
 }
 
-/// Makes scenes of one cluster, each with a port of its own.
-pub(crate) struct Stage<'a> {
+/// Collects the cases of one cluster, each on its own port.
+pub(crate) struct Cases<'a> {
     cluster: &'a Cluster,
-    pub(crate) scenes: Vec<Scene>,
+    pub(crate) cases: Vec<Case>,
 }
 
-impl<'a> Stage<'a> {
-    pub(crate) fn of(cluster: &'a Cluster) -> Stage<'a> {
-        Stage {
+impl<'a> Cases<'a> {
+    pub(crate) fn of(cluster: &'a Cluster) -> Cases<'a> {
+        Cases {
             cluster,
-            scenes: Vec::new(),
+            cases: Vec::new(),
         }
     }
 
@@ -171,7 +171,7 @@ impl<'a> Stage<'a> {
         endpoint: SocketAddr,
         (round, reason): (Round, &'static str),
     ) {
-        self.scenes.push(Scene {
+        self.cases.push(Case {
             name,
             protocol,
             endpoint,

@@ -1,4 +1,4 @@
-//! An endpoint in a process of its own, for thousands of sessions at a time: one thread serves them all.
+//! An echo server in a separate process, which serves thousands of connections with epoll.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -13,49 +13,49 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::process::Process;
 use crate::{binary, descriptors, wait};
 
-/// What it prints when it can be dialed.
+/// The line that the server prints once it listens.
 const SERVES: &str = "serves";
 
-/// Clients that may wait to be accepted while the machine is busy.
+/// Large enough for a busy machine.
 const BACKLOG: i32 = 4096;
 
-/// Sockets that are looked at in one round.
+/// Events per `epoll_wait`.
 const EVENTS: usize = 256;
 
-/// The listening socket's place among the tokens; connections are counted from the next one on.
+/// The listening socket's epoll token; connections use the following ones.
 const LISTENER: u64 = 0;
 
-/// Does what an [`Endpoint`](crate::Endpoint) does, with descriptors of its own. Dropping it ends it, and its connections.
+/// An [`Endpoint`](crate::Endpoint) with its own file descriptor limit. Dropping it ends the process.
 #[derive(Debug)]
-pub struct EndpointApart {
+pub struct EndpointProcess {
     address: SocketAddr,
     _process: Process,
 }
 
-impl EndpointApart {
+impl EndpointProcess {
     /// Serves at `address`, and greets with `label`.
-    pub fn start(label: &str, address: SocketAddr) -> EndpointApart {
+    pub fn start(label: &str, address: SocketAddr) -> EndpointProcess {
         let process = Process::start(binary::endpoint(), [label, &address.to_string()]);
         wait::until(&format!("{address} can be dialed"), || {
             let is_ready = process.output().iter().any(|line| line == SERVES);
             is_ready.then_some(()).ok_or_else(|| process.tail())
         });
-        EndpointApart {
+        EndpointProcess {
             address,
             _process: process,
         }
     }
 
-    /// Where it serves.
+    /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// Greets each connection to `address` with the label and a line feed, then echoes until end of stream.
+/// Sends each connection to `address` the label and a line feed, then echoes until end of stream.
 ///
 /// # Errors
-/// It cannot listen there, or cannot wait.
+/// Listening or epoll failed.
 pub fn serve_all(label: &str, address: SocketAddr) -> io::Result<Infallible> {
     descriptors::allow_all();
     let listener = listen(address)?;
@@ -83,7 +83,7 @@ pub fn serve_all(label: &str, address: SocketAddr) -> io::Result<Infallible> {
             while let Ok((mut stream, _)) = listener.accept() {
                 last += 1;
                 let watched = epoll::add(&epoll, &stream, EventData::new_u64(last), EventFlags::IN);
-                // One that has gone already is its client's affair.
+                // The client may have gone.
                 if watched.is_ok() && stream.write_all(greeting.as_bytes()).is_ok() {
                     open.insert(last, stream);
                 }
@@ -101,7 +101,7 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Sends back what has come; `false` at the end. Lines are short, so that no client keeps the others waiting.
+/// Echoes one read; `false` at end of stream. Lines are short, so the write does not block.
 fn echo(stream: &mut TcpStream) -> bool {
     let mut buffer = [0; 4096];
     match stream.read(&mut buffer) {
