@@ -11,6 +11,7 @@ use crate::{manifest, wait};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Api {
     base: String,
+    keep_alive: bool,
 }
 
 /// One entry of `status.conditions`.
@@ -44,7 +45,18 @@ impl Api {
     pub fn new(base: &str) -> Api {
         Api {
             base: base.trim_end_matches('/').to_owned(),
+            keep_alive: false,
         }
+    }
+
+    /// Sets whether requests use [`http::send_pooled`]; by default each opens a new connection.
+    pub(crate) fn keep_alive(self, keep_alive: bool) -> Api {
+        Api { keep_alive, ..self }
+    }
+
+    fn request(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<Response> {
+        let send = if self.keep_alive { http::send_pooled } else { http::send };
+        send(method, &self.url(path), headers, body)
     }
 
     /// Full URL of a path.
@@ -54,7 +66,7 @@ impl Api {
 
     /// Gets a path.
     pub fn get(&self, path: &str) -> io::Result<Response> {
-        http::get(&self.url(path))
+        self.request("GET", path, &[], &[])
     }
 
     /// Sends JSON.
@@ -64,7 +76,7 @@ impl Api {
 
     /// Sends bytes with a content type.
     pub fn send_as(&self, method: &str, path: &str, content_type: &str, body: &[u8]) -> io::Result<Response> {
-        http::send(method, &self.url(path), &[("content-type", content_type)], body)
+        self.request(method, path, &[("content-type", content_type)], body)
     }
 
     /// Creates an object.
@@ -111,7 +123,9 @@ impl Api {
     pub fn delete(&self, object: &Value) {
         let path = path_of(object);
         wait::until(&format!("{path} is deleted"), || {
-            let response = http::send("DELETE", &self.url(&path), &[], &[]).map_err(|error| error.to_string())?;
+            let response = self
+                .request("DELETE", &path, &[], &[])
+                .map_err(|error| error.to_string())?;
             if response.is_success() || response.status == 404 {
                 return Ok(());
             }

@@ -37,6 +37,7 @@ pub struct Cluster {
     part: Option<FaultyPart>,
     /// `None` if the test supplied the directory.
     temporary: Option<TempDir>,
+    keep_alive: bool,
 }
 
 /// How the nodes were started.
@@ -116,9 +117,16 @@ impl Cluster {
             addresses,
             directory: directory.to_owned(),
             temporary: None,
+            keep_alive: true,
             hardware: Vec::new(),
             part: None,
         }
+    }
+
+    /// Makes every request of [`Cluster::api`] open a new connection, for tests of TLS handshakes.
+    pub fn without_keep_alive(mut self) -> Cluster {
+        self.keep_alive = false;
+        self
     }
 
     /// How many members there are.
@@ -133,7 +141,7 @@ impl Cluster {
 
     /// The API of a member.
     pub fn api(&self, index: usize) -> Api {
-        Api::new(&self.nodes[index].api)
+        Api::new(&self.nodes[index].api).keep_alive(self.keep_alive)
     }
 
     /// The kubeconfig that came with the cluster.

@@ -1,5 +1,8 @@
-//! A small blocking HTTP/1.1 client: one request a connection, so that no state is shared between requests. What it
-//! shows to an `https://` server is what the kubeconfig says that was last read for it.
+//! A small blocking HTTP/1.1 client. For `https://` it uses the server's registered [`credentials`].
+//!
+//! Each request opens a new connection, except with [`send_pooled`].
+
+mod pool;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,6 +12,7 @@ use rustls::{ClientConnection, StreamOwned};
 use rustls_pki_types::ServerName;
 use serde_json::Value;
 
+pub use self::pool::send_pooled;
 use crate::credentials;
 
 /// Longer than any request takes, including a write without quorum.
@@ -50,11 +54,16 @@ impl Response {
     }
 }
 
-/// Sends one request to an `http://address:port/path` or `https://` URL.
+/// Sends one request to an `http://address:port/path` or `https://` URL, on a new connection.
 pub fn send(method: &str, url: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<Response> {
+    let headers = [headers, &[("connection", "close")]].concat();
+    exchange(url, &encode(method, url, &headers, body)?)
+}
+
+fn encode(method: &str, url: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<Vec<u8>> {
     let Target { authority, path, .. } = split(url)?;
     let mut head = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {authority}\r\nconnection: close\r\ncontent-length: {}\r\n",
+        "{method} {path} HTTP/1.1\r\nhost: {authority}\r\ncontent-length: {}\r\n",
         body.len()
     );
     for (name, value) in headers {
@@ -63,7 +72,7 @@ pub fn send(method: &str, url: &str, headers: &[(&str, &str)], body: &[u8]) -> i
     head.push_str("\r\n");
     let mut request = head.into_bytes();
     request.extend_from_slice(body);
-    exchange(url, &request)
+    Ok(request)
 }
 
 /// Gets a URL.
@@ -132,9 +141,21 @@ fn exchange(url: &str, request: &[u8]) -> io::Result<Response> {
 }
 
 /// A connection, with TLS or without.
-trait Stream: Read + Write + Send {}
+trait Stream: Read + Write + Send {
+    fn socket(&self) -> &TcpStream;
+}
 
-impl<T: Read + Write + Send> Stream for T {}
+impl Stream for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Stream for StreamOwned<ClientConnection, TcpStream> {
+    fn socket(&self) -> &TcpStream {
+        &self.sock
+    }
+}
 
 fn connect(url: &str) -> io::Result<(Box<dyn Stream>, Target<'_>)> {
     let target = split(url)?;
@@ -144,6 +165,7 @@ fn connect(url: &str) -> io::Result<(Box<dyn Stream>, Target<'_>)> {
         .parse()
         .map_err(|_| invalid(format!("{authority} is not address:port")))?;
     let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.set_write_timeout(Some(TIMEOUT))?;
     if !target.is_tls {
@@ -208,7 +230,7 @@ fn dechunk(mut rest: &[u8]) -> Option<Vec<u8>> {
         let length = usize::from_str_radix(std::str::from_utf8(&rest[..line_end]).ok()?.trim(), 16).ok()?;
         rest = &rest[line_end + 2..];
         if length == 0 {
-            return Some(body);
+            return rest.starts_with(b"\r\n").then_some(body);
         }
         body.extend_from_slice(rest.get(..length)?);
         rest = rest.get(length + 2..)?;

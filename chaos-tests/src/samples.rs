@@ -21,7 +21,7 @@ impl Cluster {
     pub fn sample(&self, indexes: &[usize], metric: &str, labels: &[(&str, &str)]) -> f64 {
         let pages = indexes
             .iter()
-            .filter_map(|index| http::get(&self.node(*index).metrics).ok());
+            .filter_map(|index| http::send_pooled("GET", &self.node(*index).metrics, &[], &[]).ok());
         pages.map(|page| sum(&page.text(), metric, labels)).sum()
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 pub const DEADLINE: Duration = Duration::from_secs(90);
 
 const PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// Polls until the probe succeeds, and returns its value.
 ///
@@ -24,9 +25,14 @@ pub fn until_within<T>(deadline: Duration, what: &str, mut probe: impl FnMut() -
             Err(error) if start.elapsed() > deadline => {
                 panic!("waited {} s for: {what}; last seen: {error}", deadline.as_secs())
             }
-            Err(_) => pause(),
+            Err(_) => back_off(start),
         }
     }
+}
+
+/// Pauses a poll that began at `start` for a tenth of its time so far, so that a long wait costs few probes.
+pub(crate) fn back_off(start: Instant) {
+    std::thread::park_timeout((start.elapsed() / 10).clamp(PAUSE, MAX_PAUSE));
 }
 
 /// Paces a loop. Do not use it to wait for a state.

@@ -20,7 +20,7 @@ const WATCH: &str = "/api/v1/namespaces/default/services?watch=true";
 
 #[test]
 fn rotation_invalidates_a_removed_nodes_keys() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start().without_keep_alive();
     let secret = secret(&cluster);
     let before = cluster.api(0).apply(&secret);
     let mut removed = Member::prepare(cluster.directory(), "removed", cluster.addresses().endpoint(20));
@@ -124,7 +124,7 @@ fn assert_restored_by_the_new_key_alone(cluster: &Cluster, secret: &Value) {
 
 #[test]
 fn a_node_that_misses_rotations_catches_up() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::start().without_keep_alive();
     let (secret, port) = (secret(&cluster), cluster.free_port());
     let endpoint = Endpoint::start("web", cluster.addresses().endpoint(0));
     let tls = json!({"mode": "Terminate", "certificateRefs": [{"name": "web"}]});

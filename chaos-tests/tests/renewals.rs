@@ -30,7 +30,7 @@ fn certificates_renew_and_rotate_under_load() {
 fn renew_under_load() -> bool {
     let long = std::env::var_os("GUIDEWAY_SOAK").is_some();
     let (life, renewals) = if long { ("2m", 10) } else { ("12s", 3) };
-    let cluster = Cluster::start_with(&[&format!("peer.certificate_life=\"{life}\"")]);
+    let cluster = Cluster::start_with(&[&format!("peer.certificate_life=\"{life}\"")]).without_keep_alive();
     let endpoint = Endpoint::start("e", cluster.addresses().endpoint(0));
     let port = cluster.free_port();
     let api = cluster.api(0);

@@ -215,6 +215,7 @@ impl Cluster {
             started,
             addresses,
             temporary: None,
+            keep_alive: true,
             hardware,
             part,
         };
