@@ -83,10 +83,14 @@ fn serve(mut stream: TcpStream, greeting: &str) {
     if stream.write_all(greeting.as_bytes()).is_err() {
         return;
     }
-    let mut buffer = vec![0; BUFFER_BYTES];
+    // Most connections carry one line, so the buffer grows only for bulk transfers.
+    let mut buffer = vec![0; 4096];
     while let Ok(read) = stream.read(&mut buffer) {
         if read == 0 || stream.write_all(&buffer[..read]).is_err() {
             return;
+        }
+        if read == buffer.len() {
+            buffer.resize(BUFFER_BYTES, 0);
         }
     }
 }

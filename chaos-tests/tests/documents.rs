@@ -21,6 +21,7 @@ fn documented_manifests_take_effect() {
     let kubectl = Kubectl::new(cluster.kubeconfig());
     let mut applied: BTreeMap<String, usize> = BTreeMap::new();
     for path in pages() {
+        let mut is_dirty = false;
         for block in page::blocks(&path) {
             let place = format!("{}:{}", path.display(), block.line);
             match block.language.as_str() {
@@ -30,10 +31,13 @@ fn documented_manifests_take_effect() {
                 }
                 // The commands of debugging.md have a test of their own.
                 "sh" if !path.ends_with("debugging.md") => run(&kubectl, &block, &place),
-                _ => {}
+                _ => continue,
             }
+            is_dirty = true;
         }
-        clean(&kubectl);
+        if is_dirty {
+            clean(&kubectl);
+        }
     }
     let protocols = applied.keys().filter(|page| page.contains("/protocols/")).count();
     assert_eq!(protocols, 12, "each protocol has a manifest: {applied:?}");

@@ -144,17 +144,20 @@ fn write_pieces(mut stream: &TcpStream, pieces: &Receiver<usize>) -> Sum {
     let mut hasher = crc32fast::Hasher::new();
     let mut bytes = 0;
     let mut random: u64 = 0x9E37_79B9_7F4A_7C15;
-    let mut buffer = vec![0; 1 << 16];
+    let mut noise = vec![0; 1 << 17];
+    // xorshift64.
+    for word in noise.chunks_exact_mut(8) {
+        random ^= random << 13;
+        random ^= random >> 7;
+        random ^= random << 17;
+        word.copy_from_slice(&random.to_le_bytes());
+    }
+    // No two windows are alike, so a swap or a loss shows in the checksum.
+    let mut windows = noise.windows(1 << 16);
     for piece in pieces {
         let mut left = piece;
         while left > 0 {
-            // xorshift64: no two buffers are alike, so a swap or a loss shows in the checksum.
-            for word in buffer.chunks_exact_mut(8) {
-                random ^= random << 13;
-                random ^= random >> 7;
-                random ^= random << 17;
-                word.copy_from_slice(&random.to_le_bytes());
-            }
+            let buffer = windows.next().expect("there are windows for 4 GiB");
             let part = &buffer[..left.min(buffer.len())];
             stream.write_all(part).expect("the session stays open");
             hasher.update(part);

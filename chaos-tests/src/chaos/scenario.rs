@@ -21,7 +21,7 @@ use super::schedule::{Detour, Drain, ENDPOINTS, Fault, Order, Schedule, Step, Vi
 use super::service::Service;
 use super::short_connections::ShortConnections;
 use super::writers::Workload;
-use super::{Control, RunConfig};
+use super::{Control, Length, RunConfig};
 use crate::cluster::FaultyPart;
 use crate::mesh::{Mesh, wait_pinned, wait_settled};
 use crate::traffic::Origin;
@@ -98,7 +98,8 @@ impl<'a> Scenario<'a> {
             // Some controls leave no usable floating address.
             Some(_) => Forwarded::default(),
         };
-        if config.spared.is_some() {
+        // In a run of a few steps, the growth of the watch history fits into the memory allowance.
+        if config.spared.is_some() && matches!(config.length, Length::Time(_)) {
             bounds::fill_history(cluster);
         }
         let nodes: Vec<usize> = all(cluster).collect();
