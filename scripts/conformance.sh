@@ -34,7 +34,8 @@ go=$(scripts/go.sh)
 source scripts/go-flags.sh
 
 [[ -n $built ]] || cargo build --profile test --package guideway-node --locked
-rm -rf "$folder"
+# The binaries stay, so that Go does not link them again after --prepare.
+rm -rf "$folder/nodes"
 mkdir -p "$folder"
 
 cd conformance

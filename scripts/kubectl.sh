@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints the path of a kubectl of version 1.29 or newer: the one on PATH, else one built from Kubernetes' own Go module
-# into target/tools. Fails with the reason and with what to install.
+# Prints the path of a kubectl of version 1.29 or newer: the one on PATH, else conda-forge's if micromamba is installed,
+# else one built from Kubernetes' own Go module; both go into target/tools. Fails with the reason and with what to install.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,6 +20,16 @@ if found=$(command -v kubectl) && recent_enough "$found"; then
 fi
 if [[ -x $built ]] && recent_enough "$built"; then
   echo "$built"
+  exit
+fi
+
+prefix=$(dirname "$built")/kubernetes-client
+if ! recent_enough "$prefix/bin/kubectl" && command -v micromamba >/dev/null; then
+  micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge kubernetes-client=1.32.3 >&2 ||
+    echo 'micromamba could not install kubectl; building it instead' >&2
+fi
+if recent_enough "$prefix/bin/kubectl"; then
+  echo "$prefix/bin/kubectl"
   exit
 fi
 
