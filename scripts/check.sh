@@ -7,6 +7,7 @@ target=${CARGO_TARGET_DIR:-target}
 scripts/prerequisites.sh
 scripts/ui.sh
 cargo fmt --all -- --check
+cargo fmt --manifest-path bench/load/Cargo.toml -- --check
 cargo clippy --workspace --all-targets --locked -- -D warnings
 scripts/lint.py
 scripts/ui.sh --unit

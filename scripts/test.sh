@@ -96,6 +96,8 @@ leave_out() {
 lint_rust() {
   cargo fmt --all -- --check &&
     cargo clippy --workspace --all-targets --locked -- -D warnings &&
+    cargo fmt --manifest-path bench/load/Cargo.toml -- --check &&
+    cargo clippy --manifest-path bench/load/Cargo.toml --target-dir "$target/bench" --locked -- -D warnings &&
     RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --lib --bins --example schemas --locked &&
     cargo test --workspace --doc --locked --quiet
 }
