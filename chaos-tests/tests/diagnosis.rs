@@ -33,6 +33,7 @@ fn closed(cluster: &Cluster, host: Ipv4Addr) -> SocketAddr {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn failed_connections_are_diagnosed() {
     let (cluster, kubectl) = start();
     let host = |number| cluster.addresses().endpoint(number);

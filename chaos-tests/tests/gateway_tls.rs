@@ -34,6 +34,7 @@ fn listener_condition(gateway: &Value, listener: &str, condition: &str) -> (Stri
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn frontend_validation_admits_valid_clients_and_fails_closed() {
     let cluster = Cluster::start();
     let api = cluster.api(0);

@@ -416,6 +416,7 @@ fn wait_readiness(cluster: &Cluster, index: usize, status: u16, line: &str) {
 
 /// Needs root, which makes network namespaces, and the tools: ip, nft.
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn locally_unreachable_endpoint_stays_in_tables() {
     let cluster = Cluster::start_in_boxes(&[], 40_000..=49_999);
     let site = Site::start(

@@ -24,6 +24,7 @@ fn kubectl_applies_changes_and_deletes() {
     an_occupied_port_is_named(&cluster, &kubectl);
 }
 
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn manifests_written_for_kubernetes(cluster: &Cluster, kubectl: &Kubectl) {
     let first = Endpoint::start("first", cluster.addresses().endpoint(0));
     let second = Endpoint::start("second", cluster.addresses().endpoint(1));

@@ -21,6 +21,7 @@ fn slice(name: &str, protocol: &str, endpoint: SocketAddr) -> Value {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn load_balancer_service_fields_take_effect() {
     let lab = Lab::start(&Setup::Plain);
     let (api, kubectl, servers) = (lab.api(1), Kubectl::new(&lab.kubeconfig(1)), Servers::start(&lab));

@@ -59,6 +59,7 @@ fn behind_tcp_route(cluster: &Cluster, case: &Case, arguments: &[&str]) -> (TlsS
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn common_certificates_work_on_every_side() {
     let cluster = Cluster::start();
     let api = cluster.api(0);

@@ -27,6 +27,7 @@ fn certificates_renew_and_rotate_under_load() {
 }
 
 /// Renews and rotates; `false` if the leader changed.
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn renew_under_load() -> bool {
     let long = std::env::var_os("GUIDEWAY_SOAK").is_some();
     let (life, renewals) = if long { ("2m", 10) } else { ("12s", 3) };

@@ -23,6 +23,7 @@ const LONG: usize = 8 * NODES;
 const PACE: usize = 3;
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn drain_keeps_transactions_until_its_deadline() {
     let cluster = Cluster::start();
     let servers = [0, 1].map(|number| Postgres::start(cluster.addresses().endpoint(number)));

@@ -9,6 +9,7 @@ use serde_json::Value;
 const SESSIONS: &str = "/apis/guideway.dev/v1alpha1/sessions";
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn watch_covers_sessions_of_all_nodes() {
     let mut cluster = Cluster::start();
     let endpoint = Endpoint::start("e0", cluster.addresses().endpoint(0));

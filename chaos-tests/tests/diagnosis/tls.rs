@@ -9,6 +9,7 @@ use super::case::{Cases, NAME, TERMINATE, apply_certificate, assert_diagnosed, c
 use super::clients;
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn tls_and_sni_mismatches_are_diagnosed() {
     let (cluster, kubectl) = start();
     let host = |number| cluster.addresses().endpoint(number);
