@@ -30,6 +30,8 @@ GUIDEWAY_SOAK=1 cargo test --package guideway-api --locked --test api client_go:
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 \
   sessions_stay:: node_loss:: renewals:: rolling_restart:: health::
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 in_place_upgrade::ten_upgrades
+# The negative controls against real clusters; `make test` replays most of them from traces.
+GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 chaos::
 # Forwarded connections through twenty power cuts.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 forwarding_survival::
 # As many sessions, and then as many flows, as nodes have to carry while others are lost.

@@ -30,13 +30,14 @@ mod schedule;
 mod service;
 mod short_connections;
 mod split;
+mod trace;
 mod writers;
 
 pub use blackout::blackouts;
 pub use detour::close_some;
 pub use oracle::writes::Writes;
 pub use report::{Report, Verdict};
-pub use run::run;
+pub use run::{record, replay, run};
 pub use schedule::{Change, Detour, Drain, Fault, Order, Schedule, Step, Victim};
 pub use split::split;
 

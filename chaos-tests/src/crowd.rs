@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
 /// How often the server thread checks its stop flag.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -98,7 +99,7 @@ pub struct Crowd {
 }
 
 /// The result of one round of probes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Round {
     /// Flows that reached their previous endpoint.
     pub kept: usize,

@@ -3,9 +3,13 @@
 //!
 //! `make chaos` runs other seeds, for longer. The last line of a run is a public interface. Needs root, which makes
 //! network namespaces, a C compiler, and the tools: ip, nft.
+//!
+//! Most negative controls replay a trace from `chaos-tests/traces/`. `GUIDEWAY_SOAK` runs them against real clusters,
+//! and `GUIDEWAY_RECORD` records the traces again.
 
 use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, RunConfig, Schedule, Verdict};
 use guideway_chaos_tests::cluster::FaultyPart;
+use guideway_chaos_tests::repository;
 use serde_json::Value;
 
 /// A seed whose first steps have a loss before a change, a loss after one, a partition and a freeze.
@@ -105,7 +109,8 @@ fn differing_hash_seeds_are_caught() {
 
 #[test]
 fn diverging_state_is_caught() {
-    assert_caught(FaultyPart::OwnClock, "differ at index ");
+    let (report, journal) = run(SEED, MAX_CONTROL_STEPS, Some(Control::Part(FaultyPart::OwnClock)));
+    assert_violation(&report, &journal, "differ at index ");
 }
 
 #[test]
@@ -131,7 +136,7 @@ fn failed_new_connections_are_caught() {
 #[test]
 fn file_descriptor_leak_is_caught() {
     // Leaks are checked at the end, so the run takes all its steps.
-    let (report, journal) = run(SEED, STEPS, Some(Control::Part(FaultyPart::DescriptorsKept)));
+    let (report, journal) = run_recorded(FaultyPart::DescriptorsKept, STEPS);
     assert_violation(&report, &journal, "after all clients closed, there are 0 sessions");
 }
 
@@ -147,14 +152,14 @@ fn split_brain_is_caught() {
 }
 
 fn assert_moved(part: FaultyPart) {
-    let (report, journal) = run(SEED, MAX_CONTROL_STEPS, Some(Control::Part(part)));
+    let (report, journal) = run_recorded(part, MAX_CONTROL_STEPS);
     assert_eq!(report.verdict, Verdict::Violated, "{report}\n{journal}");
     assert!(report.moved > 0, "{report}\n{journal}");
 }
 
 /// Asserts that the run reports a violation that contains `words`.
 fn assert_caught(part: FaultyPart, words: &str) {
-    let (report, journal) = run(SEED, MAX_CONTROL_STEPS, Some(Control::Part(part)));
+    let (report, journal) = run_recorded(part, MAX_CONTROL_STEPS);
     assert_violation(&report, &journal, words);
 }
 
@@ -188,7 +193,27 @@ fn run(seed: u64, steps: usize, control: Option<Control>) -> (Report, String) {
 
 fn run_with(seed: u64, steps: usize, control: Option<Control>, faults: &'static [Fault]) -> (Report, String) {
     let mut journal = Vec::new();
-    let config = RunConfig {
+    let report = chaos::run(&config(seed, steps, control, faults), &mut journal);
+    (report, String::from_utf8_lossy(&journal).into_owned())
+}
+
+/// Replays a control's trace, unless the environment selects a live run.
+fn run_recorded(part: FaultyPart, steps: usize) -> (Report, String) {
+    let config = config(SEED, steps, Some(Control::Part(part)), &Fault::PLAIN);
+    let path = repository::root().join(format!("chaos-tests/traces/{}.jsonl", part.name()));
+    let mut journal = Vec::new();
+    if std::env::var_os("GUIDEWAY_RECORD").is_some() {
+        std::fs::write(&path, chaos::record(&config, &mut std::io::stderr()).1).expect("the trace can be written");
+    }
+    let report = match std::env::var_os("GUIDEWAY_SOAK") {
+        Some(_) => chaos::run(&config, &mut journal),
+        None => chaos::replay(&config, &repository::read(&path), &mut journal).expect("a valid trace"),
+    };
+    (report, String::from_utf8_lossy(&journal).into_owned())
+}
+
+fn config(seed: u64, steps: usize, control: Option<Control>, faults: &'static [Fault]) -> RunConfig {
+    RunConfig {
         seed,
         length: Length::Steps(steps),
         control,
@@ -200,7 +225,5 @@ fn run_with(seed: u64, steps: usize, control: Option<Control>, faults: &'static 
             arrivals_per_s: 30,
         },
         spared: None,
-    };
-    let report = chaos::run(&config, &mut journal);
-    (report, String::from_utf8_lossy(&journal).into_owned())
+    }
 }

@@ -6,8 +6,8 @@
 use std::io::Write;
 use std::sync::atomic::Ordering;
 
-use super::oracle::state;
 use super::oracle::writes::Writes;
+use super::oracle::{objects, state};
 use super::writers::{self, StopWriters, Workload};
 use crate::hardware::Kept;
 use crate::{Cluster, wait};
@@ -49,7 +49,7 @@ pub fn blackouts(cuts: &[Kept], syncs: bool, journal: &mut dyn Write) -> Writes 
             let checked = workload.while_paused(|| {
                 [
                     state::same_everywhere(&cluster),
-                    workload.check_objects(&cluster.api(0)),
+                    objects::check(&workload.checkpoint(&cluster.api(0))),
                 ]
             });
             differs.extend(checked.into_iter().filter_map(Result::err));

@@ -31,6 +31,11 @@ const SHORT_CONNECTION_CLIENTS: Range<u8> = 21..32;
 /// # Panics
 /// When the cluster and its clients cannot be set up.
 pub fn run(config: &RunConfig, journal: &mut dyn Write) -> Report {
+    record(config, journal).0
+}
+
+/// [`run`], which also returns the trace of its negative control, for [`replay`].
+pub fn record(config: &RunConfig, journal: &mut dyn Write) -> (Report, String) {
     descriptors::allow_all();
     let mut cluster = Cluster::start_on_hardware(config.nodes, config.control.and_then(Control::part));
     let schedule = Schedule::new(config.seed, config.faults);
@@ -57,45 +62,12 @@ pub fn run(config: &RunConfig, journal: &mut dyn Write) -> Report {
             scope.spawn(move || short_connections.connect_loop(thread));
         }
         let began = Instant::now();
-        let mut steps = 0;
-        let mut is_complete = true;
-        while match config.length {
-            Length::Steps(count) => steps < count,
-            Length::Time(time) => began.elapsed() < time,
-        } {
-            let step = scenario.schedule.next().expect("a schedule has no end");
-            note(
-                journal,
-                &format!(
-                    "{} s, step {steps}: {step:?}, the set is {:?}",
-                    began.elapsed().as_secs(),
-                    scenario.schedule.set()
-                ),
-            );
-            let before = scenario.results.flows.clone();
-            let attempt = AssertUnwindSafe(|| scenario.run_step(&mut cluster, workload, (steps, step)));
-            let Ok(unplanned) = catch_unwind(attempt) else {
-                note(journal, &format!("step {steps} did not finish"));
-                // Unscheduled losses in this step are unknown. Negative controls get no excuse.
-                if config.control.is_none() {
-                    scenario.results.flows.excuse_since(&before);
-                }
-                is_complete = false;
-                break;
-            };
-            if !unplanned.is_empty() {
-                note(journal, &format!("unscheduled node losses: {unplanned:?}"));
-            }
-            steps += 1;
-            let is_caught = |control| scenario.results.has_caught(control, &short_connections.arrivals());
-            if config.control.is_some_and(is_caught) {
-                break;
-            }
-        }
+        let is_complete = run_steps(config, &mut scenario, &mut cluster, workload, journal);
         // Rates exclude the time in which no node was available.
         let served_for = began.elapsed().saturating_sub(scenario.results.downtime);
         (scenario, served_for, is_complete)
     });
+    scenario.check_arrivals();
     let mut writes = Writes::default();
     if is_complete {
         let ended = catch_unwind(AssertUnwindSafe(|| {
@@ -112,25 +84,82 @@ pub fn run(config: &RunConfig, journal: &mut dyn Write) -> Report {
             &format!("figure: {} of {tries} writes acknowledged", writes.acknowledged),
         );
     }
-    let arrivals = short_connections.arrivals();
-    log_results(journal, &scenario.results, &writes, (&arrivals, lasted));
-    let mut report = summarize(config, scenario, &writes, (&arrivals, lasted));
+    log_results(journal, &scenario.results, &writes, lasted);
+    let mut report = summarize(config, &scenario.results, scenario.sessions(), &writes, lasted);
     if !is_complete && report.verdict == Verdict::Ok {
         report.verdict = Verdict::Unknown;
     }
-    report
+    (report, scenario.results.trace)
+}
+
+/// Passes a trace from [`record`] to the oracles. A trace without a violation gives the verdict `unknown`.
+///
+/// # Errors
+/// The trace is malformed.
+pub fn replay(config: &RunConfig, trace: &str, journal: &mut dyn Write) -> serde_json::Result<Report> {
+    let (mut results, writes) = (Results::default(), Writes::default());
+    for (number, line) in (1..).zip(trace.lines()) {
+        results.observe(serde_json::from_str(line)?, &format!("in line {number}"));
+    }
+    log_results(journal, &results, &writes, Duration::ZERO);
+    Ok(summarize(config, &results, 0, &writes, Duration::ZERO))
+}
+
+/// Runs steps until the configured length, or until the control is caught. Returns `false` if a step did not finish.
+fn run_steps(
+    config: &RunConfig,
+    scenario: &mut Scenario<'_>,
+    cluster: &mut Cluster,
+    workload: &Workload,
+    journal: &mut dyn Write,
+) -> bool {
+    let began = Instant::now();
+    let mut steps = 0;
+    while match config.length {
+        Length::Steps(count) => steps < count,
+        Length::Time(time) => began.elapsed() < time,
+    } {
+        let step = scenario.schedule.next().expect("a schedule has no end");
+        note(
+            journal,
+            &format!(
+                "{} s, step {steps}: {step:?}, the set is {:?}",
+                began.elapsed().as_secs(),
+                scenario.schedule.set()
+            ),
+        );
+        let before = scenario.results.flows.clone();
+        let attempt = AssertUnwindSafe(|| scenario.run_step(cluster, workload, (steps, step)));
+        let Ok(unplanned) = catch_unwind(attempt) else {
+            note(journal, &format!("step {steps} did not finish"));
+            // Unscheduled losses in this step are unknown. Negative controls get no excuse.
+            if config.control.is_none() {
+                scenario.results.flows.excuse_since(&before);
+            }
+            return false;
+        };
+        if !unplanned.is_empty() {
+            note(journal, &format!("unscheduled node losses: {unplanned:?}"));
+        }
+        steps += 1;
+        let is_caught = |control| scenario.results.has_caught(control);
+        if config.control.is_some_and(is_caught) {
+            break;
+        }
+    }
+    true
 }
 
 impl Results {
     /// Whether an oracle has caught the control's bug.
-    fn has_caught(&self, control: Control, arrivals: &Arrivals) -> bool {
+    fn has_caught(&self, control: Control) -> bool {
         match control {
             Control::Part(FaultyPart::PinsOff | FaultyPart::GraceOff | FaultyPart::SeedsDiffer) => self.flows.moved > 0,
             Control::DeletedSessions => self.flows.moved > 0 || self.reasons.without_cause > 0,
             Control::Part(
                 FaultyPart::OwnClock | FaultyPart::StaleReads | FaultyPart::EveryNodeOwns | FaultyPart::NoNodeOwns,
             ) => !self.violations.is_empty(),
-            Control::Part(FaultyPart::ClosedForChanges) => arrivals.lost > 0,
+            Control::Part(FaultyPart::ClosedForChanges) => self.arrivals.lost > 0,
             Control::Part(FaultyPart::ReplicationOff) => self.forwarded_lost > 0,
             // Leaks are checked at the end of the run.
             Control::Part(FaultyPart::DescriptorsKept) => false,
@@ -139,7 +168,8 @@ impl Results {
 }
 
 /// Writes violations and statistics to the journal.
-fn log_results(journal: &mut dyn Write, results: &Results, writes: &Writes, (arrivals, lasted): (&Arrivals, Duration)) {
+fn log_results(journal: &mut dyn Write, results: &Results, writes: &Writes, lasted: Duration) {
+    let arrivals = &results.arrivals;
     let examples = [
         &results.flows.examples,
         &arrivals.examples,
@@ -181,14 +211,9 @@ fn log_results(journal: &mut dyn Write, results: &Results, writes: &Writes, (arr
     );
 }
 
-fn summarize(
-    config: &RunConfig,
-    scenario: Scenario<'_>,
-    writes: &Writes,
-    (arrivals, lasted): (&Arrivals, Duration),
-) -> Report {
-    let held = u64::try_from(scenario.sessions()).expect("the number fits");
-    let results = scenario.results;
+fn summarize(config: &RunConfig, results: &Results, held: usize, writes: &Writes, lasted: Duration) -> Report {
+    let held = u64::try_from(held).expect("the number fits");
+    let arrivals = &results.arrivals;
     let moved = results.flows.moved + results.cut + results.forwarded_lost + arrivals.lost;
     let is_violated = !results.violations.is_empty()
         || moved > 0
@@ -196,14 +221,14 @@ fn summarize(
         || writes.lost > 0
         || !writes.faults.is_empty();
     let was_tried = results.changes > 0
-        && covers_faults(&results)
+        && covers_faults(results)
         && results.flows.kept > 0
         && writes.acknowledged > 0
         && reached_rate(config, arrivals.served, lasted);
     Report {
         seed: config.seed,
         operations: results.changes + writes.acknowledged,
-        faults: results.faults,
+        faults: results.faults.clone(),
         sessions: held + arrivals.served,
         moved,
         lost_writes: writes.lost,

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::detour;
 use super::faults::{self, Injection};
 use super::losses::Losses;
+use super::oracle::arrivals::Arrivals;
 use super::oracle::bounds::{self, Bounds};
 use super::oracle::flows::Flows;
 use super::oracle::forwarded::{self, Forwarded};
@@ -20,6 +21,7 @@ use super::run::note;
 use super::schedule::{Detour, Drain, ENDPOINTS, Fault, Order, Schedule, Step, Victim};
 use super::service::Service;
 use super::short_connections::ShortConnections;
+use super::trace::Observation;
 use super::writers::Workload;
 use super::{Control, Length, RunConfig};
 use crate::cluster::FaultyPart;
@@ -66,6 +68,10 @@ pub(super) struct Scenario<'a> {
 /// The oracles' results and the run's coverage.
 #[derive(Default)]
 pub(super) struct Results {
+    /// Selects the observations for `trace`.
+    pub(super) control: Option<Control>,
+    pub(super) trace: String,
+    pub(super) arrivals: Arrivals,
     pub(super) flows: Flows,
     pub(super) reasons: Reasons,
     /// TCP sessions that ended although their node lived.
@@ -105,7 +111,7 @@ impl<'a> Scenario<'a> {
         let nodes: Vec<usize> = all(cluster).collect();
         wait_settled(cluster, &nodes);
         // Announcing opens sockets, which belong to the baseline. The first step reports any violation.
-        owners::check(cluster, CONTROL_TIMEOUT).ok();
+        owners::sample(cluster, CONTROL_TIMEOUT);
         let bounds = Bounds::begin(cluster);
         forwarded.open(cluster);
         mesh.open(cluster, config.load.clients, None);
@@ -121,7 +127,10 @@ impl<'a> Scenario<'a> {
         let mut losses = Losses::default();
         // Ignores node losses during startup.
         losses.unplanned(cluster, 0, &[]);
-        let mut results = Results::default();
+        let mut results = Results {
+            control: config.control,
+            ..Results::default()
+        };
         results.reasons.causes.removed = outside(&mesh);
         results.reasons.causes.forwarded_client = Some(forwarded::client(cluster));
         let mut scenario = Scenario {
@@ -152,6 +161,7 @@ impl<'a> Scenario<'a> {
         workload: &Workload,
         (number, step): (usize, Step),
     ) -> Vec<String> {
+        self.results.trace.clear();
         if let Some(drain) = step.drain {
             self.drain(cluster, drain);
         }
@@ -213,13 +223,11 @@ impl<'a> Scenario<'a> {
         self.detour(cluster, step.detour, &when);
         self.check_owners(cluster, &when);
         self.probe_forwarded(&when);
-        let checked = workload.while_paused(|| {
-            [
-                state::same_everywhere(cluster),
-                workload.check_objects(&cluster.api(ask)),
-            ]
-        });
-        let violations = checked.into_iter().filter_map(Result::err).chain(problems);
+        let (compared, segments) =
+            workload.while_paused(|| (state::same_everywhere(cluster), workload.checkpoint(&cluster.api(ask))));
+        self.results.observe(Observation::Objects(segments), &when);
+        self.check_arrivals();
+        let violations = compared.err().into_iter().chain(problems);
         self.results
             .violations
             .extend(violations.map(|problem| format!("after step {number}: {problem}")));
@@ -227,15 +235,20 @@ impl<'a> Scenario<'a> {
         self.excuse(cluster, (injection, was_compared), &before)
     }
 
+    pub(super) fn check_arrivals(&mut self) {
+        for arrival in self.short_connections.take_arrivals() {
+            self.results.observe(arrival, "in the run");
+        }
+    }
+
     fn check_owners(&mut self, cluster: &Cluster, when: &str) {
         let is_control = matches!(
             self.config.control,
             Some(Control::Part(FaultyPart::EveryNodeOwns | FaultyPart::NoNodeOwns))
         );
-        let checked = owners::check(cluster, if is_control { CONTROL_TIMEOUT } else { wait::DEADLINE });
-        self.results
-            .violations
-            .extend(checked.err().map(|problem| format!("{when}: {problem}")));
+        for owners in owners::sample(cluster, if is_control { CONTROL_TIMEOUT } else { wait::DEADLINE }) {
+            self.results.observe(Observation::Owners(owners), when);
+        }
     }
 
     fn probe_forwarded(&mut self, when: &str) {
@@ -255,22 +268,15 @@ impl<'a> Scenario<'a> {
         note(journal, &format!("figure: {}", self.forwarded.end()));
         self.results.reasons.causes.is_over = true;
         self.mesh.end(&cluster.api(0));
-        let rest = self
-            .bounds
-            .check(cluster, self.config.control.map_or(wait::DEADLINE, |_| CONTROL_TIMEOUT));
-        for figures in &rest.figures {
-            note(journal, &format!("figure: {figures}"));
+        let timeout = self.config.control.map_or(wait::DEADLINE, |_| CONTROL_TIMEOUT);
+        for node in all(cluster) {
+            let usage = self.bounds.finish(cluster, node, timeout);
+            note(journal, &format!("figure: {usage}"));
+            self.results.observe(Observation::Usage(usage), "at the end");
         }
-        self.results.violations.extend(rest.violations);
         self.results.reasons.read(cluster);
         if let Some(node) = self.config.spared {
-            let begun = self
-                .short_connections
-                .arrivals()
-                .begun
-                .get(&node)
-                .copied()
-                .unwrap_or_default();
+            let begun = self.results.arrivals.begun.get(&node).copied().unwrap_or_default();
             let opened = self
                 .relayed
                 .iter()
@@ -369,7 +375,10 @@ impl<'a> Scenario<'a> {
         round.add(detour::cancel(cluster, &mut self.mesh, &ways, &drain));
         let mut set = self.labels();
         set.remove(self.mesh.endpoints[endpoint].label());
-        self.results.flows.check(&round, &set, &format!("on the detour {when}"));
+        self.results.observe(
+            Observation::Flows { round, pool: set },
+            &format!("on the detour {when}"),
+        );
         self.probe_flows(cluster, (None, 0), &format!("back from the detour {when}"));
     }
 
@@ -408,7 +417,8 @@ impl<'a> Scenario<'a> {
             Ok(round) => round,
             Err(problem) => return self.results.violations.push(format!("{problem}, {when}")),
         };
-        self.results.flows.check(&round, &self.labels(), when);
+        let pool = self.labels();
+        self.results.observe(Observation::Flows { round, pool }, when);
     }
 
     fn probe_sessions(&mut self, cluster: &Cluster, silent: Option<usize>, when: &str) {

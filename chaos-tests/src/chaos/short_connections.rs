@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::oracle::arrivals::Arrivals;
+use super::trace::Observation;
 use crate::traffic::Origin;
 
 /// Concurrent connections per node; enough that a slow one delays no other.
@@ -28,7 +28,8 @@ pub(super) struct ShortConnections {
     /// The due time of the last scheduled connection.
     last: Mutex<Option<Instant>>,
     pub(super) availability: Availability,
-    arrivals: Mutex<Arrivals>,
+    /// The run takes these after each step.
+    arrivals: Mutex<Vec<Observation>>,
     pub(super) ended: AtomicBool,
 }
 
@@ -73,13 +74,19 @@ impl ShortConnections {
             };
             let result = exchange(self.listeners[node], &self.clients[thread % self.clients.len()]);
             let was_available = self.availability.epoch(node) == epoch;
-            self.with(|arrivals| arrivals.check(node, result, was_available));
+            self.with(|arrivals| {
+                arrivals.push(Observation::Arrival {
+                    node,
+                    result,
+                    was_available,
+                })
+            });
         }
     }
 
-    /// The results so far.
-    pub(super) fn arrivals(&self) -> Arrivals {
-        self.with(|arrivals| arrivals.clone())
+    /// The results since the last call.
+    pub(super) fn take_arrivals(&self) -> Vec<Observation> {
+        self.with(std::mem::take)
     }
 
     /// Schedules the next connection, and returns the delay until it is due.
@@ -91,7 +98,7 @@ impl ShortConnections {
         due.saturating_duration_since(now)
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut Arrivals) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut Vec<Observation>) -> T) -> T {
         work(&mut self.arrivals.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

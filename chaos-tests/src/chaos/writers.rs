@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::{Value, json};
 
-use super::oracle::objects::{Content, Objects};
+use super::oracle::objects::{Content, Objects, Segment};
 use super::oracle::writes::{CounterHistory, Written};
 use crate::random::Random;
 use crate::{Api, Cluster, manifest, wait};
@@ -79,8 +79,8 @@ impl Workload {
         done
     }
 
-    /// Checks that the objects' histories since the last call are linearizable. Writers must be paused.
-    pub(super) fn check_objects(&self, api: &Api) -> Result<(), String> {
+    /// The objects' histories since the last call. Writers must be paused.
+    pub(super) fn checkpoint(&self, api: &Api) -> Vec<Segment> {
         let contents: Vec<Content> = (0..OBJECTS)
             .map(|number| wait::until("an object is read", || content(api, number).map(|(content, _)| content)))
             .collect();

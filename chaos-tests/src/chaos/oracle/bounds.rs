@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{Cluster, http, manifest, samples, wait};
@@ -29,7 +30,7 @@ const BATCH: usize = 256;
 const MEBIBYTE: f64 = 1024.0 * 1024.0;
 
 /// A sample of one node's resource usage.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     sessions: f64,
     descriptors: f64,
@@ -45,13 +46,13 @@ pub struct Bounds {
     peak: Vec<Usage>,
 }
 
-/// The result of the leak check.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeakCheck {
-    /// Each node's baseline, peak and final usage.
-    pub figures: Vec<String>,
-    /// The leaks and exceeded limits.
-    pub violations: Vec<String>,
+/// One node's usage over a whole run.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NodeUsage {
+    name: String,
+    baseline: Usage,
+    peak: Usage,
+    last: Usage,
 }
 
 /// Fills every node's watch history, so that it adds no memory afterwards.
@@ -86,38 +87,54 @@ impl Bounds {
         }
     }
 
-    /// Waits up to `timeout` for each node to return to its baseline.
-    pub fn check(&self, cluster: &Cluster, timeout: Duration) -> LeakCheck {
-        let mut rest = LeakCheck::default();
-        for (node, (baseline, peak)) in self.baseline.iter().zip(&self.peak).enumerate() {
-            let begun = Instant::now();
-            let (last, found) = loop {
-                let last = wait::until("a node serves its metrics", || Usage::of(cluster, node));
-                let found = baseline.check_final(last);
-                if found.is_ok() || begun.elapsed() > timeout {
-                    break (last, found);
-                }
-                wait::pause();
-            };
-            let peak = peak.highest(last);
-            let name = &cluster.node(node).name;
-            // The start time is derived from the wall clock, so it is exact only to a second.
-            let process = if (baseline.began_s - last.began_s).abs() < 1.0 {
-                "the same process"
-            } else {
-                "another process"
-            };
-            rest.figures.push(format!(
-                "{name}: {baseline} before; {peak} at the peak; {last} after, {process}"
-            ));
-            rest.violations
-                .extend(found.err().map(|left| format!("{name}: {left}")));
-            if peak.descriptors > DESCRIPTORS {
-                rest.violations
-                    .push(format!("{name}: a peak of {} file descriptors", peak.descriptors));
+    /// Waits up to `timeout` for a node to return to its baseline, and returns its usage.
+    pub fn finish(&self, cluster: &Cluster, node: usize, timeout: Duration) -> NodeUsage {
+        let (baseline, began) = (self.baseline[node], Instant::now());
+        loop {
+            let last = wait::until("a node serves its metrics", || Usage::of(cluster, node));
+            if baseline.check_final(last).is_ok() || began.elapsed() > timeout {
+                return NodeUsage {
+                    name: cluster.node(node).name.clone(),
+                    baseline,
+                    peak: self.peak[node].highest(last),
+                    last,
+                };
             }
+            wait::back_off(began);
         }
-        rest
+    }
+}
+
+impl NodeUsage {
+    /// Describes the leaks and exceeded limits.
+    pub fn violations(&self) -> impl Iterator<Item = String> {
+        let peak = self.peak.descriptors;
+        let leak = self.baseline.check_final(self.last).err();
+        let excess = (peak > DESCRIPTORS).then(|| format!("a peak of {peak} file descriptors"));
+        leak.into_iter()
+            .chain(excess)
+            .map(|problem| format!("{}: {problem}", self.name))
+    }
+}
+
+impl std::fmt::Display for NodeUsage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let NodeUsage {
+            name,
+            baseline,
+            peak,
+            last,
+        } = self;
+        // The start time is derived from the wall clock, so it is exact only to a second.
+        let process = if (baseline.began_s - last.began_s).abs() < 1.0 {
+            "the same process"
+        } else {
+            "another process"
+        };
+        write!(
+            f,
+            "{name}: {baseline} before; {peak} at the peak; {last} after, {process}"
+        )
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use serde::{Deserialize, Serialize};
 use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action, History};
 use todc_utils::specifications::Specification;
@@ -16,7 +17,7 @@ use super::writes::Written;
 pub type Content = Option<u64>;
 
 /// An operation with its result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Operation {
     Read(Content),
     /// A compare-and-set.
@@ -28,10 +29,10 @@ enum Operation {
 }
 
 /// One object's history between two checkpoints.
-#[derive(Debug, Default)]
-struct Segment {
-    /// Calls and responses in real-time order, with their request numbers.
-    actions: Vec<(usize, Action<Operation>)>,
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Segment {
+    /// Calls (`None`) and responses in real-time order, with their request numbers.
+    actions: Vec<(usize, Option<Operation>)>,
     requests: usize,
     /// Requests without a response, which may take effect later or never.
     open: Vec<(usize, Operation)>,
@@ -92,23 +93,16 @@ impl Objects {
         });
     }
 
-    /// Checks and ends the current segments, given the objects' values at a checkpoint.
-    ///
-    /// # Errors
-    /// Names the first object whose history is not linearizable.
-    pub fn checkpoint(&self, contents: &[Content]) -> Result<(), String> {
+    /// Ends and returns the current segments, given the objects' values at a checkpoint.
+    pub fn checkpoint(&self, contents: &[Content]) -> Vec<Segment> {
         let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut violations = Ok(());
-        for (object, (segment, content)) in segments.iter_mut().zip(contents).enumerate() {
+        let ended = segments.iter_mut().zip(contents).map(|(segment, content)| {
             let number = segment.call();
             segment.answer(number, Operation::Read(*content));
             let next = segment.next(*content);
-            let actions = segment.actions.clone();
-            if !std::mem::replace(segment, next).is_linearizable() && violations.is_ok() {
-                violations = Err(format!("object {object} is not linearizable: {actions:?}"));
-            }
-        }
-        violations
+            std::mem::replace(segment, next)
+        });
+        ended.collect()
     }
 
     fn with<T>(&self, object: usize, work: impl FnOnce(&mut Segment) -> T) -> T {
@@ -117,17 +111,27 @@ impl Objects {
     }
 }
 
+/// Checks one segment of each object.
+///
+/// # Errors
+/// Names the first object whose history is not linearizable.
+pub fn check(segments: &[Segment]) -> Result<(), String> {
+    match segments.iter().position(|segment| !segment.is_linearizable()) {
+        Some(object) => Err(format!("object {object} is not linearizable: {:?}", segments[object])),
+        None => Ok(()),
+    }
+}
+
 impl Segment {
     fn call(&mut self) -> usize {
         let number = self.requests;
         self.requests += 1;
-        // A placeholder: the checker takes the operation from the response.
-        self.actions.push((number, Action::Call(Operation::Read(None))));
+        self.actions.push((number, None));
         number
     }
 
     fn answer(&mut self, number: usize, operation: Operation) {
-        self.actions.push((number, Action::Response(operation)));
+        self.actions.push((number, Some(operation)));
     }
 
     /// The segment after a checkpoint. An unanswered request may still take effect in it, but no later, because its
@@ -144,11 +148,14 @@ impl Segment {
         next
     }
 
-    fn is_linearizable(mut self) -> bool {
-        for (number, operation) in std::mem::take(&mut self.open) {
-            self.answer(number, operation);
-        }
-        WGLChecker::<Object>::is_linearizable(History::from_actions(self.actions))
+    fn is_linearizable(&self) -> bool {
+        let open = self.open.iter().map(|(number, operation)| (*number, Some(*operation)));
+        let actions = self.actions.iter().copied().chain(open).map(|(number, response)| {
+            // A placeholder: the checker takes the operation from the response.
+            let call = Action::Call(Operation::Read(None));
+            (number, response.map_or(call, Action::Response))
+        });
+        WGLChecker::<Object>::is_linearizable(History::from_actions(actions.collect()))
     }
 }
 
@@ -202,39 +209,37 @@ mod tests {
     fn concurrent_reads_may_see_either_value() {
         for reads in [[1, 1], [1, 2], [2, 2]] {
             let objects = replaced_while_read(reads, Written::Acknowledged);
-            assert_eq!(objects.checkpoint(&[Some(2)]), Ok(()), "{reads:?}");
+            assert_eq!(check(&objects.checkpoint(&[Some(2)])), Ok(()), "{reads:?}");
         }
     }
 
     #[test]
     fn a_stale_read_is_found() {
         let objects = replaced_while_read([2, 1], Written::Acknowledged);
-        objects.checkpoint(&[Some(2)]).expect_err("a read went back in time");
+        check(&objects.checkpoint(&[Some(2)])).expect_err("a read went back in time");
         let objects = replaced_while_read([1, 1], Written::Acknowledged);
         objects.read(&objects.begin(0), Some(1));
-        objects
-            .checkpoint(&[Some(2)])
-            .expect_err("an acknowledged write is missed");
+        check(&objects.checkpoint(&[Some(2)])).expect_err("an acknowledged write is missed");
     }
 
     #[test]
     fn lost_write_and_false_conflict_are_caught() {
         let objects = replaced_while_read([1, 1], Written::Acknowledged);
-        objects.checkpoint(&[Some(1)]).expect_err("the write is lost");
+        check(&objects.checkpoint(&[Some(1)])).expect_err("the write is lost");
         let objects = replaced_while_read([1, 1], Written::Refused);
-        objects.checkpoint(&[Some(1)]).expect_err("there was no conflict");
+        check(&objects.checkpoint(&[Some(1)])).expect_err("there was no conflict");
     }
 
     #[test]
     fn unanswered_write_applies_at_most_once() {
         for end in [1, 2] {
             let objects = replaced_while_read([1, 1], Written::Unknown);
-            assert_eq!(objects.checkpoint(&[Some(end)]), Ok(()), "{end}");
+            assert_eq!(check(&objects.checkpoint(&[Some(end)])), Ok(()), "{end}");
         }
         let late = |checkpoints: usize| {
             let objects = replaced_while_read([1, 1], Written::Unknown);
-            (0..checkpoints).for_each(|_| assert_eq!(objects.checkpoint(&[Some(1)]), Ok(())));
-            objects.checkpoint(&[Some(2)])
+            (0..checkpoints).for_each(|_| assert_eq!(check(&objects.checkpoint(&[Some(1)])), Ok(())));
+            check(&objects.checkpoint(&[Some(2)]))
         };
         assert_eq!(late(1), Ok(()));
         late(2).expect_err("the request is two segments old");

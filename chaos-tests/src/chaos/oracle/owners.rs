@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::{Cluster, manifest, wait};
@@ -24,25 +25,38 @@ pub(in crate::chaos) fn set_up(cluster: &Cluster) {
     cluster.api(0).apply_all(&[pool, gateway]);
 }
 
-/// Waits for one owner of each address.
-///
-/// # Errors
-/// At the deadline an address has two owners, or none.
-pub(in crate::chaos) fn check(cluster: &Cluster, deadline: Duration) -> Result<(), String> {
-    let (began, boxes) = (Instant::now(), cluster.boxes());
-    for address in addresses(cluster) {
+/// The boxes that have an address on their interface.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::chaos) struct Owners {
+    address: IpAddr,
+    boxes: Vec<u8>,
+}
+
+/// Polls until each address has one owner or the deadline passes, and returns the last samples.
+pub(in crate::chaos) fn sample(cluster: &Cluster, deadline: Duration) -> [Owners; 4] {
+    let began = Instant::now();
+    addresses(cluster).map(|address| {
         loop {
-            let holders: Vec<u8> = (1..)
+            let boxes = (1..)
                 .take(cluster.size())
-                .filter(|number| boxes.has_address(*number, address))
+                .filter(|number| cluster.boxes().has_address(*number, address))
                 .collect();
-            match holders.len() {
-                1 => break,
-                _ if began.elapsed() < deadline => wait::pause(),
-                0 => return Err(format!("no owner of {address}")),
-                _ => return Err(format!("two owners of {address}: boxes {holders:?}")),
+            let owners = Owners { address, boxes };
+            if owners.check().is_ok() || began.elapsed() >= deadline {
+                break owners;
             }
+            wait::back_off(began);
+        }
+    })
+}
+
+impl Owners {
+    pub(in crate::chaos) fn check(&self) -> Result<(), String> {
+        let Owners { address, boxes } = self;
+        match boxes.len() {
+            0 => Err(format!("no owner of {address}")),
+            1 => Ok(()),
+            _ => Err(format!("two owners of {address}: boxes {boxes:?}")),
         }
     }
-    Ok(())
 }
