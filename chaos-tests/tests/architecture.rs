@@ -8,20 +8,25 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 22] = [
+const MAY_SEE: [(&str, &[&str]); 27] = [
     ("maglev", &[]),
-    ("model", &["maglev"]),
+    ("resources", &["maglev"]),
+    ("plan", &["maglev", "resources"]),
+    ("status", &["maglev", "plan", "resources"]),
+    ("compiler", &["maglev", "plan", "resources", "status"]),
+    ("state", &["compiler", "maglev", "plan", "resources", "status"]),
+    ("model", &["compiler", "plan", "resources", "state", "status"]),
     ("identity", &[]),
     ("x509", &[]),
     ("consensus", &["identity", "model"]),
-    ("accounting", &["model"]),
-    ("dataplane", &["accounting", "maglev", "model", "x509"]),
-    ("health", &["model", "x509"]),
+    ("accounting", &["plan"]),
+    ("dataplane", &["accounting", "maglev", "plan", "x509"]),
+    ("health", &["plan", "x509"]),
     ("netlink", &[]),
-    ("vip", &["model", "netlink"]),
-    ("forwarding", &["model", "netlink"]),
+    ("vip", &["netlink", "plan"]),
+    ("forwarding", &["netlink", "plan"]),
     ("kubernetes", &["model"]),
-    ("haproxy", &["model"]),
+    ("haproxy", &["plan"]),
     ("duties", &["model"]),
     ("api", &["identity", "model"]),
     (
@@ -72,7 +77,32 @@ const MAY_SEE: [(&str, &[&str]); 22] = [
 ];
 
 /// The top-level modules of the large crates, lowest first. A module imports only those before it, so there is no cycle.
-const LAYERS: [(&str, &str); 4] = [
+const LAYERS: [(&str, &str); 9] = [
+    (
+        "model/resources",
+        "level network pem quantity validation format kind settings meta probe quota resource certificate duration \
+         object sealing name schema fields generated decode mirror",
+    ),
+    (
+        "model/plan",
+        "digest node floating flow pin plan diagnosis health session traffic member",
+    ),
+    (
+        "model/status",
+        "condition edges host index view class drain floating_address grants listener policy wording addresses \
+         backend backend_ref binds backend_traffic endpoints owner requests attach certificates claims backend_tls \
+         client_certificate client_traffic gateway_tls listener_view healthy gateway route listener_set \
+         load_balancer service overlay",
+    ),
+    (
+        "model/compiler",
+        "record workers tables view draft group share touched memory wants pool compile",
+    ),
+    (
+        "model/state",
+        "admin_request built_in_roles cluster_keys history naming outcome user_event command state wire fixture \
+         impact inventory plan rbac review",
+    ),
     (
         "api",
         "ports catalog ownership http request audit context auth rest resources openapi ui server",
@@ -190,7 +220,7 @@ const NEVER_SAYS: [(&str, &[&str], &str); 7] = [
         "a simulated run depends on its actions alone",
     ),
     (
-        "model/src",
+        "model",
         &[
             "SystemTime",
             "Instant::now",
@@ -242,13 +272,11 @@ fn modules_import_only_lower_layers() {
             let own = layer(&parts[0]).unwrap_or_else(|| panic!("{}: add its module to LAYERS", path.display()));
             let text = repository::read(&path);
             let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-            for line in code.lines().filter_map(|line| line.split("//").next()) {
-                let line = line.replace(&"super::".repeat(parts.len()), "crate::");
-                for rest in line.split("crate::").skip(1) {
-                    let module = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next();
-                    let is_lower = module.and_then(layer).is_some_and(|other| other <= own);
-                    assert!(is_lower, "{}: {line:?} names no module below its own", path.display());
-                }
+            let lines: Vec<&str> = code.lines().filter_map(|line| line.split("//").next()).collect();
+            let code = lines.join("\n").replace(&"super::".repeat(parts.len()), "crate::");
+            for module in code.split("crate::").skip(1).flat_map(first_segments) {
+                let is_lower = layer(module).is_some_and(|other| other <= own);
+                assert!(is_lower, "{}: crate::{module} is not a lower layer", path.display());
             }
         }
     }
@@ -285,7 +313,10 @@ fn some_packages_have_one_owner() {
 #[test]
 fn pure_crates_never_name_clock_disk_or_threads() {
     for (folder, words, why) in NEVER_SAYS {
-        for path in rust_files_below(folder) {
+        let mut sources = rust_files_below(folder);
+        sources.retain(|path| path.iter().any(|part| part == "src"));
+        assert!(!sources.is_empty(), "{folder} has no sources");
+        for path in sources {
             for (number, line) in repository::read(&path).lines().enumerate() {
                 let code = line.split("//").next().unwrap_or_default();
                 let found = words.iter().find(|word| code.contains(**word));
@@ -341,6 +372,19 @@ fn only_the_data_plane_and_the_forwarder_may_be_unsafe() {
             );
         }
     }
+}
+
+/// The first segment of the path that `code` starts with, or of each path in a `{...}` group of a `use` declaration.
+fn first_segments(code: &str) -> Vec<&str> {
+    let paths: Vec<&str> = match code.strip_prefix('{').and_then(|group| group.split_once("};")) {
+        Some((group, _)) => group.trim_end().split_terminator(',').map(str::trim).collect(),
+        None => vec![code],
+    };
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    paths
+        .into_iter()
+        .filter_map(|path| path.split(is_separator).next())
+        .collect()
 }
 
 fn rust_files_below(folder: &str) -> Vec<PathBuf> {

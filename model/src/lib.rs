@@ -3,61 +3,119 @@
 //!
 //! Pure: no I/O, no clock, no randomness, no async. The same commands give byte-equal state and
 //! byte-equal plans on every node.
+//!
+//! This crate only re-exports the stable items of five crates, each of which depends on those before it:
+//! `guideway-resources`, `guideway-plan`, `guideway-status`, `guideway-compiler` and `guideway-state`.
+//! Their other public items exist for each other, and may change.
 #![forbid(unsafe_code)]
 
-pub mod admin_request;
-pub mod certificate;
-pub mod cluster_keys;
-pub mod command;
-mod decode;
-pub mod diagnosis;
-pub mod digest;
-pub mod duration;
-pub mod fields;
-#[cfg(test)]
-mod fixture;
-pub mod floating;
-pub mod flow;
-mod format;
-pub mod health;
-pub mod history;
-pub mod impact;
-pub mod kind;
-pub mod meta;
-pub mod mirror;
-pub mod naming;
-pub mod node;
-mod node_names;
-pub mod object;
-pub mod outcome;
-pub mod pin;
-pub mod plan;
-pub mod rbac;
-pub mod resource;
-pub mod review;
-pub mod schema;
-pub mod sealing;
-pub mod session;
-pub mod state;
-pub mod status;
-pub mod traffic;
-pub mod user_event;
-mod validation;
-pub mod wire;
+mod compat;
 
-#[doc(hidden)]
-pub use self::admin_request as errand;
-
-#[doc(hidden)]
-pub use self::user_event as deed;
-
-#[doc(hidden)]
-pub use self::rbac as authority;
+pub use guideway_plan::{diagnosis, digest, floating, flow, session};
+pub use guideway_resources::{certificate, duration, fields, kind, object, resource, schema, sealing};
+pub use guideway_state::{
+    admin_request, cluster_keys, command, history, impact, naming, outcome, review, user_event, wire,
+};
 
 pub use crate::command::{Command, Proposal};
+#[expect(deprecated, reason = "keeps the old module paths")]
+pub use crate::compat::{authority, deed, errand};
 pub use crate::kind::Kind;
 pub use crate::node::{Incarnation, NodeId};
 pub use crate::object::{Object, ObjectKey};
 pub use crate::outcome::{Outcome, Refusal};
 pub use crate::plan::Plan;
 pub use crate::state::State;
+
+/// Health checks, votes and ejections.
+pub mod health {
+    pub use guideway_plan::health::{
+        Check, DnsProbe, Ejection, EjectionCause, Exchange, HttpProbe, LastProbe, Met, Opinion, Passive, Probe,
+        TlsProbe, Trust, Watched,
+    };
+    pub use guideway_state::state::{Verdict, Vote};
+}
+
+/// Object metadata.
+pub mod meta {
+    pub use guideway_resources::meta::{
+        Condition, ConditionStatus, FieldsType, FieldsV1, LabelSelector, LabelSelectorRequirement, ManagedFieldsEntry,
+        ManagedFieldsOperation, ObjectMeta, OwnerReference, Timestamp, Uid, UnixMillis,
+    };
+}
+
+/// Objects mirrored from Kubernetes.
+pub mod mirror {
+    pub use guideway_resources::mirror::{
+        MIRRORED_KINDS, Mirror, SOURCE_LABEL, mirrored_from, mirrored_uid, source_of,
+    };
+}
+
+/// Cluster members and their sockets.
+pub mod node {
+    pub use guideway_plan::member::{NodeRecord, NodeView};
+    pub use guideway_plan::node::{
+        BindAddress, BindFailure, BindResult, DriverFacts, Incarnation, NodeFacts, NodeFigures, NodeId, Protocol, Role,
+        SocketKey,
+    };
+}
+
+/// Replicated assignments of flows to endpoints.
+pub mod pin {
+    pub use guideway_plan::pin::{Hold, Holder, PinBatch, PinChange, PinKey, Pins, PoolNumber};
+}
+
+/// What a data plane serves, and the compiler that derives it from the state.
+pub mod plan {
+    pub use guideway_compiler::compile::Means;
+    pub use guideway_plan::plan::{
+        Affinity, AffinityGroup, AffinityKind, Algorithm, Amplification, BackendSettings, BackendTls, Balancing,
+        Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, DatagramBounds, Entry, GuardSettings,
+        HostPattern, Keepalive, KeyKind, Listener, ListenerName, ListenerService, NoChoice, OpaqueListener, Phase,
+        Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, Roots, Route, SourceFilter,
+        Specificity, Standby, Standing, TlsHandling, TlsListener, TlsPort, UdpSettings, Unmatched, Upstream, Why,
+    };
+    pub use guideway_state::plan::{compile, compile_on, compile_opened, compile_with};
+}
+
+/// Role-based access control.
+pub mod rbac {
+    pub use guideway_state::rbac::{
+        ANONYMOUS, AUTHENTICATED, Attributes, Decision, Grant, GrantRefusal, Held, MASTERS, ResourceAttributes,
+        Subject, UNAUTHENTICATED, User, authorize, check_binding, check_rules, held,
+    };
+
+    /// The built-in ClusterRoles.
+    pub mod built_in {
+        pub use guideway_state::built_in_roles::{BUILT_IN_ROLES, MONITORING_ROLE, is_viewed, rules_of};
+    }
+}
+
+/// The replicated state.
+pub mod state {
+    pub use guideway_state::state::{
+        Applied, BUILT_IN_CLASS, CONTROLLER_NAME, Change, ChangeKind, ChangesExpired, DEFAULT_NAMESPACE, DueFailback,
+        Event, Happening, JoinTokenRecord, Renaming, Sighting, SnapshotDecodeError, State,
+    };
+}
+
+/// Derived status.
+pub mod status {
+    /// Condition types.
+    pub mod condition {
+        pub use guideway_status::condition::{
+            ACCEPTED, ANNOUNCED, CONFLICTED, DRAINED, FAILOVER_READY, HEALTHY, INSECURE_FRONTEND_VALIDATION,
+            LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, OVERLAPPING_TLS_CONFIG, PARTIALLY_INVALID, PROGRAMMED,
+            RESOLVED_REFS, SUPERSEDED, SUPPORTED_VERSION,
+        };
+    }
+}
+
+/// Traffic statistics and closed sessions.
+pub mod traffic {
+    pub use guideway_plan::traffic::{
+        AddressMatch, ClosedField, ClosedId, ClosedQuery, ClosedSession, History, Key, Latencies, NameMatch, Outcome,
+        Rates, Resolution, RouteName, Stats, StatsQuery, Window,
+    };
+    pub use guideway_state::inventory::{Availability, Item, inventory};
+}

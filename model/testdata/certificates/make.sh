@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes the keys and certificates that the tests of model/src/certificate.rs read. They are for tests alone: everyone has
+# Makes the keys and certificates that the tests of model/resources/src/certificate.rs read. They are for tests alone: everyone has
 # the keys.
 set -euo pipefail
 cd "$(dirname "$0")"

@@ -69,6 +69,7 @@ fn listeners_that_are_accepted() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn listeners_that_are_refused() {
     for (listeners, expected) in [
         ("[]", vec![("spec.listeners", "0 entries: must be at least 1")]),

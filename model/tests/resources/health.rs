@@ -129,6 +129,7 @@ fn each_type_has_its_probe() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn what_makes_no_sense_is_refused_by_name() {
     let active = "spec.healthCheck.active";
     for (fields, field, message) in [

@@ -262,6 +262,7 @@ fn spans_are_kept_as_they_were_written() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn client_policies_that_are_refused() {
     for (fields, field, message) in [
         (
@@ -383,6 +384,7 @@ fn client_policies_that_are_refused() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn backend_policies_that_are_refused() {
     for (fields, field, message) in [
         (

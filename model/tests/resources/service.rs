@@ -142,6 +142,7 @@ fn defaults_of_a_type_go_with_it() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn services_that_are_refused() {
     for (spec, expected) in [
         ("{}", vec![("spec.ports", "0 entries: must be at least 1")]),

@@ -37,6 +37,7 @@ fn immutable_fields_are_named() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn metadata_and_status_are_not_what_is_wanted() {
     for (kind, one, other) in [
         (Kind::Namespace, "spec: {}", "spec: {finalizers: [kubernetes]}"),

@@ -1,0 +1,276 @@
+//! The compiler.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+
+use guideway_maglev::TableSize;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{Listener, ListenerService, OpaqueListener, Plan, PoolId, Route, TlsListener, TlsPort};
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::ObjectKey;
+use guideway_resources::sealing::Sealer;
+use guideway_status::backend_tls;
+
+use crate::draft::{Draft, Drafts, Kept, Served};
+use crate::memory::{Made, Memory};
+use crate::pool::Making;
+use crate::tables::{EAGER_ROUTES, SharedTables};
+use crate::touched::Touched;
+use crate::view::CompilerView;
+use crate::workers::spread;
+
+/// What a compilation works with. The plan does not depend on it.
+#[derive(Clone, Copy)]
+pub struct Means<'a> {
+    /// That build tables, at most.
+    pub threads: NonZeroUsize,
+    /// Called by each of them between parts of a table; see [`guideway_maglev::Table::build_with_pauses`].
+    pub pause: &'a (dyn Fn() + Sync),
+}
+
+impl Means<'_> {
+    /// The calling thread, without a pause.
+    pub const ALONE: Means<'static> = Means {
+        threads: NonZeroUsize::MIN,
+        pause: &|| (),
+    };
+}
+
+/// The table size that `plan` was compiled with.
+pub fn table_size(plan: &Plan) -> TableSize {
+    plan.cache::<Memory>().map_or(TableSize::DEFAULT, |memory| memory.size)
+}
+
+/// Compiles a plan with tables of `size`, reusing the unchanged parts of `previous`. Without a sealer, Secrets stay encrypted.
+pub fn compile_sized(
+    state: &dyn CompilerView,
+    previous: Option<&Plan>,
+    (means, sealer): (Means<'_>, Option<&dyn Sealer>),
+    size: TableSize,
+) -> Plan {
+    let seed = state.seed();
+    let remembered = previous.and_then(|plan| plan.cache::<Memory>().map(|memory| (plan, memory)));
+    let usable = remembered.filter(|(plan, memory)| plan.seed == seed && memory.size == size);
+    let touched = usable.map(|(_, memory)| memory.touched(state)).unwrap_or_default();
+    let mut compilation = Compilation {
+        state,
+        means,
+        sealer,
+        before: usable.map(|(_, memory)| memory),
+        touched,
+        tables: SharedTables::new(
+            size,
+            seed,
+            usable.map(|(_, memory)| memory.tables.clone()).unwrap_or_default(),
+        ),
+        now: Memory::of(state, size),
+    };
+    let listeners = match usable {
+        Some((plan, memory)) if memory.has_shape_of(state) && !compilation.touched.listeners => {
+            compilation.patch(&plan.listeners)
+        }
+        _ => compilation.listeners(usable.map_or(&[], |(plan, _)| &plan.listeners)),
+    };
+    compilation.now.tables = compilation.tables.into_known(compilation.now.made.len());
+    let mut plan = Plan::new(state.active_generation(), seed, Vec::new());
+    plan.prepared = state.prepared_generation();
+    plan.listeners = listeners;
+    plan.set_cache(compilation.now);
+    plan
+}
+
+/// The plan that is being compiled.
+struct Compilation<'a> {
+    state: &'a dyn CompilerView,
+    means: Means<'a>,
+    sealer: Option<&'a dyn Sealer>,
+    before: Option<&'a Memory>,
+    touched: Touched,
+    tables: SharedTables,
+    now: Memory,
+}
+
+impl Compilation<'_> {
+    /// Listeners that are served by the same routes as before: only touched pools are looked at.
+    fn patch(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
+        let mut listeners = before.to_vec();
+        if let Some(memory) = self.before {
+            self.now.made = memory.made.clone();
+            self.now.certificates = memory.certificates.clone();
+            self.now.filters = memory.filters.clone();
+        }
+        // A touched route that carries nothing has no pool, and needs none.
+        let made = &self.now.made;
+        let touched = self.touched.routes.iter().filter(|route| made.contains_key(*route));
+        let remade: BTreeSet<ObjectKey> = touched.cloned().collect();
+        for route in &remade {
+            self.now.made.remove(route);
+        }
+        self.make_all(&remade);
+        if remade.is_empty() {
+            return listeners;
+        }
+        let names: BTreeSet<(&str, &str)> = remade.iter().map(|key| (&*key.name, &*key.namespace)).collect();
+        let is_named = |route: &Route| names.contains(&(&*route.name, &*route.namespace));
+        for listener in &mut listeners {
+            if listener.service.routes().into_iter().any(is_named) {
+                self.renew(Arc::make_mut(listener), &remade);
+            }
+        }
+        listeners
+    }
+
+    /// Gives the routes of a listener that were made again their new pools.
+    fn renew(&self, listener: &mut Listener, remade: &BTreeSet<ObjectKey>) {
+        let protocol = listener.socket.protocol;
+        let renewed = |kind: Kind, route: &Route| {
+            let key = Name::new(&route.namespace, &route.name).key(kind);
+            let made = self.now.made.get(&key).filter(|_| remade.contains(&key));
+            made.filter(|made| !Arc::ptr_eq(&made.pool, &route.pool))
+                .map(|made| Arc::clone(&made.pool))
+        };
+        match &mut listener.service {
+            ListenerService::Opaque(OpaqueListener { route: Some(route), .. }) => {
+                let kind = match protocol {
+                    Protocol::Tcp => Kind::TcpRoute,
+                    Protocol::Udp => Kind::UdpRoute,
+                };
+                if let Some(pool) = renewed(kind, route) {
+                    route.pool = pool;
+                }
+            }
+            ListenerService::Opaque(OpaqueListener { route: None, .. }) => {}
+            ListenerService::Tls(port) => {
+                let mut routes = port.listeners.iter().flat_map(|listener| &listener.routes);
+                if routes.all(|(_, route)| renewed(self.kind_on_tls_port(route), route).is_none()) {
+                    return;
+                }
+                let routes = Arc::make_mut(port).listeners.iter_mut();
+                for (_, route) in routes.flat_map(|listener| &mut listener.routes) {
+                    if let Some(pool) = renewed(self.kind_on_tls_port(route), route) {
+                        route.pool = pool;
+                    }
+                }
+            }
+        }
+    }
+
+    /// A TCPRoute and a TLSRoute may have the same name; the uid in the pool tells them apart.
+    fn kind_on_tls_port(&self, route: &Route) -> Kind {
+        let key = Name::new(&route.namespace, &route.name).key(Kind::TcpRoute);
+        let made = self.before.and_then(|memory| memory.made.get(&key));
+        if made.is_some_and(|made| made.pool.id == route.pool.id) {
+            Kind::TcpRoute
+        } else {
+            Kind::TlsRoute
+        }
+    }
+
+    /// All listeners, put together again. A TLS port that says what the one before said is that one.
+    fn listeners(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
+        let kept = self.before.map_or_else(Kept::default, |memory| Kept {
+            certificates: Some(&memory.certificates),
+            filters: Some(&memory.filters),
+        });
+        let drafts = Drafts::of(self.state, kept, self.sealer);
+        self.now.certificates = drafts.certificates;
+        self.now.filters = drafts.filters;
+        let routes = drafts.listeners.iter().flat_map(|draft| draft.served.routes());
+        let routes: BTreeSet<ObjectKey> = routes.cloned().collect();
+        self.make_all(&routes);
+        let listeners = drafts.listeners.into_iter().map(|draft| {
+            let place = before.binary_search_by(|listener| listener.socket.cmp(&draft.socket));
+            let before = place.ok().and_then(|place| before.get(place));
+            Arc::new(self.finish(draft, before.map(Arc::as_ref)))
+        });
+        listeners.collect()
+    }
+
+    fn finish(&self, draft: Draft, before: Option<&Listener>) -> Listener {
+        let service = match draft.served {
+            Served::Opaque { name, settings, route } => ListenerService::Opaque(OpaqueListener {
+                name,
+                settings,
+                route: route.and_then(|route| self.route(&route)),
+            }),
+            Served::Tls(listeners) => {
+                let listeners = listeners.into_iter().map(|listener| TlsListener {
+                    name: listener.name,
+                    hostname: listener.hostname,
+                    settings: listener.settings,
+                    handling: listener.handling,
+                    routes: listener
+                        .routes
+                        .into_iter()
+                        .filter_map(|(pattern, route)| Some((pattern, self.route(&route)?)))
+                        .collect(),
+                });
+                let port = TlsPort {
+                    listeners: listeners.collect(),
+                };
+                match before.map(|before| &before.service) {
+                    Some(ListenerService::Tls(before)) if **before == port => ListenerService::Tls(Arc::clone(before)),
+                    _ => ListenerService::Tls(Arc::new(port)),
+                }
+            }
+        };
+        Listener {
+            socket: draft.socket,
+            service,
+        }
+    }
+
+    fn route(&self, key: &ObjectKey) -> Option<Route> {
+        // A route that is attached to many listeners has one pool.
+        let made = self.now.made.get(key)?;
+        Some(Route {
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+            pool: Arc::clone(&made.pool),
+        })
+    }
+
+    /// Makes the pools of `routes` that are not there yet.
+    fn make_all(&mut self, routes: &BTreeSet<ObjectKey>) {
+        let mut stale = Vec::new();
+        for key in routes {
+            let originates_tls = backend_tls::originates_tls(self.state, key);
+            let before = self.before.and_then(|memory| memory.made.get(key));
+            match before.filter(|made| made.originates_tls == originates_tls && !self.touched.routes.contains(key)) {
+                Some(made) => {
+                    self.now.made.insert(key.clone(), made.clone());
+                }
+                None => stale.push((key, originates_tls)),
+            }
+        }
+        let made = spread(self.means.threads, &stale, |(key, originates_tls)| {
+            self.make(key, *originates_tls)
+        });
+        for ((key, _), made) in stale.into_iter().zip(made) {
+            if let Some(made) = made {
+                self.now.made.insert(key.clone(), made);
+            }
+        }
+    }
+
+    fn make(&self, key: &ObjectKey, originates_tls: bool) -> Option<Made> {
+        let before = self.before.and_then(|memory| memory.made.get(key));
+        let route = self.state.route(key)?;
+        let id = PoolId {
+            route: route.metadata.uid.clone(),
+            rule: 0,
+        };
+        let making = Making {
+            state: self.state,
+            tables: &self.tables,
+            is_eager: self.state.pool_records().len() <= EAGER_ROUTES,
+            originates_tls,
+            before,
+            sealer: self.sealer,
+            pause: self.means.pause,
+        };
+        making.make(&route, key, id)
+    }
+}

@@ -1,0 +1,303 @@
+//! Which listener serves what, before there are pools.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{HostPattern, ListenerName, TlsHandling};
+use guideway_resources::certificate;
+use guideway_resources::meta::Uid;
+use guideway_resources::name::Name;
+use guideway_resources::object::ObjectKey;
+use guideway_resources::resource::{ClientTrafficPolicy, Listener, Secret, Service};
+use guideway_resources::sealing::{self, Sealer};
+use guideway_resources::settings::{Certificate, ClientSettings, SourceFilter};
+use guideway_status::certificates::certificates;
+use guideway_status::host::HostKey;
+use guideway_status::index::{AttachPoint, Claim, Holder};
+use guideway_status::listener::terminates;
+use guideway_status::owner::Owner;
+use guideway_status::{client_traffic, gateway_tls};
+use imbl::OrdMap;
+
+use crate::view::CompilerView;
+
+/// Every socket group that is served, ordered by socket.
+pub(crate) struct Drafts {
+    pub(crate) listeners: Vec<Draft>,
+    /// The certificates in use, by Secret.
+    pub(crate) certificates: OrdMap<Name, Arc<Certificate>>,
+    /// The filters in use, by ClientTrafficPolicy.
+    pub(crate) filters: OrdMap<Name, Filter>,
+}
+
+/// What the `authorization` of a policy was made into.
+#[derive(Clone)]
+pub(crate) struct Filter {
+    /// Of the policy's spec.
+    version: (Uid, i64),
+    sources: Arc<SourceFilter>,
+}
+
+/// What was made for the plan before, and what it was made of.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Kept<'a> {
+    pub(crate) certificates: Option<&'a OrdMap<Name, Arc<Certificate>>>,
+    pub(crate) filters: Option<&'a OrdMap<Name, Filter>>,
+}
+
+/// One socket group and the routes of its sessions.
+pub(crate) struct Draft {
+    pub(crate) socket: SocketKey,
+    pub(crate) served: Served,
+}
+
+/// Where the sessions of a socket group go.
+pub(crate) enum Served {
+    Opaque {
+        name: ListenerName,
+        settings: Arc<ClientSettings>,
+        route: Option<ObjectKey>,
+    },
+    /// The most specific first.
+    Tls(Vec<TlsDraft>),
+}
+
+/// A listener of protocol TLS.
+pub(crate) struct TlsDraft {
+    pub(crate) name: ListenerName,
+    pub(crate) hostname: HostPattern,
+    pub(crate) settings: Arc<ClientSettings>,
+    pub(crate) handling: TlsHandling,
+    /// The most specific first.
+    pub(crate) routes: Vec<(HostPattern, ObjectKey)>,
+}
+
+impl Served {
+    pub(crate) fn routes(&self) -> Vec<&ObjectKey> {
+        match self {
+            Served::Opaque { route, .. } => route.iter().collect(),
+            Served::Tls(listeners) => {
+                let routes = listeners.iter().flat_map(|listener| &listener.routes);
+                routes.map(|(_, route)| route).collect()
+            }
+        }
+    }
+}
+
+impl Drafts {
+    /// What `state` serves. Certificates and filters of the same version are taken over from `before`; other certificates
+    /// are opened by `sealer`.
+    pub(crate) fn of(state: &dyn CompilerView, before: Kept<'_>, sealer: Option<&dyn Sealer>) -> Drafts {
+        let mut drawing = Drawing {
+            state,
+            before,
+            sealer,
+            holders: BTreeMap::new(),
+            certificates: OrdMap::new(),
+            filters: OrdMap::new(),
+            unset: Arc::default(),
+        };
+        let mut sockets: BTreeMap<SocketKey, Vec<&Claim>> = BTreeMap::new();
+        for (socket, claim) in state.index().claims.iter() {
+            sockets.entry(*socket).or_default().push(claim);
+        }
+        let mut listeners = Vec::new();
+        for (socket, claims) in sockets {
+            let winners = claims.into_iter().filter(|claim| drawing.holds_all(claim));
+            let winners: Vec<&Claim> = winners.collect();
+            let served = drawing.serve(&socket, &winners);
+            listeners.extend(served.map(|served| Draft { socket, served }));
+        }
+        Drafts {
+            listeners,
+            certificates: drawing.certificates,
+            filters: drawing.filters,
+        }
+    }
+}
+
+struct Drawing<'a> {
+    state: &'a dyn CompilerView,
+    before: Kept<'a>,
+    sealer: Option<&'a dyn Sealer>,
+    holders: BTreeMap<SocketKey, Option<Holder>>,
+    certificates: OrdMap<Name, Arc<Certificate>>,
+    filters: OrdMap<Name, Filter>,
+    /// Shared by the listeners without a policy.
+    unset: Arc<ClientSettings>,
+}
+
+impl Drawing<'_> {
+    /// Whether a listener holds all that it claims: one that lost any of it is not accepted, and serves nothing.
+    fn holds_all(&mut self, claim: &Claim) -> bool {
+        let index = self.state.index();
+        let claims = index.claims_of(&claim.rank.owner);
+        let mut own = claims.iter().filter(|(_, other)| other.listener == claim.listener);
+        own.all(|(socket, claim)| {
+            let holder = self.holders.entry(*socket).or_insert_with(|| index.holder(socket));
+            index.conflict(socket, claim, holder.as_ref()).is_none()
+        })
+    }
+
+    fn serve(&mut self, socket: &SocketKey, winners: &[&Claim]) -> Option<Served> {
+        let by_name = self.holders.get(socket).and_then(|holder| holder.as_ref())?.by_name;
+        let mut listeners = Vec::new();
+        for claim in winners {
+            let owner = Owner::of(self.state, &claim.rank.owner)?;
+            let Some(listener) = owner.listeners.iter().find(|listener| listener.name == claim.listener) else {
+                continue;
+            };
+            if !by_name {
+                let point = (claim.point(), HostKey::any());
+                let carrier = self.state.index().carried.first(&point);
+                let carrier = carrier.filter(|_| gateway_tls::refusal(self.state, &owner, listener).is_none());
+                return Some(Served::Opaque {
+                    name: ListenerName::of(&claim.rank.owner, &claim.listener),
+                    settings: self.settings(&owner, listener),
+                    route: carrier.map(|carrier| carrier.key.clone()),
+                });
+            }
+            listeners.push(self.tls(claim, &owner, listener));
+        }
+        listeners.sort_by(|one, other| one.hostname.specificity().cmp(&other.hostname.specificity()));
+        (!listeners.is_empty()).then_some(Served::Tls(listeners))
+    }
+
+    fn tls(&mut self, claim: &Claim, owner: &Owner<'_>, listener: &Listener) -> TlsDraft {
+        let mut routes = self.routes(&claim.point());
+        let mut handling = TlsHandling::Passthrough;
+        let mut settings = self.settings(owner, listener);
+        if gateway_tls::refusal(self.state, owner, listener).is_some() {
+            routes.clear();
+        } else if terminates(listener) {
+            if let Some(frontend) = gateway_tls::frontend(self.state, owner, listener, self.sealer) {
+                Arc::make_mut(&mut settings).gateway_clients = Some(frontend.trust);
+            }
+            if let Some(clients) = client_traffic::clients(self.state, owner, &listener.name, self.sealer) {
+                Arc::make_mut(&mut settings).clients = Some(clients);
+            }
+            let found = certificates(self.state, owner, listener);
+            let chains: Vec<_> = found
+                .valid
+                .iter()
+                .filter_map(|secret| self.certificate(secret))
+                .collect();
+            if chains.is_empty() {
+                // Its host names stay its own: a connection for one of them finds no route and is refused. To leave the
+                // listener out would hand them to a wildcard.
+                routes.clear();
+            } else {
+                handling = TlsHandling::Terminate {
+                    certificates: chains.into(),
+                };
+            }
+        }
+        TlsDraft {
+            name: ListenerName::of(&claim.rank.owner, &claim.listener),
+            hostname: HostKey::of(listener.hostname.as_deref()).pattern(),
+            settings,
+            handling,
+            routes,
+        }
+    }
+
+    /// The carrier of each host name of a listener.
+    fn routes(&self, point: &AttachPoint) -> Vec<(HostPattern, ObjectKey)> {
+        let start = (point.clone(), HostKey::default());
+        let carried = self.state.index().carried.from(start);
+        let mut last = None;
+        let mut routes = Vec::new();
+        for ((_, name), route) in carried.take_while(|((other, _), _)| other == point) {
+            // The first of a name carries it.
+            if last.replace(name) != Some(name) {
+                routes.push((name.pattern(), route.key.clone()));
+            }
+        }
+        routes.sort_by(|(one, _), (other, _)| one.specificity().cmp(&other.specificity()));
+        routes
+    }
+
+    /// The listener's policy. On the Gateway of a Service, a client must also be in the Service's source ranges.
+    fn settings(&mut self, owner: &Owner<'_>, listener: &Listener) -> Arc<ClientSettings> {
+        let mut settings = self.policy_settings(owner, listener);
+        if let Some(Ok(secret)) = gateway_tls::backend_certificate(self.state, owner.gateway) {
+            Arc::make_mut(&mut settings).backend_certificate = self.certificate(secret);
+        }
+        if let Some(Ok(range)) = self.state.port_range(&owner.point(&listener.name)) {
+            Arc::make_mut(&mut settings).port_range = Some(*range);
+        }
+        let service = self.state.generating_service(&owner.gateway.metadata);
+        if let Some(ranges) = service.and_then(Service::source_filter) {
+            let sources = &mut Arc::make_mut(&mut settings).guard.sources;
+            let both = sources.as_ref().map(|policy| policy.intersection(&ranges));
+            *sources = Some(Arc::new(both.unwrap_or(ranges)));
+        }
+        settings
+    }
+
+    fn policy_settings(&mut self, owner: &Owner<'_>, listener: &Listener) -> Arc<ClientSettings> {
+        let Some(policy) = client_traffic::policy_of(self.state, owner, &listener.name) else {
+            return Arc::clone(&self.unset);
+        };
+        let settings = policy.spec.settings_with(self.filter(policy));
+        if settings == *self.unset {
+            Arc::clone(&self.unset)
+        } else {
+            Arc::new(settings)
+        }
+    }
+
+    /// The filter of a policy, made once for all listeners that have it, and again only when its spec changes.
+    fn filter(&mut self, policy: &ClientTrafficPolicy) -> Option<Arc<SourceFilter>> {
+        let authorization = policy.spec.authorization.as_ref()?;
+        let name = Name::of(&policy.metadata);
+        if let Some(filter) = self.filters.get(&name) {
+            return Some(Arc::clone(&filter.sources));
+        }
+        let version = (policy.metadata.uid.clone(), policy.metadata.generation);
+        let before = self.before.filters.and_then(|filters| filters.get(&name));
+        let sources = match before.filter(|before| before.version == version) {
+            Some(before) => Arc::clone(&before.sources),
+            None => authorization.shared_filter(),
+        };
+        let made = Arc::clone(&sources);
+        self.filters.insert(name, Filter { version, sources });
+        Some(made)
+    }
+
+    fn certificate(&mut self, secret: &Secret) -> Option<Arc<Certificate>> {
+        let name = Name::of(&secret.metadata);
+        if let Some(certificate) = self.certificates.get(&name) {
+            return Some(Arc::clone(certificate));
+        }
+        let version = format!("{}/{}", secret.metadata.uid.0, secret.metadata.resource_version);
+        let before = self.before.certificates.and_then(|before| before.get(&name));
+        let certificate = match before.filter(|before| before.version == version) {
+            Some(before) => Arc::clone(before),
+            None => {
+                let (chain, key) = self.material(secret)?;
+                Arc::new(Certificate {
+                    origin: name.to_string(),
+                    version,
+                    chain,
+                    key,
+                })
+            }
+        };
+        self.certificates.insert(name, Arc::clone(&certificate));
+        Some(certificate)
+    }
+}
+
+impl Drawing<'_> {
+    /// Chain and key. Without a sealer those of a sealed Secret are empty: the plan is not one to serve by.
+    fn material(&self, secret: &Secret) -> Option<(Vec<Vec<u8>>, Vec<u8>)> {
+        let read = match self.sealer {
+            None if secret.sealed.is_some() => return Some(Default::default()),
+            None => certificate::of_secret(secret),
+            Some(sealer) => certificate::of_secret(&sealing::open(secret, sealer).ok()?),
+        };
+        read.ok().map(|read| (read.chain, read.key))
+    }
+}

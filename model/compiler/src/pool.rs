@@ -1,0 +1,281 @@
+//! Making a pool from its record and the objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_maglev::{Table, Target, flatten};
+use guideway_plan::plan::{Balancing, Entry, Phase, Pool, PoolId, Standby, Standing};
+use guideway_resources::kind::Kind;
+use guideway_resources::object::ObjectKey;
+use guideway_resources::resource::{AnyRoute, UdpBalancing};
+use guideway_resources::sealing::Sealer;
+use guideway_resources::settings::{Affinity, Algorithm};
+use guideway_status::backend_traffic;
+
+use crate::group::{by_server, group_of};
+use crate::memory::Made;
+use crate::record::{PoolRecord, WeightedList, names};
+use crate::share::{Share, shares};
+use crate::tables::SharedTables;
+use crate::view::CompilerView;
+use crate::wants::affinity;
+
+/// What pools are made of.
+pub(crate) struct Making<'a> {
+    pub(crate) state: &'a dyn CompilerView,
+    pub(crate) tables: &'a SharedTables,
+    /// Whether every table gets its rows now, and not only those of a route that is in use.
+    pub(crate) is_eager: bool,
+    /// Whether BackendTLSPolicies apply to the route.
+    pub(crate) originates_tls: bool,
+    /// What the route had before.
+    pub(crate) before: Option<&'a Made>,
+    /// Opens Secrets; without it the pool trusts nobody that a Secret names.
+    pub(crate) sealer: Option<&'a dyn Sealer>,
+    /// Called between parts of a table.
+    pub(crate) pause: &'a dyn Fn(),
+}
+
+impl Making<'_> {
+    /// The pool of a route's first rule.
+    pub(crate) fn make(&self, route: &AnyRoute<'_>, key: &ObjectKey, id: PoolId) -> Option<Made> {
+        let record = self.state.pool(key)?;
+        let shares = shares(self.state, route, self.originates_tls, self.sealer);
+        let group = group_of(self.state, route).map(Box::new);
+        let is_grouped = group.is_some();
+        let mut entries = Entries::of(self.state, record, &shares);
+        let (table, _) = self.table(&record.active, is_grouped, &mut entries)?;
+        let prepared = self.state.prepared_generation().zip(record.prepared.as_ref());
+        let mut phase = |(generation, list): (u64, &WeightedList)| {
+            let (table, entries) = self.table(list, is_grouped, &mut entries)?;
+            Some(Phase {
+                generation,
+                table,
+                entries,
+            })
+        };
+        let prepared = prepared.and_then(&mut phase);
+        let past = self.state.past_phases(record).into_iter().filter_map(phase).collect();
+        // A drain that was cancelled is not over for living sessions while the endpoint is on its way back in.
+        let waiting = record.waiting.iter().flat_map(|list| list.iter());
+        let waiting = waiting.map(|weighted| weighted.target);
+        let draining = record.draining.iter().map(|address| Target::Endpoint(*address));
+        let down = record.health.down.iter().map(|address| Target::Endpoint(*address));
+        for target in waiting.chain(draining).chain(down) {
+            if matches!(target, Target::Endpoint(_)) {
+                entries.place(target);
+            }
+        }
+        let balancing = self.balancing(route, record, &mut entries);
+        let standby = self.standby(is_grouped, &mut entries).map(Box::new);
+        let mut pool = Pool::new(id, table, entries.list);
+        pool.number = record.number;
+        // Per-datagram balancing overrides a Service's `sessionAffinity`.
+        pool.affinity = if balancing.per_datagram {
+            Affinity::default()
+        } else {
+            affinity(self.state, route)
+        };
+        pool.balancing = balancing;
+        pool.standby = standby;
+        pool.group = group;
+        pool.prepared = prepared;
+        pool.past = past;
+        let before = self.before.filter(|before| *before.pool == pool);
+        Some(Made {
+            pool: before.map_or_else(|| Arc::new(pool), |before| Arc::clone(&before.pool)),
+            originates_tls: self.originates_tls,
+        })
+    }
+
+    /// The table of a list, and the place of each of its targets in `entries`.
+    fn table(
+        &self,
+        list: &WeightedList,
+        is_grouped: bool,
+        entries: &mut Entries<'_>,
+    ) -> Option<(Arc<Table>, Vec<u16>)> {
+        let ranked = is_grouped.then(|| by_server(list));
+        let table = self.tables.get(ranked.as_ref().unwrap_or(list))?;
+        let is_in_use = |before: &Made| before.pool.tables().any(|table| table.is_filled());
+        if self.is_eager || self.before.is_some_and(is_in_use) {
+            table.fill(self.pause);
+        }
+        let places = if is_grouped {
+            let listed = list.iter().take(table.targets().len());
+            listed.map(|weighted| entries.place(weighted.target)).collect()
+        } else {
+            table.targets().iter().map(|target| entries.place(*target)).collect()
+        };
+        Some((table, places))
+    }
+
+    /// The route's algorithm. Everything that it selects is pinned, so it takes the newest weights without waiting for the tables.
+    fn balancing(&self, route: &AnyRoute<'_>, record: &PoolRecord, entries: &mut Entries<'_>) -> Balancing {
+        let Some(policy) = backend_traffic::of_rule(self.state, route) else {
+            return Balancing::default();
+        };
+        let per_datagram = route.kind == Kind::UdpRoute && policy.spec.udp.balancing == UdpBalancing::PerDatagram;
+        let algorithm = match policy.spec.algorithm() {
+            _ if per_datagram => Algorithm::RoundRobin,
+            Algorithm::Maglev => return Balancing::default(),
+            other => other,
+        };
+        let wanted = record.wanted().iter();
+        let endpoints = wanted.filter(|weighted| matches!(weighted.target, Target::Endpoint(_)));
+        let weights = endpoints.map(|weighted| (entries.place(weighted.target), weighted.weight));
+        Balancing {
+            algorithm,
+            per_datagram,
+            weights: weights.collect(),
+        }
+    }
+
+    /// The standby endpoints. Their table is the one that the pool gets when all primary endpoints are DOWN, so a client reaches the
+    /// same one before and after the verdict.
+    fn standby(&self, is_grouped: bool, entries: &mut Entries<'_>) -> Option<Standby> {
+        if entries.standby.is_empty() {
+            return None;
+        }
+        let (record, shares) = (entries.record, entries.shares);
+        let is_up = |address: SocketAddr| record.health.down.binary_search(&address).is_err();
+        let refs = shares
+            .iter()
+            .map(|share| (share.weight, share.standby.replacements(is_up)));
+        let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.filter(|(_, targets)| !targets.is_empty()).collect();
+        let list: WeightedList = flatten(&refs).into();
+        let (table, mut places) = self.table(&list, is_grouped, entries)?;
+        let mut failback = BTreeMap::new();
+        for share in shares {
+            for address in share.standby.addresses() {
+                let place = entries.place(Target::Endpoint(address));
+                failback.entry(place).or_insert(share.standby.settings.failback);
+                if !places.contains(&place) {
+                    places.push(place);
+                }
+            }
+        }
+        Some(Standby {
+            table,
+            entries: places,
+            failback,
+        })
+    }
+}
+
+/// The entries of one pool, each target once.
+struct Entries<'a> {
+    list: Vec<Entry>,
+    places: BTreeMap<Target, u16>,
+    state: &'a dyn CompilerView,
+    record: &'a PoolRecord,
+    shares: &'a [Share],
+    /// The first share with weight that brings a target in, or keeps it for its sessions.
+    share_of: BTreeMap<Target, &'a Share>,
+    standby: BTreeSet<SocketAddr>,
+}
+
+impl<'a> Entries<'a> {
+    /// The place of what there is no room for: no entry has it.
+    const NOWHERE: u16 = u16::MAX;
+
+    fn of(state: &'a dyn CompilerView, record: &'a PoolRecord, shares: &'a [Share]) -> Entries<'a> {
+        let mut share_of = BTreeMap::new();
+        for share in shares.iter().filter(|share| share.weight > 0) {
+            for (target, _) in &share.targets {
+                share_of.entry(target.canonical()).or_insert(share);
+            }
+        }
+        for share in shares {
+            for address in share.draining.iter().copied().chain(share.standby.addresses()) {
+                share_of.entry(Target::Endpoint(address)).or_insert(share);
+            }
+        }
+        Entries {
+            list: Vec::new(),
+            places: BTreeMap::new(),
+            state,
+            record,
+            shares,
+            share_of,
+            standby: shares.iter().flat_map(|share| share.standby.addresses()).collect(),
+        }
+    }
+
+    /// The place of a target, which gets an entry if it has none.
+    fn place(&mut self, target: Target) -> u16 {
+        if let Some(place) = self.places.get(&target) {
+            return *place;
+        }
+        let place = u16::try_from(self.list.len()).unwrap_or(Self::NOWHERE);
+        if place != Self::NOWHERE {
+            self.list.push(self.entry(target));
+            self.places.insert(target, place);
+        }
+        place
+    }
+
+    fn entry(&self, target: Target) -> Entry {
+        match target {
+            Target::Endpoint(address) => {
+                // Of one that has left no one knows any more from where it came, unless there is only one place.
+                let only = match self.shares {
+                    [only] if !only.targets.is_empty() => Some(only),
+                    _ => None,
+                };
+                let from = self.share_of.get(&target).copied().or(only);
+                let standing = self.standing(address);
+                let mut upstream = from.map(|share| Arc::clone(&share.upstream)).unwrap_or_default();
+                if standing == Standing::Ready && from.is_some_and(|share| self.spares(share, address)) {
+                    Arc::make_mut(&mut upstream).check = None;
+                }
+                Entry::Endpoint {
+                    address,
+                    origin: from.map(|share| share.origin.clone()).unwrap_or_default(),
+                    upstream,
+                    standing,
+                }
+            }
+            Target::Reject(index) => {
+                let share = self.shares.get(usize::from(index));
+                let origin = share.map(|share| match share.targets.as_slice() {
+                    [] if share.standby.endpoints.is_empty() => share.origin.clone(),
+                    _ => format!("{}: its endpoints are down, or being prepared", share.origin),
+                });
+                Entry::Reject {
+                    origin: origin.unwrap_or_default(),
+                }
+            }
+        }
+    }
+
+    /// Whether a threshold has an endpoint used that is agreed to be down: then no node passes it by for what its own probes find,
+    /// or all sessions would go to the few that are up.
+    fn spares(&self, share: &Share, address: SocketAddr) -> bool {
+        let has_threshold = share
+            .health
+            .as_ref()
+            .is_some_and(|health| health.panic_percent.is_some());
+        has_threshold && self.record.health.down.binary_search(&address).is_ok()
+    }
+
+    fn standing(&self, address: SocketAddr) -> Standing {
+        let record = self.record;
+        let is_masked = record.health.masked.binary_search(&address).is_ok();
+        if names(record.wanted(), address) && !is_masked {
+            Standing::Ready
+        } else if is_masked || record.health.down.binary_search(&address).is_ok() {
+            // Also while it is being drained: its flows go elsewhere rather than nowhere.
+            Standing::Down
+        } else if self.standby.contains(&address) {
+            Standing::Standby
+        } else if record.draining.binary_search(&address).is_err() {
+            Standing::Leaving
+        } else if self.state.is_closing(address) {
+            Standing::Closing
+        } else {
+            Standing::Draining
+        }
+    }
+}

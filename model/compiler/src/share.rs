@@ -1,0 +1,190 @@
+//! From a route's backendRefs to targets.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_maglev::Target;
+use guideway_plan::plan::Upstream;
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::probe::Exclusion;
+use guideway_resources::resource::{AnyRoute, Backend, BackendRef, BackendStandby, HealthCheck, StandbyMode};
+use guideway_resources::sealing::Sealer;
+use guideway_status::backend_ref::{Referent, resolve};
+use guideway_status::endpoints::endpoints;
+use guideway_status::{backend_tls, backend_traffic};
+
+use crate::view::CompilerView;
+
+/// What one backendRef brings into the pool.
+#[derive(Clone, Debug)]
+pub(crate) struct Share {
+    pub(crate) weight: u64,
+    /// None for an invalid ref, or one that has nothing to connect to: its share is refused.
+    pub(crate) targets: Vec<(Target, u64)>,
+    /// Endpoints that keep the sessions they have and take no new ones, ascending; none of them is in `targets`.
+    pub(crate) draining: Vec<SocketAddr>,
+    /// Endpoints that replace `targets` while none of those is up.
+    pub(crate) standby: StandbyEndpoints,
+    /// Where the targets come from, or why there are none.
+    pub(crate) origin: String,
+    /// What policies set for the targets.
+    pub(crate) upstream: Arc<Upstream>,
+    /// What the health of the targets may take out of them.
+    pub(crate) health: Option<Exclusion>,
+    /// Over how long an endpoint takes its weight, in milliseconds; `None` for at once.
+    pub(crate) window_ms: Option<u64>,
+}
+
+/// The standby endpoints of a backendRef.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StandbyEndpoints {
+    /// Those that have weight and are not drained, in the order of the Backend.
+    pub(crate) endpoints: Vec<(SocketAddr, u64)>,
+    pub(crate) settings: BackendStandby,
+}
+
+impl StandbyEndpoints {
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        self.endpoints.iter().map(|(address, _)| *address)
+    }
+
+    /// Those that replace the primary endpoints, out of the usable ones.
+    pub(crate) fn replacements(&self, is_usable: impl Fn(SocketAddr) -> bool) -> Vec<(Target, u64)> {
+        let count = match self.settings.mode {
+            StandbyMode::All => usize::MAX,
+            StandbyMode::First => 1,
+        };
+        let usable = self.endpoints.iter().filter(|(address, _)| is_usable(*address));
+        let targets = usable.map(|(address, weight)| (Target::Endpoint(*address), *weight));
+        targets.take(count).collect()
+    }
+}
+
+/// The shares of a route's rule, in the order of its backendRefs. Only the first rule is served.
+pub(crate) fn shares(
+    state: &dyn CompilerView,
+    route: &AnyRoute<'_>,
+    originates_tls: bool,
+    sealer: Option<&dyn Sealer>,
+) -> Vec<Share> {
+    let mut shares: Vec<Share> = Vec::new();
+    for backend in route.spec.backend_refs() {
+        let found = share(state, route, backend, originates_tls, sealer);
+        let mut found = found.unwrap_or_else(|problem| Share::refused(backend, problem));
+        if let Some(same) = shares.iter().find(|share| share.upstream == found.upstream) {
+            found.upstream = Arc::clone(&same.upstream);
+        }
+        shares.push(found);
+    }
+    shares
+}
+
+impl Share {
+    /// What has no weight takes no new session, and keeps those it has.
+    fn keep_weightless(&mut self) {
+        let whole = self.weight == 0;
+        let weightless = self.targets.iter().filter(|(_, weight)| whole || *weight == 0);
+        let addresses = weightless.filter_map(|(target, _)| match target {
+            Target::Endpoint(address) => Some(*address),
+            Target::Reject(_) => None,
+        });
+        self.draining.extend(addresses);
+        self.draining.sort_unstable();
+        self.draining.dedup();
+    }
+
+    /// Moves the standby endpoints with weight out of the targets.
+    fn separate_standby(&mut self, standby: &BTreeSet<SocketAddr>, settings: BackendStandby) {
+        if self.weight == 0 {
+            return;
+        }
+        let mut endpoints = Vec::new();
+        self.targets.retain(|&(target, weight)| match target {
+            Target::Endpoint(address) if weight > 0 && standby.contains(&address) => {
+                endpoints.push((address, weight));
+                false
+            }
+            Target::Endpoint(_) | Target::Reject(_) => true,
+        });
+        self.standby = StandbyEndpoints { endpoints, settings };
+    }
+
+    fn refused(backend: &BackendRef, problem: String) -> Share {
+        Share {
+            weight: u64::from(backend.weight),
+            targets: Vec::new(),
+            draining: Vec::new(),
+            standby: StandbyEndpoints::default(),
+            origin: problem,
+            upstream: Arc::default(),
+            health: None,
+            window_ms: None,
+        }
+    }
+}
+
+/// What a backendRef brings in; an error says why it is nothing.
+fn share(
+    state: &dyn CompilerView,
+    route: &AnyRoute<'_>,
+    backend: &BackendRef,
+    originates_tls: bool,
+    sealer: Option<&dyn Sealer>,
+) -> Result<Share, String> {
+    let key = Name::of(route.metadata).key(route.kind);
+    let referent = resolve(state, &key, backend).map_err(|fault| fault.message)?;
+    let tls = if originates_tls {
+        backend_tls::tls(state, route.kind, &referent, sealer)?
+    } else {
+        None
+    };
+    let (found, origin) = endpoints(state, route, &referent);
+    let found = found.drained(state, route.kind == Kind::UdpRoute);
+    let health = backend_traffic::health(state, route, &referent);
+    let node_port_check = match referent {
+        Referent::Service(service, _) => guideway_resources::mirror::node_port_check(service, health),
+        Referent::Backend(..) => None,
+    };
+    let health = node_port_check.as_ref().or(health);
+    let settings = backend_traffic::settings(state, route, &referent);
+    let proxy = settings.proxy.map(|proxy| proxy.version);
+    let exclusion = health.and_then(|health| health.exclusion(proxy));
+    let mut share = Share {
+        weight: u64::from(backend.weight),
+        targets: found.targets(),
+        draining: found.draining.into_iter().collect(),
+        standby: StandbyEndpoints::default(),
+        origin,
+        upstream: Arc::new(Upstream {
+            settings,
+            tls,
+            check: exclusion.as_ref().map(|exclusion| Arc::clone(&exclusion.check)),
+            passive: health.and_then(HealthCheck::passive).map(Arc::new),
+        }),
+        health: exclusion,
+        window_ms: health.and_then(HealthCheck::slow_start_ms),
+    };
+    share.keep_weightless();
+    if let Referent::Backend(backend, _) = referent
+        && backend.spec.sets_standby()
+    {
+        share.separate_standby(&standby_of(state, backend), backend.spec.standby);
+    }
+    if share.standby.endpoints.is_empty() && share.targets.iter().all(|(_, weight)| *weight == 0) {
+        // What it has to keep is kept: only new sessions are refused.
+        share.targets.clear();
+        share.origin.push_str(": it has no ready endpoint with weight");
+    }
+    Ok(share)
+}
+
+/// The addresses of a Backend's endpoints with `backup: true`.
+fn standby_of(state: &dyn CompilerView, backend: &Backend) -> BTreeSet<SocketAddr> {
+    let mut standby = Backend::default();
+    let endpoints = backend.spec.endpoints.iter().filter(|endpoint| endpoint.backup);
+    standby.spec.endpoints.extend(endpoints.cloned());
+    let endpoints = state.endpoints_of_backend(&standby).into_iter();
+    endpoints.map(|(address, _)| address).collect()
+}

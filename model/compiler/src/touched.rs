@@ -1,0 +1,135 @@
+//! Which routes and listeners a change of an object affects.
+
+use std::collections::BTreeSet;
+
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey, spec_equal};
+use guideway_resources::resource::Backend;
+use guideway_status::index::target_key;
+
+use crate::view::CompilerView;
+
+/// What may be another one than before.
+#[derive(Debug, Default)]
+pub struct Touched {
+    /// Routes whose pool may.
+    pub routes: BTreeSet<ObjectKey>,
+    /// Whether some listener may serve otherwise, with the same routes.
+    pub listeners: bool,
+}
+
+impl Touched {
+    /// Adds what depends on an object that has changed.
+    pub fn by_change(&mut self, state: &dyn CompilerView, old: Option<&Object>, new: Option<&Object>) {
+        // Not by generation: the other state may be of another cluster.
+        let same_spec = old
+            .zip(new)
+            .is_some_and(|(old, new)| old.meta().uid == new.meta().uid && spec_equal(old, new));
+        if let (Some(Object::Service(old)), Some(Object::Service(new))) = (old, new) {
+            self.listeners |= old.source_ranges() != new.source_ranges();
+        }
+        for object in old.into_iter().chain(new) {
+            self.by_object(state, object, same_spec);
+        }
+    }
+
+    /// Adds what depends on a DNS name that has other addresses.
+    pub fn by_name(&mut self, state: &dyn CompilerView, hostname: &str) {
+        for backend in state.index().backends_of_hostname.of(&hostname.to_owned()) {
+            self.by_backend(state, &backend.key(Kind::Backend));
+        }
+    }
+
+    /// Adds what depends on one version of an object that has changed. `same_spec` says that nothing has but its status
+    /// and metadata.
+    fn by_object(&mut self, state: &dyn CompilerView, object: &Object, same_spec: bool) {
+        let key = object.key();
+        match object {
+            Object::EndpointSlice(slice) => {
+                if let Some(service) = slice.service_name() {
+                    let service = Name::new(&key.namespace, service);
+                    self.by_backend(state, &service.key(Kind::Service));
+                }
+            }
+            Object::Endpoints(_) => self.by_backend(state, &Name::of_key(&key).key(Kind::Service)),
+            // The version of a certificate is that of its Secret.
+            Object::Secret(_) | Object::ConfigMap(_) => {
+                for user in state.index().users_of_certificate.of(&key) {
+                    self.by_user(state, user);
+                }
+            }
+            _ if same_spec => {}
+            Object::TcpRoute(_) | Object::UdpRoute(_) | Object::TlsRoute(_) => {
+                self.routes.insert(key);
+            }
+            Object::Service(_) => self.by_backend(state, &key),
+            Object::Backend(backend) => {
+                self.by_backend(state, &key);
+                self.by_drained(state, backend);
+            }
+            Object::Drain(drain) => self.routes.extend(state.routes_of_drain(drain)),
+            Object::ReferenceGrant(_) => {
+                for referrer in state.index().strangers_of_namespace.of(&key.namespace) {
+                    self.by_user(state, referrer);
+                }
+            }
+            Object::Gateway(_) | Object::ListenerSet(_) | Object::ClientTrafficPolicy(_) => self.listeners = true,
+            Object::BackendTlsPolicy(_) | Object::BackendTrafficPolicy(_) => self.by_policy(state, object),
+            Object::Namespace(_)
+            | Object::GatewayClass(_)
+            | Object::Role(_)
+            | Object::ClusterRole(_)
+            | Object::RoleBinding(_)
+            | Object::ClusterRoleBinding(_)
+            | Object::IpAddressPool(_)
+            | Object::KubernetesSource(_)
+            | Object::FloatingAddress(_)
+            | Object::ResourceQuota(_)
+            | Object::ExposurePolicy(_)
+            | Object::ApiToken(_) => {}
+        }
+    }
+
+    /// Adds what depends on something that `user` refers to.
+    fn by_user(&mut self, state: &dyn CompilerView, user: &ObjectKey) {
+        match user.kind {
+            Kind::Gateway | Kind::ListenerSet | Kind::ClientTrafficPolicy => self.listeners = true,
+            Kind::TcpRoute | Kind::UdpRoute | Kind::TlsRoute => {
+                self.routes.insert(user.clone());
+            }
+            _ => {
+                if let Some(policy) = state.get(user) {
+                    self.by_policy(state, policy);
+                }
+            }
+        }
+    }
+
+    fn by_policy(&mut self, state: &dyn CompilerView, object: &Object) {
+        let Some(policy) = object.as_policy() else { return };
+        for target in policy.targets {
+            match target_key(target, &policy.metadata.namespace) {
+                Some(key) if matches!(key.kind, Kind::Service | Kind::Backend) => self.by_backend(state, &key),
+                Some(key) => {
+                    self.routes.insert(key);
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Routes that reach an endpoint of a Backend some other way: it is emptied there too.
+    fn by_drained(&mut self, state: &dyn CompilerView, backend: &Backend) {
+        let mut drains = state.index().drains_of_backend.iter_of(&Name::of(&backend.metadata));
+        if drains.next().is_some() {
+            for (address, _) in state.endpoints_of_backend(backend) {
+                self.routes.extend(state.routes_of_endpoint(address));
+            }
+        }
+    }
+
+    fn by_backend(&mut self, state: &dyn CompilerView, backend: &ObjectKey) {
+        self.routes.extend(state.index().routes_of_backend.of(backend).cloned());
+    }
+}

@@ -1,0 +1,268 @@
+//! What the objects say of a pool, before there are tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_maglev::{Target, flatten};
+use guideway_resources::probe::{Exclusion, Watched};
+use guideway_resources::resource::{AnyRoute, Failback};
+use guideway_resources::settings::{Affinity, AffinityKind};
+use guideway_status::backend_traffic;
+
+use crate::record::{Ramp, WeightedList};
+use crate::share::{Share, StandbyEndpoints, shares};
+use crate::view::CompilerView;
+
+/// How long a UDP flow is silent until it ends, if no policy says.
+const UDP_IDLE: Duration = Duration::from_secs(60);
+
+/// What a pool should be.
+pub struct Wants {
+    refs: Vec<Wanted>,
+    /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
+    pub draining: Arc<[SocketAddr]>,
+    /// How long what stands behind a pin can be silent, in milliseconds.
+    pub idle_ms: u64,
+}
+
+/// What one backendRef wants in it.
+struct Wanted {
+    weight: u64,
+    targets: Vec<(Target, u64)>,
+    /// Draining and standby endpoints: they are checked too.
+    draining: Vec<SocketAddr>,
+    standby: StandbyEndpoints,
+    health: Option<Exclusion>,
+    /// Over how long an endpoint takes its weight, in milliseconds; `None` for at once.
+    window_ms: Option<u64>,
+}
+
+impl Wants {
+    /// The checks that are asked for.
+    pub fn watched(&self) -> BTreeSet<Watched> {
+        let mut watched = BTreeSet::new();
+        for wanted in &self.refs {
+            let Some(health) = &wanted.health else { continue };
+            for (target, weight) in &wanted.targets {
+                if let (Target::Endpoint(endpoint), 1..) = (target.canonical(), *weight) {
+                    watched.insert(health.watched(endpoint));
+                }
+            }
+            watched.extend(wanted.draining.iter().map(|endpoint| health.watched(*endpoint)));
+        }
+        watched
+    }
+
+    /// What is to be left out of the tables on account of health.
+    pub fn excluded(&self, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<Watched> {
+        let mut excluded = BTreeSet::new();
+        for wanted in &self.refs {
+            let Some(health) = &wanted.health else { continue };
+            let endpoints = wanted.excluded(health, &is_down).into_iter();
+            excluded.extend(endpoints.map(|endpoint| health.watched(endpoint)));
+        }
+        excluded
+    }
+
+    /// What is `excluded`, and of endpoints that are being drained what is down, if their sessions would fare better elsewhere:
+    /// these are in no table anyway.
+    pub fn lost(&self, excluded: &BTreeSet<Watched>, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<Watched> {
+        let is_any_up = self.refs.iter().any(|wanted| wanted.has_up(&is_down));
+        let mut lost = excluded.clone();
+        for wanted in &self.refs {
+            if let Some(health) = &wanted.health
+                && (is_any_up || health.panic_percent == Some(0))
+            {
+                let draining = wanted.draining.iter().map(|endpoint| health.watched(*endpoint));
+                lost.extend(draining.filter(|watched| is_down(watched)));
+            }
+        }
+        lost
+    }
+
+    /// Whether new sessions of a backendRef have nowhere to go while `out` is left out and not yet `due`: what it leads to changes,
+    /// and nothing that stays is up.
+    pub fn starves(
+        &self,
+        out: &BTreeSet<Watched>,
+        due: &BTreeSet<Watched>,
+        is_down: impl Fn(&Watched) -> bool,
+    ) -> bool {
+        self.refs.iter().filter(|wanted| wanted.weight > 0).any(|wanted| {
+            let [now, later] = [out, due].map(|excluded| wanted.taking(excluded));
+            let stays = |target: &&Target| later.contains(*target) && wanted.is_up(**target, &is_down);
+            now != later && !now.iter().any(|target| stays(&target))
+        })
+    }
+
+    /// Those of `lost` whose TCP sessions are to be closed, ascending.
+    pub fn closing(&self, lost: &BTreeSet<Watched>) -> Arc<[SocketAddr]> {
+        let closes = self.refs.iter().filter_map(|wanted| wanted.health.as_ref());
+        let closes: Vec<&Exclusion> = closes.filter(|health| health.closes).collect();
+        let checks = |watched: &Watched| closes.iter().any(|health| health.check == watched.check);
+        let closing = lost.iter().filter(|watched| checks(watched));
+        let closing: BTreeSet<SocketAddr> = closing.map(|watched| watched.endpoint).collect();
+        closing.into_iter().collect()
+    }
+
+    /// Endpoints that are to take their weight over a time, in milliseconds; none that is left out.
+    pub fn windows(&self, excluded: &BTreeSet<Watched>) -> BTreeMap<SocketAddr, u64> {
+        let mut windows = BTreeMap::new();
+        for wanted in &self.refs {
+            let Some(window_ms) = wanted.window_ms else { continue };
+            for (target, weight) in &wanted.targets {
+                if let (Target::Endpoint(endpoint), 1..) = (target.canonical(), *weight)
+                    && takes(excluded, wanted.health.as_ref(), *target)
+                {
+                    windows.insert(endpoint, window_ms);
+                }
+            }
+        }
+        windows
+    }
+
+    /// The weighted endpoints without those that are left out, and with a part of the weight of those that are starting. Each
+    /// backendRef keeps its share.
+    pub fn weighted(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> WeightedList {
+        let refs = self.refs.iter().map(|wanted| {
+            let targets = wanted.members(excluded).into_iter();
+            let starts = wanted.window_ms.is_some() && !ramp.is_over();
+            let parts = |target: Target| match target.canonical() {
+                Target::Endpoint(endpoint) if starts => ramp.parts(endpoint),
+                Target::Endpoint(_) | Target::Reject(_) => 1,
+            };
+            let targets = targets.map(|(target, weight)| (target, weight.saturating_mul(parts(target))));
+            (wanted.weight, targets.collect())
+        });
+        let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.collect();
+        flatten(&refs).into()
+    }
+
+    /// The standby endpoints of all backendRefs.
+    pub fn standby(&self) -> impl Iterator<Item = SocketAddr> {
+        self.refs.iter().flat_map(|wanted| wanted.standby.addresses())
+    }
+
+    /// The standby endpoints and the checks of the primary endpoints, for each backendRef with `failback: Close`.
+    pub fn closed_on_failback(&self) -> Vec<(Vec<SocketAddr>, Vec<Watched>)> {
+        let closing = self.refs.iter().filter(|wanted| {
+            wanted.standby.settings.failback == Failback::Close && !wanted.standby.endpoints.is_empty()
+        });
+        let checked = closing.filter_map(|wanted| {
+            let health = wanted.health.as_ref()?;
+            let primaries = wanted.primaries().map(|endpoint| health.watched(endpoint));
+            Some((wanted.standby.addresses().collect(), primaries.collect()))
+        });
+        checked.collect()
+    }
+}
+
+impl Wanted {
+    /// Whether an endpoint of it is up that new sessions go to.
+    fn has_up(&self, is_down: impl Fn(&Watched) -> bool) -> bool {
+        let mut weighted = self.targets.iter().filter(|(_, weight)| self.weight > 0 && *weight > 0);
+        let mut standby = self.standby.addresses().map(Target::Endpoint);
+        weighted.any(|(target, _)| self.is_up(*target, &is_down)) || standby.any(|target| self.is_up(target, &is_down))
+    }
+
+    /// Its endpoints with weight that are not standby endpoints.
+    fn primaries(&self) -> impl Iterator<Item = SocketAddr> {
+        self.targets.iter().filter_map(|&(target, weight)| match target {
+            Target::Endpoint(address) if weight > 0 => Some(address),
+            Target::Endpoint(_) | Target::Reject(_) => None,
+        })
+    }
+
+    /// The endpoints that health leaves out. A standby endpoint that is up goes before panic mode.
+    fn excluded(&self, health: &Exclusion, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<SocketAddr> {
+        let mut excluded = health.excluded(&self.targets, &is_down);
+        if self.standby.endpoints.is_empty() {
+            return excluded;
+        }
+        let is_out = |endpoint: &SocketAddr| is_down(&health.watched(*endpoint));
+        let (down, up): (Vec<SocketAddr>, Vec<SocketAddr>) = self.standby.addresses().partition(is_out);
+        if !up.is_empty() && self.primaries().all(|endpoint| is_out(&endpoint)) {
+            excluded.extend(self.primaries());
+        }
+        let panics = up.is_empty() && self.primaries().next().is_none() && health.panic_percent != Some(0);
+        if !panics {
+            excluded.extend(down);
+        }
+        excluded
+    }
+
+    /// Its targets in the tables while `excluded` is left out: the standby endpoints if no primary one with weight remains.
+    fn members(&self, excluded: &BTreeSet<Watched>) -> Vec<(Target, u64)> {
+        let health = self.health.as_ref().filter(|_| !excluded.is_empty());
+        let mut members = self.targets.clone();
+        members.retain(|(target, _)| takes(excluded, health, *target));
+        if members.iter().all(|(_, weight)| *weight == 0) {
+            let is_usable = |address: SocketAddr| takes(excluded, health, Target::Endpoint(address));
+            members.extend(self.standby.replacements(is_usable));
+        }
+        members
+    }
+
+    /// Where new sessions go while this is left out.
+    fn taking(&self, excluded: &BTreeSet<Watched>) -> BTreeSet<Target> {
+        let weighted = self.members(excluded).into_iter().filter(|(_, weight)| *weight > 0);
+        weighted.map(|(target, _)| target).collect()
+    }
+
+    fn is_up(&self, target: Target, is_down: impl Fn(&Watched) -> bool) -> bool {
+        match (target.canonical(), &self.health) {
+            (Target::Endpoint(endpoint), Some(health)) => !is_down(&health.watched(endpoint)),
+            (Target::Endpoint(_), None) => true,
+            (Target::Reject(_), _) => false,
+        }
+    }
+}
+
+/// Whether a target is not left out.
+fn takes(excluded: &BTreeSet<Watched>, health: Option<&Exclusion>, target: Target) -> bool {
+    match (health, target.canonical()) {
+        (Some(health), Target::Endpoint(endpoint)) => !excluded.contains(&health.watched(endpoint)),
+        (None, _) | (_, Target::Reject(_)) => true,
+    }
+}
+
+/// What the pool of a route's first rule should be. `originates_tls` says whether BackendTLSPolicies apply to it.
+pub fn wants(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_tls: bool) -> Wants {
+    let mut shares = shares(state, route, originates_tls, None);
+    for share in &mut shares {
+        share.draining.extend(share.standby.addresses());
+    }
+    let draining: BTreeSet<SocketAddr> = shares.iter().flat_map(|share| share.draining.iter().copied()).collect();
+    let idle = idle(affinity(state, route), &shares).as_millis();
+    let refs = shares.into_iter().map(|share| Wanted {
+        weight: share.weight,
+        targets: share.targets,
+        draining: share.draining,
+        standby: share.standby,
+        health: share.health,
+        window_ms: share.window_ms,
+    });
+    Wants {
+        refs: refs.collect(),
+        draining: draining.into_iter().collect(),
+        idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),
+    }
+}
+
+/// What a route's pool keeps clients to.
+pub(crate) fn affinity(state: &dyn CompilerView, route: &AnyRoute<'_>) -> Affinity {
+    backend_traffic::affinity(state, route)
+}
+
+/// How long a node remembers what stands behind a pin without hearing from it.
+fn idle(affinity: Affinity, shares: &[Share]) -> Duration {
+    match affinity.kind {
+        AffinityKind::ClientIp { timeout, .. } => timeout,
+        AffinityKind::FiveTuple => {
+            let set = shares.iter().map(|share| share.upstream.settings.udp.idle_timeout);
+            set.map(|idle| idle.unwrap_or(UDP_IDLE)).max().unwrap_or(UDP_IDLE)
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What nodes report about floating addresses, and what the replicated state tells them to do.
+
+use std::net::IpAddr;
+
+use guideway_resources::resource::Announce;
+use serde::{Deserialize, Serialize};
+
+use crate::node::NodeId;
+
+pub use guideway_resources::resource::MoveReason;
+
+/// What one node sees of one floating address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AddressReport {
+    /// Layer2: the owner according to heartbeats, which may be a node that cannot reach the leader. BGP: the reporting node, if it
+    /// holds the address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Ownership>,
+    /// Why the node cannot serve the address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<AddressProblem>,
+    /// Members with which it has exchanged no heartbeats on the address's interface for some seconds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unheard: Vec<NodeId>,
+}
+
+/// One node's tenure of an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ownership {
+    /// The owner.
+    pub node: NodeId,
+    /// Higher than that of every earlier owner that the node knew of.
+    pub epoch: u32,
+    /// Why it took the address.
+    pub reason: MoveReason,
+}
+
+/// Why a node cannot serve an address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressProblem {
+    /// The cause.
+    pub kind: ProblemKind,
+    /// Details and remedy.
+    pub message: String,
+}
+
+/// The causes of an [`AddressProblem`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ProblemKind {
+    /// Another host answers for the address, or something else has configured it on this node.
+    AddressInUse,
+    /// The process lacks a capability or an address family.
+    MissingCapabilities,
+    /// No interface matches.
+    NoInterface,
+    /// The interface is down.
+    NoCarrier,
+    /// The node could bind none of the address's ports.
+    NotListening,
+    /// A system call failed.
+    SystemError,
+}
+
+impl ProblemKind {
+    /// The reason in a condition.
+    pub fn reason(self) -> &'static str {
+        match self {
+            ProblemKind::AddressInUse => "AddressInUse",
+            ProblemKind::MissingCapabilities => "MissingCapabilities",
+            ProblemKind::NoInterface => "NoInterface",
+            ProblemKind::NoCarrier => "NoCarrier",
+            ProblemKind::NotListening => "NotListening",
+            ProblemKind::SystemError => "SystemError",
+        }
+    }
+}
+
+/// An address that the nodes must announce, as the replicated state has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// The address.
+    pub address: IpAddr,
+    /// Layer2 or BGP.
+    pub announce: Announce,
+    /// The pool's interface, if it names one.
+    pub interface: Option<String>,
+    /// Every member, in rendezvous-hash order for this address.
+    pub order: Vec<NodeId>,
+    /// Members that failed to bind one of the address's ports. They take it last.
+    pub impaired: Vec<NodeId>,
+    /// The last recorded owner.
+    pub owner: Option<NodeId>,
+    /// The highest recorded epoch.
+    pub epoch: u32,
+    /// Where an operator wants it, or the home node of a source address.
+    pub move_to: Option<NodeId>,
+}

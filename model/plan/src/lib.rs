@@ -1,0 +1,23 @@
+//! The interface of a data plane: the [`Plan`] that it serves, and the sessions, pins, health and statistics that it reports.
+//!
+//! Pure, and independent of the state machine. Items have the same paths as in `guideway_model`.
+#![forbid(unsafe_code)]
+
+pub mod diagnosis;
+pub mod digest;
+pub mod floating;
+pub mod flow;
+pub mod health;
+pub mod member;
+pub mod node;
+pub mod pin;
+pub mod plan;
+pub mod session;
+pub mod traffic;
+
+pub use guideway_resources::kind::Kind;
+pub use guideway_resources::object::{Object, ObjectKey};
+pub use guideway_resources::{certificate, duration, kind, meta, object, resource};
+
+pub use crate::node::{Incarnation, NodeId};
+pub use crate::plan::Plan;

@@ -1,0 +1,250 @@
+//! What a data plane needs, compiled from the replicated state.
+
+mod choice;
+pub(crate) mod pool;
+mod port_range;
+mod tls;
+
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
+
+use guideway_maglev::{Seed, Table};
+use guideway_resources::kind::Kind;
+use guideway_resources::object::ObjectKey;
+use serde::{Deserialize, Serialize};
+
+use crate::node::SocketKey;
+
+pub use self::choice::{Choice, KeyKind, NoChoice, Phase, Why};
+pub use self::pool::{AffinityGroup, Balancing, Entry, Pool, PoolId, Standby, Standing, Upstream};
+pub use self::tls::{BackendTls, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
+pub use guideway_resources::settings::{
+    Affinity, AffinityKind, Algorithm, Amplification, BackendSettings, Certificate, ClientPrefix, ClientSettings,
+    ClientTrust, DatagramBounds, GuardSettings, Keepalive, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication,
+    SourceFilter, UdpSettings,
+};
+
+/// Everything a data plane needs. Immutable; unchanged tables and listeners are shared with the plan before it.
+#[derive(Clone)]
+pub struct Plan {
+    /// Generation of the tables that are active.
+    pub generation: u64,
+    /// Generation of the tables that are prepared, if any are.
+    pub prepared: Option<u64>,
+    /// Key of the flow hash.
+    pub seed: Seed,
+    /// One per socket group, ordered by socket.
+    pub listeners: Vec<Arc<Listener>>,
+    /// What the next compilation takes over; no part of what the plan means.
+    memory: Option<Arc<dyn Any + Send + Sync + RefUnwindSafe>>,
+}
+
+/// One socket group and what to do with its sessions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// The group of sockets.
+    pub socket: SocketKey,
+    /// Where its sessions go.
+    pub service: ListenerService,
+}
+
+/// Where the sessions of a socket group go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ListenerService {
+    /// Protocols TCP and UDP: one listener has the port, one route carries all of it.
+    Opaque(OpaqueListener),
+    /// Protocol TLS: listeners and routes are told apart by the name in the ClientHello.
+    Tls(Arc<TlsPort>),
+}
+
+/// A listener whose sessions are carried without a look inside.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpaqueListener {
+    /// Who asked for it: metric labels, access log, `Programmed` condition.
+    pub name: ListenerName,
+    /// What a ClientTrafficPolicy sets.
+    pub settings: Arc<ClientSettings>,
+    /// The route that carries traffic; `None` closes each session with `no_route`, and drops datagrams.
+    pub route: Option<Route>,
+}
+
+/// Which listener of which Gateway or ListenerSet.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ListenerName {
+    /// Namespace of the Gateway or ListenerSet.
+    pub namespace: String,
+    /// Name of the Gateway or ListenerSet, the latter with `ListenerSet:` before it.
+    pub gateway: String,
+    /// Name of the listener in it.
+    pub listener: String,
+}
+
+/// The route that carries a listener's traffic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// Namespace of the route.
+    pub namespace: String,
+    /// Name of the route.
+    pub name: String,
+    /// Its endpoints.
+    pub pool: Arc<Pool>,
+}
+
+impl ListenerName {
+    /// What begins the name of a ListenerSet, to tell it from a Gateway.
+    const SET: &str = "ListenerSet:";
+
+    /// Stands for a namespace, Gateway or listener where several have a port in common.
+    pub const SHARED: &str = "*";
+
+    /// The name of a listener of a Gateway or ListenerSet.
+    pub fn of(owner: &ObjectKey, listener: &str) -> ListenerName {
+        ListenerName {
+            namespace: owner.namespace.clone(),
+            gateway: match owner.kind {
+                Kind::ListenerSet => format!("{}{}", ListenerName::SET, owner.name),
+                _ => owner.name.clone(),
+            },
+            listener: listener.to_owned(),
+        }
+    }
+
+    /// What stands for all listeners of a port.
+    pub fn of_port(port: u16) -> String {
+        format!("{}:{port}", ListenerName::SHARED)
+    }
+
+    /// The port that listeners of several Gateways or ListenerSets have in common, if this stands for them.
+    pub fn shared_port(&self) -> Option<u16> {
+        let is_of_several = self.gateway == ListenerName::SHARED || self.namespace == ListenerName::SHARED;
+        let port = self.listener.strip_prefix(ListenerName::SHARED)?.strip_prefix(':')?;
+        port.parse().ok().filter(|_| is_of_several)
+    }
+
+    /// The Gateway or ListenerSet.
+    pub fn owner(&self) -> ObjectKey {
+        let (kind, name) = match self.gateway.strip_prefix(ListenerName::SET) {
+            Some(name) => (Kind::ListenerSet, name),
+            None => (Kind::Gateway, self.gateway.as_str()),
+        };
+        ObjectKey {
+            kind,
+            namespace: self.namespace.clone(),
+            name: name.to_owned(),
+        }
+    }
+}
+
+impl Plan {
+    /// A plan that was not compiled from a state. `listeners` must be ordered by socket.
+    pub fn new(generation: u64, seed: Seed, listeners: Vec<Listener>) -> Plan {
+        Plan {
+            generation,
+            prepared: None,
+            seed,
+            listeners: listeners.into_iter().map(Arc::new).collect(),
+            memory: None,
+        }
+    }
+
+    /// The listeners that this plan does not share with `other`: all that differ, and maybe some that are equal. A change of
+    /// endpoints leaves those of other routes shared, and nothing of them is read here.
+    pub fn unshared<'a>(&'a self, other: Option<&'a Plan>) -> impl Iterator<Item = &'a Listener> {
+        let mut others = other.into_iter().flat_map(|other| &other.listeners);
+        let listeners = self.listeners.iter();
+        listeners
+            .filter(move |own| others.next().is_none_or(|other| !Arc::ptr_eq(own, other)))
+            .map(Arc::as_ref)
+    }
+
+    /// How many tables this plan has that `previous` has not: those that were built for it.
+    pub fn tables_built(&self, previous: Option<&Plan>) -> usize {
+        let before = previous.map(|previous| previous.tables(Some(self))).unwrap_or_default();
+        self.tables(previous).difference(&before).count()
+    }
+
+    /// The plan with nothing of what lost nodes had: every unknown key is chosen by the active tables.
+    pub fn without_past(mut self) -> Plan {
+        for listener in self.listeners.iter_mut().map(Arc::make_mut) {
+            listener.service.routes_mut().into_iter().for_each(Route::forget_past);
+        }
+        self
+    }
+
+    /// The distinct tables, by address, of the listeners that are not shared with `other`.
+    fn tables(&self, other: Option<&Plan>) -> BTreeSet<*const Table> {
+        let routes = self.unshared(other).flat_map(|listener| listener.service.routes());
+        let tables = routes.flat_map(|route| route.pool.tables());
+        tables.map(Arc::as_ptr).collect()
+    }
+
+    /// Attaches the compiler's cache, whose type this crate does not know.
+    #[doc(hidden)]
+    pub fn set_cache(&mut self, cache: impl Any + Send + Sync + RefUnwindSafe) {
+        self.memory = Some(Arc::new(cache));
+    }
+
+    /// The compiler's cache; `None` if the plan was not compiled.
+    #[doc(hidden)]
+    pub fn cache<T: Any>(&self) -> Option<&T> {
+        let cache: &dyn Any = self.memory.as_deref()?;
+        cache.downcast_ref()
+    }
+}
+
+impl Route {
+    fn forget_past(&mut self) {
+        if !self.pool.past.is_empty() {
+            Arc::make_mut(&mut self.pool).past.clear();
+        }
+    }
+}
+
+impl ListenerService {
+    /// Every route that carries something here.
+    pub fn routes(&self) -> Vec<&Route> {
+        match self {
+            ListenerService::Opaque(listener) => listener.route.iter().collect(),
+            ListenerService::Tls(port) => {
+                let routes = port.listeners.iter().flat_map(|listener| &listener.routes);
+                routes.map(|(_, route)| route).collect()
+            }
+        }
+    }
+
+    /// The same, to be changed.
+    pub fn routes_mut(&mut self) -> Vec<&mut Route> {
+        match self {
+            ListenerService::Opaque(listener) => listener.route.iter_mut().collect(),
+            ListenerService::Tls(port) => {
+                let listeners = Arc::make_mut(port).listeners.iter_mut();
+                let routes = listeners.flat_map(|listener| &mut listener.routes);
+                routes.map(|(_, route)| route).collect()
+            }
+        }
+    }
+}
+
+/// Plans are equal when they say the same; what they remember does not count.
+impl PartialEq for Plan {
+    fn eq(&self, other: &Plan) -> bool {
+        (self.generation, self.prepared) == (other.generation, other.prepared)
+            && self.seed == other.seed
+            && self.listeners == other.listeners
+    }
+}
+
+impl Eq for Plan {}
+
+impl fmt::Debug for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Plan")
+            .field("generation", &self.generation)
+            .field("prepared", &self.prepared)
+            .field("listeners", &self.listeners)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,222 @@
+//! Recently closed sessions, and queries on them.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::net::SocketAddr;
+
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::network::Network;
+use serde::{Deserialize, Serialize};
+
+use crate::node::{NodeId, Protocol};
+use crate::plan::ListenerName;
+
+/// A class of close reasons.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// An orderly close, or one that an operator or a policy asked for.
+    Normal,
+    /// Refused by an ACL, a limit or client certificate verification.
+    Denied,
+    /// A timeout expired.
+    Timeout,
+    /// The client or the endpoint reset the connection.
+    Reset,
+    /// Any other failure.
+    Failed,
+}
+
+/// Identifies a closed session, and orders sessions by their end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClosedId {
+    /// When it ended, by its node's clock.
+    pub closed: UnixMillis,
+    /// The node that carried it.
+    pub node: NodeId,
+    /// Unique within one run of the node.
+    pub serial: u64,
+}
+
+/// A session that has ended, or was refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClosedSession {
+    /// Identity.
+    pub id: ClosedId,
+    /// TCP for connections, UDP for flows.
+    pub protocol: Protocol,
+    /// The listener that accepted it.
+    pub listener: ListenerName,
+    /// `namespace/name` of the route; empty without one.
+    pub route: String,
+    /// The client, from the PROXY header if there was one.
+    pub client: SocketAddr,
+    /// The last endpoint that was tried.
+    pub endpoint: Option<SocketAddr>,
+    /// The endpoints that did not accept it, and the one at which it ended with an error.
+    pub failed_endpoints: Vec<SocketAddr>,
+    /// Whether a connection attempt failed, even if a later one succeeded.
+    pub connect_failed: bool,
+    /// Connection attempts.
+    pub tries: u8,
+    /// errno of the last failed attempt.
+    pub connect_errno: Option<u16>,
+    /// The server name in the ClientHello.
+    pub sni: Option<String>,
+    /// Bytes received from the client.
+    pub bytes_from_client: u64,
+    /// Bytes received from the endpoint; `None` if replies bypass the node.
+    pub bytes_from_endpoint: Option<u64>,
+    /// Time from the accept to the end.
+    pub duration_ms: u64,
+    /// The close reason.
+    pub reason: String,
+    /// The class of the close reason.
+    pub outcome: Outcome,
+    /// Whether the close reason counts as an error.
+    pub error: bool,
+}
+
+/// A request for the newest closed sessions that pass every test.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClosedQuery {
+    /// Each field with whether it must match, or must not.
+    pub tests: Vec<(ClosedField, bool)>,
+    /// Only sessions before this one, which ended the previous page.
+    pub before: Option<ClosedId>,
+    /// Maximum number of sessions.
+    pub limit: usize,
+}
+
+/// A field of a closed session, with the value that it is compared to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClosedField {
+    /// [`ClosedSession::id`] as text.
+    Name(String),
+    /// [`ClosedSession::namespace`]
+    Namespace(String),
+    /// The node.
+    Node(NodeId),
+    /// The protocol.
+    Protocol(Protocol),
+    /// The Gateway or ListenerSet.
+    Gateway(NameMatch),
+    /// The listener's name.
+    Listener(String),
+    /// The route.
+    Route(NameMatch),
+    /// The client.
+    Client(AddressMatch),
+    /// The last endpoint.
+    Endpoint(AddressMatch),
+    /// Any of [`ClosedSession::failed_endpoints`].
+    FailedEndpoint(AddressMatch),
+    /// [`ClosedSession::connect_failed`]
+    ConnectFailed(bool),
+    /// The close reason.
+    Reason(String),
+    /// The class of the close reason.
+    Outcome(Outcome),
+    /// [`ClosedSession::error`]
+    Error(bool),
+}
+
+/// `name`, or `namespace/name`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NameMatch(pub String);
+
+/// An address with a port, or any port of a network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AddressMatch {
+    /// Address and port.
+    Socket(SocketAddr),
+    /// An address or a CIDR.
+    Network(Network),
+}
+
+impl ClosedId {
+    /// Parses what `Display` writes.
+    pub fn parse(text: &str) -> Option<ClosedId> {
+        let (closed, rest) = text.split_once('-')?;
+        let (node, serial) = rest.split_once('-')?;
+        Some(ClosedId {
+            closed: UnixMillis(closed.parse().ok()?),
+            node: NodeId(node.parse().ok()?),
+            serial: serial.parse().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for ClosedId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", self.closed.0, self.node, self.serial)
+    }
+}
+
+impl ClosedSession {
+    /// The namespace of its route, or without one that of its listener.
+    pub fn namespace(&self) -> &str {
+        match self.route.split_once('/') {
+            Some((namespace, _)) => namespace,
+            None => &self.listener.namespace,
+        }
+    }
+
+    fn has(&self, field: &ClosedField) -> bool {
+        match field {
+            ClosedField::Name(name) => ClosedId::parse(name) == Some(self.id),
+            ClosedField::Namespace(namespace) => self.namespace() == namespace.as_str(),
+            ClosedField::Node(node) => self.id.node == *node,
+            ClosedField::Protocol(protocol) => self.protocol == *protocol,
+            ClosedField::Gateway(wanted) => wanted.matches(&self.listener.namespace, &self.listener.gateway),
+            ClosedField::Listener(name) => self.listener.listener == *name,
+            ClosedField::Route(wanted) => {
+                let (namespace, name) = self.route.split_once('/').unwrap_or_default();
+                wanted.matches(namespace, name)
+            }
+            ClosedField::Client(wanted) => wanted.matches(self.client),
+            ClosedField::Endpoint(wanted) => self.endpoint.is_some_and(|endpoint| wanted.matches(endpoint)),
+            ClosedField::FailedEndpoint(wanted) => self.failed_endpoints.iter().any(|one| wanted.matches(*one)),
+            ClosedField::ConnectFailed(wanted) => self.connect_failed == *wanted,
+            ClosedField::Reason(reason) => self.reason == *reason,
+            ClosedField::Outcome(outcome) => self.outcome == *outcome,
+            ClosedField::Error(wanted) => self.error == *wanted,
+        }
+    }
+}
+
+impl ClosedQuery {
+    /// The selected sessions, newest first. Applied to the pages of several nodes, it merges them.
+    pub fn page(&self, sessions: impl Iterator<Item = ClosedSession>) -> Vec<ClosedSession> {
+        let selected = sessions.filter(|session| {
+            self.before.is_none_or(|before| session.id < before)
+                && self.tests.iter().all(|(field, wanted)| session.has(field) == *wanted)
+        });
+        let mut page: Vec<ClosedSession> = selected.collect();
+        page.sort_unstable_by_key(|session| Reverse(session.id));
+        page.truncate(self.limit);
+        page
+    }
+}
+
+impl NameMatch {
+    fn matches(&self, namespace: &str, name: &str) -> bool {
+        self.0 == name || self.0.split_once('/') == Some((namespace, name))
+    }
+}
+
+impl AddressMatch {
+    /// Parses `10.0.0.7:5432`, `10.0.0.7` or `10.0.0.0/8`.
+    pub fn parse(text: &str) -> Option<AddressMatch> {
+        let socket = text.parse().ok().map(AddressMatch::Socket);
+        socket.or_else(|| text.parse().ok().map(AddressMatch::Network))
+    }
+
+    fn matches(&self, address: SocketAddr) -> bool {
+        match self {
+            AddressMatch::Socket(wanted) => {
+                wanted.ip().to_canonical() == address.ip().to_canonical() && wanted.port() == address.port()
+            }
+            AddressMatch::Network(network) => network.contains(address.ip()),
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Fields of Guideway's own kinds.
+
+use super::{Found, Row, applies, ignored, noted, select, warns};
+
+const BY_PROTOCOL: &str = "Gets a warning if no targeted listener has the protocol that it is for.";
+
+pub(super) const BACKEND: &[Row] = &[
+    applies("endpoints[]", "backup"),
+    warns(
+        "",
+        "standby",
+        |found| {
+            !select(found.object, "spec.endpoints[].backup")
+                .into_iter()
+                .any(|backup| backup == true)
+        },
+        "has no effect without an endpoint that has backup: true",
+    ),
+    applies("standby", "mode"),
+    warns(
+        "standby",
+        "failback",
+        |found| found.value == "Close" && found.object["spec"]["healthCheck"]["active"].is_null(),
+        "Close needs an active health check to close sessions; add one here, unless a BackendTrafficPolicy has it",
+    ),
+    applies("endpoints[]", "ip hostname port weight"),
+    ignored(
+        "endpoints[]",
+        "zone",
+        "has no effect, because every node balances over every endpoint",
+    ),
+];
+
+pub(super) const HEALTH_CHECK: &[Row] = &[
+    applies("active", "type interval timeout unhealthyThreshold healthyThreshold"),
+    applies("active.overrides", "port ip"),
+    applies("active.http", "path method hostname expectedStatuses"),
+    applies("active.http.expectedResponse", "type text binary"),
+    applies("active.tcp.send", "type text binary"),
+    applies("active.tcp.receive", "type text binary"),
+    applies("active.udp.send", "type text binary"),
+    applies("active.udp.receive", "type text binary"),
+    applies("active.tls", "hostname caCertificates wellKnownCACertificates"),
+    applies("active.dns", "name"),
+    applies(
+        "passive",
+        "consecutiveLocalOriginFailures failurePercentageThreshold interval baseEjectionTime maxEjectionTime maxEjectionPercent",
+    ),
+    warns(
+        "",
+        "panicThreshold sessionsOnDown",
+        |found| found.parent["active"].is_null() && found.parent["passive"].is_null(),
+        "has no effect without an active or passive check",
+    ),
+    applies("slowStart", "window"),
+];
+
+pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
+    noted("timeout.tcp", "idleTimeout userTimeout", BY_PROTOCOL),
+    noted("timeout.tls", "handshakeTimeout", BY_PROTOCOL),
+    applies("authorization", "defaultAction"),
+    noted(
+        "authorization.rules[]",
+        "name",
+        "Identifies the rule to people and tools.",
+    ),
+    applies("authorization.rules[]", "action"),
+    applies("authorization.rules[].principal", "clientCIDRs"),
+    applies("client", "ipv4PrefixLength ipv6PrefixLength"),
+    applies("", "refusalAction"),
+    applies(
+        "connection.connectionLimit",
+        "value perClient perRoute maxConnectionDuration",
+    ),
+    applies("connection.rateLimit.listener", "connections unit burst"),
+    applies("connection.rateLimit.client", "connections unit burst"),
+    noted("tcpKeepalive", "probes idleTime interval", BY_PROTOCOL),
+    noted("udp", "maxFlows maxFlowsPerClient", BY_PROTOCOL),
+    noted("udp.rateLimit", "packetsPerSecond bytesPerSecond", BY_PROTOCOL),
+    noted("udp.amplification", "ratio provedAfterExchanges", BY_PROTOCOL),
+    noted(
+        "proxyProtocol",
+        "optional trustedCIDRs timeout maxHeaderBytes",
+        BY_PROTOCOL,
+    ),
+    noted(
+        "clientCertificate",
+        "optional",
+        "If false, a listener that cannot verify certificates refuses every client.",
+    ),
+    applies("clientCertificate.caCertificateRefs[]", "group kind name namespace"),
+    applies("clientCertificate.crlRefs[]", "group kind name namespace"),
+    noted("tls", "alpnProtocols startTLS", BY_PROTOCOL),
+    noted(
+        "portRange",
+        "start end",
+        "If the range cannot be served, the policy's `Accepted` condition says why.",
+    ),
+];
+
+pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
+    warns(
+        "",
+        "timeout tcpKeepalive circuitBreaker",
+        |found| targets_only(found, &["UDPRoute"]),
+        "has no effect on a UDPRoute",
+    ),
+    warns(
+        "",
+        "udp",
+        |found| targets_only(found, &["TCPRoute", "TLSRoute"]),
+        "has no effect on a TCPRoute or TLSRoute",
+    ),
+    applies(
+        "timeout.tcp",
+        "connectTimeout firstByteTimeout idleTimeout writeStallTimeout userTimeout",
+    ),
+    applies("tcpKeepalive", "probes idleTime interval"),
+    applies("udp", "idleTimeout mode expectedReplies"),
+    applies("udp", "balancing"),
+    applies("loadBalancer", "type"),
+    applies("affinity.clientIP", "group"),
+    applies("affinity", "type replication"),
+    applies("forwarding", "mode"),
+    applies("affinity.clientIP", "ipv4PrefixLength ipv6PrefixLength timeout"),
+    applies("proxyProtocol", "version udp checksum"),
+    applies("circuitBreaker", "maxPendingRequests"),
+    applies("circuitBreaker.perEndpoint", "maxConnections"),
+];
+
+fn targets_only(found: &Found<'_>, kinds: &[&str]) -> bool {
+    let mut targets = select(found.object, "spec.targetRefs[].kind").into_iter();
+    targets.all(|target| kinds.iter().any(|kind| target == kind))
+}
+
+pub(super) const DRAIN: &[Row] = &[
+    applies("target.endpoint", "ip port"),
+    applies("target.backend", "namespace name"),
+    applies("target.node", "name"),
+    warns(
+        "",
+        "deadline",
+        |found| found.parent["atDeadline"] == "Keep",
+        "closes no session while atDeadline is Keep, the default; set atDeadline: Close to close those that are left",
+    ),
+    warns(
+        "",
+        "atDeadline",
+        |found| found.value == "Close" && found.parent["deadline"].is_null(),
+        "Close has no effect without spec.deadline",
+    ),
+    applies("pace", "sessionsPerSecond jitterPercent"),
+    applies("", "udp force"),
+];
+
+pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expirationTimestamp")];
+
+pub(super) const IP_ADDRESS_POOL: &[Row] = &[
+    applies("", "addresses announce autoAssign interface apiAddress"),
+    noted(
+        "",
+        "purpose",
+        "Source addresses are assigned to nodes for NAT forwarding, never to listeners.",
+    ),
+    applies("namespaceSelector", "matchLabels"),
+    applies("namespaceSelector.matchExpressions[]", "key operator values"),
+];
+
+pub(super) const FLOATING_ADDRESS: &[Row] = &[applies("", "moveTo")];
+
+pub(super) const EXPOSURE_POLICY: &[Row] = &[applies("", "ports addresses allowNodeAddresses hostnames")];
+
+pub(super) const KUBERNETES_SOURCE: &[Row] = &[
+    applies("", "endpoints namespaces"),
+    applies("kubeconfigSecretRef", "namespace name"),
+];

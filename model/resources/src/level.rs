@@ -1,0 +1,20 @@
+//! Cluster levels that are needed below the state machine, which has the full list as constants of `State`.
+
+/// The level of the first release.
+pub const OLDEST_LEVEL: u32 = 6;
+/// Introduced the condition `guideway.dev/Healthy`.
+pub const DIAGNOSED: u32 = 6;
+/// Introduced the Endpoints kind, and enforcement of settings that level 6 only stored.
+pub const ENFORCED_SETTINGS: u32 = 7;
+/// Introduced IPAddressPools and Services of type LoadBalancer.
+pub const FLOATING_ADDRESSES: u32 = 7;
+/// Introduced reports of forwarding loops.
+pub const FORWARDING_LOOPS: u32 = 7;
+/// Introduced kernel forwarding.
+pub const KERNEL_FORWARDING: u32 = 7;
+/// Introduced KubernetesSources.
+pub const KUBERNETES_SOURCES: u32 = 7;
+/// Introduced the role `system:monitoring`.
+pub const MONITORING: u32 = 7;
+/// Introduced ResourceQuotas and ExposurePolicies.
+pub const TENANCY: u32 = 7;

@@ -1,0 +1,27 @@
+//! Guideway's resource types, with their defaults, validation and schemas, and the settings that they stand for.
+//!
+//! Pure: no I/O, no clock, no randomness, no async. `guideway_model` re-exports the stable items.
+#![forbid(unsafe_code)]
+
+pub mod certificate;
+mod decode;
+pub mod duration;
+pub mod fields;
+mod format;
+pub mod generated;
+pub mod kind;
+pub mod level;
+pub mod meta;
+pub mod mirror;
+pub mod name;
+pub mod network;
+pub mod object;
+mod pem;
+pub mod probe;
+pub mod quantity;
+pub mod quota;
+pub mod resource;
+pub mod schema;
+pub mod sealing;
+pub mod settings;
+pub mod validation;

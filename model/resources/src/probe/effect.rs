@@ -1,0 +1,103 @@
+//! What verdicts take out of a pool.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_maglev::Target;
+
+use super::{Check, Watched};
+
+/// What the health of its endpoints may take out of one share of a pool.
+#[derive(Clone, Debug)]
+pub struct Exclusion {
+    /// How they are checked.
+    pub check: Arc<Check>,
+    /// With fewer endpoints up than this, in percent, all are used. Of 0 none is used that is down; of `None` all are
+    /// used when none is up.
+    pub panic_percent: Option<u8>,
+    /// Whether TCP sessions are closed whose endpoint is left out.
+    pub closes: bool,
+}
+
+impl Exclusion {
+    /// One of the share's endpoints under its check.
+    pub fn watched(&self, endpoint: SocketAddr) -> Watched {
+        Watched {
+            endpoint,
+            check: Arc::clone(&self.check),
+        }
+    }
+
+    /// The endpoints of `targets` with weight that are to be left out, as `is_down` says of each.
+    pub fn excluded(&self, targets: &[(Target, u64)], is_down: impl Fn(&Watched) -> bool) -> BTreeSet<SocketAddr> {
+        let weighted = targets.iter().filter(|(_, weight)| *weight > 0);
+        let endpoints: BTreeSet<SocketAddr> = weighted.filter_map(|(target, _)| address(*target)).collect();
+        let down = endpoints
+            .iter()
+            .copied()
+            .filter(|endpoint| is_down(&self.watched(*endpoint)));
+        let down: BTreeSet<SocketAddr> = down.collect();
+        let up = endpoints.len().saturating_sub(down.len());
+        let panics = match self.panic_percent {
+            None => up == 0,
+            // In whole numbers: up / all < percent / 100.
+            Some(percent) => up.saturating_mul(100) < endpoints.len().saturating_mul(usize::from(percent)),
+        };
+        if panics { BTreeSet::new() } else { down }
+    }
+}
+
+fn address(target: Target) -> Option<SocketAddr> {
+    match target.canonical() {
+        Target::Endpoint(address) => Some(address),
+        Target::Reject(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::probe::Probe;
+
+    fn excluded(percent: Option<u8>, down: &[u8]) -> usize {
+        let exclusion = Exclusion {
+            check: Arc::new(Check {
+                interval_ms: 1,
+                timeout_ms: 1,
+                unhealthy_threshold: 1,
+                healthy_threshold: 1,
+                address: None,
+                port: None,
+                proxy: None,
+                probe: Probe::Tcp(Vec::new()),
+            }),
+            panic_percent: percent,
+            closes: false,
+        };
+        let endpoint = |last: u8| SocketAddr::from(([10, 0, 0, last], 80));
+        let targets: Vec<_> = (0..4)
+            .map(|last| (Target::Endpoint(endpoint(last)), u64::from(last)))
+            .collect();
+        let is_down = |watched: &Watched| down.iter().any(|last| endpoint(*last) == watched.endpoint);
+        exclusion.excluded(&targets, is_down).len()
+    }
+
+    #[test]
+    fn what_is_down_is_left_out_until_too_little_is_left() {
+        // Endpoint 0 has no weight: three count.
+        for (percent, down, left_out) in [
+            (None, &[][..], 0),
+            (None, &[1, 2], 2),
+            (None, &[0, 1, 2], 2),
+            (None, &[1, 2, 3], 0),
+            (Some(0), &[1, 2, 3], 3),
+            (Some(1), &[1, 2, 3], 0),
+            (Some(33), &[1, 2], 2),
+            (Some(34), &[1, 2], 0),
+            (Some(100), &[1], 0),
+        ] {
+            assert_eq!(excluded(percent, down), left_out, "{percent:?} {down:?}");
+        }
+    }
+}

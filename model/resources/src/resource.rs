@@ -1,0 +1,127 @@
+//! The resource types, one file a kind: shape, defaults and rules.
+//!
+//! The serde attributes give the JSON of the API, the schemars attributes the bounds of single fields; both the
+//! published schemas and decoding use them. What needs more than one field is in `rules` and each kind's part
+//! of it.
+
+mod address_range;
+mod api_token;
+mod backend;
+mod backend_tls_policy;
+mod backend_traffic_policy;
+mod blob;
+mod cidr;
+mod client_traffic_policy;
+mod config_map;
+mod data;
+mod drain;
+mod endpoint_slice;
+mod endpoints;
+mod exposure_policy;
+mod floating_address;
+mod gateway;
+mod gateway_class;
+mod health_check;
+mod ip_address_pool;
+mod keepalive;
+mod kubernetes_source;
+mod listener;
+mod listener_set;
+mod namespace;
+mod policy;
+mod reference;
+mod reference_grant;
+mod resource_quota;
+mod role;
+mod role_binding;
+mod route;
+pub(crate) mod rules;
+pub(crate) mod sealed;
+mod secret;
+mod service;
+mod tcp_route;
+mod time_span;
+mod tls_route;
+mod udp_route;
+
+pub use self::address_range::{AddressRange, InvalidAddressRange};
+pub use self::api_token::{ApiToken, ApiTokenSpec};
+pub use self::backend::{Backend, BackendEndpoint, BackendSpec, BackendStandby, BackendStatus, Failback, StandbyMode};
+pub use self::backend_tls_policy::{
+    BackendTlsPolicy, BackendTlsPolicySpec, BackendTlsValidation, SubjectAltName, SubjectAltNameType,
+};
+pub use self::backend_traffic_policy::{
+    AffinityReplication, AffinityType, BackendAffinity, BackendForwarding, BackendLoadBalancer, BackendProxyProtocol,
+    BackendProxyUdp, BackendProxyVersion, BackendTcpTimeout, BackendTimeout, BackendTrafficPolicy,
+    BackendTrafficPolicySpec, BackendUdp, CircuitBreaker, ClientIpAffinity, LoadBalancerType,
+    PerEndpointCircuitBreaker, UdpBalancing, UdpMode,
+};
+pub use self::blob::Blob;
+pub use self::cidr::{Cidr, NotACidr};
+pub use self::client_traffic_policy::{
+    AmplificationGuard, Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule,
+    ClientCertificate, ClientConnection, ClientConnectionLimit, ClientIdentity, ClientProxyProtocol, ClientRateLimit,
+    ClientTcpTimeout, ClientTimeout, ClientTls, ClientTlsTimeout, ClientTrafficPolicy, ClientTrafficPolicySpec,
+    ClientUdp, ConnectionRate, DatagramRateLimit, RateUnit, RefusalAction,
+};
+pub use self::config_map::ConfigMap;
+pub use self::drain::{
+    AtDeadline, Drain, DrainBackend, DrainEndpoint, DrainNode, DrainPace, DrainPhase, DrainRemaining, DrainSpec,
+    DrainStatus, DrainTarget, DrainUdp, Drained,
+};
+pub use self::endpoint_slice::{
+    AddressType, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone, SliceEndpoint,
+};
+pub use self::endpoints::{EndpointAddress, EndpointSubset, Endpoints};
+pub use self::exposure_policy::{ExposurePolicy, ExposurePolicySpec, port_range};
+pub use self::floating_address::{
+    AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus, MoveReason,
+};
+pub use self::gateway::address::{GatewayAddress, GatewayStatusAddress};
+pub use self::gateway::tls::{
+    FrontendTls, FrontendTlsConfig, FrontendValidation, FrontendValidationMode, GatewayBackendTls, GatewayTls,
+    PortFrontendTls,
+};
+pub use self::gateway::{
+    AllowedListeners, Gateway, GatewayInfrastructure, GatewaySpec, GatewayStatus, ListenerNamespaceScope,
+    ListenerNamespaces, ListenerStatus,
+};
+pub use self::gateway_class::{CONTROLLER_NAME, GatewayClass, GatewayClassSpec, GatewayClassStatus, SupportedFeature};
+pub use self::health_check::{
+    ActiveHealthCheck, ActiveHealthCheckType, DnsActiveHealthCheck, HealthCheck, HealthCheckOverrides,
+    HealthCheckPayload, HealthCheckPayloadType, HttpActiveHealthCheck, PassiveHealthCheck, SessionsOnDown, SlowStart,
+    TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
+};
+pub use self::ip_address_pool::{Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose};
+pub use self::keepalive::TcpKeepalive;
+pub use self::kubernetes_source::{
+    KubeconfigSecretRef, KubernetesEndpoints, KubernetesSource, KubernetesSourceSpec, KubernetesSourceStatus,
+};
+pub use self::listener::{
+    AllowedRoutes, Listener, ListenerTls, RouteGroupKind, RouteNamespaceScope, RouteNamespaces, TlsMode,
+};
+pub use self::listener_set::{ListenerSet, ListenerSetSpec, ListenerSetStatus};
+pub use self::namespace::{Namespace, NamespacePhase, NamespaceSpec, NamespaceStatus};
+pub use self::policy::{AnyPolicy, PolicyAncestorStatus, PolicyStatus, PolicyTarget};
+pub use self::reference::{
+    BackendRef, GATEWAY_GROUP, LocalObjectReference, ObjectReference, ParametersReference, ParentGatewayReference,
+    ParentReference, ReferentReference, SecretReference,
+};
+pub use self::reference_grant::{ReferenceGrant, ReferenceGrantFrom, ReferenceGrantSpec, ReferenceGrantTo};
+pub use self::resource_quota::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
+pub use self::role::{ClusterRole, PolicyRule, Role};
+pub use self::role_binding::{ClusterRoleBinding, RBAC_GROUP, RoleBinding, RoleKind, RoleRef, Subject, SubjectKind};
+pub use self::route::{AnyRoute, RouteParentStatus, RouteRule, RouteSpec, RouteStatus};
+pub use self::rules::can_be_endpoint;
+pub use self::secret::Secret;
+pub use self::service::port::{IntOrString, IpProtocol, ServicePort};
+pub use self::service::status::{LoadBalancerIngress, LoadBalancerPortStatus, LoadBalancerStatus, ServiceStatus};
+pub use self::service::{
+    ClientIpConfig, ExternalTrafficPolicy, InternalTrafficPolicy, IpFamily, IpFamilyPolicy, Service, ServiceSpec,
+    ServiceType, SessionAffinity, SessionAffinityConfig,
+};
+pub use self::tcp_route::TcpRoute;
+pub use self::time_span::{NotATimeSpan, TimeSpan};
+pub use self::tls_route::{TlsRoute, TlsRouteSpec};
+pub use self::udp_route::UdpRoute;
+pub use crate::settings::{ForwardingMode, PortRange, StartTls};

@@ -1,0 +1,245 @@
+//! guideway.dev/v1alpha1 BackendTrafficPolicy: how sessions behave toward endpoints.
+
+mod affinity;
+mod circuit_breaker;
+mod forwarding;
+mod load_balancer;
+mod proxy_protocol;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::policy::{check_kinds, check_targets};
+use super::rules::Rules;
+use super::time_span::SpanBounds;
+use super::{HealthCheck, PolicyStatus, PolicyTarget, TcpKeepalive, TimeSpan};
+use crate::kind::Kind;
+use crate::meta::{ObjectMeta, is_default};
+use crate::settings::{BackendSettings, UdpSettings};
+use crate::validation::Faults;
+
+pub use self::affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity};
+pub use self::circuit_breaker::{CircuitBreaker, PerEndpointCircuitBreaker};
+pub use self::forwarding::BackendForwarding;
+pub use self::load_balancer::{BackendLoadBalancer, LoadBalancerType, UdpBalancing};
+pub use self::proxy_protocol::{BackendProxyProtocol, BackendProxyUdp, BackendProxyVersion};
+
+/// guideway.dev/v1alpha1 BackendTrafficPolicy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackendTrafficPolicy {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// Desired state.
+    pub spec: BackendTrafficPolicySpec,
+    /// Observed state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: PolicyStatus,
+}
+
+/// `spec` of a BackendTrafficPolicy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackendTrafficPolicySpec {
+    /// Routes, Services (or ports of them by `sectionName`) and Backends in the policy's namespace.
+    #[schemars(length(min = 1, max = 16))]
+    pub target_refs: Vec<PolicyTarget>,
+    /// Timeouts toward endpoints.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeout: BackendTimeout,
+    /// TCP keepalive toward endpoints; absent means off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tcp_keepalive: Option<TcpKeepalive>,
+    /// Lifetime of UDP flows.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub udp: BackendUdp,
+    /// The load-balancing algorithm. Default: Maglev.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub load_balancer: BackendLoadBalancer,
+    /// Session affinity.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub affinity: BackendAffinity,
+    /// Health checks of the endpoints; if absent, those of the Backend apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_check: Option<HealthCheck>,
+    /// PROXY protocol toward endpoints; absent means off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy_protocol: Option<BackendProxyProtocol>,
+    /// Connection limits per endpoint; absent means unlimited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub circuit_breaker: Option<CircuitBreaker>,
+    /// Whether sessions are proxied or forwarded in the kernel.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub forwarding: BackendForwarding,
+}
+
+/// Timeouts toward endpoints.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackendTimeout {
+    /// TCP and TLS sessions.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tcp: BackendTcpTimeout,
+}
+
+/// Timeouts of TCP and TLS sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackendTcpTimeout {
+    /// Timeout for connecting to one endpoint, including the TLS handshake with a BackendTLSPolicy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connect_timeout: Option<TimeSpan>,
+    /// Timeout for the endpoint's first byte, counted from the first byte sent to it. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_byte_timeout: Option<TimeSpan>,
+    /// Closes a session that has had no data in either direction for this long. Default: the listener's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_timeout: Option<TimeSpan>,
+    /// Closes a session whose queued data for one side has made no progress for this long. Default: off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write_stall_timeout: Option<TimeSpan>,
+    /// How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_timeout: Option<TimeSpan>,
+}
+
+/// Lifetime of UDP flows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackendUdp {
+    /// Closes a flow that has had no datagram in either direction for this long. Default 60s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_timeout: Option<TimeSpan>,
+    /// Whether replies are expected.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: UdpMode,
+    /// The flow ends after this many replies (DNS: 1). Default: not limited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub expected_replies: Option<u32>,
+    /// Whether an endpoint is selected for each flow or for each datagram.
+    #[serde(skip_serializing_if = "is_default")]
+    pub balancing: UdpBalancing,
+}
+
+/// Whether replies are expected on UDP flows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum UdpMode {
+    /// Replies are expected.
+    #[default]
+    TwoWay,
+    /// No replies are expected (syslog, statsd): their absence is not a failure, and the first ICMP error moves a flow to the next
+    /// endpoint.
+    OneWay,
+}
+
+impl BackendTrafficPolicySpec {
+    /// What the data plane takes.
+    pub fn settings(&self) -> BackendSettings {
+        let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
+        let tcp = &self.timeout.tcp;
+        let breaker = self.circuit_breaker.as_ref().map(CircuitBreaker::settings);
+        let (max_connections, max_waiting) = breaker.unwrap_or_default();
+        BackendSettings {
+            connect_timeout: length(&tcp.connect_timeout),
+            first_byte_timeout: length(&tcp.first_byte_timeout),
+            tcp_idle_timeout: length(&tcp.idle_timeout),
+            write_stall_timeout: length(&tcp.write_stall_timeout),
+            keepalive: self.tcp_keepalive.as_ref().map(TcpKeepalive::settings),
+            user_timeout: length(&tcp.user_timeout),
+            proxy: self.proxy_protocol.as_ref().map(BackendProxyProtocol::settings),
+            max_connections,
+            max_waiting,
+            forwarding: self.forwarding.mode,
+            udp: UdpSettings {
+                idle_timeout: length(&self.udp.idle_timeout),
+                one_way: self.udp.mode == UdpMode::OneWay,
+                expected_replies: self.udp.expected_replies,
+            },
+        }
+    }
+}
+
+/// What the policy can be for.
+const TARGETS: [Kind; 5] = [
+    Kind::TcpRoute,
+    Kind::UdpRoute,
+    Kind::TlsRoute,
+    Kind::Service,
+    Kind::Backend,
+];
+
+impl Rules for BackendTrafficPolicy {
+    fn check(&self, _version: &str, faults: &mut Faults) {
+        let spec = &self.spec;
+        check_targets(&spec.target_refs, faults);
+        check_kinds(&spec.target_refs, &TARGETS, faults);
+        for (index, target) in spec.target_refs.iter().enumerate() {
+            if target.section_name.is_some() && target.kind() != Some(Kind::Service) {
+                faults.forbidden(
+                    format!("spec.targetRefs[{index}].sectionName"),
+                    "must only be set for a Service, where it names a port",
+                );
+            }
+        }
+        let tcp = &spec.timeout.tcp;
+        for (bounds, path, span) in [
+            (
+                SpanBounds::WAIT,
+                "spec.timeout.tcp.connectTimeout",
+                &tcp.connect_timeout,
+            ),
+            (
+                SpanBounds::WAIT,
+                "spec.timeout.tcp.firstByteTimeout",
+                &tcp.first_byte_timeout,
+            ),
+            (SpanBounds::LAST, "spec.timeout.tcp.idleTimeout", &tcp.idle_timeout),
+            (
+                SpanBounds::LAST,
+                "spec.timeout.tcp.writeStallTimeout",
+                &tcp.write_stall_timeout,
+            ),
+            (
+                SpanBounds::USER_TIMEOUT,
+                "spec.timeout.tcp.userTimeout",
+                &tcp.user_timeout,
+            ),
+            (SpanBounds::LAST, "spec.udp.idleTimeout", &spec.udp.idle_timeout),
+        ] {
+            bounds.check(span.as_ref(), path, faults);
+        }
+        if let Some(keepalive) = &spec.tcp_keepalive {
+            keepalive.check("spec.tcpKeepalive", faults);
+        }
+        spec.affinity.check("spec.affinity", faults);
+        spec.check_balancing(faults);
+        if let Some(health) = &spec.health_check {
+            health.check("spec.healthCheck", faults);
+        }
+        if let Some(breaker) = &spec.circuit_breaker {
+            breaker.check("spec.circuitBreaker", faults);
+        }
+        if spec.udp.mode == UdpMode::OneWay && spec.udp.expected_replies.is_some() {
+            faults.forbidden(
+                "spec.udp.expectedReplies",
+                "must not be set when mode is OneWay, which expects no reply",
+            );
+        }
+        let of_udp = |target: &PolicyTarget| target.kind() == Some(Kind::UdpRoute);
+        if let Some(proxy) = &spec.proxy_protocol
+            && proxy.version == BackendProxyVersion::V1
+            && spec.target_refs.iter().any(of_udp)
+        {
+            faults.forbidden(
+                "spec.proxyProtocol.version",
+                "must not be V1 for a UDPRoute: version 1 does not support UDP; use V2",
+            );
+        }
+    }
+
+    fn wants_same(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+}

@@ -1,0 +1,137 @@
+//! `affinity` of a BackendTrafficPolicy: which endpoint the sessions of one client go to.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::format::is_label_value;
+use crate::meta::is_default;
+use crate::resource::TimeSpan;
+use crate::resource::time_span::SpanBounds;
+use crate::settings::{Affinity, AffinityKind, Replication};
+use crate::validation::Faults;
+
+/// How long a client is remembered after its last session unless something else is asked for: three hours, as a Service of
+/// Kubernetes has it.
+const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
+
+/// Session affinity: which sessions go to the same endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackendAffinity {
+    /// The affinity key.
+    #[serde(rename = "type")]
+    pub affinity_type: AffinityType,
+    /// Prefix lengths and timeout of client-IP affinity; only with type ClientIP.
+    #[serde(rename = "clientIP", skip_serializing_if = "Option::is_none")]
+    pub client_ip: Option<ClientIpAffinity>,
+    /// Which affinity entries are replicated to all nodes; Always only with type ClientIP.
+    pub replication: AffinityReplication,
+}
+
+/// The affinity key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AffinityType {
+    /// One connection or flow: client address and port.
+    #[default]
+    FiveTuple,
+    /// All sessions of one client address or prefix.
+    ClientIP,
+}
+
+/// Prefix lengths and timeout of client-IP affinity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClientIpAffinity {
+    /// Prefix length that identifies an IPv4 client.
+    #[schemars(range(min = 1, max = 32))]
+    pub ipv4_prefix_length: u8,
+    /// Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
+    #[schemars(range(min = 1, max = 128))]
+    pub ipv6_prefix_length: u8,
+    /// How long a client keeps its endpoint after its last session has ended. Default 3h.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<TimeSpan>,
+    /// Name of an affinity group. Routes whose policies in this namespace name the same group keep a client on one server (IP
+    /// address) across their ports and protocols. Default: each listener port and protocol has its own affinity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub group: Option<String>,
+}
+
+/// Which affinity entries are replicated to all nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AffinityReplication {
+    /// Only entries that differ from the Maglev table, or will differ after a pending change.
+    #[default]
+    OnChange,
+    /// All entries: clients keep their endpoint through a node failure and later changes, at the cost of a Raft log write for each
+    /// new client.
+    Always,
+}
+
+impl Default for ClientIpAffinity {
+    fn default() -> Self {
+        ClientIpAffinity {
+            ipv4_prefix_length: 32,
+            ipv6_prefix_length: 64,
+            timeout: None,
+            group: None,
+        }
+    }
+}
+
+impl BackendAffinity {
+    /// What the data plane takes.
+    pub fn settings(&self) -> Affinity {
+        let kind = match self.affinity_type {
+            AffinityType::FiveTuple => AffinityKind::FiveTuple,
+            AffinityType::ClientIP => {
+                let client = self.client_ip.clone().unwrap_or_default();
+                AffinityKind::ClientIp {
+                    v4_prefix: client.ipv4_prefix_length,
+                    v6_prefix: client.ipv6_prefix_length,
+                    timeout: client.timeout.as_ref().map_or(TIMEOUT, TimeSpan::length),
+                }
+            }
+        };
+        Affinity {
+            kind,
+            replication: match self.replication {
+                AffinityReplication::OnChange => Replication::OnChange,
+                AffinityReplication::Always => Replication::Always,
+            },
+        }
+    }
+
+    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+        if let Some(client) = &self.client_ip {
+            SpanBounds::LAST.check(client.timeout.as_ref(), &format!("{path}.clientIP.timeout"), faults);
+            if let Some(group) = &client.group
+                && !is_label_value(group)
+            {
+                faults.invalid_text(
+                    format!("{path}.clientIP.group"),
+                    group,
+                    "must be letters, digits, '-', '_' and '.', starting and ending with a letter or digit",
+                );
+            }
+        }
+        if self.affinity_type == AffinityType::ClientIP {
+            return;
+        }
+        if !is_default(&self.client_ip) {
+            faults.forbidden(
+                format!("{path}.clientIP"),
+                "must only be set when type is ClientIP, which keeps all sessions of a client together",
+            );
+        }
+        if self.replication == AffinityReplication::Always {
+            faults.forbidden(
+                format!("{path}.replication"),
+                "must only be Always when type is ClientIP: a single connection or flow has no affinity entry to replicate",
+            );
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! `spec.forwarding` of a BackendTrafficPolicy.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::settings::ForwardingMode;
+
+/// How the packets of a session reach its endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackendForwarding {
+    /// The mode of new sessions; existing ones keep theirs. Default Proxy.
+    pub mode: ForwardingMode,
+}

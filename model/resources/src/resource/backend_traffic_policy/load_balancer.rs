@@ -1,0 +1,90 @@
+//! `loadBalancer` of a BackendTrafficPolicy, and the rules of per-datagram balancing.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::meta::is_default;
+use crate::resource::{AffinityType, BackendTrafficPolicySpec, UdpMode};
+use crate::settings::Algorithm;
+use crate::validation::Faults;
+
+/// How the endpoint of a new session is selected.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackendLoadBalancer {
+    /// The algorithm; all of them are weighted.
+    #[serde(rename = "type")]
+    pub load_balancer_type: LoadBalancerType,
+}
+
+/// A load-balancing algorithm.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum LoadBalancerType {
+    /// Consistent hashing: every node selects the same endpoint for a client, without replication.
+    #[default]
+    Maglev,
+    /// The endpoint with the fewest sessions of the route on the accepting node, relative to its weight. Every UDP flow and
+    /// affinity entry is replicated as a pin.
+    LeastConnections,
+    /// The endpoints in turn, on each node. Every UDP flow and affinity entry is replicated as a pin.
+    RoundRobin,
+}
+
+/// What an endpoint is selected for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum UdpBalancing {
+    /// A flow: all datagrams from one client address and port go to one endpoint.
+    #[default]
+    PerFlow,
+    /// Each datagram, by weighted round robin. Only with mode OneWay.
+    PerDatagram,
+}
+
+impl BackendTrafficPolicySpec {
+    /// The algorithm that selects endpoints.
+    #[doc(hidden)]
+    pub fn algorithm(&self) -> Algorithm {
+        match self.load_balancer.load_balancer_type {
+            LoadBalancerType::Maglev => Algorithm::Maglev,
+            LoadBalancerType::LeastConnections => Algorithm::LeastConnections,
+            LoadBalancerType::RoundRobin => Algorithm::RoundRobin,
+        }
+    }
+
+    /// The name of the affinity group that the targeted routes are in.
+    #[doc(hidden)]
+    pub fn affinity_group(&self) -> Option<&str> {
+        self.affinity.client_ip.as_ref()?.group.as_deref()
+    }
+
+    /// Whether it has a field of [`State::BALANCING`](crate::State::BALANCING).
+    #[doc(hidden)]
+    pub fn sets_balancing(&self) -> bool {
+        !is_default(&self.load_balancer) || !is_default(&self.udp.balancing) || self.affinity_group().is_some()
+    }
+
+    pub(super) fn check_balancing(&self, faults: &mut Faults) {
+        if self.udp.balancing == UdpBalancing::PerFlow {
+            return;
+        }
+        for (is_broken, rule) in [
+            (
+                self.udp.mode != UdpMode::OneWay,
+                "must only be PerDatagram when no replies are expected: set spec.udp.mode to OneWay",
+            ),
+            (
+                self.affinity.affinity_type == AffinityType::ClientIP,
+                "must not be PerDatagram with ClientIP affinity, which keeps a client on one endpoint: remove spec.affinity",
+            ),
+            (
+                self.algorithm() == Algorithm::LeastConnections,
+                "must not be PerDatagram with LeastConnections, since datagrams are balanced by round robin: remove \
+                 spec.loadBalancer",
+            ),
+        ] {
+            if is_broken {
+                faults.forbidden("spec.udp.balancing", rule);
+            }
+        }
+    }
+}

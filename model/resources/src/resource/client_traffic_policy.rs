@@ -1,0 +1,218 @@
+//! guideway.dev/v1alpha1 ClientTrafficPolicy: how sessions behave toward clients.
+
+mod authorization;
+mod client_certificate;
+mod limits;
+mod port_range;
+mod proxy_protocol;
+mod tls;
+mod udp;
+
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::policy::{check_kinds, check_targets};
+use super::rules::Rules;
+use super::time_span::SpanBounds;
+use super::{PolicyStatus, PolicyTarget, TcpKeepalive, TimeSpan};
+use crate::kind::Kind;
+use crate::meta::{ObjectMeta, is_default};
+use crate::settings::{ClientSettings, GuardSettings, PortRange, Refusal, SourceFilter};
+use crate::validation::Faults;
+
+pub use self::authorization::{Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule};
+pub use self::client_certificate::ClientCertificate;
+pub use self::limits::{
+    ClientConnection, ClientConnectionLimit, ClientIdentity, ClientRateLimit, ConnectionRate, RateUnit, RefusalAction,
+};
+pub use self::proxy_protocol::ClientProxyProtocol;
+pub use self::tls::ClientTls;
+pub use self::udp::{AmplificationGuard, ClientUdp, DatagramRateLimit};
+
+/// guideway.dev/v1alpha1 ClientTrafficPolicy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientTrafficPolicy {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// Desired state.
+    pub spec: ClientTrafficPolicySpec,
+    /// Observed state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: PolicyStatus,
+}
+
+/// `spec` of a ClientTrafficPolicy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientTrafficPolicySpec {
+    /// Gateways and ListenerSets in the policy's namespace, or listeners of them by `sectionName`.
+    #[schemars(length(min = 1, max = 16))]
+    pub target_refs: Vec<PolicyTarget>,
+    /// Timeouts toward clients.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub timeout: ClientTimeout,
+    /// Source address ACL; absent allows every client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub authorization: Option<Authorization>,
+    /// What counts as one client for the limits of this policy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub client: ClientIdentity,
+    /// How this policy refuses a client.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub refusal_action: RefusalAction,
+    /// Connection and rate limits.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub connection: ClientConnection,
+    /// TCP keepalive toward clients; absent means off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tcp_keepalive: Option<TcpKeepalive>,
+    /// UDP flow and rate limits.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub udp: ClientUdp,
+    /// PROXY protocol from load balancers in front of the listener; absent means off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy_protocol: Option<ClientProxyProtocol>,
+    /// Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_certificate: Option<ClientCertificate>,
+    /// The TLS handshake of listeners of protocol TLS.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tls: ClientTls,
+    /// Extends each targeted TCP or UDP listener to a range of ports; every target needs a `sectionName`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port_range: Option<PortRange>,
+}
+
+/// Timeouts toward clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClientTimeout {
+    /// TCP and TLS sessions.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tcp: ClientTcpTimeout,
+    /// Listeners of protocol TLS.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tls: ClientTlsTimeout,
+}
+
+/// Timeouts of TCP and TLS sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClientTcpTimeout {
+    /// Closes a session that has had no data in either direction for this long. Default 1h.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_timeout: Option<TimeSpan>,
+    /// How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_timeout: Option<TimeSpan>,
+}
+
+/// Timeouts of listeners of protocol TLS.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClientTlsTimeout {
+    /// Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 5s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handshake_timeout: Option<TimeSpan>,
+}
+
+impl ClientTrafficPolicySpec {
+    /// What the data plane takes.
+    pub fn settings(&self) -> ClientSettings {
+        self.settings_with(self.authorization.as_ref().map(Authorization::shared_filter))
+    }
+
+    /// The same with the filter of its `authorization`, which is dear to make.
+    #[doc(hidden)]
+    pub fn settings_with(&self, sources: Option<Arc<SourceFilter>>) -> ClientSettings {
+        let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
+        ClientSettings {
+            handshake_timeout: length(&self.timeout.tls.handshake_timeout),
+            tcp_idle_timeout: length(&self.timeout.tcp.idle_timeout),
+            max_connection_duration: length(&self.connection.connection_limit.max_connection_duration),
+            keepalive: self.tcp_keepalive.as_ref().map(TcpKeepalive::settings),
+            user_timeout: length(&self.timeout.tcp.user_timeout),
+            max_flows: self.udp.max_flows,
+            max_flows_per_client: self.udp.max_flows_per_client,
+            proxy: self.proxy_protocol.as_ref().map(ClientProxyProtocol::settings),
+            // What its references lead to is not in the policy.
+            clients: None,
+            gateway_clients: None,
+            backend_certificate: None,
+            alpn_protocols: self.tls.alpn_protocols.clone(),
+            start_tls: self.tls.start_tls,
+            // Whether it is in force depends on the other listeners.
+            port_range: None,
+            guard: self.guard(sources),
+        }
+    }
+
+    fn guard(&self, sources: Option<Arc<SourceFilter>>) -> GuardSettings {
+        let limit = &self.connection.connection_limit;
+        let rate = &self.connection.rate_limit;
+        GuardSettings {
+            sources,
+            refusal: match self.refusal_action {
+                RefusalAction::Reset => Refusal::Reset,
+                RefusalAction::Drop => Refusal::Drop,
+            },
+            client: self.client.prefix(),
+            connections: limit.value,
+            connections_per_client: limit.per_client,
+            connections_per_route: limit.per_route,
+            rate: rate.listener.as_ref().map(ConnectionRate::settings),
+            rate_per_client: rate.client.as_ref().map(ConnectionRate::settings),
+            datagrams: self.udp.bounds(),
+        }
+    }
+}
+
+impl Rules for ClientTrafficPolicy {
+    fn check(&self, _version: &str, faults: &mut Faults) {
+        let spec = &self.spec;
+        check_targets(&spec.target_refs, faults);
+        check_kinds(&spec.target_refs, &[Kind::Gateway, Kind::ListenerSet], faults);
+        for (bounds, path, span) in [
+            (
+                SpanBounds::WAIT,
+                "spec.timeout.tls.handshakeTimeout",
+                &spec.timeout.tls.handshake_timeout,
+            ),
+            (
+                SpanBounds::LAST,
+                "spec.timeout.tcp.idleTimeout",
+                &spec.timeout.tcp.idle_timeout,
+            ),
+            (
+                SpanBounds::USER_TIMEOUT,
+                "spec.timeout.tcp.userTimeout",
+                &spec.timeout.tcp.user_timeout,
+            ),
+        ] {
+            bounds.check(span.as_ref(), path, faults);
+        }
+        if let Some(keepalive) = &spec.tcp_keepalive {
+            keepalive.check("spec.tcpKeepalive", faults);
+        }
+        if let Some(proxy) = &spec.proxy_protocol {
+            proxy.check("spec.proxyProtocol", faults);
+        }
+        if let Some(authorization) = &spec.authorization {
+            authorization.check("spec.authorization", faults);
+        }
+        if let Some(range) = spec.port_range {
+            range.check("spec.portRange", &spec.target_refs, faults);
+        }
+        spec.connection.check("spec.connection", faults);
+        spec.tls.check("spec.tls", faults);
+        spec.udp.check("spec.udp", faults);
+    }
+
+    fn wants_same(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+}

@@ -1,0 +1,123 @@
+//! `authorization` of a ClientTrafficPolicy: who may connect. The names are those of Envoy Gateway's SecurityPolicy; the rule
+//! is not, since of a list of 100 000 networks nobody can tell which comes first: the longest prefix decides.
+
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::resource::Cidr;
+use crate::settings::SourceFilter;
+use crate::validation::Faults;
+
+/// Networks at most in all rules of one policy. A body of at most 3 MiB holds as many of any usual length.
+const NETWORKS: usize = 100_000;
+
+/// Source address ACL.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Authorization {
+    /// Action for an address that matches no rule.
+    pub default_action: AuthorizationAction,
+    /// Rules by client CIDR. The longest matching prefix wins; at most 100 000 CIDRs in all rules together.
+    #[schemars(length(min = 1, max = 16))]
+    pub rules: Vec<AuthorizationRule>,
+}
+
+/// Whether a client is allowed or denied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AuthorizationAction {
+    /// The client is served.
+    Allow,
+    /// The client is refused with `acl_denied`.
+    #[default]
+    Deny,
+}
+
+/// An action for the clients in some CIDRs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuthorizationRule {
+    /// Descriptive name of the rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub name: Option<String>,
+    /// Whether matching clients are allowed or denied.
+    pub action: AuthorizationAction,
+    /// The clients that the rule matches.
+    pub principal: AuthorizationPrincipal,
+}
+
+/// The clients that a rule matches.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AuthorizationPrincipal {
+    /// Client CIDRs or single addresses. IPv4-mapped IPv6 addresses count as IPv4.
+    #[serde(rename = "clientCIDRs")]
+    #[schemars(length(min = 1, max = 100_000))]
+    pub client_cidrs: Vec<Cidr>,
+}
+
+impl Authorization {
+    /// What the data plane asks.
+    pub fn filter(&self) -> SourceFilter {
+        let networks = self.rules.iter().flat_map(|rule| {
+            let allowed = rule.action == AuthorizationAction::Allow;
+            let cidrs = rule.principal.client_cidrs.iter();
+            cidrs.map(move |cidr| (cidr.network(), allowed))
+        });
+        SourceFilter::new(self.default_action == AuthorizationAction::Allow, networks)
+    }
+
+    /// The same, to be shared.
+    #[doc(hidden)]
+    pub fn shared_filter(&self) -> Arc<SourceFilter> {
+        Arc::new(self.filter())
+    }
+
+    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+        let count = self.rules.iter().map(|rule| rule.principal.client_cidrs.len()).sum();
+        if count > NETWORKS {
+            faults.too_many(format!("{path}.rules"), count, NETWORKS);
+            return;
+        }
+        let denies = self.rules.iter().all(|rule| rule.action == AuthorizationAction::Deny);
+        if denies && self.default_action == AuthorizationAction::Deny {
+            faults.forbidden(
+                format!("{path}.defaultAction"),
+                "must be Allow when every rule is Deny, or every client would be refused; to serve no client, delete the listener",
+            );
+        }
+        self.check_contradictions(path, faults);
+    }
+
+    /// One network cannot be both allowed and denied: neither has the longer prefix.
+    fn check_contradictions(&self, path: &str, faults: &mut Faults) {
+        let mut all: Vec<_> = self
+            .rules
+            .iter()
+            .enumerate()
+            .flat_map(|(place, rule)| {
+                let cidrs = rule.principal.client_cidrs.iter().enumerate();
+                cidrs.map(move |(number, cidr)| (cidr.network().parts(), place, number))
+            })
+            .collect();
+        all.sort_unstable();
+        for pair in all.windows(2) {
+            let [(one, first, number), (other, second, again)] = pair else {
+                continue;
+            };
+            let action = |place: usize| self.rules.get(place).map(|rule| rule.action);
+            if one == other && action(*first) != action(*second) {
+                let entry = |place: usize, number: usize| format!("rules[{place}].principal.clientCIDRs[{number}]");
+                let (network, prefix) = one;
+                faults.forbidden(
+                    format!("{path}.{}", entry(*second, *again)),
+                    format_args!(
+                        "{network}/{prefix} must not be both allowed and denied: it is in {} too; remove one of them",
+                        entry(*first, *number)
+                    ),
+                );
+            }
+        }
+    }
+}

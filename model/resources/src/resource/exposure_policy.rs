@@ -1,0 +1,92 @@
+//! guideway.dev/v1alpha1 ExposurePolicy: the ports, addresses and hostnames that a namespace may use.
+
+use std::ops::RangeInclusive;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::rules::Rules;
+use super::{AddressRange, IntOrString};
+use crate::format;
+use crate::meta::{ObjectMeta, is_default};
+use crate::validation::Faults;
+
+/// guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace; what is stored keeps working.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ExposurePolicy {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// Desired state.
+    pub spec: ExposurePolicySpec,
+}
+
+/// `spec` of an ExposurePolicy. A list that is absent allows everything, and an empty one nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ExposurePolicySpec {
+    /// Ports of listeners and of Services of type LoadBalancer, such as `443` or `"8000-8999"`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub ports: Option<Vec<IntOrString>>,
+    /// Addresses, ranges and CIDRs that Gateways and Services may name. An IPAddressPool's `namespaceSelector` decides who gets its
+    /// addresses without naming one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub addresses: Option<Vec<AddressRange>>,
+    /// With `addresses`: whether a Gateway may also leave its address open, and so may listen on the nodes' own. Default false.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow_node_addresses: bool,
+    /// Hostnames of TLS listeners and TLSRoutes, such as `db.example.com` or `*.team.example.com`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256))]
+    pub hostnames: Option<Vec<String>>,
+}
+
+/// The ports that an entry of `ports` stands for.
+#[doc(hidden)]
+pub fn port_range(entry: &IntOrString) -> Option<RangeInclusive<u16>> {
+    let (first, last) = match entry {
+        IntOrString::Int(port) => u16::try_from(*port).ok().map(|port| (port, port))?,
+        IntOrString::String(text) => {
+            let (first, last) = text.split_once('-').unwrap_or((text, text));
+            (first.trim().parse().ok()?, last.trim().parse().ok()?)
+        }
+    };
+    (0 < first && first <= last).then_some(first..=last)
+}
+
+impl Rules for ExposurePolicy {
+    fn fill_defaults(&mut self) {
+        for hostname in self.spec.hostnames.iter_mut().flatten() {
+            *hostname = hostname.trim().trim_end_matches('.').to_ascii_lowercase();
+        }
+    }
+
+    fn check(&self, _version: &str, faults: &mut Faults) {
+        for (index, entry) in self.spec.ports.iter().flatten().enumerate() {
+            if port_range(entry).is_none() {
+                let rule = "must be a port from 1 to 65535, or an ascending range such as 8000-8999";
+                faults.invalid_text(
+                    format!("spec.ports[{index}]"),
+                    entry.to_string().trim_matches('"'),
+                    rule,
+                );
+            }
+        }
+        for (index, hostname) in self.spec.hostnames.iter().flatten().enumerate() {
+            format::check(format::HOSTNAME, hostname, &format!("spec.hostnames[{index}]"), faults);
+        }
+        if self.spec.allow_node_addresses && self.spec.addresses.is_none() {
+            faults.required(
+                "spec.addresses",
+                "must be set with allowNodeAddresses; use [] to allow only the nodes' addresses",
+            );
+        }
+    }
+
+    fn wants_same(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+}

@@ -1,0 +1,89 @@
+//! `healthCheck.passive`, in the words of Envoy Gateway where it has them.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::probe::Passive;
+use crate::resource::TimeSpan;
+use crate::resource::time_span::SpanBounds;
+use crate::validation::Faults;
+
+/// Failures in a row that are enough, unless something else is asked for.
+const CONSECUTIVE: u32 = 5;
+/// How long attempts are added up, unless something else is asked for.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// How long the first ejection lasts, unless something else is asked for.
+const EJECTION_TIME: Duration = Duration::from_secs(30);
+/// How long one lasts at most, unless something else is asked for.
+const LONGEST_EJECTION_TIME: Duration = Duration::from_secs(300);
+/// Endpoints that may be out at once, in percent, unless something else is asked for.
+const MAX_EJECTION_PERCENT: u8 = 50;
+
+/// Passive health checks (outlier detection): a node ejects an endpoint that refuses connections, times out, resets before its
+/// first byte, or whose UDP port is unreachable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PassiveHealthCheck {
+    /// Consecutive failures after which the endpoint is ejected. Default 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 10000))]
+    pub consecutive_local_origin_failures: Option<u32>,
+    /// Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
+    /// off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 100))]
+    pub failure_percentage_threshold: Option<u8>,
+    /// Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<TimeSpan>,
+    /// Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_ejection_time: Option<TimeSpan>,
+    /// Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_ejection_time: Option<TimeSpan>,
+    /// Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
+    /// down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 100))]
+    pub max_ejection_percent: Option<u8>,
+}
+
+impl PassiveHealthCheck {
+    /// What the data plane takes.
+    pub(super) fn settings(&self, panic_threshold: Option<u8>) -> Passive {
+        let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
+        let ejection = length(&self.base_ejection_time).unwrap_or(EJECTION_TIME);
+        let longest = length(&self.max_ejection_time).unwrap_or(LONGEST_EJECTION_TIME);
+        let most = self.max_ejection_percent.unwrap_or(MAX_EJECTION_PERCENT);
+        Passive {
+            consecutive: self.consecutive_local_origin_failures.unwrap_or(CONSECUTIVE).max(1),
+            failure_percent: self.failure_percentage_threshold,
+            window: length(&self.interval).unwrap_or(INTERVAL),
+            ejection,
+            longest_ejection: longest.max(ejection),
+            most_percent: most.min(100u8.saturating_sub(panic_threshold.unwrap_or(0))),
+        }
+    }
+
+    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+        for (field, span) in [
+            ("interval", &self.interval),
+            ("baseEjectionTime", &self.base_ejection_time),
+            ("maxEjectionTime", &self.max_ejection_time),
+        ] {
+            SpanBounds::CHECK.check(span.as_ref(), &format!("{path}.{field}"), faults);
+        }
+        if let (Some(base), Some(longest)) = (&self.base_ejection_time, &self.max_ejection_time)
+            && longest.length() < base.length()
+        {
+            faults.invalid_text(
+                format!("{path}.maxEjectionTime"),
+                &longest.to_string(),
+                "must not be shorter than baseEjectionTime",
+            );
+        }
+    }
+}

@@ -1,0 +1,375 @@
+//! What an active check asks, type by type.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::preset;
+use crate::meta::is_default;
+use crate::probe::{DnsProbe, Exchange, HttpProbe, Probe, TlsProbe, Trust};
+use crate::resource::{ActiveHealthCheck, BackendTlsValidation, Blob};
+use crate::validation::{Faults, ShownVariant};
+use crate::{format, pem};
+
+/// Type of a probe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ActiveHealthCheckType {
+    /// A TCP connect, with the optional exchange in `tcp`.
+    #[default]
+    TCP,
+    /// An HTTP/1.1 request, configured in `http`.
+    HTTP,
+    /// A datagram and its reply, configured in `udp`.
+    UDP,
+    /// A DNS query over UDP, configured in `dns`.
+    DNS,
+    /// PostgreSQL: a login as the user `guideway`. An authentication failure passes; a server that is starting, shutting down or
+    /// out of connections fails.
+    PostgreSQL,
+    /// Redis and compatible servers: `PING`. A request for a password passes; a server that is loading its data fails.
+    Redis,
+    /// MQTT 3.1.1: a CONNECT with an empty client ID. A refusal passes, except "server unavailable".
+    MQTT,
+    /// SMTP: the greeting, and `QUIT`.
+    SMTP,
+    /// A TLS handshake, configured in `tls`.
+    TLS,
+    /// MySQL and MariaDB: the greeting, and a login as the user `guideway` without a password. An authentication failure passes.
+    MySQL,
+}
+
+/// An HTTP/1.1 probe.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HttpActiveHealthCheck {
+    /// Request path, such as `/primary`. Default `/`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub path: Option<String>,
+    /// Request method. Default GET.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 32))]
+    pub method: Option<String>,
+    /// The `Host` header. Default: the probed address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub hostname: Option<String>,
+    /// Status codes that count as healthy. Default 200.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32), inner(range(min = 100, max = 599)))]
+    pub expected_statuses: Vec<u16>,
+    /// Payload that the first 64 KiB of the response body must contain. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_response: Option<HealthCheckPayload>,
+}
+
+/// The exchange of a TCP probe.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TcpActiveHealthCheck {
+    /// Payload to send after connecting. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub send: Option<HealthCheckPayload>,
+    /// Payload that the first 64 KiB of the response must contain. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub receive: Option<HealthCheckPayload>,
+}
+
+/// The datagram of a UDP probe and its expected reply.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UdpActiveHealthCheck {
+    /// Payload to send.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub send: Option<HealthCheckPayload>,
+    /// Payload that the reply must contain. Default: any reply passes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub receive: Option<HealthCheckPayload>,
+}
+
+/// A TLS handshake.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TlsActiveHealthCheck {
+    /// Server name to send (SNI). Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
+    pub hostname: Option<String>,
+    /// CA certificates in PEM. One of them must have signed the endpoint's certificate, which must match `hostname`, or without
+    /// one the address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 16384))]
+    pub ca_certificates: Option<String>,
+    /// `System` to use the node's system trust store instead.
+    #[serde(rename = "wellKnownCACertificates", skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub well_known_ca_certificates: Option<String>,
+}
+
+/// A DNS probe.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DnsActiveHealthCheck {
+    /// The name whose SOA record is queried. Default: the root.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
+    pub name: Option<String>,
+}
+
+/// A payload, as text or in base64.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HealthCheckPayload {
+    /// Encoding of the payload.
+    #[serde(rename = "type")]
+    pub payload_type: HealthCheckPayloadType,
+    /// The payload, with type Text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024))]
+    pub text: Option<String>,
+    /// The payload in base64, with type Binary.
+    #[serde(skip_serializing_if = "is_default")]
+    pub binary: Option<Blob>,
+}
+
+/// Encoding of a payload.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum HealthCheckPayloadType {
+    /// As text.
+    #[default]
+    Text,
+    /// In base64.
+    Binary,
+}
+
+/// Bytes of a payload at most.
+const PAYLOAD_BYTES: usize = 1024;
+
+impl ActiveHealthCheck {
+    /// What a probe does.
+    pub(super) fn probe(&self) -> Probe {
+        match self.check_type {
+            ActiveHealthCheckType::TCP => Probe::Tcp(self.tcp.iter().map(TcpActiveHealthCheck::exchange).collect()),
+            ActiveHealthCheckType::HTTP => {
+                let http = self.http.as_ref();
+                Probe::Http(http.map_or_else(
+                    || HttpActiveHealthCheck::default().probe(),
+                    HttpActiveHealthCheck::probe,
+                ))
+            }
+            ActiveHealthCheckType::UDP => {
+                let udp = self.udp.as_ref();
+                Probe::Udp(exchange(
+                    udp.and_then(|udp| udp.send.as_ref()),
+                    udp.and_then(|udp| udp.receive.as_ref()),
+                ))
+            }
+            ActiveHealthCheckType::DNS => Probe::Dns(DnsProbe {
+                name: self.dns.as_ref().and_then(|dns| dns.name.clone()).unwrap_or_default(),
+            }),
+            ActiveHealthCheckType::PostgreSQL => Probe::Tcp(preset::postgresql()),
+            ActiveHealthCheckType::Redis => Probe::Tcp(preset::redis()),
+            ActiveHealthCheckType::MQTT => Probe::Tcp(preset::mqtt()),
+            ActiveHealthCheckType::SMTP => Probe::Tcp(preset::smtp()),
+            ActiveHealthCheckType::TLS => Probe::Tls(self.tls.clone().unwrap_or_default().probe()),
+            ActiveHealthCheckType::MySQL => Probe::MySql,
+        }
+    }
+
+    /// Checks what belongs to the type, and that nothing else is there.
+    pub(super) fn check_probe(&self, path: &str, faults: &mut Faults) {
+        for (field, present, needed) in [
+            ("http", self.http.is_some(), ActiveHealthCheckType::HTTP),
+            ("tcp", self.tcp.is_some(), ActiveHealthCheckType::TCP),
+            ("udp", self.udp.is_some(), ActiveHealthCheckType::UDP),
+            ("tls", self.tls.is_some(), ActiveHealthCheckType::TLS),
+            ("dns", self.dns.is_some(), ActiveHealthCheckType::DNS),
+        ] {
+            if present && self.check_type != needed {
+                faults.forbidden(
+                    format!("{path}.{field}"),
+                    format_args!(
+                        "must only be set with type {}, the type is {}",
+                        ShownVariant(needed),
+                        ShownVariant(self.check_type)
+                    ),
+                );
+            }
+        }
+        if let Some(tcp) = &self.tcp {
+            check_payload(tcp.send.as_ref(), &format!("{path}.tcp.send"), faults);
+            check_payload(tcp.receive.as_ref(), &format!("{path}.tcp.receive"), faults);
+        }
+        if let Some(udp) = &self.udp {
+            check_payload(udp.send.as_ref(), &format!("{path}.udp.send"), faults);
+            check_payload(udp.receive.as_ref(), &format!("{path}.udp.receive"), faults);
+        }
+        if self.check_type == ActiveHealthCheckType::UDP && self.udp.as_ref().is_none_or(|udp| udp.send.is_none()) {
+            faults.required(
+                format!("{path}.udp.send"),
+                "must be set with type UDP: the probe needs a datagram to send",
+            );
+        }
+        if let Some(name) = self.dns.as_ref().and_then(|dns| dns.name.as_deref())
+            && !format::labels_fit(name)
+        {
+            faults.invalid_text(
+                format!("{path}.dns.name"),
+                name,
+                "must have at most 63 characters between dots (RFC 1123)",
+            );
+        }
+        if let Some(http) = &self.http {
+            http.check(&format!("{path}.http"), faults);
+        }
+        if let Some(tls) = &self.tls {
+            tls.check(&format!("{path}.tls"), faults);
+        }
+    }
+}
+
+impl TlsActiveHealthCheck {
+    fn probe(self) -> TlsProbe {
+        let pem = self.ca_certificates.as_ref();
+        // Validation has read it.
+        let authorities = pem.map(|pem| pem::authorities_of_pem(pem.as_bytes()).unwrap_or_default());
+        let trust = match authorities {
+            Some(authorities) => Trust::Authorities(authorities),
+            None if self.well_known_ca_certificates.is_some() => Trust::System,
+            None => Trust::Anyone,
+        };
+        TlsProbe {
+            server_name: self.hostname,
+            trust,
+        }
+    }
+
+    fn check(&self, path: &str, faults: &mut Faults) {
+        if let Some(pem) = &self.ca_certificates {
+            if let Err(fault) = pem::authorities_of_pem(pem.as_bytes()) {
+                faults.invalid_text(
+                    format!("{path}.caCertificates"),
+                    &format!("{} characters", pem.len()),
+                    format!("must be CA certificates in PEM: {fault}"),
+                );
+            }
+            if self.well_known_ca_certificates.is_some() {
+                faults.forbidden(
+                    format!("{path}.wellKnownCACertificates"),
+                    "must not be set together with caCertificates",
+                );
+            }
+        }
+        if let Some(known) = self.well_known_ca_certificates.as_deref()
+            && known != BackendTlsValidation::SYSTEM
+        {
+            faults.invalid_text(format!("{path}.wellKnownCACertificates"), known, "must be System");
+        }
+    }
+}
+
+impl TcpActiveHealthCheck {
+    fn exchange(&self) -> Exchange {
+        exchange(self.send.as_ref(), self.receive.as_ref())
+    }
+}
+
+fn exchange(send: Option<&HealthCheckPayload>, receive: Option<&HealthCheckPayload>) -> Exchange {
+    Exchange {
+        send: bytes(send),
+        expect: receive.map(|receive| bytes(Some(receive))).into_iter().collect(),
+    }
+}
+
+impl HttpActiveHealthCheck {
+    fn probe(&self) -> HttpProbe {
+        let mut statuses = self.expected_statuses.clone();
+        statuses.sort_unstable();
+        statuses.dedup();
+        if statuses.is_empty() {
+            statuses.push(200);
+        }
+        HttpProbe {
+            method: self.method.clone().unwrap_or_else(|| "GET".to_owned()),
+            path: self.path.clone().unwrap_or_else(|| "/".to_owned()),
+            hostname: self.hostname.clone(),
+            statuses,
+            body: bytes(self.expected_response.as_ref()),
+        }
+    }
+
+    /// Nothing of it may break out of its place in the request.
+    fn check(&self, path: &str, faults: &mut Faults) {
+        let visible = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
+        if let Some(asked) = self.path.as_deref()
+            && !(asked.starts_with('/') && visible(asked))
+        {
+            faults.invalid_text(
+                format!("{path}.path"),
+                asked,
+                "must begin with '/' and have visible ASCII characters only (RFC 9112, 3.2.1)",
+            );
+        }
+        if let Some(method) = self.method.as_deref()
+            && !method.bytes().all(|byte| byte.is_ascii_uppercase())
+        {
+            faults.invalid_text(
+                format!("{path}.method"),
+                method,
+                "must be capital letters, such as GET or HEAD",
+            );
+        }
+        if let Some(hostname) = self.hostname.as_deref()
+            && !visible(hostname)
+        {
+            faults.invalid_text(
+                format!("{path}.hostname"),
+                hostname,
+                "must have visible ASCII characters only (RFC 9110, 7.2)",
+            );
+        }
+        check_payload(
+            self.expected_response.as_ref(),
+            &format!("{path}.expectedResponse"),
+            faults,
+        );
+    }
+}
+
+fn bytes(payload: Option<&HealthCheckPayload>) -> Vec<u8> {
+    match payload {
+        None => Vec::new(),
+        Some(payload) => match payload.payload_type {
+            HealthCheckPayloadType::Text => payload.text.clone().unwrap_or_default().into_bytes(),
+            HealthCheckPayloadType::Binary => payload.binary.as_ref().map(|blob| blob.0.clone()).unwrap_or_default(),
+        },
+    }
+}
+
+fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, faults: &mut Faults) {
+    let Some(payload) = payload else { return };
+    let (needed, wrong, is_there, is_wrong) = match payload.payload_type {
+        HealthCheckPayloadType::Text => ("text", "binary", payload.text.is_some(), payload.binary.is_some()),
+        HealthCheckPayloadType::Binary => ("binary", "text", payload.binary.is_some(), payload.text.is_some()),
+    };
+    if !is_there {
+        faults.required(
+            format!("{path}.{needed}"),
+            format_args!("must be set with type {}", ShownVariant(payload.payload_type)),
+        );
+    }
+    if is_wrong {
+        faults.forbidden(
+            format!("{path}.{wrong}"),
+            format_args!("must not be set with type {}", ShownVariant(payload.payload_type)),
+        );
+    }
+    if let Some(blob) = &payload.binary
+        && !(1..=PAYLOAD_BYTES).contains(&blob.0.len())
+    {
+        faults.invalid_text(
+            format!("{path}.binary"),
+            &format!("{} bytes", blob.0.len()),
+            "must be between 1 and 1024 bytes",
+        );
+    }
+}

@@ -1,0 +1,194 @@
+//! guideway.dev/v1alpha1 IPAddressPool: the addresses that the cluster may assign and announce.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::AddressRange;
+use super::rules::Rules;
+use crate::meta::{LabelSelector, ObjectMeta, is_default};
+use crate::validation::Faults;
+
+/// guideway.dev/v1alpha1 IPAddressPool: floating addresses for Gateways, Services of type LoadBalancer and the API.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "IPAddressPool")]
+pub struct IpAddressPool {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// The addresses and how they are announced.
+    pub spec: IpAddressPoolSpec,
+    /// How many are in use.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: IpAddressPoolStatus,
+}
+
+/// `spec` of an IPAddressPool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "IPAddressPoolSpec")]
+pub struct IpAddressPoolSpec {
+    /// Single addresses, CIDRs or ranges (`192.0.2.100-192.0.2.109`), IPv4 and IPv6.
+    #[schemars(length(min = 1, max = 256))]
+    pub addresses: Vec<AddressRange>,
+    /// How traffic for the addresses reaches the nodes.
+    #[serde(default)]
+    pub announce: Announce,
+    /// What the addresses are for.
+    #[serde(default)]
+    pub purpose: PoolPurpose,
+    /// Whether Gateways and Services that name neither an address nor a pool get an address from this one.
+    #[serde(default = "enabled")]
+    pub auto_assign: bool,
+    /// The namespaces that may take addresses; default all. An object keeps an address that it already has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace_selector: Option<LabelSelector>,
+    /// The network interface, for Layer2. Default: on each node, the interface whose subnet contains the address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 15))]
+    pub interface: Option<String>,
+    /// An address of this pool on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>", ip)]
+    pub api_address: Option<IpAddr>,
+}
+
+/// How traffic for an address reaches the nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Announce {
+    /// One node owns the address and answers ARP or NDP for it.
+    #[default]
+    Layer2,
+    /// Every eligible node holds the address on loopback, and BIRD or FRR exports it.
+    #[serde(rename = "BGP")]
+    Bgp,
+    /// Something else assigns or routes the address to the nodes.
+    None,
+}
+
+/// What the addresses of a pool are for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum PoolPurpose {
+    /// Clients connect to them.
+    #[default]
+    Listener,
+    /// They are the source addresses of NAT toward endpoints. Each node needs one for each address family in use.
+    Source,
+}
+
+/// `status` of an IPAddressPool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(rename = "IPAddressPoolStatus")]
+pub struct IpAddressPoolStatus {
+    /// Addresses in use.
+    pub assigned: u32,
+    /// Addresses not in use; at most 2147483647 is shown.
+    pub available: u32,
+}
+
+fn enabled() -> bool {
+    true
+}
+
+impl IpAddressPool {
+    /// Most addresses in a pool with purpose Source, all of which are in use.
+    pub const MAX_SOURCES: usize = 128;
+
+    /// Whether the pool has this address.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.spec.addresses.iter().any(|range| range.contains(address))
+    }
+}
+
+/// Addresses that cannot float, by first and last address.
+fn reserved() -> [(IpAddr, IpAddr, &'static str); 6] {
+    let v4 = |first, last, what| {
+        (
+            Ipv4Addr::from_bits(first).into(),
+            Ipv4Addr::from_bits(last).into(),
+            what,
+        )
+    };
+    let v6 = |first, last, what| {
+        (
+            Ipv6Addr::from_bits(first).into(),
+            Ipv6Addr::from_bits(last).into(),
+            what,
+        )
+    };
+    [
+        v4(0, 0x00ff_ffff, "0.0.0.0/8"),
+        v4(0xe000_0000, 0xefff_ffff, "multicast addresses"),
+        v4(u32::MAX, u32::MAX, "the broadcast address"),
+        v6(0, 0, "the unspecified address"),
+        v6(0xfe80 << 112, (0xfec0 << 112) - 1, "link-local addresses"),
+        v6(0xff << 120, u128::MAX, "multicast addresses"),
+    ]
+}
+
+impl IpAddressPoolSpec {
+    fn check_ranges(&self, faults: &mut Faults) {
+        for (index, range) in self.addresses.iter().enumerate() {
+            let mut invalid = |rule: String| {
+                faults.invalid_text(format!("spec.addresses[{index}]"), &range.to_string(), rule);
+            };
+            let mut reserved = reserved().into_iter();
+            if let Some((.., what)) = reserved.find(|(first, last, _)| *first <= range.last() && range.first() <= *last)
+            {
+                invalid(format!("must not include {what}"));
+            } else if self.announce != Announce::None && (range.first().is_loopback() || range.last().is_loopback()) {
+                invalid("loopback addresses cannot be announced; set spec.announce to None".to_owned());
+            } else if let Some(other) = self.addresses[..index].iter().find(|other| other.overlaps(range)) {
+                invalid(format!("must not overlap {other}; list each address once"));
+            }
+        }
+    }
+}
+
+impl Rules for IpAddressPool {
+    fn check(&self, _version: &str, faults: &mut Faults) {
+        let spec = &self.spec;
+        spec.check_ranges(faults);
+        let size = spec
+            .addresses
+            .iter()
+            .map(AddressRange::size)
+            .fold(0, u128::saturating_add);
+        if spec.purpose == PoolPurpose::Source && size > IpAddressPool::MAX_SOURCES as u128 {
+            let limit = IpAddressPool::MAX_SOURCES;
+            faults.forbidden(
+                "spec.addresses",
+                format!(
+                    "must have at most {limit} addresses when purpose is Source, because the nodes announce all of them"
+                ),
+            );
+        }
+        if let Some(selector) = &spec.namespace_selector {
+            selector.check("spec.namespaceSelector", faults);
+        }
+        if let Some(interface) = &spec.interface {
+            if spec.announce != Announce::Layer2 {
+                faults.forbidden("spec.interface", "must only be set when announce is Layer2");
+            } else if !interface
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && !b"/:".contains(&byte))
+            {
+                faults.invalid_text("spec.interface", interface, "must be an interface name such as eth0");
+            }
+        }
+        if let Some(address) = spec.api_address {
+            if spec.purpose == PoolPurpose::Source {
+                faults.forbidden("spec.apiAddress", "must only be set when purpose is Listener");
+            } else if !self.contains(address) {
+                faults.invalid_text("spec.apiAddress", &address.to_string(), "must be one of spec.addresses");
+            }
+        }
+    }
+
+    fn wants_same(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+}

@@ -1,0 +1,108 @@
+//! core/v1 ResourceQuota: limits on what a namespace may store.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::IntOrString;
+use super::rules::Rules;
+use crate::meta::{ObjectMeta, is_default};
+use crate::quota::Measure;
+use crate::validation::Faults;
+
+/// core/v1 ResourceQuota.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ResourceQuota {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// Desired state.
+    #[serde(default)]
+    pub spec: ResourceQuotaSpec,
+    /// Observed state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: ResourceQuotaStatus,
+}
+
+/// `spec` of a ResourceQuota.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ResourceQuotaSpec {
+    /// Limits by resource: `count/PLURAL.GROUP`, `services`, `services.loadbalancers`, `secrets`, `configmaps`,
+    /// `guideway.dev/objects`, `guideway.dev/bytes`, `guideway.dev/plan-size` and `guideway.dev/range-ports`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 64))]
+    pub hard: BTreeMap<String, IntOrString>,
+}
+
+/// `status` of a ResourceQuota.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ResourceQuotaStatus {
+    /// The limits that are enforced.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hard: BTreeMap<String, String>,
+    /// How much of each is in use.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub used: BTreeMap<String, String>,
+}
+
+impl ResourceQuota {
+    /// Each limit that is enforced, with its name in `spec.hard`.
+    #[doc(hidden)]
+    pub fn limits(&self) -> impl Iterator<Item = (&String, Measure, u64)> {
+        let hard = self.spec.hard.iter();
+        hard.filter_map(|(name, value)| Some((name, Measure::named(name)?, quantity(value)?)))
+    }
+}
+
+/// A whole number with an optional suffix of Kubernetes' quantities.
+fn quantity(value: &IntOrString) -> Option<u64> {
+    match value {
+        IntOrString::Int(number) => u64::try_from(*number).ok(),
+        IntOrString::String(text) => crate::quantity::quantity(text).ok(),
+    }
+}
+
+impl Rules for ResourceQuota {
+    /// Kubernetes' clients read quantities as strings.
+    fn fill_defaults(&mut self) {
+        for value in self.spec.hard.values_mut() {
+            if let IntOrString::Int(number) = value {
+                *value = IntOrString::String(number.to_string());
+            }
+        }
+    }
+
+    fn check(&self, _version: &str, faults: &mut Faults) {
+        for (name, value) in &self.spec.hard {
+            if let IntOrString::String(text) = value
+                && Measure::named(name).is_some()
+                && quantity(value).is_none()
+            {
+                faults.invalid_text(
+                    format!("spec.hard[{name}]"),
+                    text,
+                    "must be a whole number such as 10, 5k or 64Mi",
+                );
+            }
+        }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let unknown = self.spec.hard.keys().filter(|name| Measure::named(name).is_none());
+        let warning = |name| {
+            format!(
+                "spec.hard[{name}]: has no effect, because nothing of that name is counted; limit a stored kind with \
+                 count/PLURAL.GROUP, such as count/tcproutes.gateway.networking.k8s.io"
+            )
+        };
+        unknown.map(warning).collect()
+    }
+
+    fn wants_same(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+}

@@ -1,0 +1,33 @@
+//! gateway.networking.k8s.io/v1 TCPRoute: which endpoints a TCP listener's connections go to.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::rules::Rules;
+use super::{RouteSpec, RouteStatus};
+use crate::meta::{ObjectMeta, is_default};
+use crate::validation::Faults;
+
+/// gateway.networking.k8s.io/v1 TCPRoute.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TcpRoute {
+    /// Standard object metadata.
+    #[serde(default)]
+    pub metadata: ObjectMeta,
+    /// Desired state.
+    pub spec: RouteSpec,
+    /// Observed state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: RouteStatus,
+}
+
+impl Rules for TcpRoute {
+    fn check(&self, version: &str, faults: &mut Faults) {
+        self.spec.check(version, faults);
+    }
+
+    fn wants_same(&self, other: &Self) -> bool {
+        self.spec == other.spec
+    }
+}

@@ -1,0 +1,176 @@
+//! The ClusterRoles that every cluster has: `cluster-admin`, `admin`, `edit`, `view` and `operator`.
+
+use guideway_resources::kind::Kind;
+use guideway_resources::level;
+use guideway_resources::resource::PolicyRule;
+
+/// Their names, from the mightiest down.
+pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
+
+/// One more built-in role, from [`State::MONITORING`] on. It reads `/metrics` and nothing else.
+pub const MONITORING_ROLE: &str = "system:monitoring";
+
+const READ: &[&str] = &["get", "list", "watch"];
+const WRITE: &[&str] = &[
+    "create",
+    "delete",
+    "deletecollection",
+    "get",
+    "list",
+    "patch",
+    "update",
+    "watch",
+];
+const OWN_GROUP: &str = "guideway.dev";
+
+/// What each of [`BUILT_IN_ROLES`] allows at a cluster level; nothing for another name. What nodes below the level do not
+/// have is in no rule: the rules are replicated, and all nodes must make the same ones.
+///
+/// - `cluster-admin`: everything.
+/// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, and closing sessions.
+/// - `edit`, for one namespace: its configuration, Secrets among it.
+/// - `view`: reads configuration, Secrets left out, sessions, pins, nodes, health of endpoints and metrics.
+/// - `operator`: what `view` allows, drains, moving floating addresses and closing sessions; no configuration.
+#[expect(clippy::too_many_lines, reason = "a table of rules per role")]
+pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
+    match name {
+        "cluster-admin" => vec![
+            rule(&["*"], &["*"], &["*"]),
+            PolicyRule {
+                verbs: words(&["*"]),
+                non_resource_urls: words(&["*"]),
+                ..PolicyRule::default()
+            },
+        ],
+        "admin" => {
+            let mut rules = rules_of("edit", level);
+            rules.push(rule(WRITE, &["rbac.authorization.k8s.io"], &["roles", "rolebindings"]));
+            rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
+            rules
+        }
+        "edit" => {
+            let mut rules = by_group(WRITE, level, |kind| is_configuration(kind) && kind.info().namespaced);
+            rules.extend(rules_of("view", level));
+            rules
+        }
+        "view" => {
+            let mut rules = by_group(READ, level, is_viewed);
+            rules.push(rule(READ, &[""], &["namespaces"]));
+            rules.push(rule(READ, &[OWN_GROUP], &["drains"]));
+            rules.push(rule(&["get", "list"], &[OWN_GROUP], &["nodes", "pins"]));
+            rules.push(rule(READ, &[OWN_GROUP], &["sessions"]));
+            rules.push(rule(&["get", "list"], &[""], &["events"]));
+            rules.push(rule(&["create"], &[OWN_GROUP], &["routereviews"]));
+            rules.push(rule(&["watch"], &[""], &["events"]));
+            rules.push(rule(&["watch"], &[OWN_GROUP], &["nodes"]));
+            rules.push(rule(READ, &[OWN_GROUP], &["endpointhealths", "pools"]));
+            rules.push(rule(&["list", "watch"], &[OWN_GROUP], &["sessiongroups"]));
+            rules.push(rule(&["create"], &[OWN_GROUP], &["poolreviews"]));
+            if level >= level::FLOATING_ADDRESSES {
+                rules.push(rule(READ, &[OWN_GROUP], &["ipaddresspools", "floatingaddresses"]));
+            }
+            if level >= level::MONITORING {
+                rules.push(rule(
+                    &["get", "list"],
+                    &[OWN_GROUP],
+                    &["certificates", "closedsessions", "trafficstats"],
+                ));
+            }
+            if level >= level::KUBERNETES_SOURCES {
+                rules.push(rule(READ, &[OWN_GROUP], &["kubernetessources"]));
+            }
+            if level >= level::TENANCY {
+                rules.push(rule(READ, &[""], &["resourcequotas"]));
+                rules.push(rule(READ, &[OWN_GROUP], &["exposurepolicies"]));
+            }
+            rules.push(PolicyRule {
+                verbs: words(&["get"]),
+                non_resource_urls: words(&["/metrics"]),
+                ..PolicyRule::default()
+            });
+            rules
+        }
+        MONITORING_ROLE if level >= level::MONITORING => vec![PolicyRule {
+            verbs: words(&["get"]),
+            non_resource_urls: words(&["/metrics"]),
+            ..PolicyRule::default()
+        }],
+        "operator" => {
+            let mut rules = rules_of("view", level);
+            rules.push(rule(WRITE, &[OWN_GROUP], &["drains"]));
+            if level >= level::FLOATING_ADDRESSES {
+                rules.push(rule(&["patch", "update"], &[OWN_GROUP], &["floatingaddresses"]));
+            }
+            rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
+            rules
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Whether the role `view` reads objects of a kind as configuration. Of others nothing may be told to whoever reads Events.
+pub fn is_viewed(kind: Kind) -> bool {
+    is_configuration(kind) && kind != Kind::Secret
+}
+
+/// What says how traffic goes. Written as a match, so that a new kind cannot be forgotten.
+fn is_configuration(kind: Kind) -> bool {
+    match kind {
+        Kind::Service
+        | Kind::Secret
+        | Kind::ConfigMap
+        | Kind::EndpointSlice
+        | Kind::Endpoints
+        | Kind::GatewayClass
+        | Kind::Gateway
+        | Kind::ListenerSet
+        | Kind::TcpRoute
+        | Kind::UdpRoute
+        | Kind::TlsRoute
+        | Kind::ReferenceGrant
+        | Kind::BackendTlsPolicy
+        | Kind::Backend
+        | Kind::ClientTrafficPolicy
+        | Kind::BackendTrafficPolicy => true,
+        Kind::Namespace
+        | Kind::Drain
+        | Kind::Role
+        | Kind::ClusterRole
+        | Kind::RoleBinding
+        | Kind::ClusterRoleBinding
+        | Kind::ApiToken
+        | Kind::IpAddressPool
+        | Kind::KubernetesSource
+        | Kind::ResourceQuota
+        | Kind::ExposurePolicy
+        | Kind::FloatingAddress => false,
+    }
+}
+
+/// One rule for each API group, with the kinds that are wanted.
+fn by_group(verbs: &[&str], level: u32, wanted: impl Fn(Kind) -> bool) -> Vec<PolicyRule> {
+    let mut rules: Vec<PolicyRule> = Vec::new();
+    for info in Kind::all()
+        .filter(|kind| kind.level() <= level.max(level::OLDEST_LEVEL) && wanted(*kind))
+        .map(Kind::info)
+    {
+        match rules.iter_mut().find(|rule| rule.api_groups == [info.group]) {
+            Some(rule) => rule.resources.push(info.plural.to_owned()),
+            None => rules.push(rule(verbs, &[info.group], &[info.plural])),
+        }
+    }
+    rules
+}
+
+fn rule(verbs: &[&str], groups: &[&str], resources: &[&str]) -> PolicyRule {
+    PolicyRule {
+        verbs: words(verbs),
+        api_groups: words(groups),
+        resources: words(resources),
+        ..PolicyRule::default()
+    }
+}
+
+fn words(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}

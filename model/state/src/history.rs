@@ -1,0 +1,223 @@
+//! Configuration history: the revisions that users' writes leave behind.
+//!
+//! A revision is a reverse delta: it holds the objects as they were before the change. What they became is in the next revision that
+//! changes them, or in the current state. So creating an object costs only its key, and no object is stored twice.
+
+mod manifests;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use guideway_resources::generated::generator;
+use guideway_resources::kind::Kind;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::object::{Object, ObjectKey, spec_equal};
+use guideway_resources::resource::{Blob, Secret};
+use imbl::Vector;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::manifests::comparable_manifests;
+
+/// Marks the objects that are mirrored from Kubernetes.
+const MIRROR_LABEL: &str = "guideway.dev/kubernetes-source";
+
+/// kubectl's copy of the manifest; it is bookkeeping, not configuration.
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// Who made a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Author {
+    /// The user whose permissions applied.
+    pub user: String,
+    /// The authenticated user, if they impersonated `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub impersonator: Option<String>,
+}
+
+/// One atomic change of the configuration.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Revision {
+    /// Rises by one from 1; unrelated to `resourceVersion`.
+    pub number: u64,
+    /// When it was committed.
+    pub time: UnixMillis,
+    /// Who made it.
+    pub author: Author,
+    /// The revision that it restored, if it was a rollback.
+    pub rollback_to: Option<u64>,
+    /// The changed objects, in key order.
+    pub changes: Vec<ObjectChange>,
+    /// Whether it exceeded [`History::BYTES_KEPT`]. It then names only its first objects, without their contents.
+    pub truncated: bool,
+    /// Its length as JSON, stored so that loading a snapshot does not encode it again.
+    pub(crate) bytes: usize,
+}
+
+/// What a revision did to one object.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ObjectChange {
+    /// The object.
+    pub key: ObjectKey,
+    /// What happened to it.
+    pub action: Action,
+    /// The object before the change, without its status. A Secret stays encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<Object>,
+}
+
+/// What a change does to an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Action {
+    /// The object is created.
+    Created,
+    /// The object is modified.
+    Configured,
+    /// The object is deleted.
+    Deleted,
+}
+
+/// The newest revisions, without gaps.
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    revisions: Vector<Arc<Revision>>,
+    bytes: usize,
+}
+
+impl Action {
+    /// What leads from one version of an object to another; `None` if they have the same configuration.
+    pub fn between(before: Option<&Object>, after: Option<&Object>) -> Option<Action> {
+        match (before, after) {
+            (None, None) => None,
+            (None, Some(_)) => Some(Action::Created),
+            (Some(_), None) => Some(Action::Deleted),
+            (Some(before), Some(after)) => (!same_configuration(before, after)).then_some(Action::Configured),
+        }
+    }
+}
+
+impl History {
+    /// Most revisions; the oldest is dropped beyond it.
+    pub const REVISIONS_KEPT: usize = 1000;
+
+    /// Most bytes of JSON in all revisions, and so in a snapshot; the oldest are dropped beyond it.
+    pub const BYTES_KEPT: usize = 8 * 1024 * 1024;
+
+    /// The revisions, oldest first.
+    pub fn revisions(&self) -> impl DoubleEndedIterator<Item = &Arc<Revision>> {
+        self.revisions.iter()
+    }
+
+    /// The revisions after `number`, oldest first.
+    pub fn after(&self, number: u64) -> impl Iterator<Item = &Arc<Revision>> {
+        self.revisions().skip_while(move |revision| revision.number <= number)
+    }
+
+    /// One revision.
+    pub fn get(&self, number: u64) -> Option<&Arc<Revision>> {
+        self.revisions.get(self.position(number)?)
+    }
+
+    /// Number of the newest revision; 0 before the first.
+    pub fn latest(&self) -> u64 {
+        self.revisions.back().map_or(0, |revision| revision.number)
+    }
+
+    /// The revisions whose configuration can be reconstructed. Revision 0 is the configuration before the first change.
+    pub fn restorable(&self) -> RangeInclusive<u64> {
+        let oldest = match self.revisions.front() {
+            Some(first) if first.truncated => first.number,
+            Some(first) => first.number.saturating_sub(1),
+            None => 0,
+        };
+        oldest..=self.latest()
+    }
+
+    /// Length of all revisions as JSON.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Every earlier version of a Secret, with the number of the revision that holds it.
+    pub fn secrets(&self) -> impl Iterator<Item = (u64, &Arc<Secret>)> {
+        self.revisions().flat_map(|revision| {
+            revision.changes.iter().filter_map(move |change| match &change.before {
+                Some(Object::Secret(secret)) => Some((revision.number, secret)),
+                _ => None,
+            })
+        })
+    }
+
+    /// Appends the next revision, and drops what exceeds the limits.
+    pub(crate) fn push(&mut self, revision: Arc<Revision>) {
+        if revision.truncated {
+            // Earlier deltas cannot be applied without this one.
+            *self = History::default();
+        }
+        self.bytes = self.bytes.saturating_add(revision.bytes);
+        self.revisions.push_back(revision);
+        while self.revisions.len() > History::REVISIONS_KEPT
+            || (self.bytes > History::BYTES_KEPT && self.revisions.len() > 1)
+        {
+            let dropped = self.revisions.pop_front().map_or(0, |dropped| dropped.bytes);
+            self.bytes = self.bytes.saturating_sub(dropped);
+        }
+    }
+
+    /// Replaces the ciphertext of a Secret in a revision, if that revision is still kept.
+    pub(crate) fn reseal(&mut self, number: u64, key: &ObjectKey, envelope: Blob) {
+        let Some(position) = self.position(number) else { return };
+        if let Some(revision) = self.revisions.get_mut(position)
+            && let Ok(found) = revision.changes.binary_search_by(|change| change.key.cmp(key))
+            && let Some(Object::Secret(secret)) = &mut Arc::make_mut(revision).changes[found].before
+            && let Some(sealed) = &mut Arc::make_mut(secret).sealed
+        {
+            sealed.envelope = envelope;
+        }
+    }
+
+    fn position(&self, number: u64) -> Option<usize> {
+        usize::try_from(number.checked_sub(self.revisions.front()?.number)?).ok()
+    }
+}
+
+/// Each changed object as it was before the first of these changes; `None` if it did not exist.
+pub fn originals<'a>(changes: impl Iterator<Item = &'a ObjectChange>) -> BTreeMap<&'a ObjectKey, Option<&'a Object>> {
+    let mut originals = BTreeMap::new();
+    for change in changes {
+        originals.entry(&change.key).or_insert(change.before.as_ref());
+    }
+    originals
+}
+
+/// Whether an object is users' configuration, and not generated by the cluster or mirrored from Kubernetes.
+pub fn is_recorded(object: &Object) -> bool {
+    !is_generated(object) && !object.meta().labels.contains_key(MIRROR_LABEL)
+}
+
+/// Whether the cluster creates and deletes an object itself.
+pub fn is_generated(object: &Object) -> bool {
+    object.kind() == Kind::FloatingAddress || generator(object.meta()).is_some()
+}
+
+/// Whether two versions differ at most in status and in the metadata that the server maintains.
+fn same_configuration(one: &Object, other: &Object) -> bool {
+    fn annotations(object: &Object) -> impl Iterator<Item = (&String, &String)> {
+        let all = object.meta().annotations.iter();
+        all.filter(|(name, _)| *name != LAST_APPLIED)
+    }
+    // The annotations of an encrypted Secret are in its ciphertext, which a write keeps if it changes nothing.
+    if let (Object::Secret(one), Object::Secret(other)) = (one, other)
+        && one.sealed != other.sealed
+    {
+        return false;
+    }
+    let (a, b) = (one.meta(), other.meta());
+    (&a.labels, &a.finalizers, &a.owner_references) == (&b.labels, &b.finalizers, &b.owner_references)
+        && annotations(one).eq(annotations(other))
+        && spec_equal(one, other)
+}

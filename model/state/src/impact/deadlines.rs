@@ -1,0 +1,56 @@
+//! Sessions that are closed later: when the deadline of a Drain passes.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use guideway_plan::node::{NodeId, Protocol};
+use guideway_resources::resource::{AtDeadline, Drained};
+
+use crate::state::State;
+
+/// Whose sessions a change has closed at a deadline, and were not to be closed before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Deadlines {
+    nodes: BTreeSet<NodeId>,
+    endpoints: BTreeSet<SocketAddr>,
+}
+
+impl Deadlines {
+    /// What the change from one state to another does.
+    pub fn new(before: &State, after: &State) -> Deadlines {
+        let (before, after) = (Deadlines::of(before), Deadlines::of(after));
+        Deadlines {
+            nodes: after.nodes.difference(&before.nodes).copied().collect(),
+            endpoints: after.endpoints.difference(&before.endpoints).copied().collect(),
+        }
+    }
+
+    fn of(state: &State) -> Deadlines {
+        let mut deadlines = Deadlines::default();
+        let closing = state
+            .drains()
+            .filter(|drain| drain.spec.at_deadline == AtDeadline::Close && drain.deadline().is_some());
+        for drain in closing {
+            match drain.spec.target.drained() {
+                Some(Drained::Node(name)) => deadlines.nodes.extend(state.node_named(name)),
+                Some(Drained::Endpoint(_) | Drained::Backend { .. }) | None => {
+                    deadlines
+                        .endpoints
+                        .extend(state.endpoints_of_drain(&drain.metadata.name));
+                }
+            }
+        }
+        deadlines
+    }
+
+    /// Whether no session is closed.
+    pub fn is_empty(&self) -> bool {
+        self.nodes.is_empty() && self.endpoints.is_empty()
+    }
+
+    /// Whether a session of a node is closed that goes to `endpoint`. A node that is emptied closes connections alone.
+    pub(super) fn close(&self, node: NodeId, protocol: Protocol, endpoint: Option<SocketAddr>) -> bool {
+        (protocol == Protocol::Tcp && self.nodes.contains(&node))
+            || endpoint.is_some_and(|endpoint| self.endpoints.contains(&endpoint))
+    }
+}

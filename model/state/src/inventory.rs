@@ -1,0 +1,232 @@
+//! Lists the listeners, routes and endpoints that have statistics, with their availability.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{Entry, ListenerName, ListenerService, Plan, Route, Standing, TlsPort};
+use guideway_plan::traffic::{Key, RouteName};
+use guideway_resources::kind::Kind;
+
+use crate::state::State;
+
+/// Whether something can serve new sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    /// It serves, and nothing below it is down.
+    Up,
+    /// A route with an endpoint that is down or an invalid backendRef; a listener, namespace or cluster with a route that is
+    /// degraded or down.
+    Degraded,
+    /// An endpoint that fails its health check; a route without an endpoint that is up.
+    Down,
+    /// An endpoint that only finishes its sessions.
+    Draining,
+    /// An endpoint that takes sessions only while no primary endpoint does.
+    Standby,
+    /// A route that no listener serves; a listener without a route.
+    Inactive,
+}
+
+/// What the configuration says about a [`Key`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// Whether it can serve new sessions.
+    pub availability: Availability,
+    /// Of a route, and of its endpoints.
+    pub route_kind: Option<Kind>,
+    /// Of a route: its endpoints that are up.
+    pub endpoints_up: usize,
+    /// Of a route: all its endpoints.
+    pub endpoints: usize,
+}
+
+/// A route while the plan is walked.
+struct RouteFacts {
+    kind: Kind,
+    listeners: BTreeSet<ListenerName>,
+    endpoints: BTreeMap<SocketAddr, Availability>,
+    has_invalid_ref: bool,
+}
+
+/// Every key that has statistics. Without a plan, no listener is served.
+pub fn inventory(state: &State, plan: Option<&Plan>) -> BTreeMap<Key, Item> {
+    let mut items = BTreeMap::from([(Key::Cluster, Item::of(Availability::Up))]);
+    for namespace in state.list(Kind::Namespace, None, None) {
+        items.insert(
+            Key::Namespace(namespace.meta().name.clone()),
+            Item::of(Availability::Up),
+        );
+    }
+    let mut routes = stored_routes(state);
+    let mut pools = BTreeSet::new();
+    for listener in plan.into_iter().flat_map(|plan| &plan.listeners) {
+        for (name, served) in served_routes(&listener.service) {
+            let availability = match served.as_slice() {
+                [] => Availability::Inactive,
+                _ => Availability::Up,
+            };
+            items.insert(Key::Listener(name.clone()), Item::of(availability));
+            for route in served {
+                let Some(facts) = routes.get_mut(&route_name(&route.namespace, &route.name, listener.socket.protocol))
+                else {
+                    continue;
+                };
+                facts.listeners.insert(name.clone());
+                if pools.insert(Arc::as_ptr(&route.pool)) {
+                    facts.add_entries(&route.pool.entries);
+                }
+            }
+        }
+        if let ListenerService::Tls(port) = &listener.service
+            && let Some(name) = shared_name(port, listener.socket.port)
+        {
+            items.insert(Key::Listener(name), Item::of(Availability::Up));
+        }
+    }
+    // An endpoint that is down may have left the pool, or may be back in it because all others are down too.
+    for (route, checked) in state.watching_routes() {
+        if let Some(facts) = routes.get_mut(&route_name(&route.namespace, &route.name, protocol_of(route.kind))) {
+            let down = checked.iter().filter(|watched| state.is_down(watched));
+            facts
+                .endpoints
+                .extend(down.map(|watched| (watched.endpoint, Availability::Down)));
+        }
+    }
+    for (name, facts) in routes {
+        facts.add_to(name, &mut items);
+    }
+    items
+}
+
+impl Item {
+    fn of(availability: Availability) -> Item {
+        Item {
+            availability,
+            route_kind: None,
+            endpoints_up: 0,
+            endpoints: 0,
+        }
+    }
+}
+
+impl RouteFacts {
+    fn add_entries(&mut self, entries: &[Entry]) {
+        for entry in entries {
+            let Entry::Endpoint { address, standing, .. } = entry else {
+                self.has_invalid_ref = true;
+                continue;
+            };
+            let availability = match standing {
+                Standing::Ready => Availability::Up,
+                Standing::Down => Availability::Down,
+                Standing::Standby => Availability::Standby,
+                Standing::Draining | Standing::Closing | Standing::Leaving => Availability::Draining,
+            };
+            self.endpoints.insert(*address, availability);
+        }
+    }
+
+    fn add_to(self, name: RouteName, items: &mut BTreeMap<Key, Item>) {
+        let count = |wanted: Availability| self.endpoints.values().filter(|found| **found == wanted).count();
+        let endpoints_up = count(Availability::Up);
+        let availability = if self.listeners.is_empty() {
+            Availability::Inactive
+        } else if endpoints_up == 0 {
+            Availability::Down
+        } else if self.has_invalid_ref || count(Availability::Down) > 0 {
+            Availability::Degraded
+        } else {
+            Availability::Up
+        };
+        if matches!(availability, Availability::Down | Availability::Degraded) {
+            let listeners = self.listeners.into_iter().map(Key::Listener);
+            for key in listeners.chain([Key::Namespace(name.namespace.clone()), Key::Cluster]) {
+                items.insert(key, Item::of(Availability::Degraded));
+            }
+        }
+        let route = Item {
+            availability,
+            route_kind: Some(self.kind),
+            endpoints_up,
+            endpoints: self.endpoints.len(),
+        };
+        for (address, availability) in self.endpoints {
+            let endpoint = Item {
+                route_kind: route.route_kind,
+                ..Item::of(availability)
+            };
+            items.insert(Key::Endpoint(name.clone(), address), endpoint);
+        }
+        items.insert(Key::Route(name), route);
+    }
+}
+
+fn stored_routes(state: &State) -> BTreeMap<RouteName, RouteFacts> {
+    let mut routes = BTreeMap::new();
+    for kind in [Kind::TlsRoute, Kind::TcpRoute, Kind::UdpRoute] {
+        for route in state.list(kind, None, None) {
+            let facts = RouteFacts {
+                kind,
+                listeners: BTreeSet::new(),
+                endpoints: BTreeMap::new(),
+                has_invalid_ref: false,
+            };
+            let meta = route.meta();
+            routes.insert(route_name(&meta.namespace, &meta.name, protocol_of(kind)), facts);
+        }
+    }
+    routes
+}
+
+fn served_routes(service: &ListenerService) -> Vec<(&ListenerName, Vec<&Route>)> {
+    match service {
+        ListenerService::Opaque(listener) => vec![(&listener.name, listener.route.iter().collect())],
+        ListenerService::Tls(port) => port
+            .listeners
+            .iter()
+            .map(|listener| (&listener.name, listener.routes.iter().map(|(_, route)| route).collect()))
+            .collect(),
+    }
+}
+
+/// The name under which the data plane counts connections to a shared TLS port that match none of its listeners.
+fn shared_name(port: &TlsPort, number: u16) -> Option<ListenerName> {
+    let [first, _, ..] = port.listeners.as_slice() else {
+        return None;
+    };
+    let common = |part: fn(&ListenerName) -> &str| {
+        let is_common = port
+            .listeners
+            .iter()
+            .all(|other| part(&other.name) == part(&first.name));
+        let name = if is_common {
+            part(&first.name)
+        } else {
+            ListenerName::SHARED
+        };
+        name.to_owned()
+    };
+    Some(ListenerName {
+        namespace: common(|name| name.namespace.as_str()),
+        gateway: common(|name| name.gateway.as_str()),
+        listener: ListenerName::of_port(number),
+    })
+}
+
+fn route_name(namespace: &str, name: &str, protocol: Protocol) -> RouteName {
+    RouteName {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        protocol,
+    }
+}
+
+fn protocol_of(route: Kind) -> Protocol {
+    if route == Kind::UdpRoute {
+        Protocol::Udp
+    } else {
+        Protocol::Tcp
+    }
+}

@@ -1,0 +1,46 @@
+//! Compiles a [`State`] into a [`Plan`].
+
+use std::num::NonZeroUsize;
+
+use guideway_compiler::compile::{Means, compile_sized, table_size};
+use guideway_maglev::TableSize;
+use guideway_plan::plan::Plan;
+use guideway_resources::sealing::Sealer;
+
+use crate::state::State;
+
+/// Compiles the plan of `state` on this thread; see [`compile_on`].
+pub fn compile(state: &State, previous: Option<&Plan>) -> Plan {
+    compile_on(state, previous, NonZeroUsize::MIN)
+}
+
+/// Compiles the plan of `state` on at most `threads` threads. What cannot have changed since `previous` is taken over
+/// from it, and every table whose inputs are the same, so a change costs what it touches; the result does not otherwise
+/// depend on `previous`, and not at all on `threads`.
+pub fn compile_on(state: &State, previous: Option<&Plan>, threads: NonZeroUsize) -> Plan {
+    let means = Means {
+        threads,
+        ..Means::ALONE
+    };
+    compile_sized(state, previous, (means, None), TableSize::DEFAULT)
+}
+
+/// As [`compile`], with tables of another size than [`TableSize::DEFAULT`]: all nodes must use the same.
+pub fn compile_with(state: &State, previous: Option<&Plan>, size: TableSize) -> Plan {
+    compile_sized(state, previous, (Means::ALONE, None), size)
+}
+
+/// As [`compile`], with tables of the size that `previous` has.
+pub(crate) fn compile_after(state: &State, previous: &Plan) -> Plan {
+    compile_with(state, Some(previous), table_size(previous))
+}
+
+/// As [`compile_on`], with the Secrets opened: the plan that traffic is served by. The other functions give one that is the
+/// same but for certificates and authorities of sealed Secrets, which are empty in it unless `previous` has them. A
+/// certificate that does not open is left out, and so is the traffic that needs it.
+pub fn compile_opened(state: &State, previous: Option<&Plan>, means: Means<'_>, sealer: &dyn Sealer) -> Plan {
+    compile_sized(state, previous, (means, Some(sealer)), TableSize::DEFAULT)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

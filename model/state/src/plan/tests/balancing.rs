@@ -1,0 +1,203 @@
+//! Standby endpoints, algorithms and affinity groups, from objects to pools and reviews.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_plan::flow::FlowKey;
+use guideway_plan::health::Opinion;
+use guideway_plan::node::{Incarnation, NodeId, Protocol};
+use guideway_plan::pin::PinKey;
+use guideway_plan::plan::{KeyKind, Plan, Pool, Standing, Why};
+use guideway_resources::kind::Kind;
+use guideway_resources::object::{FieldValidation, Object};
+use serde_json::{Value, json};
+
+use super::compile_small;
+use crate::command::Command;
+use crate::fixture::{World, backend, gateway, route, tcp, udp, udp_route};
+use crate::outcome::{Outcome, Refusal};
+use crate::review::{Review, ReviewListener, ReviewRequest, review};
+
+fn refs(port: u16) -> Value {
+    json!([{"group": "guideway.dev", "kind": "Backend", "name": "b", "port": port}])
+}
+
+fn policy(mut spec: Value) -> Value {
+    spec["targetRefs"] = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
+    json!({"kind": "BackendTrafficPolicy", "metadata": {"name": "p"}, "spec": spec})
+}
+
+/// A UDPRoute on port 53 to the Backend's port 80.
+fn world_with(backend: Value) -> World {
+    let mut world = World::new();
+    world.create(gateway("g", json!([tcp("tcp", 99), udp("udp", 53)])));
+    world.create(backend);
+    world.create(udp_route("u", "g", refs(80)));
+    world
+}
+
+fn pool_at(plan: &Plan, port: u16) -> Arc<Pool> {
+    let listener = plan.listeners.iter().find(|listener| listener.socket.port == port);
+    Arc::clone(&listener.expect("served").service.routes()[0].pool)
+}
+
+fn reviewed(world: &World, protocol: Protocol, port: u16, client: u8) -> Review {
+    let request = ReviewRequest {
+        listener: ReviewListener::Port { protocol, port },
+        client: SocketAddr::from(([192, 0, 2, client], 5000)),
+        sni: None,
+        without: Vec::new(),
+    };
+    review(&world.state, &compile_small(&world.state, None), &request)
+}
+
+fn server(last: u8) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, last], 80))
+}
+
+/// The primary endpoint 1, and the standby endpoints 3 and 2 in this order.
+fn with_standby(standby: Value) -> Value {
+    let endpoints = [1, 3, 2].map(|last| json!({"ip": server(last).ip(), "port": 80, "backup": last > 1}));
+    let mut json = backend("b", json!(endpoints));
+    json["spec"]["standby"] = standby;
+    json["spec"]["healthCheck"] = json!({"active": {"type": "TCP"}});
+    json
+}
+
+fn vote(world: &mut World, last: u8, up: bool) {
+    let watched = world.state.watched().find(|watched| watched.endpoint == server(last));
+    let reason = String::new();
+    let changes = vec![(watched.expect("checked").clone(), Some(Opinion { up, reason }))];
+    let outcome = world.apply(Command::ReportHealth {
+        node: NodeId(1),
+        incarnation: Incarnation(1),
+        changes,
+    });
+    assert_eq!(outcome, Outcome::Done);
+}
+
+/// The standing of the endpoints 1, 2 and 3.
+fn standings(world: &World) -> [Standing; 3] {
+    let pool = pool_at(&compile_small(&world.state, None), 53);
+    [1, 2, 3].map(|last| {
+        let entry = pool.entry(server(last)).expect("in the pool");
+        pool.standing(entry).expect("an endpoint")
+    })
+}
+
+#[test]
+fn standby_endpoints_replace_the_primary_one_in_their_order() {
+    use Standing::{Down, Ready};
+    let waits = Standing::Standby;
+    let mut world = world_with(with_standby(json!({"mode": "First"})));
+    assert_eq!(standings(&world), [Ready, waits, waits]);
+    let steps = reviewed(&world, Protocol::Udp, 53, 1).steps;
+    let last = steps.last().expect("a step");
+    assert!(last.contains("redispatches to 10.0.0.3:80"), "{steps:#?}");
+
+    vote(&mut world, 1, false);
+    assert_eq!(standings(&world), [Down, waits, Ready]);
+    let found = reviewed(&world, Protocol::Udp, 53, 1);
+    assert_eq!((found.endpoint, found.why), (Some(server(3)), Some(Why::Standby)));
+    vote(&mut world, 3, false);
+    assert_eq!(standings(&world), [Down, Ready, Down]);
+    vote(&mut world, 2, false);
+    assert_eq!(standings(&world), [Ready, Down, Down], "panic mode");
+    vote(&mut world, 2, true);
+    assert_eq!(standings(&world), [Down, Ready, Down]);
+    vote(&mut world, 1, true);
+    assert_eq!(standings(&world), [Ready, waits, Down]);
+}
+
+#[test]
+fn failback_decides_whether_sessions_stay_on_a_standby_endpoint() {
+    for (failback, stays) in [("Keep", true), ("Close", false)] {
+        let mut world = world_with(with_standby(json!({"failback": failback})));
+        let pool = pool_at(&compile_small(&world.state, None), 53);
+        let choice = pool.choose(KeyKind::Flow, 7, Some(server(2))).expect("an endpoint");
+        assert_eq!(choice.why == Why::Pin, stays, "{failback}");
+        assert_eq!(pool.needs_pin(KeyKind::Flow, 7, server(2)), stays, "{failback}");
+        assert_eq!(world.state.due_failbacks().is_empty(), stays, "{failback}");
+        vote(&mut world, 1, false);
+        assert_eq!(standings(&world), [Standing::Down, Standing::Ready, Standing::Ready]);
+        assert!(world.state.due_failbacks().is_empty(), "{failback}");
+    }
+}
+
+#[test]
+fn round_robin_pins_every_flow_and_a_review_lists_the_candidates() {
+    let endpoints = json!([{"ip": "10.0.0.1", "port": 80}, {"ip": "10.0.0.2", "port": 80, "weight": 3}]);
+    let mut world = world_with(backend("b", endpoints));
+    world.create(policy(json!({"loadBalancer": {"type": "RoundRobin"}})));
+    let pool = pool_at(&compile_small(&world.state, None), 53);
+    for last in [1, 2] {
+        assert!(pool.needs_pin(KeyKind::Flow, 7, server(last)));
+        assert!(!pool.needs_pin(KeyKind::Relayed, 7, server(last)));
+    }
+    let found = reviewed(&world, Protocol::Udp, 53, 1);
+    assert_eq!((found.endpoint, found.why), (None, Some(Why::RoundRobin)));
+    let last = found.steps.last().expect("a step");
+    assert!(last.contains("10.0.0.1:80 (25%)"), "{:#?}", found.steps);
+}
+
+#[test]
+fn routes_of_a_group_agree_and_know_of_each_other() {
+    let endpoints = (1..=5).flat_map(|last| [80, 81].map(|port| json!({"ip": server(last).ip(), "port": port})));
+    let mut world = world_with(backend("b", endpoints.collect()));
+    world.create(policy(
+        json!({"affinity": {"type": "ClientIP", "clientIP": {"group": "g"}}}),
+    ));
+    let alone = compile_small(&world.state, None);
+    world.create(route("t", "g", refs(81)));
+    let both = compile_small(&world.state, Some(&alone));
+    assert_eq!(both, compile_small(&world.state, None));
+    for client in 1..=20 {
+        let [by_udp, by_tcp] = [(Protocol::Udp, 53), (Protocol::Tcp, 99)]
+            .map(|(protocol, port)| reviewed(&world, protocol, port, client).endpoint.expect("an endpoint"));
+        assert_eq!((by_udp.ip(), by_udp.port(), by_tcp.port()), (by_tcp.ip(), 80, 81));
+    }
+
+    let (by_udp, by_tcp) = (pool_at(&both, 53), pool_at(&both, 99));
+    let flow = FlowKey::client_ip(Protocol::Tcp, 0, [192, 0, 2, 1].into(), 32);
+    let pinned = |key: &PinKey| (key.pool == by_udp.number).then_some(server(4));
+    let followed = by_tcp.pinned_in_group(flow, 7, pinned);
+    assert_eq!(followed, Some(SocketAddr::new(server(4).ip(), 81)));
+
+    world.delete(Kind::TcpRoute, "default", "t");
+    let after = pool_at(&compile_small(&world.state, Some(&both)), 53);
+    assert_eq!(after.group.as_ref().expect("a group").pools, [after.number]);
+}
+
+#[test]
+fn per_datagram_balancing_refuses_what_contradicts_it() {
+    let one_way = json!({"mode": "OneWay", "balancing": "PerDatagram"});
+    for (spec, is_valid) in [
+        (json!({"udp": one_way}), true),
+        (json!({"udp": {"balancing": "PerDatagram"}}), false),
+        (json!({"udp": one_way, "affinity": {"type": "ClientIP"}}), false),
+        (
+            json!({"udp": one_way, "loadBalancer": {"type": "LeastConnections"}}),
+            false,
+        ),
+    ] {
+        let mut manifest = policy(spec);
+        manifest["apiVersion"] = "guideway.dev/v1alpha1".into();
+        let decoded = Object::decode(Kind::BackendTrafficPolicy, manifest.clone(), FieldValidation::Strict);
+        assert_eq!(decoded.is_ok(), is_valid, "{manifest}");
+    }
+}
+
+#[test]
+fn the_fields_need_level_7() {
+    let mut world = World::at_level(6);
+    for json in [
+        with_standby(json!({})),
+        policy(json!({"loadBalancer": {"type": "RoundRobin"}})),
+        policy(json!({"affinity": {"type": "ClientIP", "clientIP": {"group": "g"}}})),
+        policy(json!({"udp": {"mode": "OneWay", "balancing": "PerDatagram"}})),
+    ] {
+        let command = world.creation(json.clone());
+        let refusal = world.state.check_level(&command);
+        assert_eq!(refusal, Err(Refusal::LevelTooLow { needed: 7, level: 6 }), "{json}");
+    }
+}

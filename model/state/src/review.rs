@@ -1,0 +1,462 @@
+//! Which endpoint a client would get, and why: the chain of reasons, in sentences.
+//!
+//! Nothing is decided here: listeners, routes, keys and endpoints are chosen by what the data plane chooses with.
+
+mod balancing;
+mod words;
+
+use std::net::SocketAddr;
+
+use guideway_plan::flow::FlowKey;
+use guideway_plan::node::{NodeId, Protocol, SocketKey};
+use guideway_plan::pin::{PinKey, PoolNumber};
+use guideway_plan::plan::{
+    Choice, Entry, HostPattern, KeyKind, Listener, ListenerName, ListenerService, NoChoice, Plan, Pool, Route,
+    Standing, TlsListener, TlsPort, Unmatched, Why,
+};
+use guideway_resources::settings::{AffinityKind, Algorithm, ProxyIn};
+use serde::{Deserialize, Serialize};
+
+use self::words::{enumerate, name_of, opaque_kind, protocol_word, socket_words};
+use crate::plan::compile_after;
+use crate::state::State;
+
+pub use self::balancing::balancing_notes;
+
+/// Which client is meant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReviewRequest {
+    /// Where it comes in.
+    pub listener: ReviewListener,
+    /// Who dials; behind PROXY protocol, the source that is conveyed.
+    pub client: SocketAddr,
+    /// Server name of its ClientHello, on a TLS port.
+    #[serde(default)]
+    pub sni: Option<String>,
+    /// Endpoints that are to be taken for gone; canonical.
+    #[serde(default)]
+    pub without: Vec<SocketAddr>,
+}
+
+/// Where a client comes in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ReviewListener {
+    /// By the name of the listener.
+    Named(ListenerName),
+    /// By protocol and port.
+    Port {
+        /// Transport protocol.
+        protocol: Protocol,
+        /// Port.
+        port: u16,
+    },
+}
+
+/// Which endpoint a client would get, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Review {
+    /// The listener that takes the session.
+    pub listener: Option<ListenerName>,
+    /// `namespace/name` of the route that carries it.
+    pub route: Option<String>,
+    /// What pins call the route's pool.
+    pub pool: Option<PoolNumber>,
+    /// Where it goes; `None` if it is refused, or if `why` is an algorithm whose selection depends on the node and the moment.
+    pub endpoint: Option<SocketAddr>,
+    /// Why there.
+    pub why: Option<Why>,
+    /// Row of the active table.
+    pub row: Option<u64>,
+    /// Generation of the active table.
+    pub generation: u64,
+    /// The chain of reasons, a sentence each.
+    pub steps: Vec<String>,
+}
+
+/// Which endpoint a client would get, and why, as `state` has it and `plan`, which is compiled from it.
+pub fn review(state: &State, plan: &Plan, request: &ReviewRequest) -> Review {
+    review_for(state, plan, request, &|_| true)
+}
+
+/// The same for someone who sees into some namespaces: of a port that is shared with others they learn no more than its clients
+/// do.
+pub fn review_for(state: &State, plan: &Plan, request: &ReviewRequest, sees: &dyn Fn(&str) -> bool) -> Review {
+    if request.without.is_empty() {
+        return look(state, plan, request, sees);
+    }
+    let without = state.foresee_without(&request.without);
+    look(&without, &compile_after(&without, plan), request, sees)
+}
+
+fn look(state: &State, plan: &Plan, request: &ReviewRequest, sees: &dyn Fn(&str) -> bool) -> Review {
+    let mut reviewing = Reviewing {
+        state,
+        plan,
+        request,
+        sees,
+        review: Review {
+            generation: plan.generation,
+            ..Review::default()
+        },
+    };
+    if let Some((socket, route)) = reviewing.route() {
+        reviewing.choose(socket, route);
+    }
+    reviewing.review
+}
+
+struct Reviewing<'a> {
+    state: &'a State,
+    plan: &'a Plan,
+    request: &'a ReviewRequest,
+    sees: &'a dyn Fn(&str) -> bool,
+    review: Review,
+}
+
+impl<'a> Reviewing<'a> {
+    fn say(&mut self, step: impl Into<String>) {
+        self.review.steps.push(step.into());
+    }
+
+    /// The route that carries the session, and where it comes in.
+    fn route(&mut self) -> Option<(SocketKey, &'a Route)> {
+        let Some(listener) = self.listener() else {
+            let what = match &self.request.listener {
+                ReviewListener::Named(name) => format!("listener {}", name_of(name)),
+                ReviewListener::Port { protocol, port } => format!("{} port {port}", protocol_word(*protocol)),
+            };
+            self.say(format!("{what} is not served: there is nothing to connect to"));
+            return None;
+        };
+        let (mut socket, range) = (listener.socket, listener.port_range());
+        if let ReviewListener::Port { port, .. } = &self.request.listener {
+            socket.port = *port;
+        }
+        if let Some(range) = range {
+            self.say(format!(
+                "port {0} is in the port range {range}, so the session goes to port {0} of the endpoint",
+                socket.port
+            ));
+        }
+        let route = match &listener.service {
+            ListenerService::Opaque(opaque) => {
+                self.review.listener = Some(opaque.name.clone());
+                self.say(format!(
+                    "listener {} listens on {}",
+                    name_of(&opaque.name),
+                    socket_words(socket)
+                ));
+                self.say_gate(opaque.settings.proxy.as_deref());
+                match &opaque.route {
+                    Some(route) => {
+                        let kind = opaque_kind(socket.protocol);
+                        self.say(format!(
+                            "{kind} {}/{} carries all of its traffic",
+                            route.namespace, route.name
+                        ));
+                        Some(route)
+                    }
+                    None => {
+                        self.say("no route is attached to it: the session is closed");
+                        None
+                    }
+                }
+            }
+            ListenerService::Tls(port) => self.by_name(socket, port),
+        }?;
+        self.review.route = Some(format!("{}/{}", route.namespace, route.name));
+        Some((route.pool.key_socket(socket, range), route))
+    }
+
+    /// What stands before the listener.
+    fn say_gate(&mut self, proxy: Option<&ProxyIn>) {
+        let Some(proxy) = proxy else { return };
+        let trusted: Vec<String> = proxy.trusted.iter().map(ToString::to_string).collect();
+        let trusted = enumerate(&trusted);
+        self.say(match proxy.optional {
+            false => {
+                format!("it requires a PROXY header, and accepts one only from {trusted}; the header gives the client address")
+            }
+            true => format!("it accepts PROXY headers from {trusted}; the client address is the header's, or without one the connection's"),
+        });
+    }
+
+    fn listener(&self) -> Option<&'a Listener> {
+        self.plan
+            .listeners
+            .iter()
+            .map(|listener| &**listener)
+            .find(|listener| match &self.request.listener {
+                ReviewListener::Port { protocol, port } => {
+                    listener.socket.protocol == *protocol && listener.ports().contains(port)
+                }
+                ReviewListener::Named(name) => match &listener.service {
+                    ListenerService::Opaque(opaque) => opaque.name == *name,
+                    ListenerService::Tls(port) => port.listeners.iter().any(|listener| listener.name == *name),
+                },
+            })
+    }
+
+    /// The route of a TLS port for the server name.
+    fn by_name(&mut self, socket: SocketKey, port: &'a TlsPort) -> Option<&'a Route> {
+        let settings = port.listeners.iter().map(|listener| &*listener.settings);
+        self.say_gate(ProxyIn::strictest(settings).map(|proxy| &**proxy));
+        let sni = self.request.sni.as_deref();
+        let asked = match sni {
+            Some(name) => format!("server name {name:?}"),
+            None => "a ClientHello without server name".to_owned(),
+        };
+        let into = self.sees;
+        let sees = |listener: &TlsListener| into(&listener.name.namespace);
+        let found = port.find(sni);
+        let is_seen = match &found {
+            Ok((listener, route)) => sees(listener) || into(&route.namespace),
+            Err(Unmatched::Route(place)) => port.listeners.get(*place).is_none_or(sees),
+            Err(Unmatched::Listener) => true,
+        };
+        if !is_seen {
+            self.say(format!(
+                "on {}, {asked} matches a listener of another namespace, which shares the port: run the review there",
+                socket_words(socket)
+            ));
+            return None;
+        }
+        match found {
+            Ok((listener, route)) => {
+                self.taken_by(socket, &asked, listener);
+                let found = listener.routes.iter().find(|(_, other)| std::ptr::eq(other, route));
+                let pattern = found.map(|(pattern, _)| words::pattern(pattern)).unwrap_or_default();
+                self.say(format!(
+                    "TLSRoute {}/{} carries {pattern} there, the most specific match",
+                    route.namespace, route.name
+                ));
+                Some(route)
+            }
+            Err(Unmatched::Listener) => {
+                let served = port.listeners.iter().filter(|listener| sees(listener));
+                let served: Vec<String> = served.map(|listener| words::pattern(&listener.hostname)).collect();
+                self.say(format!(
+                    "no listener on {} matches {asked}, only {}: the connection is closed",
+                    socket_words(socket),
+                    enumerate(&served)
+                ));
+                None
+            }
+            Err(Unmatched::Route(place)) => {
+                if let Some(listener) = port.listeners.get(place) {
+                    self.taken_by(socket, &asked, listener);
+                }
+                self.say("no route of that listener matches it, and less specific listeners are not tried: the connection is closed");
+                None
+            }
+        }
+    }
+
+    fn taken_by(&mut self, socket: SocketKey, asked: &str, listener: &TlsListener) {
+        self.review.listener = Some(listener.name.clone());
+        let served = match &listener.hostname {
+            HostPattern::Any => "every name".to_owned(),
+            other => words::pattern(other),
+        };
+        self.say(format!(
+            "on {}, {asked} matches listener {}, which serves {served}",
+            socket_words(socket),
+            name_of(&listener.name)
+        ));
+        if let ReviewListener::Named(wanted) = &self.request.listener
+            && *wanted != listener.name
+        {
+            self.say(format!(
+                "so it does not reach listener {}, which shares the port",
+                name_of(wanted)
+            ));
+        }
+    }
+
+    /// Chooses in the pool of a route, and says why.
+    fn choose(&mut self, socket: SocketKey, route: &Route) {
+        self.say_gone();
+        let pool = &*route.pool;
+        self.review.pool = Some(pool.number);
+        let kind = pool.key_kind(socket.protocol);
+        let flow = pool.flow_key(socket, self.request.client);
+        let hash = flow.hash(self.plan.seed);
+        if pool.balancing.algorithm == Algorithm::Maglev || kind == KeyKind::Client {
+            self.say(words::key(&pool.affinity.kind, kind, self.request.client));
+        }
+        self.review.steps.extend(balancing_notes(pool));
+        let follows_pins = kind.is_pinned() && !pool.balancing.per_datagram;
+        let pinned = follows_pins.then(|| self.pinned_in_group(pool, flow, hash)).flatten();
+        let choice = pool.choose(kind, hash, pinned);
+        if let (Some(pinned), Ok(choice)) = (pinned, &choice)
+            && choice.why != Why::Pin
+        {
+            let standing = pool.entry(pinned).and_then(|entry| pool.standing(entry));
+            self.say(format!("the pin is ignored: {pinned} {}", words::standing(standing)));
+        }
+        if !matches!(&choice, Ok(choice) if choice.why == Why::Pin) {
+            if let (Some(why), Ok(_)) = (pool.balancing.why(), &choice) {
+                return self.by_algorithm(pool, hash, why);
+            }
+            self.by_tables(pool, kind, hash);
+        }
+        self.conclude(pool, hash, choice);
+    }
+
+    /// The endpoints that are taken for gone: what is none has no part in it.
+    fn say_gone(&mut self) {
+        let gone = self.request.without.iter();
+        let gone = gone.filter(|address| self.state.is_endpoint(**address));
+        let gone: Vec<String> = gone.map(ToString::to_string).collect();
+        if !gone.is_empty() {
+            self.say(format!("assumed to be removed: {}", enumerate(&gone)));
+        }
+    }
+
+    /// The endpoint of the client's pin in this pool, or in another one of its affinity group.
+    fn pinned_in_group(&mut self, pool: &Pool, flow: FlowKey, hash: u64) -> Option<SocketAddr> {
+        let own = self.pinned(pool, &pool.pin_key(flow));
+        let pins = self.state.pins();
+        let pinned = pool.pinned_in_group(flow, hash, |key| pins.get(key));
+        if let Some(endpoint) = pinned.filter(|_| pinned != own) {
+            self.say(format!(
+                "another route of the affinity group has it pinned to the server {}",
+                endpoint.ip()
+            ));
+        }
+        pinned
+    }
+
+    /// What an algorithm selects among. The endpoint is known only if there is one candidate.
+    fn by_algorithm(&mut self, pool: &Pool, hash: u64, why: Why) {
+        let weights = pool.balancing.weights.iter().copied();
+        let ready: Vec<(u16, u64)> = weights.filter(|(entry, _)| pool.is_ready(*entry)).collect();
+        if let [(entry, _)] = ready[..] {
+            return self.conclude(pool, hash, Ok(Choice { entry, why }));
+        }
+        let total: u128 = ready.iter().map(|(_, weight)| u128::from(*weight)).sum();
+        let shares = ready.iter().filter_map(|&(entry, weight)| {
+            let percent = (u128::from(weight) * 100 + total / 2).checked_div(total)?;
+            Some(format!("{} ({percent}%)", pool.address(entry)?))
+        });
+        let shares: Vec<String> = shares.collect();
+        self.review.why = Some(why);
+        self.say(format!(
+            "so the endpoint depends on the node and the moment; by weight, it is one of {}",
+            enumerate(&shares)
+        ));
+    }
+
+    fn pinned(&mut self, pool: &Pool, key: &PinKey) -> Option<SocketAddr> {
+        let pins = self.state.pins();
+        let Some(pinned) = pins.get(key) else {
+            if matches!(pool.affinity.kind, AffinityKind::ClientIp { .. }) {
+                self.say("it has no pin; an affinity entry on the node that accepts the session would take precedence");
+            } else {
+                self.say("it has no pin");
+            }
+            return None;
+        };
+        let holders = pins.holds_of(key);
+        let mut nodes: Vec<NodeId> = holders.iter().map(|hold| hold.holder.node).collect();
+        nodes.dedup();
+        let named = |node: NodeId| match self.state.node(node) {
+            Some(record) => format!("node {}", record.facts.name),
+            None => format!("removed node {node}"),
+        };
+        let nodes: Vec<String> = nodes.into_iter().map(named).collect();
+        self.say(format!("it is pinned to {pinned}, held by {}", enumerate(&nodes)));
+        Some(pinned)
+    }
+
+    /// What the tables say.
+    fn by_tables(&mut self, pool: &Pool, kind: KeyKind, hash: u64) {
+        if kind.is_pinned() {
+            for phase in &pool.past {
+                let found = phase
+                    .choose(hash)
+                    .and_then(|entry| pool.entries.get(usize::from(entry)));
+                let found = found.map(words::entry).unwrap_or_default();
+                self.say(format!(
+                    "a node failed recently; its table, of generation {}, selects {found}",
+                    phase.generation
+                ));
+            }
+        }
+        let rows = if pool.table.targets().is_empty() {
+            0
+        } else {
+            pool.table.size().rows()
+        };
+        if rows == 0 {
+            self.say("the table is empty: no backendRef has a non-zero weight");
+            return;
+        }
+        let row = pool.table.row(hash);
+        self.review.row = u64::try_from(row).ok();
+        let entry = pool.table.choose(hash);
+        let found = entry.and_then(|entry| pool.entries.get(usize::from(entry)));
+        self.say(format!(
+            "row {row} of {rows} in the table of generation {} selects {}",
+            self.plan.generation,
+            found.map(words::entry).unwrap_or_default()
+        ));
+        if let Some(Entry::Endpoint { address, standing, .. }) = found
+            && *standing != Standing::Ready
+        {
+            let drain = self
+                .state
+                .is_draining(*address)
+                .filter(|_| matches!(standing, Standing::Draining | Standing::Closing));
+            let by = drain.map(|drain| format!(", because of Drain {}", drain.metadata.name));
+            self.say(format!(
+                "{address} {}{}",
+                words::standing(Some(*standing)),
+                by.unwrap_or_default()
+            ));
+        }
+        if let (Some(phase), Some(prepared)) = (&pool.prepared, self.plan.prepared) {
+            let next = phase
+                .choose(hash)
+                .and_then(|entry| pool.entries.get(usize::from(entry)));
+            self.say(format!(
+                "generation {prepared} is being prepared, and selects {}",
+                next.map(words::entry).unwrap_or_default()
+            ));
+        }
+    }
+
+    fn conclude(&mut self, pool: &Pool, hash: u64, choice: Result<Choice, NoChoice>) {
+        match choice {
+            Err(problem) => self.say(format!("so it is refused: {problem}")),
+            Ok(choice) => {
+                let choice = pool.naming_standby(choice);
+                self.review.why = Some(choice.why);
+                if let Some(Entry::Endpoint { address, origin, .. }) = pool.entries.get(usize::from(choice.entry)) {
+                    self.review.endpoint = Some(*address);
+                    self.say(format!(
+                        "so it goes to {address} of {origin}: {}",
+                        words::why(choice.why)
+                    ));
+                }
+                let mut along = pool.table.candidates(hash).filter(|entry| *entry != choice.entry);
+                let next = along.find(|entry| pool.is_ready(*entry));
+                let next = next.or_else(|| pool.standby_candidates(hash).find(|entry| *entry != choice.entry));
+                let next = next.and_then(|entry| pool.entries.get(usize::from(entry)));
+                match next {
+                    Some(next) => self.say(format!(
+                        "if a node cannot connect there, it redispatches to {}",
+                        words::entry(next)
+                    )),
+                    None => self.say("if a node cannot connect there, there is no other endpoint to try"),
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

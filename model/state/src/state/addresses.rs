@@ -1,0 +1,93 @@
+//! Floating addresses in the replicated state: pools, allocation, and what nodes report.
+//!
+//! An allocation is a `FloatingAddress` object whose `status.users` names the Gateways, Services and pools that hold it. Nothing here
+//! runs below [`State::FLOATING_ADDRESSES`].
+
+mod admit;
+mod allocate;
+mod reports;
+pub(crate) mod requests;
+pub(crate) mod services;
+mod sources;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use guideway_resources::kind::Kind;
+use guideway_resources::level;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::{Announce, FloatingAddress, IpAddressPool};
+
+use super::State;
+
+impl State {
+    /// The cluster level that introduced IPAddressPools and Services of type LoadBalancer.
+    pub const FLOATING_ADDRESSES: u32 = level::FLOATING_ADDRESSES;
+
+    /// Most floating addresses in a cluster; a user that needs another one waits with a condition. Heartbeats carry them all.
+    pub const FLOATING_ADDRESSES_KEPT: usize = 1024;
+
+    /// Most IPAddressPools; another one is refused.
+    pub const ADDRESS_POOLS_KEPT: usize = 64;
+
+    /// Every IPAddressPool, by name.
+    pub fn address_pools(&self) -> impl Iterator<Item = &Arc<IpAddressPool>> {
+        let all = self.list(Kind::IpAddressPool, None, None);
+        all.filter_map(|object| match object {
+            Object::IpAddressPool(pool) => Some(pool),
+            _ => None,
+        })
+    }
+
+    /// The pool that contains an address. Pools do not overlap.
+    pub fn address_pool_of(&self, address: IpAddr) -> Option<&Arc<IpAddressPool>> {
+        self.address_pools().find(|pool| pool.contains(address))
+    }
+
+    /// The object of an allocated address.
+    pub fn floating_address(&self, address: IpAddr) -> Option<&Arc<FloatingAddress>> {
+        if !self.index.allocations.all.contains(&address) {
+            return None;
+        }
+        match self.objects.get(&address_key(address)) {
+            Some(Object::FloatingAddress(floating)) => Some(floating),
+            _ => None,
+        }
+    }
+
+    /// Whether the nodes themselves announce this address, by Layer 2 or BGP.
+    pub fn is_announced(&self, address: IpAddr) -> bool {
+        self.index.allocations.all.contains(&address)
+            && (self.address_pool_of(address)).is_some_and(|pool| pool.spec.announce != Announce::None)
+    }
+
+    /// The floating addresses of the API.
+    pub fn api_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.address_pools().filter_map(|pool| pool.spec.api_address)
+    }
+
+    /// The addresses that are allocated to a Gateway, Service or pool, ascending.
+    pub(crate) fn addresses_of_user(&self, user: &ObjectKey) -> impl Iterator<Item = IpAddr> + use<'_> {
+        let all = (user.clone(), Ipv4Addr::UNSPECIFIED.into())..=(user.clone(), Ipv6Addr::from_bits(u128::MAX).into());
+        self.index.allocations.of_user.range(all).map(|(_, address)| *address)
+    }
+
+    /// The member whose own address this is.
+    fn node_with_address(&self, matches: impl Fn(IpAddr) -> bool) -> Option<(&str, IpAddr)> {
+        self.nodes().find_map(|(_, node)| {
+            let facts = &node.facts;
+            let sockets = [
+                facts.peer_address.as_str(),
+                facts.api_url.trim_start_matches("https://"),
+            ];
+            let sockets = sockets.into_iter().filter_map(|text| text.parse::<SocketAddr>().ok());
+            let mut own = sockets.map(|socket| socket.ip()).chain(facts.data_address);
+            Some((facts.name.as_str(), own.find(|own| matches(*own))?))
+        })
+    }
+}
+
+pub(crate) fn address_key(address: IpAddr) -> ObjectKey {
+    Name::new("", &address.to_string()).key(Kind::FloatingAddress)
+}

@@ -1,0 +1,290 @@
+//! What has happened in the cluster that is no state: a bounded ring, written by what is applied.
+//!
+//! It is in no snapshot. Each node has the events of what it has applied since it started, or since it was last brought up by
+//! a snapshot; on nodes that have applied the same, they are the same.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use guideway_plan::diagnosis::Finding;
+use guideway_plan::node::NodeId;
+use guideway_resources::meta::{Uid, UnixMillis};
+use guideway_resources::object::ObjectKey;
+use guideway_resources::probe::Watched;
+use guideway_resources::resource::FloatingAddress;
+use imbl::Vector;
+
+use super::{State, Verdict};
+use crate::outcome::Refusal;
+
+/// The last events, oldest first. When there are too many the oldest goes: they are for people who look soon.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EventRing {
+    kept: Vector<Event>,
+}
+
+/// Something that has happened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// When.
+    pub time: UnixMillis,
+    /// What.
+    pub what: Happening,
+}
+
+/// What has happened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Happening {
+    /// A generation no longer waits for a node, whose sessions may lack their pins.
+    PassedOver {
+        /// The node.
+        node: NodeId,
+        /// Its name.
+        name: String,
+        /// The generation.
+        generation: u64,
+    },
+    /// A node is live: it has started, or is heard again.
+    NodeLive {
+        /// The node.
+        node: NodeId,
+        /// Its name.
+        name: String,
+        /// Whether it is another start than the one before.
+        started: bool,
+    },
+    /// A node is not heard any more.
+    NodeLost {
+        /// The node.
+        node: NodeId,
+        /// Its name.
+        name: String,
+    },
+    /// A node was elected and leads.
+    Elected {
+        /// The node.
+        node: NodeId,
+        /// Its name.
+        name: String,
+        /// The Raft term.
+        term: u64,
+    },
+    /// A generation that changes tables became active on all nodes.
+    Activated {
+        /// The generation.
+        generation: u64,
+        /// The routes whose tables it changes.
+        routes: Vec<ObjectKey>,
+    },
+    /// A node sees a likely cause of trouble in the traffic of a listener.
+    Found(Sighting),
+    /// It sees it no more.
+    Over(Sighting),
+    /// The nodes have agreed that an endpoint is down, or up again.
+    Health {
+        /// Which, under which check.
+        watched: Watched,
+        /// Whether it is down.
+        down: bool,
+        /// Why it is down.
+        reason: String,
+    },
+    /// A DNS name of endpoints stands for other addresses.
+    Renamed(Renaming),
+    /// A floating address has a new owner; its `status.lastMove` has the details.
+    AddressMoved(Arc<FloatingAddress>),
+}
+
+impl Happening {
+    /// A verdict that has changed.
+    pub(super) fn health(watched: &Watched, verdict: &Verdict) -> Happening {
+        Happening::Health {
+            watched: watched.clone(),
+            down: verdict.down,
+            reason: verdict.reason.clone(),
+        }
+    }
+}
+
+/// What has become of a DNS name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Renaming {
+    /// The name, in lower case.
+    pub name: String,
+    /// Backends that have it; of more than [`State::EVENT_ROUTES`] the first.
+    pub backends: Vec<ObjectKey>,
+    /// Addresses that it stands for now and did not before.
+    pub joined: Vec<IpAddr>,
+    /// Addresses that it no longer stands for.
+    pub left: Vec<IpAddr>,
+}
+
+/// Who sees a cause, and where.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sighting {
+    /// The node.
+    pub node: NodeId,
+    /// Its name.
+    pub name: String,
+    /// The Gateway, ListenerSet or route whose traffic it is.
+    pub about: ObjectKey,
+    /// Its uid.
+    pub uid: Uid,
+    /// The listener.
+    pub listener: String,
+    /// What was found, with its numbers of that time.
+    pub finding: Finding,
+}
+
+impl State {
+    /// How many events are kept.
+    pub const EVENTS_KEPT: usize = 1024;
+
+    /// How many routes an event names; the others are left out.
+    pub const EVENT_ROUTES: usize = 16;
+
+    /// Events that are kept, oldest first.
+    pub fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
+        self.events.kept.iter()
+    }
+
+    /// Notes who leads. Said again, or late, it is no news.
+    pub(super) fn lead(&mut self, node: NodeId, term: u64) -> Result<(), Refusal> {
+        let record = self.nodes.get(&node).ok_or(Refusal::UnknownNode(node))?;
+        let name = record.facts.name.clone();
+        let is_known = |event: &Event| matches!(event.what, Happening::Elected { term: known, .. } if known >= term);
+        if !self.events().any(is_known) {
+            self.note(Happening::Elected { node, name, term });
+        }
+        Ok(())
+    }
+
+    pub(super) fn note(&mut self, what: Happening) {
+        self.events.push(self.time, what);
+    }
+}
+
+impl EventRing {
+    /// Appends an event, dropping the oldest when the ring is full.
+    pub(super) fn push(&mut self, time: UnixMillis, what: Happening) {
+        if self.kept.len() == State::EVENTS_KEPT {
+            self.kept.pop_front();
+        }
+        self.kept.push_back(Event { time, what });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::command::Command;
+    use crate::fixture::{World, backend, gateway, route, tcp};
+    use crate::outcome::Outcome;
+
+    #[test]
+    fn a_node_that_is_passed_over_is_an_event_and_the_oldest_go() {
+        let mut world = World::new();
+        world.add_node("b");
+        world.by_hand = true;
+        let endpoints = |last: u64| json!([{"ip": format!("10.0.0.{last}"), "port": 80}]);
+        world.create(gateway("g", json!([tcp("pg", 5432)])));
+        world.create(backend("b", endpoints(1)));
+        let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
+        world.create(route("r", "g", refs));
+        let passed = |world: &World| {
+            let events = world.state.events();
+            let passed = events.filter(|event| matches!(event.what, Happening::PassedOver { .. }));
+            passed.cloned().collect::<Vec<Event>>()
+        };
+        assert_eq!(passed(&world), []);
+        let kept = u64::try_from(State::EVENTS_KEPT).expect("fits");
+        for round in 1..=kept + 1 {
+            world.replace(backend("b", endpoints(round % 2 + 2)));
+            assert_eq!(world.prepared(1, 1), Outcome::Done);
+            assert_eq!(world.pass_over(2), Outcome::Done);
+            // Said again, it is no news.
+            assert_eq!(world.pass_over(2), Outcome::Done);
+        }
+        assert_eq!(world.state.events().count(), State::EVENTS_KEPT);
+        let passed_over = |generation| Happening::PassedOver {
+            node: NodeId(2),
+            name: "b".to_owned(),
+            generation,
+        };
+        // Each of these generations is passed over, and then active: half of the events are of the one sort.
+        let events = passed(&world);
+        assert_eq!(events.len(), State::EVENTS_KEPT / 2);
+        let (first, last) = (&events[0], &events[events.len() - 1]);
+        assert_eq!(last.what, passed_over(kept + 1));
+        assert!(first.time < last.time && last.time <= world.state.time());
+    }
+
+    #[test]
+    fn nodes_come_and_go_and_generations_become_active() {
+        let mut world = World::new();
+        world.create(gateway("g", json!([tcp("pg", 5432)])));
+        world.create(backend("b", json!([{"ip": "10.0.0.1", "port": 80}])));
+        let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
+        world.create(route("r", "g", refs));
+        let before = world.state.events().count();
+        world.replace(backend("b", json!([{"ip": "10.0.0.2", "port": 80}])));
+        world.add_node("b");
+        let found: Vec<Happening> = world
+            .state
+            .events()
+            .skip(before)
+            .map(|event| event.what.clone())
+            .collect();
+        let names: Vec<&str> = found
+            .iter()
+            .map(|what| match what {
+                Happening::Activated { routes, .. } => routes[0].name.as_str(),
+                Happening::NodeLive { name, .. } => name.as_str(),
+                Happening::NodeLost { .. }
+                | Happening::PassedOver { .. }
+                | Happening::Elected { .. }
+                | Happening::Found(_)
+                | Happening::Over(_)
+                | Happening::Health { .. }
+                | Happening::AddressMoved(_)
+                | Happening::Renamed(_) => "",
+            })
+            .collect();
+        assert_eq!(names, ["r", "b"], "{found:?}");
+    }
+
+    #[test]
+    fn who_leads_is_said_once_a_term() {
+        let mut world = World::new();
+        world.add_node("b");
+        let mut lead = |node, term| {
+            let outcome = world.apply(Command::Lead {
+                node: NodeId(node),
+                term,
+            });
+            let events = world.state.events();
+            let terms = events.filter_map(|event| match &event.what {
+                Happening::Elected { name, term, .. } => Some((name.clone(), *term)),
+                _ => None,
+            });
+            (outcome, terms.collect::<Vec<_>>())
+        };
+        let (outcome, first) = lead(2, 3);
+        assert_eq!(
+            (outcome, first.as_slice()),
+            (Outcome::Done, [("b".to_owned(), 3)].as_slice())
+        );
+        for (node, term) in [(2, 3), (1, 2)] {
+            assert_eq!(lead(node, term), (Outcome::Done, first.clone()));
+        }
+        let (_, both) = lead(1, 4);
+        assert_eq!((both.len(), both[1].1), (2, 4));
+        let (outcome, after) = lead(9, 5);
+        assert_eq!(
+            (outcome, after.len()),
+            (Outcome::Refused(Refusal::UnknownNode(NodeId(9))), 2)
+        );
+    }
+}

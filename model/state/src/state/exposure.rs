@@ -1,0 +1,144 @@
+//! Enforces a namespace's ExposurePolicies when an object is written.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use guideway_resources::kind::Kind;
+use guideway_resources::object::Object;
+use guideway_resources::resource::{ExposurePolicySpec, GatewayAddress, Listener, ServiceType, port_range};
+use guideway_status::addresses::usable_value;
+use guideway_status::host::HostKey;
+use guideway_status::index::parent_key;
+
+use super::State;
+use crate::outcome::Refusal;
+
+/// Something that an object exposes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Exposed {
+    Port(u16),
+    Address(IpAddr),
+    NodeAddresses,
+    Hostname(HostKey),
+}
+
+impl State {
+    /// Checks a create (`stored` is `None`) or a replace. What the stored object exposes already is not checked again.
+    pub(super) fn admit_exposure(&self, object: &Object, stored: Option<&Object>) -> Result<(), Refusal> {
+        let policies = self.list(Kind::ExposurePolicy, Some(&object.meta().namespace), None);
+        for policy in policies {
+            let Object::ExposurePolicy(policy) = policy else {
+                continue;
+            };
+            let before = stored.map(exposed).unwrap_or_default();
+            let new = exposed(object)
+                .into_iter()
+                .filter(|(what, _)| !before.contains_key(what));
+            for (what, field) in new {
+                if let Some(problem) = refusal(&policy.spec, &what) {
+                    return Err(Refusal::Forbidden {
+                        key: object.key(),
+                        message: format!(
+                            "{field}: ExposurePolicy {:?} does not allow {problem}; use one of those, or ask an administrator",
+                            policy.metadata.name
+                        ),
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What is not allowed, followed by what is.
+fn refusal(spec: &ExposurePolicySpec, what: &Exposed) -> Option<String> {
+    fn only<T: ToString>(what: &str, allowed: &[T]) -> String {
+        let allowed: Vec<String> = allowed.iter().map(|one| one.to_string().replace('"', "")).collect();
+        format!("{what} in this namespace, only [{}]", allowed.join(", "))
+    }
+    match what {
+        Exposed::Port(port) => {
+            let allowed = spec.ports.as_ref()?;
+            (!allowed.iter().filter_map(port_range).any(|range| range.contains(port)))
+                .then(|| only(&format!("port {port}"), allowed))
+        }
+        Exposed::Address(address) => {
+            let allowed = spec.addresses.as_ref()?;
+            (!allowed.iter().any(|range| range.contains(*address)))
+                .then(|| only(&format!("address {address}"), allowed))
+        }
+        Exposed::NodeAddresses => {
+            let allowed = spec.addresses.as_ref().filter(|_| !spec.allow_node_addresses)?;
+            Some(only("a Gateway without an address or pool", allowed))
+        }
+        Exposed::Hostname(name) => {
+            let allowed = spec.hostnames.as_ref()?;
+            (!allowed.iter().any(|own| HostKey::of(Some(own)).covers(name))).then(|| only(&name.to_string(), allowed))
+        }
+    }
+}
+
+/// What an object exposes, each with a field that says so.
+fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
+    let mut found = BTreeMap::new();
+    let mut listeners: &[Listener] = &[];
+    match object {
+        Object::Gateway(gateway) => {
+            listeners = &gateway.spec.listeners;
+            let addresses = &gateway.spec.addresses;
+            let named = addresses
+                .iter()
+                .filter(|address| address.address_type == GatewayAddress::IP_ADDRESS);
+            found.extend(
+                named
+                    .filter_map(usable_value)
+                    .map(|address| (Exposed::Address(address), "spec.addresses")),
+            );
+            if addresses.is_empty() || addresses.iter().any(|address| address.value.is_none()) {
+                found.insert(Exposed::NodeAddresses, "spec.addresses");
+            }
+        }
+        Object::ListenerSet(set) => listeners = &set.spec.listeners,
+        Object::Service(service) if service.spec.service_type == ServiceType::LoadBalancer => {
+            let spec = &service.spec;
+            found.extend(
+                spec.ports
+                    .iter()
+                    .map(|port| (Exposed::Port(port.port), "spec.ports[].port")),
+            );
+            let external = spec.external_ips.iter().map(|text| (text, "spec.externalIPs"));
+            for (text, field) in external.chain([(&spec.load_balancer_ip, "spec.loadBalancerIP")]) {
+                let address = text.trim().parse::<IpAddr>().ok();
+                found.extend(address.map(|address| (Exposed::Address(address.to_canonical()), field)));
+            }
+        }
+        Object::ClientTrafficPolicy(policy) => {
+            let ports = policy.spec.port_range.iter().flat_map(|range| range.ports());
+            found.extend(ports.map(|port| (Exposed::Port(port), "spec.portRange")));
+        }
+        Object::TlsRoute(route) => {
+            let hostnames = route.spec.hostnames.iter();
+            found.extend(hostnames.map(|name| (Exposed::Hostname(HostKey::of(Some(name))), "spec.hostnames")));
+            // Without hostnames it takes its listener's, which were checked if the listener is in this namespace.
+            let namespace = &route.metadata.namespace;
+            let mut parents = route
+                .spec
+                .route
+                .parent_refs
+                .iter()
+                .filter_map(|parent| parent_key(parent, namespace));
+            if route.spec.hostnames.is_empty() && parents.any(|parent| parent.namespace != *namespace) {
+                found.insert(Exposed::Hostname(HostKey::any()), "spec.hostnames");
+            }
+        }
+        _ => {}
+    }
+    for listener in listeners {
+        found.insert(Exposed::Port(listener.port), "spec.listeners[].port");
+        if listener.protocol == "TLS" {
+            let name = HostKey::of(listener.hostname.as_deref());
+            found.insert(Exposed::Hostname(name), "spec.listeners[].hostname");
+        }
+    }
+    found
+}

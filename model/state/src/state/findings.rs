@@ -1,0 +1,220 @@
+//! What nodes have found in the traffic of their listeners.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::member::NodeRecord;
+use guideway_plan::node::{BindResult, Incarnation, NodeId, SocketKey};
+use guideway_plan::plan::ListenerName;
+use guideway_resources::level;
+use guideway_resources::meta::Uid;
+use guideway_resources::name::Name;
+use guideway_resources::object::ObjectKey;
+use guideway_status::host::HostKey;
+use guideway_status::index::{AttachPoint, Takes};
+use guideway_status::view::StateView;
+
+use super::reconcile::{Events, Work};
+use super::{Happening, Sighting, State};
+use crate::outcome::Refusal;
+
+impl State {
+    /// The cluster level from which on nodes report [`Cause::ForwardingLoop`].
+    pub const FORWARDING_LOOPS: u32 = level::FORWARDING_LOOPS;
+
+    /// Subjects of which the findings of one node are kept at most; a report about one more is dropped, and the node makes
+    /// it again when another has ended.
+    pub const FINDINGS_KEPT: usize = 1024;
+
+    /// Subjects in one report of findings at most; a longer one is refused.
+    pub const FINDINGS_AT_ONCE: usize = 128;
+
+    /// What a node has to report so that the state knows `found`: differences only, and only what would be recorded. Empty when
+    /// there is nothing to say, or this start of the node cannot say it yet.
+    pub fn findings_report(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        found: &BTreeMap<Subject, Vec<Finding>>,
+    ) -> Vec<(Subject, Vec<Finding>)> {
+        let record = self.node(node).filter(|record| record.incarnation == Some(incarnation));
+        let Some(record) = record else {
+            return Vec::new();
+        };
+        let mut found = self.told_to_owners(found);
+        if !self.enforces_settings() {
+            found.values_mut().flatten().for_each(|finding| finding.detail = None);
+        }
+        found.retain(|_, findings| {
+            findings.retain(|finding| finding.cause.level() <= self.level);
+            !findings.is_empty()
+        });
+        let gone = record.findings.keys().filter(|subject| !found.contains_key(*subject));
+        let gone: Vec<_> = gone.map(|subject| (subject.clone(), Vec::new())).collect();
+        let mut room = (State::FINDINGS_KEPT + gone.len()).saturating_sub(record.findings.len());
+        let new = found
+            .iter()
+            .filter(|(subject, findings)| match record.findings.get(*subject) {
+                Some(known) => known != *findings,
+                None => {
+                    let has_room = room > 0 && self.index.ours.contains(&subject.listener.owner());
+                    room -= usize::from(has_room);
+                    has_room
+                }
+            });
+        let new: Vec<_> = new
+            .map(|(subject, findings)| (subject.clone(), findings.clone()))
+            .collect();
+        gone.into_iter().chain(new).collect()
+    }
+
+    /// What was found on a port that listeners of several Gateways or ListenerSets share, before anybody knew whose it was, is for each
+    /// of them.
+    fn told_to_owners(&self, found: &BTreeMap<Subject, Vec<Finding>>) -> BTreeMap<Subject, Vec<Finding>> {
+        let mut told = BTreeMap::new();
+        for (subject, findings) in found {
+            let Some(port) = subject.listener.shared_port() else {
+                told.insert(subject.clone(), findings.clone());
+                continue;
+            };
+            told.extend(self.sharing(port).into_iter().map(|owner| {
+                let subject = Subject {
+                    listener: ListenerName::of(owner, &subject.listener.listener),
+                    route: subject.route.clone(),
+                };
+                (subject, findings.clone())
+            }));
+        }
+        told
+    }
+
+    /// The Gateways and ListenerSets that share a TLS port with others, whichever its address is.
+    fn sharing(&self, port: u16) -> BTreeSet<&ObjectKey> {
+        let mut owners: BTreeMap<&SocketKey, BTreeSet<&ObjectKey>> = BTreeMap::new();
+        for (socket, claim) in self.index.claims.iter() {
+            if socket.port == port && matches!(claim.takes, Takes::Name(_)) {
+                owners.entry(socket).or_default().insert(&claim.rank.owner);
+            }
+        }
+        owners
+            .into_values()
+            .filter(|owners| owners.len() > 1)
+            .flatten()
+            .collect()
+    }
+
+    /// Records what a node has found. What is about no Gateway or ListenerSet of ours is not recorded.
+    pub(super) fn report_findings(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        findings: Vec<(Subject, Vec<Finding>)>,
+        events: &mut Events,
+    ) -> Result<(), Refusal> {
+        self.check_start(node, incarnation)?;
+        if findings.len() > State::FINDINGS_AT_ONCE {
+            return Err(Refusal::TooMany {
+                what: "subjects in one report of findings".to_owned(),
+                limit: State::FINDINGS_AT_ONCE as u64,
+            });
+        }
+        for (subject, mut found) in findings {
+            found.sort_by_key(|finding| finding.cause);
+            found.dedup_by_key(|finding| finding.cause);
+            let known = self.index.ours.contains(&subject.listener.owner());
+            let record = self.current_start(node, incarnation)?;
+            let before = record.findings.get(&subject).cloned().unwrap_or_default();
+            let full = before.is_empty() && record.findings.len() >= State::FINDINGS_KEPT;
+            if before == found || (!found.is_empty() && (!known || full)) {
+                continue;
+            }
+            if found.is_empty() {
+                record.findings.remove(&subject);
+            } else {
+                record.findings.insert(subject.clone(), found.clone());
+            }
+            self.note_difference(node, &subject, &before, &found);
+            events.subjects.insert(subject);
+        }
+        Ok(())
+    }
+
+    /// Makes events of causes that have come and gone.
+    fn note_difference(&mut self, node: NodeId, subject: &Subject, before: &[Finding], now: &[Finding]) {
+        let Some((about, uid)) = self.about(subject) else {
+            return;
+        };
+        let name = self
+            .node(node)
+            .map(|record| record.facts.name.clone())
+            .unwrap_or_default();
+        let sighting = |finding: &Finding| Sighting {
+            node,
+            name: name.clone(),
+            about: about.clone(),
+            uid: uid.clone(),
+            listener: subject.listener.listener.clone(),
+            finding: finding.clone(),
+        };
+        let causes = |findings: &[Finding]| {
+            findings
+                .iter()
+                .map(|finding| finding.cause)
+                .collect::<BTreeSet<Cause>>()
+        };
+        let (had, has) = (causes(before), causes(now));
+        let begun = now.iter().filter(|finding| !had.contains(&finding.cause));
+        let ended = before.iter().filter(|finding| !has.contains(&finding.cause));
+        let begun: Vec<Happening> = begun.map(|finding| Happening::Found(sighting(finding))).collect();
+        let ended: Vec<Happening> = ended.map(|finding| Happening::Over(sighting(finding))).collect();
+        for happening in begun.into_iter().chain(ended) {
+            self.note(happening);
+        }
+    }
+
+    /// The object that a subject is told of: its route if it has one, else the Gateway or ListenerSet.
+    fn about(&self, subject: &Subject) -> Option<(ObjectKey, Uid)> {
+        let owner = subject.listener.owner();
+        let mut routes = self.index.routes_of_parent.iter_of(&owner);
+        let route = routes.find(|route| Name::of_key(route).to_string() == subject.route);
+        let key = route.cloned().unwrap_or(owner);
+        let uid = self.get(&key)?.meta().uid.clone();
+        Some((key, uid))
+    }
+
+    /// Notes whose condition a subject decides.
+    pub(super) fn heed_subject(&self, subject: &Subject, work: &mut Work) {
+        let owner = subject.listener.owner();
+        let routes = self.index.routes_of_parent.iter_of(&owner);
+        let concerned =
+            routes.filter(|route| subject.route.is_empty() || Name::of_key(route).to_string() == subject.route);
+        work.restate.extend(concerned.cloned());
+        if self.index.ours.contains(&owner) {
+            work.restate.insert(owner);
+        }
+    }
+
+    /// Routes that are attached to a listener.
+    pub(super) fn attached_to(&self, point: &AttachPoint) -> BTreeSet<ObjectKey> {
+        let start = (point.clone(), HostKey::default());
+        let carried = self.index.carried.from(start);
+        let of_point = carried.take_while(|((other, _), _)| other == point);
+        of_point.map(|(_, route)| route.key.clone()).collect()
+    }
+}
+
+impl Events {
+    /// What a node has said counts from now on, or no more: of its failed binds and of its findings.
+    pub(super) fn said_by(&mut self, record: &NodeRecord) {
+        self.subjects.extend(record.findings.keys().cloned());
+        self.locality.extend(record.nonlocal_addresses.iter());
+        let failed = record
+            .binds
+            .iter()
+            .filter(|(_, result)| matches!(result, BindResult::Failed(_)));
+        for (socket, _) in failed {
+            self.sockets.insert(*socket);
+            self.failing.insert(*socket);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Pins in the state: what nodes say of them, and what becomes of those of lost nodes.
+
+use guideway_plan::node::{Incarnation, NodeId};
+use guideway_plan::pin::{Holder, PinBatch, PoolNumber, canonical};
+use guideway_resources::object::ObjectKey;
+
+use super::State;
+use crate::outcome::Refusal;
+
+impl State {
+    /// The sequence of the last pin batch of a node's current start; 0 before the first.
+    pub fn pin_sequence(&self, node: NodeId) -> u64 {
+        self.pins.sequence(node)
+    }
+
+    /// The route of a pool, and its rule.
+    pub fn pool_route(&self, pool: PoolNumber) -> Option<(ObjectKey, u16)> {
+        self.pools.numbers.get(&pool).map(|route| (route.clone(), 0))
+    }
+
+    /// The pool of a route: what pins call it.
+    pub fn pool_number(&self, route: &ObjectKey) -> Option<PoolNumber> {
+        self.pool(route).map(|record| record.number)
+    }
+
+    /// Takes what a node says of its pins. Pools and endpoints that are gone are passed over: the node will see that
+    /// they are.
+    pub(super) fn take_pins(&mut self, batch: PinBatch) -> Result<(), Refusal> {
+        self.check_start(batch.node, batch.incarnation)?;
+        if batch.changes.len() > PinBatch::CHANGES {
+            return Err(Refusal::TooMany {
+                what: "pins in one batch".to_owned(),
+                limit: PinBatch::CHANGES as u64,
+            });
+        }
+        if !self.pins.see(batch.node, batch.sequence) {
+            return Ok(());
+        }
+        let holder = Holder {
+            node: batch.node,
+            incarnation: batch.incarnation,
+        };
+        let record = self.nodes.get(&batch.node);
+        let lost = record.filter(|record| !record.live).map(|record| record.since);
+        for change in batch.changes {
+            let endpoint = change.endpoint.map(canonical);
+            match endpoint.filter(|endpoint| self.pools.knows_endpoint(change.key.pool, *endpoint)) {
+                Some(endpoint) => self.pins.hold(change.key, endpoint, holder, lost),
+                None => self.pins.release(&change.key, holder),
+            }
+        }
+        Ok(())
+    }
+
+    /// The sessions of a start of a node are lost to it: its pins are orphans, and clients may come over.
+    pub(super) fn lose(&mut self, node: NodeId, incarnation: Option<Incarnation>) {
+        self.health.forget_votes(node, self.time);
+        if let Some(incarnation) = incarnation {
+            self.pins.orphan(Holder { node, incarnation }, self.time);
+        }
+        self.update_generations(|generations, cx| generations.node_lost(cx, node, incarnation));
+    }
+}

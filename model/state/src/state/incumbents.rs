@@ -1,0 +1,127 @@
+//! Between Gateways, whoever serves an address, port and hostname keeps it.
+//!
+//! Age cannot decide that, since an old Gateway can be edited. So a listener that newly wants what another Gateway has is held back: it
+//! claims nothing until that is given up. Who is held back depends on the order of writes, and is therefore stored.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use guideway_plan::node::{BindAddress, SocketKey};
+use guideway_resources::level;
+use guideway_resources::object::ObjectKey;
+use guideway_status::index::{Claim, Claims, HeldBack, Seniority, Takes};
+
+use super::State;
+
+impl State {
+    /// The cluster level from which Gateways keep what they serve, and namespaces have quotas and ExposurePolicies.
+    pub const TENANCY: u32 = level::TENANCY;
+
+    /// Whether the listener of a claim is held back.
+    pub(crate) fn is_held_back(&self, socket: &SocketKey, claim: &Claim) -> bool {
+        !self.held_back.is_empty() && self.held_back.contains(&HeldBack::of(socket, claim))
+    }
+
+    /// Decides which listeners of an owner are held back, now that it wants these claims.
+    pub(super) fn hold_back(&mut self, owner: &ObjectKey, wanted: &Claims) {
+        if self.level < State::TENANCY {
+            return;
+        }
+        for waiting in self.index.held_back_of.remove(owner).into_iter().flatten() {
+            self.held_back.remove(&waiting);
+        }
+        let before = self.index.claims_of(owner);
+        let is_new = |socket: &SocketKey, claim: &Claim| {
+            !(before.iter()).any(|(own, had)| (own, &had.takes, &had.rank) == (socket, &claim.takes, &claim.rank))
+        };
+        let blocked = wanted
+            .iter()
+            .filter(|(socket, claim)| is_new(socket, claim) && self.incumbent(socket, claim).is_some());
+        let blocked: BTreeSet<HeldBack> = blocked.map(|(socket, claim)| HeldBack::of(socket, claim)).collect();
+        if !blocked.is_empty() {
+            self.held_back.extend(blocked.iter().cloned());
+            self.index.held_back_of.insert(owner.clone(), blocked);
+        }
+    }
+
+    /// Brings the index in step with the stored set.
+    pub(super) fn index_held_back(&mut self) {
+        for waiting in &self.held_back {
+            let of_owner = self.index.held_back_of.entry(waiting.owner.clone()).or_default();
+            of_owner.insert(waiting.clone());
+        }
+    }
+
+    /// The owners that wait for one of `ports`, or for any, the oldest first.
+    pub(super) fn waiting_for(&self, ports: Option<&BTreeSet<u16>>) -> Vec<ObjectKey> {
+        let at = |port: &u16| {
+            let first = HeldBack {
+                port: *port,
+                ..HeldBack::default()
+            };
+            let port = *port;
+            self.held_back
+                .range(first..)
+                .take_while(move |waiting| waiting.port == port)
+        };
+        let waiting: Vec<&HeldBack> = match ports {
+            Some(ports) => ports.iter().flat_map(at).collect(),
+            None => self.held_back.iter().collect(),
+        };
+        let owners = waiting.into_iter().filter_map(|waiting| self.get(&waiting.owner));
+        let by_age: BTreeSet<Seniority> = owners.map(Seniority::of_object).collect();
+        by_age.into_iter().map(|owner| owner.key).collect()
+    }
+
+    /// The claim of another Gateway that `claim` would take traffic from, with its socket.
+    pub(crate) fn incumbent(&self, socket: &SocketKey, claim: &Claim) -> Option<(SocketKey, &Claim)> {
+        let gateway = &claim.rank.gateway;
+        let is_other = |other: &&Claim| other.rank.gateway != *gateway;
+        let is_foreign = |other: &&Claim| other.rank.gateway.namespace != gateway.namespace;
+        let same_socket = match &claim.takes {
+            Takes::Port => self.index.claims.iter_of(socket).find(is_other),
+            Takes::Name(name) => {
+                let whole = self.index.holder(socket).filter(|holder| !holder.by_name);
+                let whole = whole.and_then(|holder| {
+                    self.index
+                        .claims
+                        .iter_of(socket)
+                        .find(|other| other.rank == holder.rank)
+                });
+                let mut wider = name
+                    .wider()
+                    .flat_map(|wider| self.index.names.iter_of(&(*socket, wider)));
+                (whole.filter(is_other))
+                    .or_else(|| self.index.names.iter_of(&(*socket, name.clone())).find(is_other))
+                    .or_else(|| wider.find(is_foreign))
+            }
+        };
+        let at = |address| SocketKey { address, ..*socket };
+        let first = |address, wanted: &dyn Fn(&&Claim) -> bool| {
+            Some((at(address), self.index.claims.iter_of(&at(address)).find(wanted)?))
+        };
+        // A listener without addresses is on each node's data address, or on all of a node's addresses.
+        let mut defaults = self.nodes().map(|(_, node)| node.facts.data_address);
+        same_socket
+            .map(|other| (*socket, other))
+            .or_else(|| self.range_incumbent(socket, claim))
+            .or_else(|| match socket.address {
+                BindAddress::NodeDefault => defaults
+                    .flatten()
+                    .find_map(|own| first(BindAddress::Exactly(own), &is_other)),
+                BindAddress::Exactly(address) if self.is_data_address(address) => {
+                    first(BindAddress::NodeDefault, &is_other)
+                }
+                BindAddress::Exactly(address)
+                    if self.address_pool_of(address).is_none() && defaults.any(|own| own.is_none()) =>
+                {
+                    first(BindAddress::NodeDefault, &is_foreign)
+                }
+                BindAddress::Exactly(_) => None,
+            })
+    }
+
+    fn is_data_address(&self, address: IpAddr) -> bool {
+        self.nodes().any(|(_, node)| node.facts.data_address == Some(address))
+    }
+}

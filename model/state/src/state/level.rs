@@ -1,0 +1,192 @@
+//! The cluster level: the replicated number that selects the commands, fields and `apply` behaviour in force.
+//!
+//! A released level is frozen. At that level `apply` produces exactly the state that the release produced, so that a node can
+//! go back to that release's binary until the operator finalizes the upgrade. `tests/level_6.rs` replays recorded logs to check it.
+
+use guideway_plan::node::NodeFacts;
+use guideway_resources::level;
+use guideway_resources::object::Object;
+use guideway_resources::settings::ForwardingMode;
+
+use super::State;
+use super::batch::Batch;
+use super::reconcile::Events;
+use crate::command::Command;
+use crate::outcome::Refusal;
+
+/// Each supported level with the first version of Guideway that has it, ascending.
+const VERSIONS: [(u32, &str); 2] = [(State::OLDEST_LEVEL, "0.1.0"), (State::LEVEL, "0.2.0")];
+
+impl State {
+    /// The highest cluster level that this code can apply. A new cluster starts at it; an upgraded one reaches it by
+    /// [`Command::Finalize`].
+    pub const LEVEL: u32 = 7;
+
+    /// The lowest cluster level that this code can apply: that of the first release.
+    pub const OLDEST_LEVEL: u32 = level::OLDEST_LEVEL;
+
+    /// The level that introduced two-phase table changes. Every supported level has them.
+    pub const TWO_PHASES: u32 = 2;
+    /// The level that introduced roles, tokens and node keys. Every supported level has them.
+    pub const IDENTITIES: u32 = 3;
+    /// The level that introduced encrypted Secrets. Every supported level has them.
+    pub const SEALED: u32 = 4;
+    /// The level that introduced tracking of nodes that a table change skipped. Every supported level has it.
+    pub const CATCHING_UP: u32 = 5;
+    /// The level that introduced health checks. Every supported level has them.
+    pub const HEALTH: u32 = 5;
+    /// The level that introduced the PROXY protocol and client certificates. Every supported level has them.
+    pub const PROXIED: u32 = 5;
+    /// The level that introduced source ACLs and limits. Every supported level has them.
+    pub const GUARDED: u32 = 5;
+    /// The level that introduced the condition `guideway.dev/Healthy`. Every supported level has it.
+    pub const DIAGNOSED: u32 = level::DIAGNOSED;
+    /// The level that introduced [`Command::Together`]. Every supported level has it.
+    pub const TOGETHER: u32 = 6;
+
+    /// The level from which every accepted setting takes effect or fails closed: Gateway-wide TLS, ALPN, BackendTLSPolicy behind a
+    /// TCPRoute, TCPRoutes on Terminate listeners, a Service's `sessionAffinity`, and the Endpoints kind.
+    pub const ENFORCED_SETTINGS: u32 = level::ENFORCED_SETTINGS;
+
+    /// The level that introduced standby endpoints, `loadBalancer`, affinity groups and per-datagram balancing.
+    pub const BALANCING: u32 = 7;
+
+    /// The level that introduced `tls.startTLS` in a ClientTrafficPolicy.
+    pub const START_TLS: u32 = 7;
+
+    /// The first version of Guideway that supports a cluster level; `None` for a level that this code does not know.
+    pub fn first_version_of(level: u32) -> Option<&'static str> {
+        let found = VERSIONS.iter().find(|(known, _)| *known == level);
+        found.map(|(_, version)| *version)
+    }
+
+    /// Checks that a command may enter the log at the current level.
+    ///
+    /// The leader calls this before it appends. A refusal by `apply` would come too late: an older binary stops at a log entry
+    /// that it cannot decode, so one such entry would end the way back.
+    ///
+    /// # Errors
+    /// Some member's binary might not decode the command.
+    pub fn check_level(&self, command: &Command) -> Result<(), Refusal> {
+        match command {
+            Command::Finalize { level } => self.check_finalize(*level),
+            Command::Authored { command, .. } if self.level >= State::HISTORY => self.check_level(command),
+            Command::Together(commands) => commands.iter().enumerate().try_for_each(|(place, command)| {
+                self.check_level(command).map_err(|refusal| Refusal::Together {
+                    place,
+                    refusal: Box::new(refusal),
+                })
+            }),
+            _ if command.level() > self.level.max(State::OLDEST_LEVEL) => Err(Refusal::LevelTooLow {
+                needed: command.level(),
+                level: self.level,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Every member must be live on a binary that supports the level.
+    fn check_finalize(&self, level: u32) -> Result<(), Refusal> {
+        if level <= self.level {
+            return Ok(());
+        }
+        for (_, record) in self.nodes() {
+            check_supports(&record.facts, level)?;
+            if !record.live {
+                return Err(Refusal::NodeNotLive(record.facts.name.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Raises the level; never lowers it. [`State::check_level`] has checked the members. They are not checked again, because
+    /// older binaries cannot read past this entry whether it is refused or not.
+    pub(super) fn finalize(&mut self, level: u32, batch: &mut Batch, events: &mut Events) {
+        if level > self.level {
+            self.level = level;
+            events.finalized = true;
+            self.renew_built_in_roles(batch);
+            self.add_monitoring_role(batch);
+        }
+    }
+
+    /// Refuses a node whose binary cannot apply the current level. Level 6 has no such check.
+    pub(super) fn check_binary(&self, facts: &NodeFacts) -> Result<(), Refusal> {
+        if self.level > State::OLDEST_LEVEL {
+            check_supports(facts, self.level)?;
+        }
+        Ok(())
+    }
+}
+
+fn check_supports(facts: &NodeFacts, needed: u32) -> Result<(), Refusal> {
+    if facts.level >= needed {
+        return Ok(());
+    }
+    Err(Refusal::NodeTooOld {
+        name: facts.name.clone(),
+        version: facts.version.clone(),
+        needed,
+    })
+}
+
+impl Command {
+    /// The lowest cluster level whose binaries decode this command without loss. A match without a default arm, so that a new
+    /// command cannot be forgotten.
+    fn level(&self) -> u32 {
+        match self {
+            Command::Finalize { level } => *level,
+            Command::CreateJoinToken { nodes: Some(_), .. } => State::MULTI_USE_JOIN_TOKENS,
+            Command::SetClusterKeys(_) => State::KEY_ROTATION,
+            Command::Authored { command, .. } => command.level().max(State::HISTORY),
+            Command::ResealRevision { .. } => State::HISTORY,
+            Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
+            Command::ReportFindings { findings, .. } => {
+                let findings = findings.iter().flat_map(|(_, findings)| findings);
+                findings
+                    .map(|finding| finding.cause.level())
+                    .fold(State::OLDEST_LEVEL, u32::max)
+            }
+            Command::Mirror(_) => State::KUBERNETES_SOURCES,
+            Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
+            Command::Create { object, .. } | Command::Replace { object, .. } => object_level(object),
+            Command::Delete { key, .. } => key.kind.level(),
+            Command::Together(commands) => commands.iter().map(Command::level).fold(State::OLDEST_LEVEL, u32::max),
+            Command::InitCluster { .. }
+            | Command::JoinNode { .. }
+            | Command::CreateJoinToken { nodes: None, .. }
+            | Command::RevokeJoinToken { .. }
+            | Command::Admit { .. }
+            | Command::SetNodeKeys { .. }
+            | Command::SetSealingKey { .. }
+            | Command::NodeUp { .. }
+            | Command::NodeDown { .. }
+            | Command::RemoveNode { .. }
+            | Command::ReportBinds { .. }
+            | Command::Prepared { .. }
+            | Command::PassOver { .. }
+            | Command::Lead { .. }
+            | Command::Pins(_)
+            | Command::Expire { .. }
+            | Command::ReportDrain { .. }
+            | Command::SetResolved { .. }
+            | Command::ReportNames { .. }
+            | Command::ReportHealth { .. } => State::OLDEST_LEVEL,
+        }
+    }
+}
+
+/// The lowest cluster level whose binaries store this object without dropping a field.
+fn object_level(object: &Object) -> u32 {
+    match object {
+        Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
+        Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
+        Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
+        Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode != ForwardingMode::Proxy => {
+            State::KERNEL_FORWARDING
+        }
+        Object::Backend(backend) if backend.spec.sets_standby() => State::BALANCING,
+        Object::BackendTrafficPolicy(policy) if policy.spec.sets_balancing() => State::BALANCING,
+        _ => object.kind().level(),
+    }
+}

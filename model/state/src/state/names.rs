@@ -1,0 +1,420 @@
+//! The addresses that DNS names of endpoints stand for, by agreement.
+//!
+//! ```text
+//!   a node finds it              every node with an answer has missed it              ten minutes later
+//!  ───────────────▶ in the set ──────────────────────────────────────────▶ departed ─────────────────▶ forgotten
+//!                        ▲                                                     │
+//!                        └───────────────── a node finds it again ─────────────┘
+//! ```
+//!
+//! Only what differs is written: a node that finds what is agreed says nothing. A node whose resolver fails has no say; while all
+//! fail, the set stays. So does the last address of a name. A node that has started has missed nothing yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use guideway_plan::health::shorten;
+use guideway_plan::member::NodeRecord;
+use guideway_plan::node::{Incarnation, NodeId};
+use guideway_resources::kind::Kind;
+use guideway_resources::meta::{UnixMillis, after};
+use guideway_resources::name::Name;
+use guideway_resources::object::Object;
+use guideway_resources::resource::Backend;
+use guideway_status::index::Index;
+use imbl::{OrdMap, OrdSet};
+
+use super::events::EventRing;
+use super::reconcile::Events;
+use super::{Happening, Renaming, State};
+use crate::naming::{Answer, Departed, NameReport, Objection};
+use crate::outcome::Refusal;
+
+/// How long UDP flows stay with an address that has departed, in milliseconds; TCP sessions stay anyway.
+const DEPARTED_MS: u64 = 600_000;
+
+/// What is known of names besides the addresses that they stand for.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Names {
+    /// The agreed addresses of each name, sorted.
+    pub(super) resolved: OrdMap<String, Arc<[IpAddr]>>,
+    /// Names of which there is something to say.
+    pub(super) records: OrdMap<String, NameRecord>,
+    /// Names with departed addresses, by when the next is forgotten. Follows from the records.
+    forgetting: OrdSet<(UnixMillis, String)>,
+}
+
+/// What is known of one name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct NameRecord {
+    pub(super) objections: OrdMap<NodeId, Objection>,
+    /// In the order in which they went; of more than [`State::ADDRESSES_PER_NAME`] the last.
+    pub(super) departed: Vec<Departed>,
+}
+
+/// The other parts of the state that a change of [`Names`] reads or writes.
+pub(super) struct Context<'a> {
+    now: UnixMillis,
+    nodes: &'a OrdMap<NodeId, NodeRecord>,
+    index: &'a mut Index,
+    log: &'a mut EventRing,
+}
+
+impl State {
+    /// Names in one report at most; a longer one is refused.
+    pub const NAMES_AT_ONCE: usize = 128;
+
+    /// Whether both states say the same of DNS names: which there are, what they stand for, and what nodes object to. May say no
+    /// although they do; costs nothing.
+    pub fn has_names_of(&self, other: &State) -> bool {
+        self.index
+            .backends_of_hostname
+            .is_same(&other.index.backends_of_hostname)
+            && self.names.resolved.ptr_eq(&other.names.resolved)
+            && self.names.records.ptr_eq(&other.names.records)
+            && self.nodes.ptr_eq(&other.nodes)
+    }
+
+    /// Nodes that have no answer for a name, each with the reason, by name of the node.
+    pub fn name_problems(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
+        let objections = self.names.records.get(name).into_iter();
+        let objections = objections.flat_map(|record| record.objections.iter());
+        objections.filter_map(|(node, objection)| {
+            let node = self.node(*node).filter(|record| record.live)?;
+            Some((node.facts.name.as_str(), objection.problem.as_deref()?))
+        })
+    }
+
+    /// What a start of a node has to report so that the cluster knows what it has found: differences only, at most
+    /// [`State::NAMES_AT_ONCE`] names. Empty when there is nothing to say, or it cannot be said yet.
+    pub fn names_report(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        answers: &BTreeMap<String, Answer>,
+    ) -> Vec<(String, NameReport)> {
+        let record = self.node(node).filter(|record| record.incarnation == Some(incarnation));
+        if record.is_none() {
+            return Vec::new();
+        }
+        let differing = answers.iter().filter_map(|(name, answer)| {
+            self.index.backends_of_hostname.first(name)?;
+            let known = self.resolved(name).map_or(&[][..], |known| known);
+            let room = State::ADDRESSES_PER_NAME.saturating_sub(known.len());
+            let found = answer.found.iter().filter(|address| !known.contains(address));
+            let report = NameReport {
+                found: found.take(room).copied().collect(),
+                missed: answer
+                    .missed
+                    .iter()
+                    .filter(|address| known.contains(address))
+                    .copied()
+                    .collect(),
+                problem: answer.problem.clone(),
+            };
+            let said = self
+                .names
+                .records
+                .get(name)
+                .and_then(|record| record.objections.get(&node));
+            let (missed, failing) = said.map_or((&[][..], false), |said| (&said.missed, said.problem.is_some()));
+            let same = report.found.is_empty() && report.missed == missed && report.problem.is_some() == failing;
+            (!same).then(|| (name.clone(), report))
+        });
+        differing.take(State::NAMES_AT_ONCE).collect()
+    }
+
+    /// Takes up what a node reports. Names that no Backend has are passed over, so that what is kept is bounded by what is
+    /// configured.
+    pub(super) fn report_names(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        changes: Vec<(String, NameReport)>,
+        events: &mut Events,
+    ) -> Result<(), Refusal> {
+        self.check_start(node, incarnation)?;
+        if changes.len() > State::NAMES_AT_ONCE {
+            return Err(Refusal::TooMany {
+                what: "names in one report of addresses".to_owned(),
+                limit: State::NAMES_AT_ONCE as u64,
+            });
+        }
+        self.update_names(|names, cx| names.record_reports(cx, node, incarnation, changes, events));
+        Ok(())
+    }
+
+    /// Endpoints that a Backend had by names which no longer stand for them: they keep the sessions they have.
+    pub(crate) fn departed_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr> {
+        self.names.departed_endpoints_of(backend)
+    }
+
+    /// Backends that had an address by a name which no longer stands for it.
+    pub(super) fn backends_departed_from(&self, address: IpAddr) -> impl Iterator<Item = &Name> {
+        let left = move |record: &NameRecord| record.departed.iter().any(|departed| departed.address == address);
+        let names = self.names.records.iter().filter(move |(_, record)| left(record));
+        names.flat_map(|(name, _)| self.index.backends_of_hostname.of(name))
+    }
+
+    pub(super) fn update_names(&mut self, update: impl FnOnce(&mut Names, &mut Context<'_>)) {
+        let mut cx = Context {
+            now: self.time,
+            nodes: &self.nodes,
+            index: &mut self.index,
+            log: &mut self.events,
+        };
+        update(&mut self.names, &mut cx);
+    }
+}
+
+impl NameRecord {
+    /// After `left` has gone and the name stands for `now`: nobody objects any more to what has gone.
+    fn without(mut self, left: &[IpAddr], now: &BTreeSet<IpAddr>, until: UnixMillis) -> NameRecord {
+        let objections = self.objections.into_iter();
+        let objections = objections.filter_map(|(node, mut said)| {
+            said.missed.retain(|address| now.contains(address));
+            (said.problem.is_some() || !said.missed.is_empty()).then_some((node, said))
+        });
+        self.objections = objections.collect();
+        self.departed.retain(|departed| !now.contains(&departed.address));
+        let left = left.iter().map(|address| Departed {
+            address: *address,
+            until,
+        });
+        self.departed.extend(left);
+        let beyond = self.departed.len().saturating_sub(State::ADDRESSES_PER_NAME);
+        self.departed.drain(..beyond);
+        self
+    }
+
+    /// When the next departed address is forgotten.
+    fn forgets(&self) -> Option<UnixMillis> {
+        self.departed.iter().map(|departed| departed.until).min()
+    }
+}
+
+impl Names {
+    fn record_reports(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        incarnation: Incarnation,
+        changes: Vec<(String, NameReport)>,
+        events: &mut Events,
+    ) {
+        for (name, report) in changes {
+            let name = name.to_ascii_lowercase();
+            if cx.index.backends_of_hostname.first(&name).is_none() {
+                continue;
+            }
+            let mut addresses = self.addresses_of_name(&name);
+            for found in report.found {
+                if addresses.len() < State::ADDRESSES_PER_NAME {
+                    addresses.insert(found.to_canonical());
+                }
+            }
+            let missed: BTreeSet<IpAddr> = report.missed.into_iter().collect();
+            let mut problem = report.problem;
+            if let Some(problem) = &mut problem {
+                shorten(problem, NameReport::PROBLEM_BYTES);
+            }
+            let objection = Objection {
+                incarnation,
+                missed: missed.intersection(&addresses).copied().collect(),
+                problem,
+            };
+            let mut record = self.records.get(&name).cloned().unwrap_or_default();
+            if objection.missed.is_empty() && objection.problem.is_none() {
+                record.objections.remove(&node);
+            } else {
+                record.objections.insert(node, objection);
+            }
+            self.keep_name(&name, record);
+            self.agree_on(cx, &name, addresses, events);
+            // Who fails is told in a status.
+            events.names.insert(name);
+        }
+    }
+
+    /// What nodes have said counts otherwise: one is live, or not, or has started anew.
+    pub(super) fn recount(&mut self, cx: &mut Context<'_>, node: NodeId, events: &mut Events) {
+        let objecting = self.records.iter();
+        let objecting = objecting.filter(|(_, record)| !record.objections.is_empty());
+        let objecting: Vec<String> = objecting.map(|(name, _)| name.clone()).collect();
+        let current = cx.nodes.get(&node).and_then(|record| record.incarnation);
+        for name in objecting {
+            if let Some(mut record) = self.records.get(&name).cloned()
+                && record
+                    .objections
+                    .get(&node)
+                    .is_some_and(|said| Some(said.incarnation) != current)
+            {
+                record.objections.remove(&node);
+                self.keep_name(&name, record);
+            }
+            let addresses = self.addresses_of_name(&name);
+            self.agree_on(cx, &name, addresses, events);
+            events.names.insert(name);
+        }
+    }
+
+    /// Records what DNS names resolved to. Names that no Backend has are not recorded.
+    pub(super) fn set_resolved(
+        &mut self,
+        cx: &mut Context<'_>,
+        names: BTreeMap<String, Vec<IpAddr>>,
+        events: &mut Events,
+    ) {
+        for (name, addresses) in names {
+            let name = name.to_ascii_lowercase();
+            let addresses: BTreeSet<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
+            let addresses: BTreeSet<IpAddr> = addresses.into_iter().take(State::ADDRESSES_PER_NAME).collect();
+            if cx.index.backends_of_hostname.first(&name).is_some() {
+                self.stand_for(cx, &name, &addresses, events);
+            }
+        }
+    }
+
+    /// Drops the addresses of DNS names that `before` had and that no Backend has now.
+    pub(super) fn forget_names(&mut self, cx: &mut Context<'_>, before: Option<&Object>) {
+        let Some(Object::Backend(before)) = before else {
+            return;
+        };
+        for name in before
+            .spec
+            .endpoints
+            .iter()
+            .filter_map(|endpoint| endpoint.hostname.as_deref())
+        {
+            let name = name.to_ascii_lowercase();
+            if cx.index.backends_of_hostname.first(&name).is_none() {
+                self.forget_name(&name);
+                let addresses = self.resolved.remove(&name);
+                for ip in addresses.iter().flat_map(|addresses| addresses.iter()) {
+                    cx.index.names_of_ip.remove(*ip, name.clone());
+                }
+            }
+        }
+    }
+
+    /// Lets go of those of `addresses` that nobody finds any more, and has the name stand for the others.
+    fn agree_on(&mut self, cx: &mut Context<'_>, name: &str, mut addresses: BTreeSet<IpAddr>, events: &mut Events) {
+        let record = self.records.get(name).cloned().unwrap_or_default();
+        let live = cx.nodes.iter().filter(|(_, node)| node.live);
+        let said = live.map(|(id, _)| record.objections.get(id));
+        // A node without an answer has no say; one that objects to nothing finds everything.
+        let answering = said.filter(|said| said.is_none_or(|said| said.problem.is_none()));
+        let missed: Option<BTreeSet<IpAddr>> = answering
+            .map(|said| said.map_or_else(BTreeSet::new, |said| said.missed.iter().copied().collect()))
+            .reduce(|missed, other| missed.intersection(&other).copied().collect());
+        let gone = missed.unwrap_or_default();
+        if !gone.is_superset(&addresses) {
+            addresses.retain(|address| !gone.contains(address));
+        }
+        let before = self.addresses_of_name(name);
+        if addresses.is_empty() || addresses == before {
+            return;
+        }
+        let left: Vec<IpAddr> = before.difference(&addresses).copied().collect();
+        let until = after(cx.now, DEPARTED_MS);
+        self.keep_name(name, record.without(&left, &addresses, until));
+        let name = name.to_owned();
+        let users = cx.index.backends_of_hostname.of(&name);
+        let users = users
+            .take(State::EVENT_ROUTES)
+            .map(|backend| backend.key(Kind::Backend));
+        cx.log.push(
+            cx.now,
+            Happening::Renamed(Renaming {
+                name: name.clone(),
+                backends: users.collect(),
+                joined: addresses.difference(&before).copied().collect(),
+                left,
+            }),
+        );
+        self.stand_for(cx, &name, &addresses, events);
+    }
+
+    /// Stores what is known of a name, if there is something to say.
+    fn keep_name(&mut self, name: &str, record: NameRecord) {
+        if let Some(before) = self.records.get(name).and_then(NameRecord::forgets) {
+            self.forgetting.remove(&(before, name.to_owned()));
+        }
+        if let Some(next) = record.forgets() {
+            self.forgetting.insert((next, name.to_owned()));
+        }
+        if record == NameRecord::default() {
+            self.records.remove(name);
+        } else {
+            self.records.insert(name.to_owned(), record);
+        }
+    }
+
+    /// No Backend has this name any more.
+    fn forget_name(&mut self, name: &str) {
+        self.keep_name(name, NameRecord::default());
+    }
+
+    /// When the next departed address is forgotten.
+    pub(super) fn next_departed(&self) -> Option<UnixMillis> {
+        self.forgetting.get_min().map(|(until, _)| *until)
+    }
+
+    /// Forgets departed addresses whose time is over at `before`.
+    pub(super) fn expire(&mut self, before: UnixMillis, events: &mut Events) {
+        let due = self.forgetting.iter().take_while(|(until, _)| *until <= before);
+        let due: Vec<String> = due.map(|(_, name)| name.clone()).collect();
+        for name in due {
+            if let Some(mut record) = self.records.get(&name).cloned() {
+                record.departed.retain(|departed| departed.until > before);
+                self.keep_name(&name, record);
+            }
+            events.names.insert(name);
+        }
+    }
+
+    pub(super) fn departed_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr> {
+        let named = backend.spec.endpoints.iter();
+        let named = named.filter_map(|endpoint| Some((endpoint.hostname.as_ref()?, endpoint.port)));
+        let departed = named.flat_map(|(name, port)| {
+            let record = self.records.get(&name.to_ascii_lowercase()).into_iter();
+            let departed = record.flat_map(|record| record.departed.iter());
+            departed.map(move |departed| SocketAddr::new(departed.address, port))
+        });
+        departed.collect()
+    }
+
+    fn addresses_of_name(&self, name: &str) -> BTreeSet<IpAddr> {
+        self.resolved
+            .get(name)
+            .into_iter()
+            .flat_map(|known| known.iter().copied())
+            .collect()
+    }
+
+    /// Puts what a snapshot has of names in its place.
+    pub(super) fn restore(&mut self, records: BTreeMap<String, NameRecord>) {
+        for (name, record) in records {
+            self.keep_name(&name, record);
+        }
+    }
+
+    /// Records what a name stands for.
+    fn stand_for(&mut self, cx: &mut Context<'_>, name: &str, now: &BTreeSet<IpAddr>, events: &mut Events) {
+        let addresses: Arc<[IpAddr]> = now.iter().copied().collect();
+        if self.resolved.get(name) == Some(&addresses) {
+            return;
+        }
+        let before = self.addresses_of_name(name);
+        self.resolved.insert(name.to_owned(), addresses);
+        for ip in before.difference(now) {
+            cx.index.names_of_ip.remove(*ip, name.to_owned());
+        }
+        for ip in now {
+            cx.index.names_of_ip.insert(*ip, name.to_owned());
+        }
+        events.addresses.extend(before.symmetric_difference(now));
+        events.names.insert(name.to_owned());
+    }
+}

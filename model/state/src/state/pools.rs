@@ -1,0 +1,286 @@
+//! What each pool chooses among: the weighted endpoints of the active generation, of the prepared one, and of those that
+//! lost nodes had.
+//!
+//! ```text
+//!                wanted differs             all live nodes have prepared
+//!   active ─────────────────────▶ prepared ─────────────────────────────▶ active
+//!                                    │ wanted differs again                  ▲
+//!                                    └───────▶ waits for the next ───────────┘
+//! ```
+//!
+//! Only lists are in the state; tables are built from them where plans are compiled.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_compiler::record::{PoolHealth, PoolRecord, Ramp, WeightedList, endpoints};
+use guideway_compiler::wants::{Wants, wants};
+use guideway_maglev::Weighted;
+use guideway_plan::pin::{Pins, PoolNumber};
+use guideway_resources::meta::{UnixMillis, after};
+use guideway_resources::object::ObjectKey;
+use guideway_status::backend_tls::originates_tls;
+use guideway_status::view::StateView;
+use imbl::{OrdMap, OrdSet};
+
+use super::State;
+use super::health::Health;
+
+/// Changes a minute for health alone after which no step is made.
+const STEP_TURNS: usize = State::HEALTH_TURNS - 1;
+
+/// All pools.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Pools {
+    /// One for each route, attached or not.
+    pub(super) records: OrdMap<ObjectKey, Arc<PoolRecord>>,
+    pub(super) numbers: OrdMap<PoolNumber, ObjectKey>,
+    /// The number that was given last.
+    pub(super) last: PoolNumber,
+    /// Those with a list that waits.
+    pub(super) waiting: OrdSet<ObjectKey>,
+    /// Those with a past.
+    pub(super) past: OrdSet<ObjectKey>,
+    /// Those whose next change for health waits, or whose next step is due, by when that may be made.
+    pub(super) damped: OrdSet<(UnixMillis, ObjectKey)>,
+}
+
+impl Pools {
+    pub(super) fn get(&self, route: &ObjectKey) -> Option<&PoolRecord> {
+        self.records.get(route).map(Arc::as_ref)
+    }
+
+    fn want(&mut self, cx: &mut Context<'_>, route: &ObjectKey, wants: Wants) {
+        cx.health.watch(route, wants.watched());
+        let Some(before) = self.records.get(route) else {
+            return self.add_pool(cx, route, wants);
+        };
+        let mut record = Arc::clone(before);
+        let changed = Arc::make_mut(&mut record);
+        changed.draining = Arc::clone(&wants.draining);
+        changed.idle_ms = wants.idle_ms;
+        let wanted = self.heal(cx, route, changed, &wants);
+        self.turn(route, changed, wanted, cx.generation);
+        self.store(route, record, cx.pins);
+    }
+
+    /// What a pool is to want, of what the objects and the health of its endpoints say. A change that nothing but health
+    /// makes, and that comes too soon after others, is put off: what should be out takes no new session meanwhile, and what
+    /// should be back in waits.
+    fn heal(
+        &mut self,
+        cx: &mut Context<'_>,
+        route: &ObjectKey,
+        record: &mut PoolRecord,
+        wants: &Wants,
+    ) -> WeightedList {
+        let excluded = wants.excluded(|watched| cx.health.is_down(watched));
+        let ramp = Ramp::at(cx.now, record, wants.windows(&excluded));
+        let due = wants.weighted(&excluded, &ramp);
+        let is_step = excluded == record.health.out;
+        let now = if is_step && ramp.weighs_same(&record.health.ramp) {
+            due.clone()
+        } else {
+            wants.weighted(&record.health.out, &record.health.ramp)
+        };
+        if let Some(next) = record.health.next() {
+            self.damped.remove(&(next, route.clone()));
+        }
+        record.health.damped = None;
+        record.health.masked = Arc::default();
+        cx.health.note_down(route, record, wants, &excluded);
+        let for_health = due != now && now == *record.wanted();
+        let most = if is_step { STEP_TURNS } else { State::HEALTH_TURNS };
+        let can_wait = is_step || !wants.starves(&record.health.out, &excluded, |watched| cx.health.is_down(watched));
+        let damped = for_health && can_wait && !record.health.may_turn(cx.now, most);
+        let wanted = if damped && is_step {
+            record.health.ramp.next = record.health.next_turn();
+            now
+        } else if damped {
+            record.health.damp(&now, &due);
+            now
+        } else {
+            if for_health {
+                record.health.note_turn(cx.now);
+            }
+            record.health.out = excluded;
+            record.health.ramp = ramp;
+            due
+        };
+        if let Some(next) = record.health.next() {
+            self.damped.insert((next, route.clone()));
+        }
+        wanted
+    }
+
+    /// Completes a pool of a snapshot: what waits for the next generation, and which endpoints are down.
+    pub(super) fn restore_health(
+        &mut self,
+        cx: &mut Context<'_>,
+        route: &ObjectKey,
+        record: &mut PoolRecord,
+        wants: &Wants,
+    ) {
+        cx.health.watch(route, wants.watched());
+        let excluded = wants.excluded(|watched| cx.health.is_down(watched));
+        cx.health.note_down(route, record, wants, &excluded);
+        if let Some(next) = record.health.next() {
+            self.damped.insert((next, route.clone()));
+        }
+        let now = wants.weighted(&record.health.out, &record.health.ramp);
+        if *record.wanted() != now {
+            record.waiting = Some(now);
+            self.waiting.insert(route.clone());
+        }
+    }
+
+    /// Turns a pool toward `wanted`: nothing to do, at once, or with the next generation.
+    pub(super) fn turn(&mut self, route: &ObjectKey, record: &mut PoolRecord, wanted: WeightedList, generation: u64) {
+        record.waiting = None;
+        self.waiting.remove(route);
+        if *record.prepared.as_ref().unwrap_or(&record.active) == wanted {
+            return;
+        }
+        let is_empty = record.prepared.is_none() && !has_endpoint(&record.active);
+        if is_empty {
+            record.active = wanted;
+            record.since = generation;
+        } else {
+            record.waiting = Some(wanted);
+            self.waiting.insert(route.clone());
+        }
+    }
+
+    /// Stores a pool, and ends pins to endpoints that it does not know any more. An endpoint that only a past list names has
+    /// no pins: they would come back to life with it, although the flow has moved meanwhile.
+    pub(super) fn store(&mut self, route: &ObjectKey, record: Arc<PoolRecord>, pins: &mut Pins) {
+        if record.past.is_empty() {
+            self.past.remove(route);
+        } else {
+            self.past.insert(route.clone());
+        }
+        let mut gone = pins.endpoints_of(record.number);
+        gone.retain(|endpoint| !record.knows(*endpoint));
+        pins.end_endpoints(record.number, &gone);
+        let same = self.records.get(route).is_some_and(|before| *before == record);
+        if !same {
+            self.records.insert(route.clone(), record);
+        }
+    }
+
+    fn add_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, wants: Wants) {
+        // A thousand new routes a second would use the numbers up in fifty days.
+        self.last = PoolNumber(self.last.0.saturating_add(1));
+        let number = self.last;
+        self.numbers.insert(number, route.clone());
+        let out = wants.excluded(|watched| cx.health.is_down(watched));
+        let mut record = PoolRecord {
+            number,
+            since: cx.generation,
+            active: wants.weighted(&out, &Ramp::default()),
+            prepared: None,
+            waiting: None,
+            past: Vec::new(),
+            draining: Arc::clone(&wants.draining),
+            idle_ms: wants.idle_ms,
+            health: PoolHealth {
+                out: out.clone(),
+                ..PoolHealth::default()
+            },
+        };
+        cx.health.note_down(route, &mut record, &wants, &out);
+        self.records.insert(route.clone(), Arc::new(record));
+    }
+
+    fn forget_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey) {
+        if let Some(record) = self.records.remove(route) {
+            self.numbers.remove(&record.number);
+            self.waiting.remove(route);
+            self.past.remove(route);
+            if let Some(next) = record.health.next() {
+                self.damped.remove(&(next, route.clone()));
+            }
+            cx.health.watch(route, BTreeSet::new());
+            cx.pins.end_pool(record.number);
+        }
+    }
+
+    /// Whether a pool has an endpoint.
+    pub(super) fn knows_endpoint(&self, pool: PoolNumber, endpoint: SocketAddr) -> bool {
+        let route = self.numbers.get(&pool);
+        let record: Option<&PoolRecord> = route.and_then(|route| self.get(route));
+        record.is_some_and(|record| record.knows(endpoint))
+    }
+
+    /// When orphans of a pool end that were lost at `lost`.
+    pub(super) fn orphan_until(&self, pool: PoolNumber, lost: UnixMillis) -> UnixMillis {
+        let route = self.numbers.get(&pool);
+        let record = route.and_then(|route| self.get(route));
+        after(lost, record.map_or(0, |record| record.idle_ms))
+    }
+}
+
+/// Whether a list leads anywhere.
+fn has_endpoint(list: &[Weighted]) -> bool {
+    endpoints(list).next().is_some()
+}
+
+/// The other parts of the state that a change of [`Pools`] reads or writes.
+pub(super) struct Context<'a> {
+    now: UnixMillis,
+    generation: u64,
+    health: &'a mut Health,
+    pins: &'a mut Pins,
+}
+
+impl State {
+    /// How often a minute the tables of a pool change for nothing but the health of its endpoints; what comes beyond that is
+    /// put off: endpoints that are down take no new session meanwhile, and those that are up again wait. Not where all that is
+    /// up of a backendRef would wait: how long an endpoint that relapses stays down bounds these changes.
+    pub const HEALTH_TURNS: usize = PoolHealth::MAX_TURNS;
+
+    /// The pool of a route.
+    pub(crate) fn pool(&self, route: &ObjectKey) -> Option<&PoolRecord> {
+        self.pools.get(route)
+    }
+
+    pub(crate) fn pool_records(&self) -> &OrdMap<ObjectKey, Arc<PoolRecord>> {
+        &self.pools.records
+    }
+
+    /// Routes whose pools have a past.
+    pub(crate) fn pools_with_past(&self) -> &OrdSet<ObjectKey> {
+        &self.pools.past
+    }
+
+    /// Brings the pools of `routes` in step with the objects. What tables they lead to is prepared, or waits for that;
+    /// a pool without a session that could be moved changes at once.
+    pub(super) fn settle_pools<'a>(&mut self, routes: impl IntoIterator<Item = &'a ObjectKey>) {
+        for route in routes {
+            match self.wants_of(route) {
+                Some(wants) => self.update_pools(|pools, cx| pools.want(cx, route, wants)),
+                None => {
+                    self.update_pools(|pools, cx| pools.forget_pool(cx, route));
+                    self.generations.forget_pool(route);
+                }
+            }
+        }
+    }
+
+    /// What the objects say of a route's pool; `None` if there is no such route.
+    pub(super) fn wants_of(&self, route: &ObjectKey) -> Option<Wants> {
+        let found = self.route(route)?;
+        Some(wants(self, &found, originates_tls(self, route)))
+    }
+
+    pub(super) fn update_pools(&mut self, update: impl FnOnce(&mut Pools, &mut Context<'_>)) {
+        let mut cx = Context {
+            now: self.time,
+            generation: self.generations.active,
+            health: &mut self.health,
+            pins: &mut self.pins,
+        };
+        update(&mut self.pools, &mut cx);
+    }
+}

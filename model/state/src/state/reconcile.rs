@@ -1,0 +1,379 @@
+//! Brings indexes and status up to date after a command.
+//!
+//! The work is proportional to what depends on the change. In order: edges of the objects that changed, sockets that
+//! Gateways and ListenerSets claim, names of their certificates, listeners that routes are attached to, which ListenerSets
+//! are accepted, then status, which reads all of them, and the pools of routes.
+
+mod addresses;
+mod certify;
+mod merge;
+mod relink;
+mod stated;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use guideway_compiler::touched::Touched;
+use guideway_plan::diagnosis::Subject;
+use guideway_plan::node::SocketKey;
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::ObjectKey;
+use guideway_resources::probe::Watched;
+use guideway_status::attach::attach_points;
+use guideway_status::claims::claims;
+use guideway_status::drain::phase;
+use guideway_status::healthy::refusal_of;
+use guideway_status::host::HostKey;
+use guideway_status::index::{Holder, Seniority, Takes};
+use guideway_status::listener_set;
+use guideway_status::owner::Owner;
+use guideway_status::view::StateView;
+
+use self::addresses::readdress;
+use super::State;
+use super::batch::Batch;
+
+/// What a command changed besides objects.
+#[derive(Debug, Default)]
+pub(super) struct Events {
+    /// Socket groups that a node reported on.
+    pub(super) sockets: BTreeSet<SocketKey>,
+    /// Those of them that a node could not bind, before or now.
+    pub(super) failing: BTreeSet<SocketKey>,
+    /// Listener addresses that a node has gained or lost.
+    pub(super) locality: BTreeSet<IpAddr>,
+    /// Floating addresses whose status may have changed.
+    pub(super) floating: BTreeSet<IpAddr>,
+    /// Gateways, Services and pools whose allocations, or reasons for lacking one, have changed.
+    pub(super) readdressed: BTreeSet<ObjectKey>,
+    /// Whether the cluster level has risen.
+    pub(super) finalized: bool,
+    /// Subjects of which a node has said, or says no more, what it found.
+    pub(super) subjects: BTreeSet<Subject>,
+    /// Whether the set of live nodes, or what they said of themselves, has changed.
+    pub(super) members: bool,
+    /// DNS names that have other addresses now.
+    pub(super) names: BTreeSet<String>,
+    /// Addresses that a DNS name has won or lost.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    /// Endpoints whose verdict has changed.
+    pub(super) health: BTreeSet<Watched>,
+    /// Routes whose tables may change on account of health again.
+    pub(super) damped: BTreeSet<ObjectKey>,
+}
+
+/// What is still to be looked at.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    /// Gateways and ListenerSets whose spec, class, parent or existence has changed.
+    reclaim: BTreeSet<ObjectKey>,
+    /// Gateways and ListenerSets whose listeners may show other certificates than before.
+    recertify: BTreeSet<ObjectKey>,
+    /// Routes that may attach elsewhere than before.
+    reattach: BTreeSet<ObjectKey>,
+    /// Whether other port ranges may be in force than before.
+    port_ranges: bool,
+    /// Drains that may empty other endpoints than before.
+    redrain: BTreeSet<ObjectKey>,
+    /// Objects whose status may change, in the order in which their changes are published.
+    pub(super) restate: BTreeSet<ObjectKey>,
+    /// What may be behind some routes now.
+    touched: Touched,
+}
+
+/// What has moved on a socket group.
+struct Moved {
+    /// Who had settled its use before.
+    before: Option<Holder>,
+    /// Host names that were claimed or given up.
+    names: BTreeSet<HostKey>,
+}
+
+impl State {
+    /// Brings index and status in step with the objects in `batch` and with `events`.
+    pub(super) fn settle(&mut self, batch: &mut Batch, events: &Events) {
+        let mut work = Work::default();
+        let drained = self.index.drained.clone();
+        let changed = batch.touched();
+        for (key, before) in &changed {
+            let (key, before) = (key, before.as_ref());
+            let now = self.objects.get(key).cloned();
+            self.relink(key, before, now.as_ref(), &mut work);
+            self.update_names(|names, cx| names.forget_names(cx, before));
+        }
+        if events.finalized {
+            self.reconsider_all(&mut work);
+        }
+        readdress(events, &mut work);
+        let (lost, freed) = self.reclaim(&mut work, Some(events));
+        for key in lost {
+            self.reset_status(batch, &key);
+        }
+        self.forget_binds(&freed);
+        self.certify(&mut work);
+        self.reattach(&mut work);
+        self.heed(batch, events, &mut work);
+        self.judge_sets(&mut work);
+        for drain in self.drains_due() {
+            work.redrain.insert(drain.clone());
+            work.restate.insert(drain);
+        }
+        self.note_departed(batch, &work.redrain);
+        let now = self.time;
+        self.redrain(std::mem::take(&mut work.redrain), |drain| phase(drain, now));
+        for (key, before) in &changed {
+            work.touched.by_change(self, before.as_ref(), self.objects.get(key));
+        }
+        for name in &events.names {
+            work.touched.by_name(self, name);
+        }
+        for address in drained.differing(&self.index.drained) {
+            work.touched.routes.extend(self.routes_of_endpoint(*address));
+        }
+        self.measure_routes(&work.touched.routes, &mut work.restate);
+        // Whether there is an endpoint is said on the route.
+        work.restate.extend(work.touched.routes.iter().cloned());
+        self.restate_addresses(events, &freed, &mut work);
+        // Gateways and ListenerSets come before routes, whose health depends on the status of their listeners.
+        while let Some(key) = work.restate.pop_first() {
+            let refusals = self.listener_refusals(&key);
+            self.restate(batch, &key);
+            if refusals != self.listener_refusals(&key) {
+                work.restate.extend(self.index.routes_of_parent.iter_of(&key).cloned());
+            }
+        }
+        for watched in &events.health {
+            work.touched.routes.extend(self.routes_of_watched(watched).cloned());
+        }
+        work.touched.routes.extend(events.damped.iter().cloned());
+        self.settle_pools(&work.touched.routes);
+    }
+
+    /// A new cluster level may change what any object means.
+    fn reconsider_all(&self, work: &mut Work) {
+        for (key, object) in &self.objects {
+            work.restate.insert(key.clone());
+            if object.as_route().is_some() {
+                work.touched.routes.insert(key.clone());
+            }
+        }
+        work.reclaim.extend(self.index.ours.iter().cloned());
+    }
+
+    /// The listeners of a Gateway or ListenerSet that serve nobody, each with why.
+    fn listener_refusals(&self, key: &ObjectKey) -> Vec<(String, String)> {
+        let statuses = Owner::of(self, key).filter(|_| self.enforces_settings());
+        let statuses = statuses.map_or(&[][..], |owner| owner.statuses).iter();
+        let refusals = statuses.filter_map(|status| Some((status.name.clone(), refusal_of(status)?.to_owned())));
+        refusals.collect()
+    }
+
+    /// The index of the objects, from scratch.
+    pub(super) fn rebuild_index(&mut self) {
+        self.index = guideway_status::index::Index::default();
+        for (name, addresses) in &self.names.resolved {
+            for ip in addresses.iter() {
+                self.index.names_of_ip.insert(*ip, name.clone());
+            }
+        }
+        self.index_allocations();
+        self.index_held_back();
+        let mut work = Work::default();
+        for (key, object) in self.objects.clone() {
+            self.relink(&key, None, Some(&object), &mut work);
+        }
+        self.reclaim(&mut work, None);
+        self.certify(&mut work);
+        let routes = work.reattach.clone();
+        self.measure_routes(&routes, &mut work.restate);
+        self.reattach(&mut work);
+        self.judge_sets(&mut work);
+        // The time may be past a deadline that no command has settled yet.
+        self.redrain(work.redrain, |drain| drain.status.phase);
+    }
+
+    /// Computes again what each Gateway and ListenerSet in `work` claims, and notes who is touched by it. Returns those
+    /// that have ceased to be ours, and the socket groups that no one claims any more.
+    ///
+    /// Without `events` the index is being rebuilt, and who is held back stays as it was stored.
+    fn reclaim(&mut self, work: &mut Work, events: Option<&Events>) -> (Vec<ObjectKey>, BTreeSet<SocketKey>) {
+        let mut lost = Vec::new();
+        let mut moved: BTreeMap<SocketKey, Moved> = BTreeMap::new();
+        self.merge(work);
+        let mut round: Vec<ObjectKey> = std::mem::take(&mut work.reclaim).into_iter().collect();
+        // A listener that waits inside a port range does not know the range's first port, so all of them look again.
+        let has_ranges = events.is_some() && self.index.port_ranges.is_used();
+        let are_nodes_changed = events.is_some_and(|events| events.members || !events.locality.is_empty());
+        if are_nodes_changed || (has_ranges && work.port_ranges) {
+            round.extend(self.waiting_for(None));
+        }
+        // Those who wait get what was given up, once all who give something up have.
+        while !round.is_empty() {
+            let mut ports = BTreeSet::new();
+            for key in round {
+                let was_ours = self.index.ours.contains(&key);
+                ports.extend(self.claim(&key, events.is_some(), &mut moved));
+                if was_ours && !self.index.ours.contains(&key) {
+                    lost.push(key.clone());
+                }
+                work.reattach.extend(self.index.routes_of_parent.iter_of(&key).cloned());
+                self.restate_policies(&key, work);
+                work.recertify.insert(key.clone());
+                work.restate.insert(key);
+            }
+            round = self.waiting_for((!has_ranges || ports.is_empty()).then_some(&ports));
+        }
+        work.port_ranges |= are_nodes_changed || !moved.is_empty();
+        for (socket, moved) in &moved {
+            self.restate_claimants(socket, moved, work);
+        }
+        let freed = moved.into_keys();
+        let freed = freed.filter(|socket| self.index.claims.first(socket).is_none());
+        (lost, freed.collect())
+    }
+
+    /// Computes again what one Gateway or ListenerSet claims. Returns the ports on which that has changed.
+    fn claim(&mut self, key: &ObjectKey, may_hold_back: bool, moved: &mut BTreeMap<SocketKey, Moved>) -> Vec<u16> {
+        let wanted = Owner::of(self, key).map(|owner| claims(self, &owner));
+        if wanted.is_some() {
+            self.index.ours.insert(key.clone());
+        } else {
+            self.index.ours.remove(key);
+        }
+        let mut claims = wanted.unwrap_or_default();
+        if may_hold_back {
+            self.hold_back(key, &claims);
+        }
+        claims.retain(|(socket, claim)| !self.is_held_back(socket, claim));
+        let mut ports = Vec::new();
+        for (socket, claim) in self.index.claims_of(key).symmetric_difference(&claims) {
+            let moved = moved.entry(*socket).or_insert_with(|| Moved {
+                before: self.index.holder(socket),
+                names: BTreeSet::new(),
+            });
+            if let Takes::Name(name) = &claim.takes {
+                moved.names.insert(name.clone());
+            }
+            ports.push(socket.port);
+        }
+        self.index.set_claims(key, claims);
+        ports
+    }
+
+    fn restate_claimants(&self, socket: &SocketKey, moved: &Moved, work: &mut Work) {
+        if self.index.holder(socket) != moved.before {
+            let claims = self.index.claims.of(socket);
+            work.restate.extend(claims.map(|claim| claim.rank.owner.clone()));
+            return;
+        }
+        for name in &moved.names {
+            let concerned = self.index.concerned(socket, name).into_iter();
+            work.restate.extend(concerned.map(|claim| claim.rank.owner.clone()));
+        }
+    }
+
+    /// Attaches each route in `work` again, and notes whose count of routes or whose carrier has changed.
+    fn reattach(&mut self, work: &mut Work) {
+        let mut carriers = BTreeMap::new();
+        for key in std::mem::take(&mut work.reattach) {
+            let object = self.objects.get(&key).cloned();
+            let route = object.as_ref().and_then(|object| object.as_route());
+            let points = route.map(|route| attach_points(self, &route)).unwrap_or_default();
+            let before = self.index.attachments_of(&key);
+            for pair in before.symmetric_difference(&points) {
+                let carrier = || self.index.carried.first(pair).cloned();
+                carriers.entry(pair.clone()).or_insert_with(carrier);
+            }
+            let seniority = object.as_ref().map(Seniority::of_object);
+            self.index.set_attachments(&key, seniority, points);
+            if key.kind == Kind::TlsRoute {
+                // Whether TLS ends at a listener of it may have changed.
+                work.touched.routes.insert(key.clone());
+            }
+            if let Some(route) = route.filter(|_| key.kind == Kind::TlsRoute || self.enforces_settings()) {
+                self.restate_backend_policies(&route, work);
+            }
+            work.restate.insert(key);
+        }
+        for (pair, carrier) in carriers {
+            if self.index.carried.first(&pair) != carrier.as_ref() {
+                let routes = self.index.carried.of(&pair).map(|route| route.key.clone());
+                work.restate.extend(routes);
+            }
+            work.restate.insert(pair.0.owner);
+        }
+        // Last, because the limit of a range depends on the listener's route.
+        if work.port_ranges {
+            for owner in self.judge_port_ranges() {
+                self.restate_policies(&owner, work);
+            }
+        }
+    }
+
+    /// Decides again which ListenerSets in `work` are accepted, and notes the Gateways whose count changes.
+    fn judge_sets(&mut self, work: &mut Work) {
+        let sets: Vec<ObjectKey> = work
+            .restate
+            .iter()
+            .filter(|key| key.kind == Kind::ListenerSet)
+            .cloned()
+            .collect();
+        for key in sets {
+            let owner = Owner::of(self, &key);
+            let accepted = owner.filter(|owner| listener_set::is_accepted(self, owner));
+            let gateway = accepted.map(|owner| Name::of(&owner.gateway.metadata));
+            let changed = self.index.set_accepted(&Name::of_key(&key), gateway);
+            work.restate
+                .extend(changed.iter().map(|gateway| gateway.key(Kind::Gateway)));
+        }
+    }
+
+    /// Notes who depends on what is not an object.
+    fn heed(&mut self, batch: &mut Batch, events: &Events, work: &mut Work) {
+        let relocated = self.sockets_with_changed_locality(events);
+        for socket in events.sockets.union(&relocated) {
+            let is_failing = events.failing.contains(socket) || relocated.contains(socket);
+            for claim in self.index.claims.of(socket) {
+                work.restate.insert(claim.rank.owner.clone());
+                if is_failing {
+                    work.restate.extend(self.attached_to(&claim.point()));
+                }
+            }
+        }
+        for subject in &events.subjects {
+            self.heed_subject(subject, work);
+        }
+        if events.members {
+            work.restate.extend(self.index.ours.iter().cloned());
+            let drains = self.index.drains_of_node.iter();
+            work.restate.extend(drains.map(|(_, drain)| drain.key.clone()));
+        }
+        for ip in &events.addresses {
+            let drains = self.index.drains_of_ip.of(ip);
+            work.restate.extend(drains.map(|drain| drain.key.clone()));
+        }
+        for name in &events.names {
+            let backends: Vec<Name> = self.index.backends_of_hostname.of(name).cloned().collect();
+            for backend in backends {
+                self.redrain_backend(&backend, work);
+                let key = backend.key(Kind::Backend);
+                // What a name stands for is part of the Backend: its version rises even if its status reads the same.
+                self.force(batch, &key);
+                work.restate.insert(key);
+            }
+        }
+    }
+
+    /// Derives the status of one object and stores it if it differs. Objects whose status is not ours are left alone.
+    fn restate(&mut self, batch: &mut Batch, key: &ObjectKey) {
+        if let Some(stated) = self.objects.get(key).and_then(|object| self.stated(object)) {
+            if key.kind == Kind::Drain {
+                // Whether its deadline is waited for is in its status.
+                self.index.relink(self.objects.get(key), Some(&stated));
+            }
+            self.note_move(&stated);
+            self.put(batch, stated);
+        }
+    }
+}

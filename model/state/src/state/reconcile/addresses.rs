@@ -1,0 +1,58 @@
+//! Whose status depends on floating addresses.
+
+use std::collections::BTreeSet;
+
+use guideway_plan::node::{BindAddress, SocketKey};
+use guideway_resources::generated;
+use guideway_resources::kind::Kind;
+use guideway_resources::object::{Object, ObjectKey};
+
+use super::{Events, Work};
+use crate::state::addresses::address_key;
+use crate::state::{Happening, State};
+
+/// Gateways with other addresses claim other sockets.
+pub(super) fn readdress(events: &Events, work: &mut Work) {
+    for user in &events.readdressed {
+        if user.kind == Kind::Gateway {
+            work.reclaim.insert(user.clone());
+        }
+        work.restate.insert(user.clone());
+    }
+}
+
+impl State {
+    /// Adds the FloatingAddresses whose status may change, and what depends on them and on generated Gateways.
+    pub(super) fn restate_addresses(&self, events: &Events, freed: &BTreeSet<SocketKey>, work: &mut Work) {
+        let all = &self.index.allocations.all;
+        let mut addresses = events.floating.clone();
+        if events.members {
+            addresses.extend(all.iter());
+        }
+        // Failed binds decide the order of successors.
+        for socket in events.failing.union(freed) {
+            if let BindAddress::Exactly(address) = socket.address
+                && all.contains(&address)
+            {
+                addresses.insert(address);
+            }
+        }
+        if !addresses.is_empty() || !events.readdressed.is_empty() {
+            work.restate
+                .extend(self.index.drains_of_node.iter().map(|(_, drain)| drain.key.clone()));
+        }
+        work.restate.extend(addresses.into_iter().map(address_key));
+        let gateways = work.restate.iter().filter(|key| key.kind == Kind::Gateway);
+        let services = gateways.filter_map(|key| generated::generator(self.get(key)?.meta()));
+        work.restate.extend(services.collect::<Vec<ObjectKey>>());
+    }
+
+    /// Records an event if `stated` is a FloatingAddress with another owner than the stored one.
+    pub(super) fn note_move(&mut self, stated: &Object) {
+        if let (Object::FloatingAddress(new), Some(Object::FloatingAddress(old))) = (stated, self.get(&stated.key()))
+            && new.status.last_move != old.status.last_move
+        {
+            self.note(Happening::AddressMoved(new.clone()));
+        }
+    }
+}

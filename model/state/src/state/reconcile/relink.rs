@@ -1,0 +1,198 @@
+//! Who depends on an object that has changed.
+
+use std::net::IpAddr;
+
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::AnyRoute;
+use guideway_status::index::{backend_key, target_key};
+use guideway_status::view::StateView;
+
+use super::Work;
+use crate::state::State;
+
+impl State {
+    /// Moves the edges of one object, and notes who depends on it.
+    #[expect(clippy::too_many_lines, reason = "one arm per kind")]
+    pub(super) fn relink(&mut self, key: &ObjectKey, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
+        self.index.relink(before, now);
+        work.port_ranges |= self.index.port_ranges.relink(key, now);
+        self.measure(key, now, &mut work.restate);
+        work.restate.insert(key.clone());
+        let generation = |object: &Object| (object.meta().uid.clone(), object.meta().generation);
+        let same_spec = before.map(generation) == now.map(generation);
+        self.restate_drains(before, now, work);
+        match key.kind {
+            Kind::Namespace => {
+                let labels = |object: &Object| object.meta().labels.clone();
+                if before.map(labels) != now.map(labels) {
+                    self.regroup(&key.name, work);
+                }
+            }
+            Kind::EndpointSlice => {
+                for object in before.into_iter().chain(now) {
+                    if let Object::EndpointSlice(slice) = object
+                        && let Some(service) = slice.service_name()
+                    {
+                        work.restate
+                            .insert(Name::new(&key.namespace, service).key(Kind::Service));
+                    }
+                }
+            }
+            Kind::Endpoints => {
+                work.restate.insert(Name::of_key(key).key(Kind::Service));
+            }
+            // Also for what was reported: whether sessions are closed depends on how far it is.
+            Kind::Drain => {
+                work.redrain.insert(key.clone());
+            }
+            _ if same_spec => {}
+            Kind::Service | Kind::Backend => {
+                if key.kind == Kind::Backend {
+                    self.redrain_backend(&Name::of_key(key), work);
+                }
+                work.restate.extend(self.index.routes_of_backend.of(key).cloned());
+                self.restate_policies(key, work);
+            }
+            Kind::Secret | Kind::ConfigMap => {
+                let users = self.index.users_of_certificate.of(key);
+                self.depend_on_certificate(users, work);
+            }
+            Kind::GatewayClass => {
+                let gateways = self.index.gateways_of_class.of(&key.name);
+                work.reclaim.extend(gateways.map(|gateway| gateway.key(Kind::Gateway)));
+            }
+            Kind::Gateway | Kind::ListenerSet => {
+                self.restate_sets(key, work);
+                work.reclaim.insert(key.clone());
+            }
+            Kind::TcpRoute | Kind::UdpRoute | Kind::TlsRoute => {
+                work.reattach.insert(key.clone());
+                self.restate_policies(key, work);
+                for route in before.into_iter().chain(now).filter_map(Object::as_route) {
+                    self.restate_backend_policies(&route, work);
+                }
+            }
+            Kind::ReferenceGrant => {
+                let strangers = self.index.strangers_of_namespace.of(&key.namespace);
+                self.depend_on_certificate(strangers, work);
+            }
+            Kind::BackendTlsPolicy | Kind::ClientTrafficPolicy | Kind::BackendTrafficPolicy => {
+                for policy in before.into_iter().chain(now).filter_map(Object::as_policy) {
+                    let targets = policy.targets.iter();
+                    for target in targets.filter_map(|target| target_key(target, &key.namespace)) {
+                        self.restate_policies(&target, work);
+                        self.restate_target(key.kind, target, work);
+                    }
+                }
+            }
+            // Allocation has already dealt with them.
+            Kind::IpAddressPool | Kind::FloatingAddress => {}
+            // They say who may do what, and nothing of traffic.
+            Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
+            // Its objects are written by commands of their own.
+            Kind::KubernetesSource => {}
+            // They apply when objects are written.
+            Kind::ResourceQuota | Kind::ExposurePolicy => {}
+        }
+    }
+
+    /// Drains of a Backend that may have other endpoints, or that has come or gone.
+    pub(super) fn redrain_backend(&self, backend: &Name, work: &mut Work) {
+        for drain in self.index.drains_of_backend.of(backend) {
+            work.redrain.insert(drain.key.clone());
+            work.restate.insert(drain.key.clone());
+        }
+    }
+
+    /// Drains of an endpoint that something has or had: they say whether it is there.
+    fn restate_drains(&self, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
+        if self.index.drains_of_ip.iter().next().is_none() {
+            return;
+        }
+        for object in before.into_iter().chain(now) {
+            let addresses: Vec<IpAddr> = match object {
+                Object::EndpointSlice(slice) => {
+                    let endpoints = slice.endpoints.iter();
+                    endpoints.filter_map(|endpoint| slice.address(endpoint)).collect()
+                }
+                Object::Endpoints(endpoints) => endpoints.addresses().collect(),
+                Object::Backend(backend) => {
+                    let endpoints = self.endpoints_of_backend(backend).into_iter();
+                    endpoints.map(|(address, _)| address.ip()).collect()
+                }
+                _ => return,
+            };
+            for ip in &addresses {
+                let drains = self.index.drains_of_ip.of(ip);
+                work.restate.extend(drains.map(|drain| drain.key.clone()));
+            }
+        }
+    }
+
+    /// A namespace has other labels: whom selectors let in may change.
+    fn regroup(&self, namespace: &str, work: &mut Work) {
+        let keys = |kind| self.list(kind, Some(namespace), None).map(Object::key);
+        for kind in [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute] {
+            work.reattach.extend(keys(kind));
+        }
+        work.reclaim.extend(keys(Kind::ListenerSet));
+    }
+
+    /// Policies that are for `target`.
+    pub(super) fn restate_policies(&self, target: &ObjectKey, work: &mut Work) {
+        let policies = self.index.policies_of_target.iter_of(target);
+        work.restate.extend(policies.map(|policy| policy.key.clone()));
+    }
+
+    /// Policies that are for the backends of a route: they name the Gateways that use them.
+    pub(super) fn restate_backend_policies(&self, route: &AnyRoute<'_>, work: &mut Work) {
+        for backend in route.spec.backend_refs() {
+            if let Some(backend) = backend_key(backend, &route.metadata.namespace) {
+                self.restate_policies(&backend, work);
+            }
+        }
+    }
+
+    /// Objects whose certificates may be others than before, or permitted no longer.
+    fn depend_on_certificate<'a>(&self, users: impl Iterator<Item = &'a ObjectKey>, work: &mut Work) {
+        for user in users {
+            if matches!(user.kind, Kind::Gateway | Kind::ListenerSet) {
+                work.recertify.insert(user.clone());
+            }
+            if let Some(policy) = self.get(user).and_then(Object::as_policy) {
+                for target in policy
+                    .targets
+                    .iter()
+                    .filter_map(|target| target_key(target, &user.namespace))
+                {
+                    self.restate_target(user.kind, target, work);
+                }
+            }
+            self.restate_sets(user, work);
+            work.restate.insert(user.clone());
+        }
+    }
+
+    /// What fails closed when a policy of `kind` for `target` cannot be enforced.
+    fn restate_target(&self, kind: Kind, target: ObjectKey, work: &mut Work) {
+        match kind {
+            _ if !self.enforces_settings() => {}
+            Kind::ClientTrafficPolicy => {
+                self.restate_sets(&target, work);
+                work.restate.insert(target);
+            }
+            Kind::BackendTlsPolicy => work.restate.extend(self.index.routes_of_backend.of(&target).cloned()),
+            _ => {}
+        }
+    }
+
+    /// The ListenerSets of a Gateway, to whose listeners its `spec.tls` and its policies apply.
+    pub(super) fn restate_sets(&self, gateway: &ObjectKey, work: &mut Work) {
+        if self.enforces_settings() && gateway.kind == Kind::Gateway {
+            let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(gateway));
+            work.restate.extend(sets.map(|set| set.key(Kind::ListenerSet)));
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! The transition function from outside, and its properties.
+
+mod addresses;
+mod drains;
+mod findings;
+mod health;
+mod holds;
+mod invariants;
+mod levels;
+mod members;
+mod merged;
+mod mirror;
+mod names;
+mod objects;
+mod oracle;
+mod phases;
+mod port_ranges;
+mod ramp;
+mod sealing;
+mod snapshots;
+mod status;
+mod tenancy;
+mod together;
+pub(crate) mod universe;

@@ -1,0 +1,468 @@
+//! Health by agreement: who may change a verdict, what a verdict changes, and how often.
+
+use guideway_maglev::Target;
+use guideway_plan::health::Opinion;
+use guideway_plan::node::{Incarnation, NodeId};
+use guideway_plan::plan::{Entry, Standing};
+use guideway_resources::kind::Kind;
+use guideway_resources::probe::Watched;
+use serde_json::{Value, json};
+
+use crate::command::Command;
+use crate::fixture::{World, backend, gateway, key, route, tcp};
+use crate::outcome::{Outcome, Refusal};
+use crate::plan::tests::compile_small;
+use crate::state::{Happening, State};
+
+/// `r` leads to `count` endpoints that are checked; nodes 1, 2 and 3 are live.
+fn world(count: u8, check: Value) -> World {
+    let mut world = World::new();
+    world.add_node("b");
+    world.add_node("c");
+    world.create(gateway("g", json!([tcp("pg", 5432)])));
+    world.create(checked(count, check));
+    let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
+    world.create(route("r", "g", refs));
+    world
+}
+
+fn checked(count: u8, check: Value) -> Value {
+    let endpoints = (1..=count).map(|last| json!({"ip": format!("10.0.0.{last}"), "port": 80}));
+    let mut json = backend("b", endpoints.collect());
+    json["spec"]["healthCheck"] = check;
+    json
+}
+
+fn endpoint(world: &World, last: u8) -> Watched {
+    let mut watched = world.state.watched();
+    let wanted = |watched: &&Watched| watched.endpoint == ([10, 0, 0, last], 80).into();
+    watched.find(wanted).expect("it is checked").clone()
+}
+
+/// A node says what it finds of an endpoint, a tenth of a second after the last command.
+fn vote(world: &mut World, node: u64, last: u8, up: bool) -> Outcome {
+    let reason = if up { "" } else { "connection refused" }.to_owned();
+    let changes = vec![(endpoint(world, last), Some(Opinion { up, reason }))];
+    let command = Command::ReportHealth {
+        node: NodeId(node),
+        incarnation: Incarnation(1),
+        changes,
+    };
+    world.apply_in_same_second(command)
+}
+
+fn all_vote(world: &mut World, last: u8, up: bool) {
+    for node in 1..=3 {
+        assert_eq!(vote(world, node, last, up), Outcome::Done);
+    }
+}
+
+/// Endpoints that take new sessions, by the last part of their address.
+fn ready(world: &World) -> Vec<u8> {
+    standing(world, Standing::Ready)
+}
+
+fn standing(world: &World, wanted: Standing) -> Vec<u8> {
+    let plan = compile_small(&world.state, None);
+    let pool = plan.listeners[0].service.routes()[0].pool.clone();
+    let mut found: Vec<u8> = pool
+        .entries
+        .iter()
+        .filter_map(|entry| match entry {
+            Entry::Endpoint { address, standing, .. } if *standing == wanted => match address.ip() {
+                std::net::IpAddr::V4(ip) => Some(ip.octets()[3]),
+                std::net::IpAddr::V6(_) => None,
+            },
+            _ => None,
+        })
+        .collect();
+    found.sort_unstable();
+    found
+}
+
+#[test]
+fn a_majority_of_live_nodes_changes_the_tables_and_nothing_less_does() {
+    let mut world = world(3, json!({"active": {}}));
+    let before = world.state.active_generation();
+    assert_eq!(vote(&mut world, 1, 2, false), Outcome::Done);
+    assert_eq!(
+        (ready(&world), world.state.active_generation()),
+        (vec![1, 2, 3], before)
+    );
+    // The same node again is no other one.
+    assert_eq!(vote(&mut world, 1, 2, false), Outcome::Done);
+    assert_eq!(ready(&world), [1, 2, 3]);
+    assert_eq!(vote(&mut world, 3, 2, false), Outcome::Done);
+    assert_eq!(
+        (ready(&world), world.state.active_generation()),
+        (vec![1, 3], before + 1)
+    );
+    assert_eq!(standing(&world, Standing::Down), [2]);
+    let down = endpoint(&world, 2);
+    let verdict = world.state.verdict(&down).expect("a verdict");
+    assert_eq!((verdict.down, verdict.reason.as_str()), (true, "connection refused"));
+    // Up again: one vote is not enough either.
+    assert_eq!(vote(&mut world, 1, 2, true), Outcome::Done);
+    assert_eq!(ready(&world), [1, 3]);
+    assert_eq!(vote(&mut world, 2, 2, true), Outcome::Done);
+    assert_eq!(
+        (ready(&world), world.state.active_generation()),
+        (vec![1, 2, 3], before + 2)
+    );
+    let happened: Vec<bool> = world
+        .state
+        .events()
+        .filter_map(|event| {
+            let Happening::Health { down, .. } = &event.what else {
+                return None;
+            };
+            Some(*down)
+        })
+        .collect();
+    assert_eq!(happened, [true, false]);
+}
+
+#[test]
+fn a_loss_of_nodes_flips_nothing_until_it_is_settled() {
+    let mut world = world(2, json!({"active": {}}));
+    assert_eq!(vote(&mut world, 1, 2, false), Outcome::Done);
+    world.node_down(2, 1);
+    world.node_down(3, 1);
+    // One of one live node says down, but the loss alone does not count.
+    assert_eq!(ready(&world), [1, 2]);
+    let next = world.state.next_expiry().expect("the recount");
+    assert_eq!(next.0 - world.state.time().0, 5000);
+    world.wait(4);
+    world.expire();
+    assert_eq!(ready(&world), [1]);
+    // Votes of a start that is over are gone.
+    world.node_up(2, 1, "b");
+    world.node_up(1, 2, "a");
+    let down = endpoint(&world, 2);
+    assert!(world.state.verdict(&down).expect("a verdict").votes.is_empty());
+    assert_eq!(ready(&world), [1], "without votes the verdict stands");
+    assert_eq!(
+        vote(&mut world, 1, 2, true),
+        Outcome::Refused(Refusal::StaleIncarnation(NodeId(1)))
+    );
+}
+
+#[test]
+fn with_none_up_all_are_used_unless_the_policy_says_otherwise() {
+    let mut world = world(2, json!({"active": {}}));
+    all_vote(&mut world, 1, false);
+    assert_eq!(ready(&world), [2]);
+    all_vote(&mut world, 2, false);
+    assert_eq!(ready(&world), [1, 2]);
+    world.replace(checked(2, json!({"active": {}, "panicThreshold": 0})));
+    assert_eq!(ready(&world), [0; 0]);
+    world.replace(checked(2, json!({"active": {}, "panicThreshold": 60})));
+    all_vote(&mut world, 1, true);
+    assert_eq!(ready(&world), [1, 2], "half of them is less than 60 %");
+    world.replace(checked(2, json!({"active": {}, "panicThreshold": 50})));
+    assert_eq!(ready(&world), [1]);
+}
+
+#[test]
+fn an_endpoint_that_relapses_waits_longer_each_time() {
+    let mut world = world(2, json!({"active": {}}));
+    let mut waits = Vec::new();
+    for _ in 0..9 {
+        world.wait(1);
+        all_vote(&mut world, 2, false);
+        let down = endpoint(&world, 2);
+        let since = world.state.verdict(&down).expect("a verdict").since;
+        all_vote(&mut world, 2, true);
+        let rises = world.state.verdict(&down).expect("a verdict").rises;
+        waits.push(rises.map_or(0, |rises| (rises.0 - since.0) / 1000));
+        let Some(rises) = rises else { continue };
+        assert!(world.state.is_down(&down));
+        world.wait((rises.0 - world.state.time().0) / 1000);
+        world.expire();
+        assert!(!world.state.is_down(&down));
+    }
+    assert_eq!(waits, [0, 1, 2, 4, 8, 16, 32, 60, 60]);
+    // After a quiet minute it is forgiven.
+    world.wait(61);
+    all_vote(&mut world, 2, false);
+    all_vote(&mut world, 2, true);
+    assert!(!world.state.is_down(&endpoint(&world, 2)));
+}
+
+#[test]
+fn too_many_changes_in_a_minute_mask_what_is_down_and_let_what_is_up_wait() {
+    let mut world = world(20, json!({"active": {}}));
+    let before = world.state.active_generation();
+    let turns = u8::try_from(State::HEALTH_TURNS).expect("few");
+    for last in 1..=turns {
+        all_vote(&mut world, last, false);
+    }
+    let generations = u64::from(turns);
+    assert_eq!(world.state.active_generation(), before + generations);
+    // One more: no new session, and no new tables.
+    all_vote(&mut world, 10, false);
+    assert_eq!(world.state.active_generation(), before + generations);
+    assert!(!ready(&world).contains(&10));
+    assert!(standing(&world, Standing::Down).contains(&10));
+    // One comes back, and waits.
+    all_vote(&mut world, 1, true);
+    assert!(!ready(&world).contains(&1));
+    // Masked and up again: it takes sessions at once, since the tables have it.
+    all_vote(&mut world, 10, true);
+    assert!(ready(&world).contains(&10));
+    // A change of the objects brings everything in, and does not count.
+    let mut other = world.clone();
+    other.replace(checked(19, json!({"active": {}})));
+    assert!(ready(&other).contains(&1));
+    // When the first change is a minute ago there is room again.
+    let next = world.state.next_expiry().expect("there is something to do");
+    assert!(next.0 <= world.state.time().0 + 60_000);
+    world.wait(60);
+    world.expire();
+    assert!(ready(&world).contains(&1));
+    assert_eq!(world.state.active_generation(), before + generations + 1);
+}
+
+#[test]
+fn what_is_up_does_not_wait_while_nothing_else_takes_sessions() {
+    let mut world = world(8, json!({"active": {}}));
+    for last in 1..=8 {
+        all_vote(&mut world, last, false);
+    }
+    assert_eq!(
+        ready(&world),
+        [1, 2, 3, 4, 5, 6, 7, 8],
+        "all are down, and all are used"
+    );
+    // One is back, gone, and another is back, after more changes than a minute has.
+    all_vote(&mut world, 1, true);
+    assert_eq!(ready(&world), [1]);
+    all_vote(&mut world, 1, false);
+    all_vote(&mut world, 7, true);
+    assert_eq!(ready(&world), [7]);
+}
+
+#[test]
+fn a_primary_may_change_more_often_than_tables_do_for_health() {
+    let mut world = world(2, json!({"active": {}, "panicThreshold": 0}));
+    let route = key(Kind::TcpRoute, "default", "r");
+    all_vote(&mut world, 2, false);
+    for (old, new) in [(1, 2), (2, 1), (1, 2), (2, 1), (1, 2)] {
+        all_vote(&mut world, old, false);
+        assert_eq!(ready(&world), [0; 0]);
+        all_vote(&mut world, new, true);
+        let rises = world
+            .state
+            .verdict(&endpoint(&world, new))
+            .and_then(|verdict| verdict.rises);
+        if let Some(rises) = rises {
+            world.wait((rises.0 - world.state.time().0) / 1000);
+            world.expire();
+        }
+        assert_eq!(ready(&world), [new]);
+    }
+    let health = &world.state.pool(&route).expect("a pool").health;
+    let first = health.turns.first().expect("there were some");
+    assert!(world.state.time().0 - first.0 < 60_000, "all of them count");
+    assert_eq!(health.turns.len(), State::HEALTH_TURNS, "no more than count are kept");
+}
+
+/// As many changes as a minute has, of an endpoint that nobody needs.
+fn use_up_turns(world: &mut World, last: u8) {
+    let route = key(Kind::TcpRoute, "default", "r");
+    let turns = |world: &World| world.state.pool(&route).expect("a pool").health.turns.len();
+    let mut up = true;
+    while turns(world) < State::HEALTH_TURNS {
+        up = !up;
+        all_vote(world, last, up);
+        if let Some(rises) = world
+            .state
+            .verdict(&endpoint(world, last))
+            .and_then(|verdict| verdict.rises)
+        {
+            world.wait((rises.0 - world.state.time().0) / 1000);
+            world.expire();
+        }
+    }
+}
+
+#[test]
+fn no_backend_ref_waits_for_the_turns_that_another_has_used() {
+    // `b` has one endpoint at a time, and `canary` is always up.
+    let mut world = world(4, json!({"active": {}, "panicThreshold": 0}));
+    let mut canary = backend("canary", json!([{"ip": "10.0.0.9", "port": 80}]));
+    canary["spec"]["healthCheck"] = json!({"active": {}});
+    world.create(canary);
+    let to =
+        |name: &str, weight: u32| json!({"group": "guideway.dev", "kind": "Backend", "name": name, "weight": weight});
+    world.replace(route("r", "g", json!([to("b", 90), to("canary", 10)])));
+    for last in [2, 4] {
+        all_vote(&mut world, last, false);
+    }
+    use_up_turns(&mut world, 3);
+    assert_eq!(ready(&world)[0], 1);
+    all_vote(&mut world, 3, false);
+    all_vote(&mut world, 1, false);
+    assert_eq!(ready(&world), [9]);
+    let plan = compile_small(&world.state, None);
+    let table = &plan.listeners[0].service.routes()[0].pool.table;
+    let shares = table.targets().iter().zip(table.shares());
+    let refused = shares.filter(|(target, _)| matches!(target, Target::Reject(_)));
+    let refused: usize = refused.map(|(_, rows)| rows).sum();
+    assert!(
+        refused * 2 > table.rows().len(),
+        "what is for `b` does not go to `canary`"
+    );
+    all_vote(&mut world, 2, true);
+    if let Some(rises) = world
+        .state
+        .verdict(&endpoint(&world, 2))
+        .and_then(|verdict| verdict.rises)
+    {
+        world.wait((rises.0 - world.state.time().0) / 1000);
+        world.expire();
+    }
+    assert_eq!(ready(&world), [2, 9]);
+}
+
+#[test]
+fn what_is_drained_no_more_is_back_at_once() {
+    let mut world = world(3, json!({"active": {}}));
+    let target = json!({"endpoint": {"ip": "10.0.0.1", "port": 80}});
+    world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": target}}));
+    all_vote(&mut world, 1, false);
+    use_up_turns(&mut world, 3);
+    all_vote(&mut world, 1, true);
+    assert!(!ready(&world).contains(&1));
+    world.delete(Kind::Drain, "", "d");
+    assert!(ready(&world).contains(&1), "this is no change for health");
+}
+
+#[test]
+fn a_report_says_only_what_differs_from_the_votes() {
+    let mut world = world(3, json!({"active": {}}));
+    let report = |world: &World, node: u64, down: &[u8]| {
+        let found = |last: &u8| {
+            let (up, reason) = (false, String::new());
+            (endpoint(world, *last), Opinion { up, reason })
+        };
+        let down = down.iter().map(found).collect();
+        world.state.health_report(NodeId(node), Incarnation(1), &down, |_| true)
+    };
+    assert!(report(&world, 1, &[]).is_empty(), "all is well, and nothing is written");
+    for node in 1..=3 {
+        let changes = report(&world, node, &[2]);
+        assert_eq!(changes.len(), 1);
+        let command = Command::ReportHealth {
+            node: NodeId(node),
+            incarnation: Incarnation(1),
+            changes,
+        };
+        assert_eq!(world.apply(command), Outcome::Done);
+        assert!(report(&world, node, &[2]).is_empty());
+    }
+    let changes = report(&world, 1, &[]);
+    assert!(
+        matches!(changes.as_slice(), [(_, Some(Opinion { up: true, .. }))]),
+        "{changes:?}"
+    );
+    // A node that finds up what all agree is up takes its objection back.
+    vote(&mut world, 1, 3, false);
+    let changes = report(&world, 1, &[2]);
+    assert!(matches!(changes.as_slice(), [(_, None)]), "{changes:?}");
+}
+
+#[test]
+fn sessions_are_closed_only_where_a_policy_says_so_and_there_is_another_endpoint() {
+    let mut world = world(2, json!({"active": {}}));
+    all_vote(&mut world, 1, false);
+    assert_eq!(world.state.closing_endpoints().len(), 0);
+    world.replace(checked(2, json!({"active": {}, "sessionsOnDown": "Close"})));
+    let closing = world.state.closing_endpoints();
+    let expected = ("default/r".to_owned(), ([10, 0, 0, 1], 80).into());
+    assert_eq!(closing.into_iter().collect::<Vec<_>>(), [expected]);
+    all_vote(&mut world, 2, false);
+    assert_eq!(world.state.closing_endpoints().len(), 0, "all are used");
+}
+
+#[test]
+fn an_endpoint_that_dies_while_it_is_drained_is_found_down() {
+    let mut world = world(3, json!({"active": {}, "sessionsOnDown": "Close"}));
+    let target = json!({"endpoint": {"ip": "10.0.0.3", "port": 80}});
+    world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": target}}));
+    let closing = |world: &World| -> Vec<u16> {
+        let closing = world.state.closing_endpoints().into_iter();
+        closing.map(|(_, endpoint)| endpoint.port()).collect()
+    };
+    assert_eq!(
+        (standing(&world, Standing::Draining), closing(&world)),
+        (vec![3], vec![])
+    );
+    all_vote(&mut world, 3, false);
+    assert_eq!((standing(&world, Standing::Down), closing(&world)), (vec![3], vec![80]));
+    // While no other is up its sessions would fare no better elsewhere.
+    all_vote(&mut world, 1, false);
+    all_vote(&mut world, 2, false);
+    assert_eq!(
+        (standing(&world, Standing::Draining), closing(&world)),
+        (vec![3], vec![])
+    );
+    assert_eq!(ready(&world), [1, 2]);
+    all_vote(&mut world, 2, true);
+    all_vote(&mut world, 3, true);
+    assert_eq!(
+        (standing(&world, Standing::Draining), ready(&world)),
+        (vec![3], vec![2])
+    );
+}
+
+#[test]
+fn routes_that_ask_the_same_share_question_and_verdict() {
+    let mut world = world(2, json!({"active": {}}));
+    world.create(gateway("h", json!([tcp("pg", 5433)])));
+    let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
+    world.create(route("other", "h", refs));
+    assert_eq!(world.state.watched().count(), 2);
+    all_vote(&mut world, 2, false);
+    let shared = endpoint(&world, 2);
+    let routes: Vec<_> = world.state.routes_of_watched(&shared).collect();
+    assert_eq!(routes.len(), 2);
+    for route in routes {
+        assert!(!world.state.takes_sessions(route, shared.endpoint), "{route:?}");
+    }
+}
+
+#[test]
+fn another_check_of_an_endpoint_begins_with_what_the_one_before_found() {
+    let mut world = world(3, json!({"active": {}, "panicThreshold": 0}));
+    all_vote(&mut world, 2, false);
+    all_vote(&mut world, 3, false);
+    world.replace(checked(3, json!({"active": {"interval": "1s"}, "panicThreshold": 0})));
+    let verdict = world.state.verdict(&endpoint(&world, 2)).expect("a verdict");
+    assert!(
+        verdict.down && verdict.votes.is_empty(),
+        "nobody has asked so yet: {verdict:?}"
+    );
+    assert_eq!(ready(&world), [1]);
+    all_vote(&mut world, 2, true);
+    assert_eq!(ready(&world), [1, 2]);
+    // Where nothing is probed nobody could say that it is up again.
+    world.replace(checked(3, json!({"passive": {}})));
+    assert_eq!(ready(&world), [1, 2, 3]);
+}
+
+#[test]
+fn what_nobody_asks_about_is_forgotten() {
+    let mut world = world(2, json!({"active": {}}));
+    all_vote(&mut world, 2, false);
+    let gone = endpoint(&world, 2);
+    // Another check is another question.
+    world.replace(checked(2, json!({"active": {"interval": "1s"}})));
+    assert_eq!(world.state.verdict(&gone), None);
+    world.replace(checked(1, json!({"active": {"interval": "1s"}})));
+    assert_eq!(world.state.verdicts().count(), 0);
+    let route = key(Kind::TcpRoute, "default", "r");
+    assert_eq!(world.state.watched_by(&route).len(), 1);
+    world.delete(Kind::TcpRoute, "default", "r");
+    assert_eq!(world.state.watched().count(), 0);
+}

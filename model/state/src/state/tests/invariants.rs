@@ -1,0 +1,206 @@
+//! What is true of generations, pools and pins after any command.
+
+use std::collections::BTreeSet;
+
+use guideway_compiler::record::{endpoints, names};
+use guideway_compiler::wants::Wants;
+use guideway_plan::node::NodeId;
+use guideway_plan::pin::Holder;
+use guideway_resources::kind::Kind;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::probe::Watched;
+
+use crate::command::Command;
+use crate::outcome::Outcome;
+use crate::state::{State, Verdict};
+
+pub(super) fn check_phases(state: &State) {
+    check_generations(state);
+    check_pools(state);
+    check_health(state);
+    check_pins(state);
+}
+
+fn check_generations(state: &State) {
+    let active = state.active_generation();
+    if let Some(preparation) = &state.generations.prepared {
+        assert_eq!(preparation.generation, active + 1);
+        assert!(!state.preparing_nodes().is_empty(), "nothing is waited for");
+        for route in &preparation.pools {
+            let record = state.pool(route).expect("a pool that is there");
+            assert!(record.prepared.is_some(), "{route}");
+        }
+    } else {
+        assert!(state.pools.waiting.is_empty(), "what waits could be prepared");
+    }
+    assert!(state.generations.graces.len() <= State::GRACES);
+    assert!(state.generations.graces.keys().all(|generation| *generation <= active));
+    let losses = state.generations.graces.values().map(|grace| grace.lost);
+    assert!(
+        losses.max().is_none_or(|last| last <= state.time),
+        "a loss is yet to come"
+    );
+    for (node, behind) in &state.generations.behind {
+        assert!(behind.generation < active, "node {node} is behind nothing");
+        let record = state.node(*node).expect("a member");
+        assert!(
+            record.live && record.incarnation == Some(behind.incarnation),
+            "node {node} is not there"
+        );
+    }
+}
+
+fn check_pools(state: &State) {
+    let kinds = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute];
+    let routes = kinds.into_iter().flat_map(|kind| state.list(kind, None, None));
+    let routes: BTreeSet<ObjectKey> = routes.map(Object::key).collect();
+    let pools: BTreeSet<ObjectKey> = state.pool_records().keys().cloned().collect();
+    assert_eq!(pools, routes);
+    assert_eq!(state.pools.numbers.len(), pools.len());
+    for (route, record) in state.pool_records() {
+        let wants = state.wants_of(route).expect("a route");
+        assert_eq!(
+            *record.wanted(),
+            wants.weighted(&record.health.out, &record.health.ramp),
+            "{route} is behind the objects"
+        );
+        check_health_of(state, route, &wants);
+        assert_eq!((&record.draining, record.idle_ms), (&wants.draining, wants.idle_ms));
+        assert_eq!(record.waiting.is_some(), state.pools.waiting.contains(route));
+        assert_eq!(!record.past.is_empty(), state.pools.past.contains(route));
+        let preparation = state.generations.prepared.as_ref();
+        let is_preparing = preparation.is_some_and(|preparation| preparation.pools.contains(route));
+        assert_eq!(record.prepared.is_some(), is_preparing);
+        assert_ne!(record.prepared.as_ref(), Some(&record.active), "nothing would change");
+        assert_ne!(
+            record.waiting.as_ref(),
+            Some(record.prepared.as_ref().unwrap_or(&record.active))
+        );
+        assert!(record.since <= state.active_generation());
+        let mut before = None;
+        for past in &record.past {
+            let graces = state.generations.graces.keys().copied();
+            let behind = state.generations.behind.values().map(|behind| behind.generation);
+            let mut named = graces.chain(behind);
+            assert!(named.any(|generation| past.since <= generation && generation <= past.through));
+            assert!(before < Some(past.since) && past.since <= past.through && past.through < record.since);
+            before = Some(past.through);
+        }
+        assert_eq!(state.pool_route(record.number), Some((route.clone(), 0)));
+    }
+}
+
+/// What health does to a pool follows from verdicts and from when it last did something.
+fn check_health_of(state: &State, route: &ObjectKey, wants: &Wants) {
+    let health = &state.pool(route).expect("a pool").health;
+    let excluded = wants.excluded(|watched| state.is_down(watched));
+    let [now, due] = [&health.out, &excluded].map(|out| wants.weighted(out, &health.ramp));
+    assert_eq!(
+        now != due,
+        health.damped.is_some(),
+        "{route}: only what is damped is behind"
+    );
+    let lost = wants.lost(&excluded, |watched| state.is_down(watched));
+    assert_eq!(health.down, state.health.down_of(route, wants, &lost));
+    assert_eq!(health.closing, wants.closing(&lost));
+    assert!(health.turns.len() <= State::HEALTH_TURNS && health.turns.is_sorted());
+    let masked = endpoints(&now).filter(|address| !names(&due, *address));
+    assert_eq!(health.masked.to_vec(), masked.collect::<Vec<_>>());
+    let serves = |address| names(&due, address) && health.down.binary_search(&address).is_err();
+    assert!(
+        now == due || endpoints(&now).any(serves) || endpoints(&due).next().is_none(),
+        "{route}: all that is up waits"
+    );
+    let next = health.next().map(|next| (next, route.clone()));
+    assert!(next.is_none_or(|next| state.pools.damped.contains(&next)));
+    assert_eq!(*state.watched_by(route), wants.watched());
+}
+
+/// Verdicts are about what is watched, and votes are those of present starts of members.
+fn check_health(state: &State) {
+    let watched: BTreeSet<&Watched> = state.watched().collect();
+    let mut rising = 0;
+    for (about, verdict) in state.verdicts() {
+        assert!(watched.contains(about) && *verdict != Verdict::default());
+        rising += usize::from(verdict.rises.is_some());
+        assert!(verdict.rises.is_none() || verdict.down);
+        for (node, vote) in &verdict.votes {
+            let record = state.node(*node).expect("a member");
+            assert_eq!(record.incarnation, Some(vote.incarnation));
+            assert!(verdict.down || !vote.opinion.up, "who agrees says nothing");
+        }
+    }
+    let damped = state.pool_records().values();
+    let damped = damped.filter(|record| record.health.next().is_some()).count();
+    assert_eq!((state.health.rising.len(), state.pools.damped.len()), (rising, damped));
+}
+
+fn check_pins(state: &State) {
+    let mut holders = BTreeSet::new();
+    let mut count = 0;
+    for (key, holds) in state.pins().iter() {
+        assert!(!holds.is_empty());
+        let (route, _) = state.pool_route(key.pool).expect("the pool is there");
+        let record = state.pool(&route).expect("a record");
+        for hold in &holds {
+            assert!(
+                record.knows(hold.endpoint),
+                "a pin to {} which no one knows",
+                hold.endpoint
+            );
+            holders.insert(hold.holder);
+        }
+        count += 1;
+    }
+    assert_eq!(count, state.pins().len());
+    assert_eq!(holders, state.pins().holders().collect());
+    for holder in holders {
+        let node = state.node(holder.node);
+        let is_there = node.is_some_and(|node| node.live && node.incarnation == Some(holder.incarnation));
+        assert_eq!(state.pins().lost(holder).is_none(), is_there, "{holder:?}");
+    }
+}
+
+/// What is true of one step.
+pub(super) fn check_step(before: &State, command: &Command, outcome: &Outcome, after: &State) {
+    let (was, is) = (before.active_generation(), after.active_generation());
+    assert!(was <= is);
+    if is > was {
+        let preparation = before.generations.prepared.as_ref();
+        let ready = |node: NodeId| {
+            let ready = preparation.and_then(|preparation| preparation.ready.get(&node));
+            let current = after.node(node).and_then(|record| record.incarnation);
+            ready.is_some_and(|ready| Some(ready.incarnation) == current)
+        };
+        let says_so = |id: NodeId| match command {
+            Command::Prepared { node, .. } | Command::PassOver { node, .. } => *node == id,
+            _ => false,
+        };
+        let mut live = after.nodes().filter(|(_, record)| record.live).peekable();
+        if live.peek().is_some() {
+            assert_eq!(is, was + 1, "one generation after another");
+        }
+        for (id, _) in live {
+            assert!(ready(id) || says_so(id), "node {id} has not prepared generation {is}");
+        }
+    }
+    match command {
+        Command::Pins(batch) if *outcome == Outcome::Done && batch.sequence > before.pin_sequence(batch.node) => {
+            let holder = Holder {
+                node: batch.node,
+                incarnation: batch.incarnation,
+            };
+            for (place, change) in batch.changes.iter().enumerate() {
+                let later = &batch.changes[place + 1..];
+                if change.endpoint.is_none() && later.iter().all(|later| later.key != change.key) {
+                    assert_eq!(after.pins().held(&change.key, holder), None);
+                }
+            }
+        }
+        Command::Expire { before: over } if *outcome == Outcome::Done => {
+            let over = (*over).min(after.time());
+            assert!(after.next_expiry().is_none_or(|next| next > over));
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,202 @@
+//! Slow start: what share of the table an endpoint has that comes up or is added, and how often tables change for it.
+
+use guideway_plan::health::Opinion;
+use guideway_plan::node::{Incarnation, NodeId};
+use guideway_plan::plan::Entry;
+use guideway_resources::kind::Kind;
+use guideway_resources::probe::Watched;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::invariants::check_phases;
+use crate::command::Command;
+use crate::fixture::{World, backend, gateway, key, route, tcp};
+use crate::outcome::Outcome;
+use crate::plan::tests::compile_small;
+use crate::state::State;
+
+/// `r` leads to `count` endpoints that are checked and start slowly.
+fn world(count: u8) -> World {
+    let mut world = World::new();
+    world.create(gateway("g", json!([tcp("pg", 5432)])));
+    world.create(starting(count, "30s"));
+    let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
+    world.create(route("r", "g", refs));
+    world
+}
+
+fn starting(count: u8, window: &str) -> Value {
+    let endpoints = (1..=count).map(|last| json!({"ip": format!("10.0.0.{last}"), "port": 80}));
+    let mut json = backend("b", endpoints.collect());
+    json["spec"]["healthCheck"] = json!({"active": {}, "slowStart": {"window": window}});
+    json
+}
+
+/// The only node says what it finds of an endpoint.
+fn vote(world: &mut World, last: u8, up: bool) {
+    let wanted = |watched: &&Watched| watched.endpoint == ([10, 0, 0, last], 80).into();
+    let watched = world.state.watched().find(wanted).expect("it is checked").clone();
+    let reason = String::new();
+    let command = Command::ReportHealth {
+        node: NodeId(1),
+        incarnation: Incarnation(1),
+        changes: vec![(watched, Some(Opinion { up, reason }))],
+    };
+    assert_eq!(world.apply_in_same_second(command), Outcome::Done);
+}
+
+/// The rows of an endpoint, and all.
+fn rows(world: &World, last: u8) -> (usize, usize) {
+    let plan = compile_small(&world.state, None);
+    let pool = plan.listeners[0].service.routes()[0].pool.clone();
+    let place = pool.entries.iter().position(|entry| match entry {
+        Entry::Endpoint { address, .. } => *address == ([10, 0, 0, last], 80).into(),
+        Entry::Reject { .. } => false,
+    });
+    let shares = pool.table.shares();
+    let own = place.and_then(|place| shares.get(place)).copied().unwrap_or_default();
+    (own, shares.iter().sum())
+}
+
+/// Whether an endpoint has `parts` of `of` of the rows, to within one.
+fn has(world: &World, last: u8, (parts, of): (usize, usize)) -> bool {
+    let (own, all) = rows(world, last);
+    own.abs_diff(all * parts / of) <= 1
+}
+
+/// Goes to the next moment at which something is due.
+fn next(world: &mut World) -> u64 {
+    let next = world.state.next_expiry().expect("something is due").0;
+    let waited = (next - world.state.time().0).div_ceil(1000);
+    // The fixture adds a second.
+    world.wait(waited.saturating_sub(1));
+    world.expire();
+    waited
+}
+
+#[test]
+fn an_endpoint_that_comes_up_takes_its_weight_in_steps() {
+    let mut world = world(4);
+    assert!(
+        (1..=4).all(|last| has(&world, last, (1, 4))),
+        "all are new: none is spared"
+    );
+    vote(&mut world, 4, false);
+    assert_eq!(rows(&world, 4).0, 0);
+    vote(&mut world, 4, true);
+    let before = world.state.active_generation();
+    for (step, shares) in [(1, 13), (2, 14), (3, 15), (4, 16)].into_iter().enumerate() {
+        if step > 0 {
+            assert_eq!(next(&mut world), 10, "a third of the window");
+        }
+        assert!(has(&world, 4, shares), "{shares:?}: {:?}", rows(&world, 4));
+        assert_eq!(
+            world.state.active_generation(),
+            before + u64::try_from(step).expect("few")
+        );
+    }
+    assert_eq!(world.state.next_expiry(), None, "it is over");
+}
+
+#[test]
+fn an_endpoint_that_is_added_starts_slowly_and_a_policy_without_it_ends_that() {
+    let mut world = world(3);
+    world.replace(starting(4, "1m"));
+    assert!(has(&world, 4, (1, 13)), "{:?}", rows(&world, 4));
+    world.wait(20);
+    world.expire();
+    assert!(has(&world, 4, (2, 14)), "{:?}", rows(&world, 4));
+    let mut json = starting(4, "1m");
+    json["spec"]["healthCheck"] = json!({"active": {}});
+    world.replace(json);
+    assert!(has(&world, 4, (1, 4)), "{:?}", rows(&world, 4));
+}
+
+#[test]
+fn steps_leave_changes_to_endpoints_that_fail() {
+    let mut world = world(9);
+    for last in 1..=2 {
+        vote(&mut world, last, false);
+        vote(&mut world, last, true);
+    }
+    vote(&mut world, 4, false);
+    // Five changes within the minute: a step waits, and a failure does not.
+    let before = world.state.active_generation();
+    assert_eq!(next(&mut world), 10);
+    assert_eq!(world.state.active_generation(), before);
+    vote(&mut world, 3, false);
+    assert_eq!(world.state.active_generation(), before + 1);
+    while world.state.next_expiry().is_some() {
+        next(&mut world);
+    }
+    assert!(
+        has(&world, 1, (1, 7)) && has(&world, 2, (1, 7)),
+        "{:?}",
+        rows(&world, 1)
+    );
+}
+
+/// Three endpoints have restarted, which is as many changes as a minute has, and a fourth is down: it is masked.
+fn masking_world() -> World {
+    let mut world = world(9);
+    for last in 1..=3 {
+        vote(&mut world, last, false);
+        vote(&mut world, last, true);
+    }
+    vote(&mut world, 4, false);
+    assert!(!takes(&world, 4));
+    world
+}
+
+fn takes(world: &World, last: u8) -> bool {
+    let route = key(Kind::TcpRoute, "default", "r");
+    world.state.takes_sessions(&route, ([10, 0, 0, last], 80).into())
+}
+
+/// A node that comes up by a snapshot goes on as the others do.
+fn check_snapshot(world: &World) {
+    let records: Vec<Vec<u8>> = world.state.snapshot_records().collect();
+    let restored = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("just written");
+    assert_eq!(restored.pools, world.state.pools);
+    assert_eq!(restored.health, world.state.health);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 50, ..ProptestConfig::default() })]
+
+    #[test]
+    fn whatever_fails_and_comes_back_no_snapshot_loses_any_of_it(
+        votes in prop::collection::vec((1_u8..6, any::<bool>(), 0_u64..10), 10..40),
+    ) {
+        let mut world = world(5);
+        for (last, up, seconds) in votes {
+            world.wait(seconds);
+            if seconds % 2 == 0 {
+                world.expire();
+            }
+            vote(&mut world, last, up);
+            check_phases(&world.state);
+            check_snapshot(&world);
+        }
+    }
+}
+
+#[test]
+fn a_mask_ends_with_its_cause_on_every_node() {
+    let mut world = masking_world();
+    check_snapshot(&world);
+    // It comes back while the steps of the others wait.
+    world.wait(10);
+    vote(&mut world, 4, true);
+    assert!(takes(&world, 4));
+    assert!(has(&world, 4, (4, 27)), "no table may change: {:?}", rows(&world, 4));
+    check_snapshot(&world);
+}
+
+#[test]
+fn what_was_masked_starts_slowly_if_tables_may_change() {
+    let mut world = masking_world();
+    world.wait(60);
+    vote(&mut world, 4, true);
+    assert!(has(&world, 4, (1, 33)), "{:?}", rows(&world, 4));
+}

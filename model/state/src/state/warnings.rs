@@ -1,0 +1,273 @@
+//! Warnings about a write that depend on other objects. Those that the object alone decides are in [`crate::fields`].
+
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::{
+    AnyPolicy, AnyRoute, ClientTrafficPolicy, Gateway, IpProtocol, Listener, SessionAffinity,
+};
+use guideway_status::index::{backend_key, parent_key, parent_of_set, target_key};
+use guideway_status::listener::terminates;
+use guideway_status::owner::Owner;
+use guideway_status::view::StateView;
+use guideway_status::{class, gateway_tls};
+
+use super::{BUILT_IN_CLASS, State};
+
+const NOT_FINALIZED: &str = "is not enforced until the upgrade is finalized; run `guideway cluster finalize`";
+
+/// The state together with the objects that are written with the one in question.
+struct Context<'a> {
+    state: &'a State,
+    together: &'a [&'a Object],
+}
+
+impl State {
+    /// Warnings about writing `object`, `together` with other objects: what it refers to is missing, or it cannot take effect there.
+    pub fn warnings_for(&self, object: &Object, together: &[&Object]) -> Vec<String> {
+        let context = Context { state: self, together };
+        let mut warnings = Vec::new();
+        match object {
+            Object::Service(service) => {
+                let has_pool = self.address_pools().next().is_some()
+                    || together.iter().any(|other| other.kind() == Kind::IpAddressPool);
+                warnings.extend(self.load_balancer_warning(service, has_pool));
+            }
+            Object::Gateway(gateway) => {
+                warnings.extend(
+                    context
+                        .class_fault(gateway)
+                        .map(|fault| format!("spec.gatewayClassName: {fault}")),
+                );
+            }
+            Object::ListenerSet(set) => {
+                let parent = parent_of_set(set).map(|name| name.key(Kind::Gateway));
+                let fault = parent.and_then(|parent| context.parent_fault(&parent, &set.metadata.namespace));
+                warnings.extend(fault.map(|fault| format!("spec.parentRef: {fault}")));
+            }
+            Object::ClientTrafficPolicy(policy) => warnings.extend(context.unused_by_listeners(policy)),
+            _ => {}
+        }
+        if let Some(route) = object.as_route() {
+            context.route(&route, &mut warnings);
+        }
+        if let Some(policy) = object.as_policy() {
+            context.policy(&policy, &mut warnings);
+        }
+        warnings.extend(self.refusing_listeners(object, together));
+        warnings.extend(self.awaiting_finalize(object));
+        warnings
+    }
+
+    /// Listeners that will refuse every client, because the object requires client certificates that they cannot verify.
+    fn refusing_listeners(&self, object: &Object, together: &[&Object]) -> Vec<String> {
+        let owners: Vec<ObjectKey> = match object {
+            Object::Gateway(_) | Object::ListenerSet(_) => vec![object.key()],
+            Object::ClientTrafficPolicy(policy) if policy.spec.client_certificate.is_some() => {
+                let targets = policy.spec.target_refs.iter();
+                targets
+                    .filter_map(|target| target_key(target, &policy.metadata.namespace))
+                    .collect()
+            }
+            _ => return Vec::new(),
+        };
+        let mut after = self.clone();
+        let written = together.iter().copied().filter(|other| owners.contains(&other.key()));
+        for object in written.chain([object]) {
+            let before = after.objects.insert(object.key(), object.clone());
+            after.index.relink(before.as_ref(), Some(object));
+        }
+        let mut warnings = Vec::new();
+        for owner in owners.iter().filter_map(|key| Owner::of(&after, key)) {
+            warnings.extend(owner.listeners.iter().filter_map(|listener| {
+                let message = gateway_tls::unenforceable(&after, &owner, listener)?;
+                Some(format!("listener {:?} of {}: {message}", listener.name, owner.key))
+            }));
+        }
+        warnings
+    }
+
+    fn awaiting_finalize(&self, object: &Object) -> Option<String> {
+        let setting = match object {
+            _ if self.enforces_settings() => return None,
+            Object::Gateway(gateway) if gateway.spec.tls.is_some() => "spec.tls",
+            Object::Service(service) if service.spec.session_affinity == SessionAffinity::ClientIP => {
+                "spec.sessionAffinity"
+            }
+            Object::Service(service) if service.spec.publish_not_ready_addresses => "spec.publishNotReadyAddresses",
+            Object::BackendTlsPolicy(_) => "behind a TCPRoute or for a Backend, this policy",
+            _ => return None,
+        };
+        Some(format!("{setting} {NOT_FINALIZED}"))
+    }
+}
+
+impl Context<'_> {
+    fn get(&self, key: &ObjectKey) -> Option<&Object> {
+        let is_it = |object: &&Object| {
+            object.kind() == key.kind && object.meta().name == key.name && object.meta().namespace == key.namespace
+        };
+        self.together
+            .iter()
+            .copied()
+            .find(is_it)
+            .or_else(|| self.state.get(key))
+    }
+
+    fn class_fault(&self, gateway: &Gateway) -> Option<String> {
+        let name = &gateway.spec.gateway_class_name;
+        let problem = match self.get(&Name::new("", name).key(Kind::GatewayClass)) {
+            Some(Object::GatewayClass(found)) if class::is_ours(found) => return None,
+            Some(_) => format!("GatewayClass {name:?} belongs to another controller"),
+            None => format!("there is no GatewayClass {name:?}"),
+        };
+        Some(format!(
+            "{problem}, so the Gateway is not served; use gatewayClassName: {BUILT_IN_CLASS}"
+        ))
+    }
+
+    /// A parent in another namespace is only said to be missing, as the absence of a status would say too.
+    fn parent_fault(&self, parent: &ObjectKey, namespace: &str) -> Option<String> {
+        let class_fault = match self.get(parent) {
+            Some(Object::Gateway(gateway)) => Some(self.class_fault(gateway)?),
+            Some(_) => return None,
+            None => None,
+        };
+        Some(match class_fault.filter(|_| parent.namespace == namespace) {
+            Some(fault) => format!("{parent} carries no traffic: {fault}"),
+            None => format!(
+                "there is no {parent} that is served here, so nothing is attached; create it or correct the name"
+            ),
+        })
+    }
+
+    fn route(&self, route: &AnyRoute<'_>, warnings: &mut Vec<String>) {
+        let namespace = &route.metadata.namespace;
+        for (index, parent) in route.spec.parent_refs.iter().enumerate() {
+            let fault = parent_key(parent, namespace).and_then(|key| self.parent_fault(&key, namespace));
+            warnings.extend(fault.map(|fault| format!("spec.parentRefs[{index}]: {fault}")));
+        }
+        if route.spec.parent_refs.is_empty() {
+            warnings.push("spec.parentRefs is empty, so the route carries no traffic; name a Gateway".to_owned());
+        }
+        let backends = route
+            .spec
+            .backend_refs()
+            .iter()
+            .filter_map(|backend| backend_key(backend, namespace));
+        for backend in backends.filter(|backend| backend.namespace == *namespace) {
+            let mut policies = self.state.index.policies_of_target.iter_of(&backend);
+            if let Some(policy) = policies.find(|policy| policy.key.kind == Kind::BackendTlsPolicy)
+                && self.is_passed_through(route)
+            {
+                warnings.push(passthrough_warning(&policy.key, route));
+            }
+        }
+    }
+
+    /// Whether a TLSRoute names a Passthrough listener.
+    fn is_passed_through(&self, route: &AnyRoute<'_>) -> bool {
+        route.kind == Kind::TlsRoute
+            && route.spec.parent_refs.iter().any(|parent| {
+                let key = parent_key(parent, &route.metadata.namespace);
+                let listeners = key.map(|key| self.listeners(&key, parent.section_name.as_deref()));
+                let mut listeners = listeners.unwrap_or_default().into_iter();
+                listeners.any(|listener| listener.protocol == "TLS" && !terminates(listener))
+            })
+    }
+
+    fn policy(&self, policy: &AnyPolicy<'_>, warnings: &mut Vec<String>) {
+        let namespace = &policy.metadata.namespace;
+        for (index, target) in policy.targets.iter().enumerate() {
+            let Some(key) = target_key(target, namespace) else {
+                continue;
+            };
+            let found = self.get(&key);
+            if found.is_none() {
+                warnings.push(format!(
+                    "spec.targetRefs[{index}]: there is no {key}, so the policy has no effect yet"
+                ));
+            }
+            if policy.kind != Kind::BackendTlsPolicy {
+                continue;
+            }
+            if let Some(Object::Service(service)) = found
+                && target.section_name.is_none()
+                && service.spec.ports.iter().any(|port| port.protocol == IpProtocol::Udp)
+            {
+                warnings.push(format!(
+                    "spec.targetRefs[{index}]: TLS cannot protect the UDP ports of {key}"
+                ));
+            }
+            let routes = self.state.index.routes_of_backend.iter_of(&key);
+            let mut routes = routes
+                .filter(|route| route.namespace == *namespace)
+                .filter_map(|route| self.state.route(route));
+            let own = Name::of(policy.metadata).key(policy.kind);
+            let passed = routes.find(|route| self.is_passed_through(route));
+            warnings.extend(passed.map(|route| passthrough_warning(&own, &route)));
+        }
+    }
+
+    /// The listeners of a Gateway or ListenerSet, or the one with a name.
+    fn listeners(&self, owner: &ObjectKey, section: Option<&str>) -> Vec<&Listener> {
+        let listeners: &[Listener] = match self.get(owner) {
+            Some(Object::Gateway(gateway)) => &gateway.spec.listeners,
+            Some(Object::ListenerSet(set)) => &set.spec.listeners,
+            _ => &[],
+        };
+        let listeners = listeners.iter();
+        listeners
+            .filter(|listener| section.is_none_or(|name| name == listener.name))
+            .collect()
+    }
+
+    /// Fields of a policy that are for a protocol which none of its listeners has.
+    fn unused_by_listeners(&self, policy: &ClientTrafficPolicy) -> Vec<String> {
+        let (spec, mut listeners) = (&policy.spec, Vec::new());
+        for target in &spec.target_refs {
+            let Some(key) = target_key(target, &policy.metadata.namespace) else {
+                continue;
+            };
+            listeners.extend(self.listeners(&key, target.section_name.as_deref()));
+            if key.kind == Kind::Gateway && target.section_name.is_none() {
+                for set in self.state.index.sets_of_gateway.iter_of(&Name::of_key(&key)) {
+                    listeners.extend(self.listeners(&set.key(Kind::ListenerSet), None));
+                }
+            }
+        }
+        type Needs = (&'static str, fn(&Listener) -> bool);
+        let stream: Needs = ("TCP or TLS", |listener| listener.protocol != "UDP");
+        let udp: Needs = ("UDP", |listener| listener.protocol == "UDP");
+        let tls: Needs = ("TLS", |listener| listener.protocol == "TLS");
+        let terminating: Needs = ("TLS Terminate", terminates);
+        let fields = [
+            ("timeout.tcp", spec.timeout.tcp != Default::default(), stream),
+            ("timeout.tls", spec.timeout.tls != Default::default(), tls),
+            ("tcpKeepalive", spec.tcp_keepalive.is_some(), stream),
+            ("proxyProtocol", spec.proxy_protocol.is_some(), stream),
+            ("udp", spec.udp != Default::default(), udp),
+            ("tls", !spec.tls.alpn_protocols.is_empty(), terminating),
+            ("tls.startTLS", spec.tls.start_tls.is_some(), tls),
+            (
+                "clientCertificate",
+                spec.client_certificate.as_ref().is_some_and(|asked| asked.optional),
+                terminating,
+            ),
+        ];
+        let unused = fields.into_iter().filter(|(_, is_set, (_, fits))| {
+            *is_set && !listeners.is_empty() && !listeners.iter().any(|listener| fits(listener))
+        });
+        unused
+            .map(|(field, _, (needed, _))| format!("spec.{field} has no effect: the targets have no {needed} listener"))
+            .collect()
+    }
+}
+
+fn passthrough_warning(policy: &ObjectKey, route: &AnyRoute<'_>) -> String {
+    format!(
+        "{policy} does not apply to TLSRoute {} on a Passthrough listener: there the client's own TLS reaches the endpoint, and \
+         the client verifies it",
+        Name::of(route.metadata)
+    )
+}

@@ -1,0 +1,70 @@
+//! Status of a Backend.
+
+use std::collections::BTreeSet;
+
+use guideway_resources::resource::{Backend, BackendStatus};
+
+use crate::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, enumerate, merge};
+use crate::view::StateView;
+use crate::wording;
+
+/// Types that are ours in a Backend.
+pub(crate) const OWN: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
+
+/// The status of a Backend.
+pub fn derive(state: &dyn StateView, backend: &Backend, moment: Moment) -> BackendStatus {
+    let accepted = Derived::holds(ACCEPTED, "Accepted", "routes can send traffic to its endpoints");
+    BackendStatus {
+        conditions: merge(
+            &backend.status.conditions,
+            &OWN,
+            vec![accepted, names(state, backend)],
+            moment,
+        ),
+    }
+}
+
+/// Whether every DNS name has an address.
+fn names(state: &dyn StateView, backend: &Backend) -> Derived {
+    let hostnames: BTreeSet<String> = backend
+        .spec
+        .endpoints
+        .iter()
+        .filter_map(|endpoint| endpoint.hostname.as_deref())
+        .map(str::to_ascii_lowercase)
+        .collect();
+    let (mut resolved, mut empty, mut pending) = (Vec::new(), Vec::new(), Vec::new());
+    for name in hostnames {
+        let problems = problems(state, &name);
+        match state.resolved(&name) {
+            None if problems.is_empty() => pending.push(name),
+            Some(addresses) if !addresses.is_empty() => {
+                resolved.push(format!("{name} is {}{problems}", enumerate(addresses, ", ")));
+            }
+            None | Some(_) => empty.push(format!("{name}{problems}")),
+        }
+    }
+    if !empty.is_empty() {
+        let message = format!("no address was found for {}", enumerate(&empty, ", "));
+        Derived::fails(RESOLVED_REFS, "NameNotResolved", message)
+    } else if !pending.is_empty() {
+        let message = format!("{} have not been looked up yet", enumerate(&pending, ", "));
+        Derived::unknown(RESOLVED_REFS, "Pending", message)
+    } else if resolved.is_empty() {
+        Derived::holds(RESOLVED_REFS, "ResolvedRefs", wording::NO_HOSTNAMES.at(state))
+    } else {
+        Derived::holds(RESOLVED_REFS, "ResolvedRefs", enumerate(&resolved, "; "))
+    }
+}
+
+/// Whose resolvers have no answer for a name, and why; empty if all have.
+fn problems(state: &dyn StateView, name: &str) -> String {
+    let problems = state.name_problems(name);
+    let problems: Vec<String> = problems
+        .map(|(node, problem)| format!("node {node}: {problem}"))
+        .collect();
+    match problems.as_slice() {
+        [] => String::new(),
+        problems => format!(" ({})", enumerate(problems, "; ")),
+    }
+}

@@ -1,0 +1,157 @@
+//! Status of a BackendTrafficPolicy, and which one a backendRef has.
+
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::{
+    AnyPolicy, AnyRoute, BackendTrafficPolicy, HealthCheck, PolicyStatus, PolicyTarget,
+};
+use guideway_resources::settings::{Affinity, AffinityKind, BackendSettings};
+
+use crate::backend_ref::{Referent, resolve};
+use crate::condition::{ACCEPTED, Derived, Moment};
+use crate::index::target_key;
+use crate::policy::{as_ancestor, conflicted, rival, status, winner};
+use crate::view::StateView;
+
+/// What sessions of a route's first rule toward `referent` are set to.
+pub fn settings(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> BackendSettings {
+    let policy = of_route(state, route).or_else(|| of_referent(state, referent));
+    policy.map(|policy| policy.spec.settings()).unwrap_or_default()
+}
+
+/// The policy for what holds in all of a route's first rule, such as affinity and the algorithm: the route's, or else that of the
+/// first backendRef that has one.
+pub fn of_rule<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<&'a BackendTrafficPolicy> {
+    of_route(state, route).or_else(|| {
+        let key = Name::of(route.metadata).key(route.kind);
+        let mut refs = route.spec.backend_refs().iter();
+        refs.find_map(|backend| of_referent(state, &resolve(state, &key, backend).ok()?))
+    })
+}
+
+/// What clients of a route's first rule are kept to.
+pub fn affinity(state: &dyn StateView, route: &AnyRoute<'_>) -> Affinity {
+    let key = Name::of(route.metadata).key(route.kind);
+    let policy = of_rule(state, route);
+    let mut affinity = policy.map(|policy| policy.spec.affinity.settings()).unwrap_or_default();
+    // A policy that asks for client-IP affinity itself has the finer settings.
+    let of_service = |backend| match resolve(state, &key, backend) {
+        Ok(Referent::Service(service, _)) => service.affinity(),
+        Ok(Referent::Backend(..)) | Err(_) => None,
+    };
+    if affinity.kind == AffinityKind::FiveTuple
+        && state.enforces_settings()
+        && let Some(kind) = route.spec.backend_refs().iter().find_map(of_service)
+    {
+        affinity.kind = kind;
+    }
+    affinity
+}
+
+/// How endpoints of `referent` are checked for a route's first rule: as the policy says that sets most about them, if it
+/// says so, else as the Backend itself does.
+pub fn health<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'a>) -> Option<&'a HealthCheck> {
+    let policy = of_route(state, route).or_else(|| of_referent(state, referent));
+    let own = match referent {
+        Referent::Backend(backend, _) => backend.spec.health_check.as_ref(),
+        Referent::Service(..) => None,
+    };
+    policy.and_then(|policy| policy.spec.health_check.as_ref()).or(own)
+}
+
+/// The policy for a route's first rule, or for the route.
+fn of_route<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<&'a BackendTrafficPolicy> {
+    let own = Name::of(route.metadata).key(route.kind);
+    let rule = route.spec.rules.first().and_then(|rule| rule.name.as_deref());
+    rule.and_then(|rule| find(state, &own, Some(rule)))
+        .or_else(|| find(state, &own, None))
+}
+
+/// The policy for the port of a Service, for the Service, or for the Backend.
+fn of_referent<'a>(state: &'a dyn StateView, referent: &Referent<'_>) -> Option<&'a BackendTrafficPolicy> {
+    match referent {
+        Referent::Service(service, port) => {
+            let key = Name::of(&service.metadata).key(Kind::Service);
+            find(state, &key, Some(&port.name)).or_else(|| find(state, &key, None))
+        }
+        Referent::Backend(backend, _) => find(state, &Name::of(&backend.metadata).key(Kind::Backend), None),
+    }
+}
+
+fn find<'a>(state: &'a dyn StateView, target: &ObjectKey, section: Option<&str>) -> Option<&'a BackendTrafficPolicy> {
+    match winner(state, Kind::BackendTrafficPolicy, target, section)? {
+        Object::BackendTrafficPolicy(policy) => Some(policy),
+        _ => None,
+    }
+}
+
+/// The status of a policy: one entry for each target.
+pub fn derive(state: &dyn StateView, policy: &BackendTrafficPolicy, moment: Moment) -> PolicyStatus {
+    let any = AnyPolicy {
+        kind: Kind::BackendTrafficPolicy,
+        metadata: &policy.metadata,
+        targets: &policy.spec.target_refs,
+        status: &policy.status,
+    };
+    let entries = policy.spec.target_refs.iter();
+    let entries = entries.map(|target| {
+        let accepted = accepted(state, &any, target);
+        (as_ancestor(target, &policy.metadata.namespace), vec![accepted])
+    });
+    status(&any, entries.collect(), moment)
+}
+
+fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Derived {
+    let Some(key) = target_key(target, &policy.metadata.namespace).filter(|key| can_be_target(key.kind)) else {
+        let message = format!(
+            "a {} cannot be the target; use a TCPRoute, UDPRoute, TLSRoute, Service or Backend",
+            target.kind
+        );
+        return Derived::fails(ACCEPTED, "Invalid", message);
+    };
+    let Some(object) = state.get(&key) else {
+        return Derived::fails(ACCEPTED, "TargetNotFound", format!("there is no {key}"));
+    };
+    if let Some(section) = &target.section_name
+        && !has_section(object, section)
+    {
+        let message = format!("{key} has no {} named {section:?}", section_word(&key));
+        return Derived::fails(ACCEPTED, "TargetNotFound", message);
+    }
+    if let Some(foreign) = crate::policy::foreign_target(state, policy, &key) {
+        return foreign;
+    }
+    if let Some(rival) = rival(state, policy, target) {
+        return conflicted(&rival);
+    }
+    let message = "in force for new sessions, unless a policy for the route or for a part of the target says otherwise";
+    Derived::holds(ACCEPTED, "Accepted", message)
+}
+
+fn can_be_target(kind: Kind) -> bool {
+    matches!(
+        kind,
+        Kind::TcpRoute | Kind::UdpRoute | Kind::TlsRoute | Kind::Service | Kind::Backend
+    )
+}
+
+/// Whether an object has a part of this name: a rule of a route, a port of a Service.
+pub(crate) fn has_section(object: &Object, section: &str) -> bool {
+    if let Some(route) = object.as_route() {
+        let mut rules = route.spec.rules.iter();
+        return rules.any(|rule| rule.name.as_deref() == Some(section));
+    }
+    match object {
+        Object::Service(service) => service.spec.ports.iter().any(|port| port.name == section),
+        _ => false,
+    }
+}
+
+fn section_word(key: &ObjectKey) -> &'static str {
+    match key.kind {
+        Kind::Service => "port",
+        Kind::Backend => "part",
+        _ => "rule",
+    }
+}

@@ -1,0 +1,77 @@
+//! Status of a GatewayClass.
+
+use guideway_resources::resource::{CONTROLLER_NAME, GatewayClass, GatewayClassStatus, SupportedFeature};
+
+use crate::condition::{ACCEPTED, Derived, Moment, SUPPORTED_VERSION, merge};
+use crate::view::StateView;
+
+/// Types that are ours in a GatewayClass that is ours.
+pub(crate) const OWN: [&str; 2] = [ACCEPTED, SUPPORTED_VERSION];
+
+/// Features of the Gateway API that are served, by the names of its conformance suite, sorted.
+const FEATURES: [&str; 12] = [
+    "BackendTLSPolicy",
+    "BackendTLSPolicySANValidation",
+    "Gateway",
+    "GatewayAddressEmpty",
+    "GatewayStaticAddresses",
+    "ListenerSet",
+    "ReferenceGrant",
+    "TCPRoute",
+    "TLSRoute",
+    "TLSRouteModeMixed",
+    "TLSRouteModeTerminate",
+    "UDPRoute",
+];
+
+/// Features that [`State::ENFORCED_SETTINGS`] adds.
+const TLS_FEATURES: [&str; 3] = [
+    "GatewayBackendClientCertificate",
+    "GatewayFrontendClientCertificateValidation",
+    "GatewayFrontendClientCertificateValidationInsecureFallback",
+];
+
+/// Whether this controller serves the class.
+pub fn is_ours(class: &GatewayClass) -> bool {
+    class.spec.controller_name == CONTROLLER_NAME
+}
+
+/// Why a class of ours cannot be used.
+pub(crate) fn fault(class: &GatewayClass) -> Option<String> {
+    let parameters = class.spec.parameters_ref.as_ref()?;
+    Some(format!(
+        "GatewayClass {:?} has spec.parametersRef {} {:?}, and no kind of parameters is known: remove it",
+        class.metadata.name, parameters.kind, parameters.name
+    ))
+}
+
+/// The status of a class of ours.
+pub fn derive(state: &dyn StateView, class: &GatewayClass, moment: Moment) -> GatewayClassStatus {
+    let accepted = match fault(class) {
+        None => Derived::holds(
+            ACCEPTED,
+            "Accepted",
+            "Gateways of this class are served by this cluster",
+        ),
+        Some(message) => Derived::fails(ACCEPTED, "InvalidParameters", message),
+    };
+    let version = Derived::holds(
+        SUPPORTED_VERSION,
+        "SupportedVersion",
+        "gateway.networking.k8s.io/v1 is served as of Gateway API v1.6",
+    );
+    let mut features = FEATURES.to_vec();
+    if state.enforces_settings() {
+        features.extend(TLS_FEATURES);
+        features.sort_unstable();
+    }
+    GatewayClassStatus {
+        conditions: merge(&class.status.conditions, &OWN, vec![accepted, version], moment),
+        supported_features: features
+            .iter()
+            .map(|name| SupportedFeature {
+                name: (*name).to_owned(),
+            })
+            .collect(),
+    }
+}

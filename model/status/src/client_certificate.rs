@@ -1,0 +1,136 @@
+//! What the references of a ClientTrafficPolicy's client certificates lead to.
+
+use std::sync::Arc;
+
+use guideway_resources::certificate;
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::{ClientTrafficPolicy, ReferentReference};
+use guideway_resources::sealing::Sealer;
+use guideway_resources::settings::ClientTrust;
+
+use crate::certificates::authorities;
+use crate::condition::{Derived, RESOLVED_REFS, enumerate};
+use crate::grants::{not_permitted, permits};
+use crate::view::StateView;
+use crate::wording;
+
+/// What is wrong with a reference: reason and sentence.
+pub(crate) type Fault = (&'static str, String);
+
+/// Who may have signed the certificates of clients; `None` where the policy asks for none. With any reference that cannot be
+/// used nobody may: a missing list of revoked ones must not let them in.
+pub(crate) fn trust(
+    state: &dyn StateView,
+    policy: &ClientTrafficPolicy,
+    sealer: Option<&dyn Sealer>,
+) -> Option<Arc<ClientTrust>> {
+    let asked = policy.spec.client_certificate.as_ref()?;
+    let (mut authorities, revoked, faults) = look_up(state, policy, sealer);
+    if !faults.is_empty() {
+        authorities.clear();
+    }
+    Some(Arc::new(ClientTrust {
+        optional: asked.optional,
+        authorities,
+        revoked,
+    }))
+}
+
+/// The condition of a policy's references; `None` where it has none.
+pub(crate) fn resolved(state: &dyn StateView, policy: &ClientTrafficPolicy) -> Option<Derived> {
+    policy.spec.client_certificate.as_ref()?;
+    let (_, _, faults) = look_up(state, policy, None);
+    Some(match faults.first() {
+        None => Derived::holds(
+            RESOLVED_REFS,
+            "ResolvedRefs",
+            wording::CA_AND_CRL_REFS_RESOLVED.at(state),
+        ),
+        Some((reason, _)) => {
+            let messages: Vec<&str> = faults.iter().map(|(_, message)| message.as_str()).collect();
+            let message = format!("{}: {}", wording::CLIENTS_REFUSED.at(state), enumerate(&messages, "; "));
+            Derived::fails(RESOLVED_REFS, reason, message)
+        }
+    })
+}
+
+fn look_up(
+    state: &dyn StateView,
+    policy: &ClientTrafficPolicy,
+    sealer: Option<&dyn Sealer>,
+) -> (Vec<Vec<u8>>, Vec<Vec<u8>>, Vec<Fault>) {
+    let (mut trusted, mut revoked, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+    let own = Name::of(&policy.metadata).key(Kind::ClientTrafficPolicy);
+    let asked = policy.spec.client_certificate.iter();
+    for reference in asked.clone().flat_map(|asked| &asked.ca_certificate_refs) {
+        match bundle(state, &own, reference, sealer) {
+            Ok(found) => trusted.extend(found),
+            Err(fault) => faults.push(fault),
+        }
+    }
+    for reference in asked.flat_map(|asked| &asked.crl_refs) {
+        let found = referent(state, &own, reference, &[Kind::ConfigMap], "ca.crl").and_then(|(key, object)| {
+            let Object::ConfigMap(map) = object else {
+                return Err(invalid(&key, "it holds no lists"));
+            };
+            certificate::revocations_of_config_map(map).map_err(|problem| invalid(&key, &problem.to_string()))
+        });
+        match found {
+            Ok(found) => revoked.extend(found),
+            Err(fault) => faults.push(fault),
+        }
+    }
+    (trusted, revoked, faults)
+}
+
+/// The CA certificates that a reference of the object `own` leads to.
+pub(crate) fn bundle(
+    state: &dyn StateView,
+    own: &ObjectKey,
+    reference: &ReferentReference,
+    sealer: Option<&dyn Sealer>,
+) -> Result<Vec<Vec<u8>>, Fault> {
+    let (key, object) = referent(state, own, reference, &[Kind::ConfigMap, Kind::Secret], "ca.crt")?;
+    authorities(object, sealer).map_err(|problem| invalid(&key, &problem))
+}
+
+fn referent<'a>(
+    state: &'a dyn StateView,
+    own: &ObjectKey,
+    reference: &ReferentReference,
+    kinds: &[Kind],
+    data_key: &str,
+) -> Result<(ObjectKey, &'a Object), Fault> {
+    let name = Name::new(
+        reference.namespace.as_deref().unwrap_or(&own.namespace),
+        &reference.name,
+    );
+    // Before anything is looked up: the answer must not tell whether an object exists in a namespace out of reach.
+    if !permits(state, own, (&reference.group, &reference.kind), &name) {
+        let message = format!("{} {name}: {}", reference.kind, not_permitted(own, &name));
+        return Err(("RefNotPermitted", message));
+    }
+    let kind = Kind::by_name(&reference.group, &reference.kind).filter(|kind| kinds.contains(kind));
+    let Some(kind) = kind else {
+        let words: Vec<&str> = kinds.iter().map(|kind| kind.info().name).collect();
+        let message = format!(
+            "kind {:?} of group {:?} cannot be referred to here; use a {} with the key {data_key:?}",
+            reference.kind,
+            reference.group,
+            words.join(" or a ")
+        );
+        return Err(("InvalidKind", message));
+    };
+    let key = name.key(kind);
+    match state.get(&key) {
+        Some(_) if state.crosses_sources(own, &key) => Err(invalid(&key, guideway_resources::mirror::OTHER_SOURCE)),
+        Some(object) => Ok((key, object)),
+        None => Err(invalid(&key, wording::NOT_FOUND.at(state))),
+    }
+}
+
+fn invalid(key: &ObjectKey, problem: &str) -> Fault {
+    ("InvalidCACertificateRef", format!("{key}: {problem}"))
+}

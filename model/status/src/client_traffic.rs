@@ -1,0 +1,97 @@
+//! Status of a ClientTrafficPolicy, and which one a listener has.
+
+use std::sync::Arc;
+
+use guideway_resources::kind::Kind;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::{AnyPolicy, ClientTrafficPolicy, PolicyStatus, PolicyTarget};
+use guideway_resources::sealing::Sealer;
+use guideway_resources::settings::ClientTrust;
+
+use crate::addresses::gateway_key;
+use crate::client_certificate;
+use crate::condition::{ACCEPTED, Derived, Moment};
+use crate::index::target_key;
+use crate::owner::Owner;
+use crate::policy::{as_ancestor, conflicted, rival, status, winner};
+use crate::view::StateView;
+
+/// Which certificates the clients of a listener show where their TLS ends. Authorities in Secrets are there if `sealer` opens
+/// them.
+pub fn clients(
+    state: &dyn StateView,
+    owner: &Owner<'_>,
+    listener: &str,
+    sealer: Option<&dyn Sealer>,
+) -> Option<Arc<ClientTrust>> {
+    client_certificate::trust(state, policy_of(state, owner, listener)?, sealer)
+}
+
+/// The policy that a listener of `owner` has.
+pub fn policy_of<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &str) -> Option<&'a ClientTrafficPolicy> {
+    let find = |target: &ObjectKey, section| winner(state, Kind::ClientTrafficPolicy, target, section);
+    let gateway = gateway_key(owner.gateway);
+    let found = find(&owner.key, Some(listener))
+        .or_else(|| find(&owner.key, None))
+        .or_else(|| find(&gateway, None));
+    match found {
+        Some(Object::ClientTrafficPolicy(policy)) => Some(policy),
+        _ => None,
+    }
+}
+
+/// The status of a policy: one entry for each target that is ours, or that is not there.
+pub fn derive(state: &dyn StateView, policy: &ClientTrafficPolicy, moment: Moment) -> PolicyStatus {
+    let any = AnyPolicy {
+        kind: Kind::ClientTrafficPolicy,
+        metadata: &policy.metadata,
+        targets: &policy.spec.target_refs,
+        status: &policy.status,
+    };
+    let namespace = &policy.metadata.namespace;
+    let resolved = client_certificate::resolved(state, policy);
+    let entries = policy.spec.target_refs.iter();
+    let entries = entries.filter_map(|target| {
+        let accepted = accepted(state, &any, target)?;
+        let conditions = std::iter::once(accepted).chain(resolved.clone());
+        Some((as_ancestor(target, namespace), conditions.collect()))
+    });
+    status(&any, entries.collect(), moment)
+}
+
+fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Option<Derived> {
+    let key = target_key(target, &policy.metadata.namespace);
+    let Some(key) = key.filter(|key| matches!(key.kind, Kind::Gateway | Kind::ListenerSet)) else {
+        let message = format!("a {} cannot be the target; use a Gateway or a ListenerSet", target.kind);
+        return Some(Derived::fails(ACCEPTED, "Invalid", message));
+    };
+    let Some(owner) = Owner::of(state, &key) else {
+        // One that is another controller's gets no answer.
+        return state.get(&key).is_none().then(|| {
+            let message = format!("there is no {key}");
+            Derived::fails(ACCEPTED, "TargetNotFound", message)
+        });
+    };
+    if let Some(section) = &target.section_name
+        && !owner.listeners.iter().any(|listener| listener.name == *section)
+    {
+        let message = format!("{key} has no listener {section:?}");
+        return Some(Derived::fails(ACCEPTED, "TargetNotFound", message));
+    }
+    if let Some(foreign) = crate::policy::foreign_target(state, policy, &key) {
+        return Some(foreign);
+    }
+    if let Some(rival) = rival(state, policy, target) {
+        return Some(conflicted(&rival));
+    }
+    if let Some(section) = &target.section_name
+        && let Some(Err((reason, message))) = state.port_range(&owner.point(section))
+    {
+        return Some(Derived::fails(ACCEPTED, reason, message.clone()));
+    }
+    Some(Derived::holds(
+        ACCEPTED,
+        "Accepted",
+        "in force for new sessions of its target, unless a policy for a part of it says otherwise",
+    ))
+}

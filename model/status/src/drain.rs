@@ -1,0 +1,157 @@
+//! Status of a Drain: what follows from the state, and from what was last reported of it.
+
+use guideway_resources::kind::Kind;
+use guideway_resources::level;
+use guideway_resources::meta::{Timestamp, UnixMillis};
+use guideway_resources::name::Name;
+use guideway_resources::resource::{AtDeadline, Drain, DrainPhase, DrainStatus, Drained};
+
+use crate::condition::{ACCEPTED, DRAINED, Derived, Moment, enumerate, merge};
+use crate::view::StateView;
+
+/// Types that are ours in a Drain.
+pub(crate) const OWN: [&str; 2] = [ACCEPTED, DRAINED];
+
+/// The status of a Drain. What was reported is in the status that it has, and stays.
+pub fn derive(state: &dyn StateView, drain: &Drain, moment: Moment) -> DrainStatus {
+    let phase = phase(drain, state.time());
+    let before = &drain.status;
+    let over = matches!(phase, DrainPhase::Drained | DrainPhase::Kept);
+    let conditions = vec![accepted(state, drain), drained(state, drain, phase)];
+    DrainStatus {
+        phase,
+        remaining: before.remaining.clone(),
+        departed: before.departed.clone(),
+        started_at: drain.metadata.creation_timestamp,
+        deadline_at: drain.deadline().map(Timestamp::from),
+        reported_at: before.reported_at,
+        estimated_end: before
+            .estimated_end
+            .filter(|end| !over && UnixMillis::from(*end) > state.time()),
+        conditions: merge(&before.conditions, &OWN, conditions, moment),
+    }
+}
+
+/// How far a Drain is at `now`.
+pub fn phase(drain: &Drain, now: UnixMillis) -> DrainPhase {
+    let passed = drain.deadline().is_some_and(|deadline| deadline <= now);
+    match (drain.remaining(), passed, drain.spec.at_deadline) {
+        (Some(0), _, _) => DrainPhase::Drained,
+        (_, true, AtDeadline::Close) => DrainPhase::Closing,
+        (_, true, AtDeadline::Keep) => DrainPhase::Kept,
+        (_, false, _) => DrainPhase::Draining,
+    }
+}
+
+/// Whether the target is there.
+fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
+    let not_found = |message| Derived::fails(ACCEPTED, "TargetNotFound", message);
+    let Some(target) = drain.spec.target.drained() else {
+        return not_found("the target names nothing".to_owned());
+    };
+    let missing = match target {
+        Drained::Endpoint(address) if !state.is_endpoint(address) => {
+            Some(format!("no Backend and no EndpointSlice has an endpoint {address}"))
+        }
+        Drained::Backend { namespace, name } => {
+            let key = Name::new(namespace, name).key(Kind::Backend);
+            state.get(&key).is_none().then(|| format!("there is no {key}"))
+        }
+        Drained::Node(name) if state.node_named(name).is_none() => Some(format!("there is no {target}")),
+        Drained::Endpoint(_) | Drained::Node(_) => None,
+    };
+    match missing {
+        Some(message) => not_found(message),
+        None => {
+            let message = match target {
+                Drained::Endpoint(_) => format!("{target} takes no new sessions"),
+                Drained::Backend { .. } => format!("the endpoints of {target} take no new sessions"),
+                Drained::Node(_) if state.level() >= level::FLOATING_ADDRESSES => format!(
+                    "{target} gives up its floating addresses and Raft leadership, and is not ready (/readyz); clients that \
+                     use its own address must go elsewhere"
+                ),
+                Drained::Node(_) => {
+                    format!("{target} is not ready (/readyz) and does not lead; whoever sends clients there must stop")
+                }
+            };
+            Derived::holds(ACCEPTED, "Accepted", message)
+        }
+    }
+}
+
+/// Why nobody can count the sessions that are left: the reason, and words for it.
+fn uncounted(state: &dyn StateView, drain: &Drain) -> Option<(&'static str, String)> {
+    let Some(target @ Drained::Node(name)) = drain.spec.target.drained() else {
+        return None;
+    };
+    match state.node_named(name).and_then(|node| state.node(node)) {
+        None => Some((
+            "TargetNotFound",
+            format!("there is no {target}: nobody counts its sessions"),
+        )),
+        Some(node) if !node.live => Some((
+            "NodeNotLive",
+            format!("{target} is not live: whether it still carries sessions is not known"),
+        )),
+        Some(_) => None,
+    }
+}
+
+/// The floating addresses that a drained node has not handed over yet.
+fn addresses_held(state: &dyn StateView, drain: &Drain) -> Option<String> {
+    let target @ Drained::Node(name) = drain.spec.target.drained()? else {
+        return None;
+    };
+    let held: Vec<_> = state.addresses_held_by(state.node_named(name)?).into_iter().collect();
+    (!held.is_empty()).then(|| {
+        format!(
+            "{target} keeps {} until another node can take over; see `kubectl get floatingaddresses`",
+            enumerate(&held, ", ")
+        )
+    })
+}
+
+/// Whether no session is left.
+fn drained(state: &dyn StateView, drain: &Drain, phase: DrainPhase) -> Derived {
+    if phase != DrainPhase::Drained
+        && let Some((reason, message)) = uncounted(state, drain)
+    {
+        return Derived::unknown(DRAINED, reason, message);
+    }
+    if phase != DrainPhase::Drained
+        && let Some(message) = addresses_held(state, drain)
+    {
+        return Derived::fails(DRAINED, "AddressesHeld", message);
+    }
+    let left = || {
+        let nodes = drain.status.remaining.iter().filter(|node| node.sessions > 0);
+        let nodes: Vec<String> = nodes
+            .map(|node| format!("{} on {}", node.sessions, node.node))
+            .collect();
+        match drain.remaining() {
+            Some(total) => format!("{total} sessions are left: {}", enumerate(&nodes, ", ")),
+            None => "no node has reported yet how many sessions are left".to_owned(),
+        }
+    };
+    match phase {
+        DrainPhase::Drained => Derived::holds(DRAINED, "Drained", "no session is left"),
+        DrainPhase::Draining if drain.remaining().is_none() => Derived::unknown(DRAINED, "Pending", left()),
+        DrainPhase::Draining => Derived::fails(DRAINED, "Draining", left()),
+        DrainPhase::Closing => {
+            let pace = drain.spec.pace.sessions_per_second;
+            let what = match drain.spec.target.drained() {
+                Some(Drained::Node(_)) => "connections",
+                _ => "sessions",
+            };
+            let message = format!(
+                "the deadline has passed; {}; {pace} {what} are closed each second",
+                left()
+            );
+            Derived::fails(DRAINED, "Closing", message)
+        }
+        DrainPhase::Kept => {
+            let message = format!("the deadline has passed; {}; they stay until they end", left());
+            Derived::fails(DRAINED, "Kept", message)
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The ready and draining endpoints of a Service or Backend.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use guideway_maglev::Target;
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::object::Object;
+use guideway_resources::resource::{
+    AnyRoute, Backend, EndpointConditions, EndpointSlice, IpProtocol, Service, ServicePort,
+};
+
+use crate::backend_ref::{Referent, protocol_of, resolve};
+use crate::view::StateView;
+
+/// For each backendRef with weight that leads somewhere, what it leads to, and the endpoints there that would take new
+/// sessions if nothing were drained.
+pub fn undrained(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<(String, Vec<SocketAddr>)> {
+    let key = Name::of(route.metadata).key(route.kind);
+    let refs = route.spec.backend_refs().iter().filter(|backend| backend.weight > 0);
+    refs.filter_map(|backend| {
+        let (found, origin) = endpoints(state, route, &resolve(state, &key, backend).ok()?);
+        let ready = found.ready.into_iter().filter(|(_, weight)| *weight > 0);
+        Some((origin, ready.map(|(address, _)| address).collect()))
+    })
+    .collect()
+}
+
+/// The endpoints of a referent, and what it is called.
+pub fn endpoints(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> (Found, String) {
+    match referent {
+        Referent::Service(service, port) => {
+            let origin = format!("Service/{}", Name::of(&service.metadata));
+            (of_service(state, service, port, protocol_of(route.kind)), origin)
+        }
+        Referent::Backend(backend, port) => {
+            let origin = format!("Backend/{}", Name::of(&backend.metadata));
+            (of_backend(state, backend, *port), origin)
+        }
+    }
+}
+
+/// The endpoints of a referent.
+#[derive(Debug, Default)]
+pub struct Found {
+    /// Those that take new sessions, each with its weight; an address that is there twice has the sum.
+    pub ready: Vec<(SocketAddr, u64)>,
+    /// Those that keep what they have.
+    pub draining: BTreeSet<SocketAddr>,
+}
+
+impl Found {
+    /// Without those that a Drain empties: they keep what they have, but for flows that are to be chosen anew.
+    pub fn drained(mut self, state: &dyn StateView, flows: bool) -> Found {
+        let keeps = |address: &SocketAddr| match state.drainer(*address) {
+            Some(drainer) => !(flows && drainer.rechooses_flows),
+            None => true,
+        };
+        self.draining.retain(keeps);
+        for (address, _) in self
+            .ready
+            .extract_if(.., |(address, _)| state.drainer(*address).is_some())
+        {
+            if keeps(&address) {
+                self.draining.insert(address);
+            }
+        }
+        self
+    }
+
+    /// The ready endpoints as weighted Maglev targets.
+    pub fn targets(&self) -> Vec<(Target, u64)> {
+        let ready = self.ready.iter();
+        ready
+            .map(|(address, weight)| (Target::Endpoint(*address), *weight))
+            .collect()
+    }
+}
+
+/// The EndpointSlices of a Service, and its Endpoints object in the same form.
+fn slices(state: &dyn StateView, service: &Name) -> Vec<Arc<EndpointSlice>> {
+    let names = state.index().slices_of_service.of(service);
+    let keys = names
+        .map(|name| name.key(Kind::EndpointSlice))
+        .chain([service.key(Kind::Endpoints)]);
+    let mut slices = Vec::new();
+    let owner = service.key(Kind::Service);
+    let keys = keys.filter(|key| !state.crosses_sources(&owner, key));
+    for key in keys {
+        match state.get(&key) {
+            Some(Object::EndpointSlice(slice)) => slices.push(Arc::clone(slice)),
+            Some(Object::Endpoints(endpoints)) => slices.extend(endpoints.slices().map(Arc::new)),
+            _ => {}
+        }
+    }
+    slices
+}
+
+/// Endpoints of a Service's slices, each address and port once, all of one weight. A slice port serves a Service port when
+/// their names are equal; the number that counts is the slice's.
+///
+/// If none is ready, a local Service falls back to endpoints that are terminating and serving. A mirrored Service does not.
+fn of_service(state: &dyn StateView, service: &Service, port: &ServicePort, protocol: IpProtocol) -> Found {
+    let mut found: BTreeMap<SocketAddr, Readiness> = BTreeMap::new();
+    for slice in slices(state, &Name::of(&service.metadata)) {
+        let ports = slice.ports.iter();
+        let numbers = ports
+            .filter(|candidate| candidate.protocol == protocol && candidate.name == port.name)
+            .filter_map(|candidate| candidate.port);
+        for number in numbers {
+            for endpoint in &slice.endpoints {
+                if let Some(readiness) = Readiness::of(state, service, endpoint.conditions)
+                    && let Some(ip) = slice.address(endpoint)
+                {
+                    let best = found.entry(SocketAddr::new(ip, number)).or_insert(readiness);
+                    *best = readiness.min(*best);
+                }
+            }
+        }
+    }
+    let best = match guideway_resources::mirror::mirrored_from(&service.metadata) {
+        Some(_) => Some(Readiness::Ready),
+        None => found.values().min().copied(),
+    };
+    let (ready, draining): (Vec<_>, Vec<_>) = found.into_iter().partition(|(_, readiness)| Some(*readiness) == best);
+    Found {
+        ready: ready.into_iter().map(|(address, _)| (address, 1)).collect(),
+        draining: draining.into_iter().map(|(address, _)| address).collect(),
+    }
+}
+
+/// What an endpoint of a slice takes, the better first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Readiness {
+    /// New sessions.
+    Ready,
+    /// The sessions it has, until it has shut down.
+    Terminating,
+}
+
+impl Readiness {
+    /// `None` for an endpoint that takes nothing.
+    fn of(state: &dyn StateView, service: &Service, mut conditions: EndpointConditions) -> Option<Readiness> {
+        if !state.enforces_settings() {
+            // Level 6 reads an absent `serving` as `ready`.
+            conditions.serving = conditions.serving.or(conditions.ready);
+        } else if service.spec.publish_not_ready_addresses {
+            conditions.ready = Some(true);
+        }
+        if conditions.terminating == Some(true) {
+            conditions.is_serving().then_some(Readiness::Terminating)
+        } else {
+            conditions.is_ready().then_some(Readiness::Ready)
+        }
+    }
+}
+
+/// Endpoints of a Backend at `port`, or all. Each address of a DNS name has the weight of its endpoint;
+/// those that have departed keep what they have.
+fn of_backend(state: &dyn StateView, backend: &Backend, port: Option<u16>) -> Found {
+    let is_wanted = |address: &SocketAddr| port.is_none_or(|port| address.port() == port);
+    let endpoints = state.endpoints_of_backend(backend).into_iter();
+    let wanted = endpoints.filter(|(address, _)| is_wanted(address));
+    let mut draining = state.departed_endpoints_of(backend);
+    draining.retain(is_wanted);
+    let ready: Vec<(SocketAddr, u64)> = wanted.map(|(address, weight)| (address, u64::from(weight))).collect();
+    for (address, _) in &ready {
+        draining.remove(address);
+    }
+    Found { ready, draining }
+}

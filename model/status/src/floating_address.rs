@@ -1,0 +1,209 @@
+//! Status of a FloatingAddress and of an IPAddressPool.
+
+use std::net::IpAddr;
+
+use guideway_plan::floating::{Assignment, ProblemKind};
+use guideway_plan::node::NodeId;
+use guideway_resources::resource::{
+    AddressMove, Announce, FloatingAddress, IpAddressPool, IpAddressPoolStatus, MoveReason,
+};
+
+use crate::condition::{ANNOUNCED, Derived, FAILOVER_READY, Moment, enumerate, merge};
+use crate::view::StateView;
+
+const OWN: [&str; 2] = [ANNOUNCED, FAILOVER_READY];
+
+/// The reason of an address that the nodes are still working on.
+pub(crate) const PENDING: &str = "Pending";
+
+/// The object with its derived status, and without a move request that is finished or impossible.
+pub fn derive(state: &dyn StateView, stored: &FloatingAddress, mut moment: Moment) -> Option<FloatingAddress> {
+    let address = stored.address()?;
+    let pool = state.address_pool_of(address)?;
+    let mut derived = stored.clone();
+    let status = &mut derived.status;
+    status.pool.clone_from(&pool.metadata.name);
+    status.announce = pool.spec.announce;
+    let home = state.home_of(address);
+    status.home = home.map(|home| name(state, home));
+    let assignment = state.assignment(address);
+    let holders = holders(state, address);
+    status.nodes = holders.iter().map(|node| name(state, *node)).collect();
+    let owner = state
+        .address_owner(address)
+        .filter(|_| status.announce == Announce::Layer2);
+    status.owner = owner.map(|owner| name(state, owner.node));
+    let standbys = assignment
+        .as_ref()
+        .map(|assignment| standbys(state, assignment, &holders));
+    let standbys = standbys
+        .filter(|_| status.announce == Announce::Layer2)
+        .unwrap_or_default();
+    status.successors = standbys.iter().map(|node| name(state, *node)).collect();
+    let mut has_moved = false;
+    if let Some((owner, to)) = owner.zip(status.owner.clone()) {
+        let from = status.last_move.as_ref().map(|last| last.to.clone());
+        has_moved = from.as_ref() != Some(&to);
+        status.epoch = status.epoch.max(owner.epoch);
+        if has_moved {
+            // A node that starts cold may not know that the address had an owner before.
+            let reason = match owner.reason {
+                MoveReason::Assigned if from.is_some() => MoveReason::OwnerLost,
+                MoveReason::Requested if home.is_some() => MoveReason::ReturnedHome,
+                reason => reason,
+            };
+            let time = moment.now;
+            status.last_move = Some(AddressMove { time, from, to, reason });
+        }
+    }
+    let is_over = |to: &String| has_moved || !status.successors.contains(to);
+    if derived.spec.move_to.take_if(|to| is_over(to)).is_some() {
+        derived.metadata.generation = derived.metadata.generation.saturating_add(1);
+        moment.generation = derived.metadata.generation;
+    }
+    let conditions = assignment.map(|_| {
+        let spare = holders.len() + standbys.len() > 1;
+        vec![announced(state, address), failover_ready(state, address, spare)]
+    });
+    status.conditions = merge(&stored.status.conditions, &OWN, conditions.unwrap_or_default(), moment);
+    Some(derived)
+}
+
+/// The status of a pool.
+pub fn derive_pool(state: &dyn StateView, pool: &IpAddressPool) -> IpAddressPoolStatus {
+    let all = state.index().allocations.all.iter();
+    let assigned = u32::try_from(all.filter(|address| pool.contains(**address)).count()).unwrap_or(u32::MAX);
+    let size = pool
+        .spec
+        .addresses
+        .iter()
+        .map(|range| range.size())
+        .fold(0, u128::saturating_add);
+    let available = i32::try_from(size.saturating_sub(assigned.into())).unwrap_or(i32::MAX);
+    IpAddressPoolStatus {
+        assigned,
+        available: available.unsigned_abs(),
+    }
+}
+
+/// Whether clients reach the cluster at an address that the nodes announce.
+pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
+    let holders = holders(state, address);
+    let mut problems = problems(state, address);
+    // A node that gets no heartbeats takes the owner for a foreign host, so only the owner's own report counts.
+    problems.retain(|(node, ..)| holders.is_empty() || holders.contains(node));
+    let conflicts: Vec<_> = problems
+        .iter()
+        .filter(|(_, kind, _)| *kind == ProblemKind::AddressInUse)
+        .cloned()
+        .collect();
+    if let Some(failure) = failure(ANNOUNCED, &conflicts) {
+        return failure;
+    }
+    if !holders.is_empty() {
+        let names: Vec<String> = holders.iter().map(|node| format!("{:?}", name(state, *node))).collect();
+        return Derived::holds(
+            ANNOUNCED,
+            "Announced",
+            format!("announced by node {}", enumerate(&names, ", ")),
+        );
+    }
+    let drained: Vec<NodeId> = state.draining_nodes().map(|(node, _)| node).collect();
+    let mut candidates = state
+        .nodes()
+        .filter(|(node, record)| record.live && !drained.contains(node));
+    if candidates.any(|(node, _)| problems.iter().all(|(other, ..)| *other != node)) {
+        return Derived::fails(ANNOUNCED, PENDING, "waiting for a node to announce it");
+    }
+    failure(ANNOUNCED, &problems)
+        .unwrap_or_else(|| Derived::fails(ANNOUNCED, "NoEligibleNode", "every node is down or drained"))
+}
+
+/// Whether the address would survive the loss of a node, and every live node could take it.
+fn failover_ready(state: &dyn StateView, address: IpAddr, has_spare: bool) -> Derived {
+    let mut blocked = Vec::new();
+    // A node without a usable interface sends no heartbeats, and its own problem says why.
+    let sends =
+        |kind: Option<ProblemKind>| matches!(kind, None | Some(ProblemKind::AddressInUse | ProblemKind::NotListening));
+    let senders = || {
+        let reports = state.address_reports(address);
+        reports.filter(|(_, report)| sends(report.problem.as_ref().map(|problem| problem.kind)))
+    };
+    for (node, report) in senders() {
+        for (other, _) in senders().filter(|(other, _)| report.unheard.contains(other)) {
+            blocked.push(format!(
+                "{:?} and {:?}",
+                name(state, node.min(other)),
+                name(state, node.max(other))
+            ));
+        }
+    }
+    blocked.sort();
+    blocked.dedup();
+    if !blocked.is_empty() {
+        let message = format!(
+            "no heartbeats pass between nodes {}; allow UDP broadcast (IPv6: multicast) to failover.port on the pool's \
+             interface, and check that the nodes share a segment",
+            enumerate(&blocked, "; ")
+        );
+        return Derived::fails(FAILOVER_READY, "HeartbeatsBlocked", message);
+    }
+    failure(FAILOVER_READY, &problems(state, address)).unwrap_or_else(|| match has_spare {
+        true => Derived::holds(FAILOVER_READY, "Ready", "another node can take over"),
+        false => Derived::fails(
+            FAILOVER_READY,
+            "NoStandby",
+            "no other node is live, ready and not drained",
+        ),
+    })
+}
+
+fn holders(state: &dyn StateView, address: IpAddr) -> Vec<NodeId> {
+    match state.address_pool_of(address).map(|pool| pool.spec.announce) {
+        Some(Announce::Layer2) => state
+            .address_owner(address)
+            .map(|owner| owner.node)
+            .into_iter()
+            .collect(),
+        Some(Announce::Bgp) => {
+            let holding = state
+                .address_reports(address)
+                .filter(|(_, report)| report.owner.is_some());
+            holding.map(|(node, _)| node).collect()
+        }
+        Some(Announce::None) | None => Vec::new(),
+    }
+}
+
+/// The eligible nodes that do not hold the address, in the order in which they would take it.
+fn standbys(state: &dyn StateView, assignment: &Assignment, holders: &[NodeId]) -> Vec<NodeId> {
+    let mut nodes = assignment.order.clone();
+    nodes.retain(|node| !holders.contains(node) && state.ineligibility(*node, assignment.address).is_none());
+    nodes.sort_by_key(|node| assignment.impaired.contains(node));
+    nodes
+}
+
+fn problems(state: &dyn StateView, address: IpAddr) -> Vec<(NodeId, ProblemKind, String)> {
+    let problems = state.address_reports(address).filter_map(|(node, report)| {
+        let problem = report.problem.as_ref()?;
+        Some((
+            node,
+            problem.kind,
+            format!("node {:?}: {}", name(state, node), problem.message),
+        ))
+    });
+    problems.collect()
+}
+
+fn failure(condition: &'static str, problems: &[(NodeId, ProblemKind, String)]) -> Option<Derived> {
+    let kind = problems.iter().map(|(_, kind, _)| *kind).min()?;
+    let messages: Vec<&String> = problems.iter().map(|(.., message)| message).collect();
+    Some(Derived::fails(condition, kind.reason(), enumerate(&messages, "; ")))
+}
+
+fn name(state: &dyn StateView, node: NodeId) -> String {
+    state
+        .node(node)
+        .map(|record| record.facts.name.clone())
+        .unwrap_or_default()
+}

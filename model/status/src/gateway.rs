@@ -1,0 +1,147 @@
+//! Status of a Gateway.
+
+use std::collections::BTreeSet;
+
+use guideway_plan::node::SocketKey;
+use guideway_resources::name::Name;
+use guideway_resources::resource::{Gateway, GatewayStatus};
+
+use crate::addresses::{dialled, gateway_key, unusable};
+use crate::binds::Verdict;
+use crate::condition::{
+    ACCEPTED, Derived, HEALTHY, INSECURE_FRONTEND_VALIDATION, Moment, PROGRAMMED, RESOLVED_REFS, enumerate, merge,
+    waiting,
+};
+use crate::listener_view::{Judged, View};
+use crate::owner::Owner;
+use crate::view::StateView;
+use crate::{gateway_tls, healthy};
+
+/// Types that are ours in a Gateway of a class that is ours.
+pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
+    if state.enforces_settings() {
+        &[
+            ACCEPTED,
+            PROGRAMMED,
+            HEALTHY,
+            RESOLVED_REFS,
+            INSECURE_FRONTEND_VALIDATION,
+        ]
+    } else {
+        &[ACCEPTED, PROGRAMMED, HEALTHY]
+    }
+}
+
+/// What a Gateway has before its controller has looked at it, and when it has none.
+pub fn unclaimed() -> GatewayStatus {
+    GatewayStatus {
+        conditions: waiting(&[ACCEPTED, PROGRAMMED]),
+        ..GatewayStatus::default()
+    }
+}
+
+/// The status of a Gateway whose class is ours.
+pub fn derive(state: &dyn StateView, owner: &Owner<'_>, moment: Moment) -> GatewayStatus {
+    let gateway = owner.gateway;
+    let fault = owner.fault(state);
+    let views = View::all(state, owner, fault.is_some());
+    let accepted = accepted(fault, views.iter().map(|view| &view.judged));
+    let programmed = programmed(state, gateway, &accepted, &views);
+    let healthy = accepted.is_true().then(|| healthy::of_listeners(state, owner, &views));
+    let mut conditions = vec![accepted, programmed];
+    conditions.extend(healthy);
+    conditions.extend(gateway_tls::conditions(state, gateway));
+    let held: BTreeSet<SocketKey> = views.iter().flat_map(|view| view.judged.sockets()).collect();
+    GatewayStatus {
+        addresses: dialled(state, gateway, &held),
+        conditions: merge(&gateway.status.conditions, own(state), conditions, moment),
+        listeners: views
+            .into_iter()
+            .map(|view| view.status(state, owner, moment))
+            .collect(),
+        attached_listener_sets: state.index().accepted_sets(&Name::of(&gateway.metadata)),
+    }
+}
+
+/// `Accepted` of an object with listeners: one valid listener is enough.
+pub(crate) fn accepted<'a, 'b: 'a>(
+    fault: Option<(&'static str, String)>,
+    listeners: impl Iterator<Item = &'a Judged<'b>>,
+) -> Derived {
+    if let Some((reason, message)) = fault {
+        return Derived::fails(ACCEPTED, reason, message);
+    }
+    let (valid, bad): (Vec<_>, Vec<_>) = listeners.partition(|judged| judged.is_valid());
+    if bad.is_empty() {
+        return Derived::holds(ACCEPTED, "Accepted", "its configuration is valid");
+    }
+    let bad: Vec<String> = bad.into_iter().map(Judged::complaint).collect();
+    let message = format!("listeners that are not valid: {}", enumerate(&bad, ", "));
+    if valid.is_empty() {
+        Derived::fails(ACCEPTED, "ListenersNotValid", message)
+    } else {
+        Derived::holds(ACCEPTED, "ListenersNotValid", message)
+    }
+}
+
+/// What the nodes say of all listeners together.
+pub(crate) enum Together {
+    Failed(String),
+    NotLocal(String),
+    Pending(String),
+    Bound,
+    /// None of them is served.
+    Nothing,
+}
+
+/// Sums up what the nodes say.
+pub(crate) fn together(views: &[View<'_>]) -> Together {
+    let (mut failed, mut pending, mut bound) = (Vec::new(), Vec::new(), 0_usize);
+    let mut not_local = None;
+    for view in views {
+        let of = |message: &str| format!("listener {:?}: {message}", view.judged.shape.listener.name);
+        match &view.binds {
+            Some(Verdict::Failed(message)) => failed.push(of(message)),
+            // Listeners share their addresses, so each says the same.
+            Some(Verdict::NotLocal(message)) => not_local = Some(message.clone()),
+            Some(Verdict::Pending(message)) => pending.push(of(message)),
+            Some(Verdict::Bound) => bound += 1,
+            None => {}
+        }
+    }
+    if !failed.is_empty() {
+        Together::Failed(enumerate(&failed, "; "))
+    } else if let Some(message) = not_local {
+        Together::NotLocal(message)
+    } else if !pending.is_empty() {
+        Together::Pending(enumerate(&pending, "; "))
+    } else if bound == 0 {
+        Together::Nothing
+    } else {
+        Together::Bound
+    }
+}
+
+fn programmed(state: &dyn StateView, gateway: &Gateway, accepted: &Derived, views: &[View<'_>]) -> Derived {
+    if !accepted.is_true() {
+        return Derived::fails(PROGRAMMED, "Invalid", accepted.message.clone());
+    }
+    if let Some(message) = unusable(state, gateway) {
+        return Derived::fails(PROGRAMMED, "AddressNotUsable", message);
+    }
+    if let Some((reason, message)) = state.address_shortfall(&gateway_key(gateway)) {
+        return Derived::fails(PROGRAMMED, reason, message);
+    }
+    match together(views) {
+        Together::Failed(message) | Together::NotLocal(message) => {
+            Derived::fails(PROGRAMMED, "AddressNotUsable", message)
+        }
+        Together::Pending(message) => Derived::fails(PROGRAMMED, "Pending", message),
+        Together::Nothing => Derived::fails(PROGRAMMED, "Invalid", "no listener can be served"),
+        Together::Bound => Derived::holds(
+            PROGRAMMED,
+            "Programmed",
+            "every live node listens for every accepted listener",
+        ),
+    }
+}

@@ -1,0 +1,250 @@
+//! Whether traffic flows: what nodes have found in it, and what keeps it from flowing whatever comes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::plan::ListenerName;
+use guideway_resources::meta::ConditionStatus;
+use guideway_resources::name::Name;
+use guideway_resources::resource::{AnyRoute, ListenerStatus, ParentReference};
+
+use crate::addresses::gateway_key;
+use crate::attach::{Attachment, selects};
+use crate::backend_ref::{RefReason, resolve};
+use crate::backend_tls::{self, originates_tls};
+use crate::binds::{Binds, Verdict};
+use crate::condition::{ACCEPTED, Derived, HEALTHY, PROGRAMMED, enumerate};
+use crate::endpoints::undrained;
+use crate::listener::shape;
+use crate::listener_view::{NO_CERTIFICATE, View};
+use crate::owner::Owner;
+use crate::view::StateView;
+use crate::wording;
+
+const UNSUPPORTED_KIND: &str = "UnsupportedKind";
+const ADDRESS_NOT_USABLE: &str = "AddressNotUsable";
+
+/// Of a route at one parent.
+pub(crate) fn of_route(
+    state: &dyn StateView,
+    route: &AnyRoute<'_>,
+    owner: &Owner<'_>,
+    (parent, attachment): (&ParentReference, &Attachment<'_>),
+) -> Option<Derived> {
+    let listeners = match attachment {
+        Attachment::Attached(listeners) => listeners,
+        Attachment::NotAllowedByListeners(message) if !is_carried(state, route, owner, parent) => {
+            return Some(Derived::fails(HEALTHY, UNSUPPORTED_KIND, message.clone()));
+        }
+        Attachment::NoMatchingParent(message)
+        | Attachment::NotAllowedByListeners(message)
+        | Attachment::NoMatchingListenerHostname(message) => {
+            return Some(Derived::fails(HEALTHY, "NotAttached", message.clone()));
+        }
+    };
+    let names: BTreeSet<&str> = listeners.iter().map(|(listener, _)| listener.name.as_str()).collect();
+    let statuses = names.iter().filter_map(|name| owner.status_of(name));
+    let refusing = statuses.filter_map(|status| Some((status.name.as_str(), refusal_of(status)?)));
+    if let Some(condition) = not_valid(state, refusing) {
+        return Some(condition);
+    }
+    let verdicts: Vec<(&str, Verdict)> = names.iter().map(|name| (*name, verdict(state, owner, name))).collect();
+    let unbound = verdicts.iter().filter_map(|(name, verdict)| match verdict {
+        Verdict::Failed(message) => Some(format!("listener {name:?}: {message}")),
+        Verdict::NotLocal(_) | Verdict::Pending(_) | Verdict::Bound => None,
+    });
+    if let Some(message) = unbound.reduce(|all, next| format!("{all}; {next}")) {
+        return Some(Derived::fails(HEALTHY, "PortNotBound", message));
+    }
+    if let Some(condition) = not_local(verdicts.iter().map(|(_, verdict)| verdict)) {
+        return Some(condition);
+    }
+    if let Some(condition) = unassigned(state, owner) {
+        return Some(condition);
+    }
+    if let Some(message) = of_unsupported_kind(state, route) {
+        return Some(Derived::fails(HEALTHY, UNSUPPORTED_KIND, message));
+    }
+    if let Some(message) = without_backend_tls(state, route) {
+        return Some(Derived::fails(HEALTHY, "BackendTLSNotValid", message));
+    }
+    if let Some(message) = without_endpoints(state, route) {
+        return Some(Derived::fails(HEALTHY, Cause::NoEndpoints.reason(), message));
+    }
+    let own = Name::of(route.metadata).to_string();
+    let ports: BTreeSet<String> = listeners
+        .iter()
+        .map(|(listener, _)| ListenerName::of_port(listener.port))
+        .collect();
+    let concerns = |subject: &Subject| {
+        let listener = subject.listener.listener.as_str();
+        match subject.route.as_str() {
+            "" => names.contains(listener) || ports.contains(listener),
+            route => route == own && names.contains(listener),
+        }
+    };
+    Some(told(state, owner, concerns, wording::ROUTE_HEALTHY.at(state)))
+}
+
+/// Of a Gateway or ListenerSet that is accepted.
+pub(crate) fn of_listeners(state: &dyn StateView, owner: &Owner<'_>, views: &[View<'_>]) -> Derived {
+    let refusing = views
+        .iter()
+        .map(|view| &view.judged)
+        .filter(|judged| !judged.is_valid());
+    let refusing = refusing.map(|judged| {
+        let fault = if judged.accepted.is_true() {
+            &judged.resolved
+        } else {
+            &judged.accepted
+        };
+        (judged.shape.listener.name.as_str(), fault.message.as_str())
+    });
+    if let Some(condition) = not_valid(state, refusing) {
+        return condition;
+    }
+    let failed: Vec<String> = views
+        .iter()
+        .filter_map(|view| match &view.binds {
+            Some(Verdict::Failed(message)) => {
+                Some(format!("listener {:?}: {message}", view.judged.shape.listener.name))
+            }
+            Some(Verdict::NotLocal(_) | Verdict::Pending(_) | Verdict::Bound) | None => None,
+        })
+        .collect();
+    if !failed.is_empty() {
+        return Derived::fails(HEALTHY, "PortNotBound", enumerate(&failed, "; "));
+    }
+    if let Some(condition) = not_local(views.iter().filter_map(|view| view.binds.as_ref())) {
+        return condition;
+    }
+    if let Some(condition) = unassigned(state, owner) {
+        return condition;
+    }
+    told(state, owner, |_| true, wording::LISTENERS_HEALTHY.at(state))
+}
+
+/// Why a listener serves nobody on account of its configuration, according to its status.
+pub fn refusal_of(status: &ListenerStatus) -> Option<&str> {
+    let failed = |name: &str| {
+        let mut conditions = status.conditions.iter();
+        conditions.find(|found| found.condition_type == name && found.status == ConditionStatus::False)
+    };
+    let uncertified = || failed(PROGRAMMED).filter(|found| found.message.starts_with(NO_CERTIFICATE));
+    failed(ACCEPTED)
+        .or_else(uncertified)
+        .map(|found| found.message.as_str())
+}
+
+/// The condition for listeners, each with its name, that serve nobody.
+fn not_valid<'a>(state: &dyn StateView, refusing: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Derived> {
+    let messages: Vec<String> = refusing
+        .map(|(name, why)| format!("listener {name:?}: {why}"))
+        .collect();
+    (state.enforces_settings() && !messages.is_empty())
+        .then(|| Derived::fails(HEALTHY, "ListenerNotValid", enumerate(&messages, "; ")))
+}
+
+/// The backendRefs whose sessions are refused because their BackendTLSPolicy cannot be followed.
+fn without_backend_tls(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
+    let key = Name::of(route.metadata).key(route.kind);
+    if !state.enforces_settings() || !originates_tls(state, &key) {
+        return None;
+    }
+    let refs = route.spec.backend_refs().iter().filter(|backend| backend.weight > 0);
+    let referents = refs.filter_map(|backend| resolve(state, &key, backend).ok());
+    let faults = referents.filter_map(|referent| backend_tls::tls(state, route.kind, &referent, None).err());
+    let messages: Vec<String> = faults.collect();
+    (!messages.is_empty()).then(|| enumerate(&messages, "; "))
+}
+
+/// The condition for listeners whose Gateway lacks an address from a pool.
+fn unassigned(state: &dyn StateView, owner: &Owner<'_>) -> Option<Derived> {
+    let (reason, message) = state.address_shortfall(&gateway_key(owner.gateway))?;
+    Some(Derived::fails(HEALTHY, reason, message))
+}
+
+/// Whether one of the listeners that a parentRef selects is of a protocol that carries routes of this kind.
+fn is_carried(state: &dyn StateView, route: &AnyRoute<'_>, owner: &Owner<'_>, parent: &ParentReference) -> bool {
+    let mut selected = owner.listeners.iter().filter(|listener| selects(parent, listener));
+    selected.any(|listener| shape(state, listener).can_carry(route.kind))
+}
+
+/// The backendRefs of a kind that cannot be a backend.
+fn of_unsupported_kind(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
+    let key = Name::of(route.metadata).key(route.kind);
+    let refs = route.spec.backend_refs().iter();
+    let faults = refs.filter_map(|backend| resolve(state, &key, backend).err());
+    let wrong = faults.filter(|fault| fault.reason == RefReason::InvalidKind);
+    let messages: Vec<String> = wrong.map(|fault| fault.message).collect();
+    (!messages.is_empty()).then(|| enumerate(&messages, "; "))
+}
+
+/// Whether the live nodes can receive traffic for a listener.
+fn verdict(state: &dyn StateView, owner: &Owner<'_>, listener: &str) -> Verdict {
+    let claims = state.index().claims_of(&owner.key);
+    let sockets = claims.iter().filter(|(_, claim)| claim.listener == listener);
+    Binds::of(state, &sockets.map(|(socket, _)| *socket).collect()).verdict()
+}
+
+/// The condition for listeners with an address that no live node has.
+fn not_local<'a>(mut verdicts: impl Iterator<Item = &'a Verdict>) -> Option<Derived> {
+    verdicts.find_map(|verdict| match verdict {
+        Verdict::NotLocal(message) => Some(Derived::fails(HEALTHY, ADDRESS_NOT_USABLE, message.clone())),
+        Verdict::Failed(_) | Verdict::Pending(_) | Verdict::Bound => None,
+    })
+}
+
+/// Says so if none of the backendRefs with weight has an endpoint that is ready.
+fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
+    let refs = undrained(state, route);
+    if refs.iter().any(|(_, ready)| !ready.is_empty()) {
+        return None;
+    }
+    let origins: Vec<&str> = refs.iter().map(|(origin, _)| origin.as_str()).collect();
+    let whose = match origins.as_slice() {
+        [] => wording::NO_BACKEND.at(state).to_owned(),
+        origins => format!("no endpoint is ready: {}", enumerate(origins, "; ")),
+    };
+    Some(format!("{whose}; {}", wording::advice(state, Cause::NoEndpoints)))
+}
+
+/// What live nodes have found of the subjects of `owner` that `concerns` chooses.
+fn told(state: &dyn StateView, owner: &Owner<'_>, concerns: impl Fn(&Subject) -> bool, nothing: &str) -> Derived {
+    let first = Subject {
+        listener: ListenerName::of(&owner.key, ""),
+        route: String::new(),
+    };
+    let mut found: BTreeMap<Cause, Vec<String>> = BTreeMap::new();
+    for (_, node) in state.nodes().filter(|(_, node)| node.live) {
+        let of_owner = node.findings.range(first.clone()..).take_while(|(subject, _)| {
+            (&subject.listener.namespace, &subject.listener.gateway)
+                == (&first.listener.namespace, &first.listener.gateway)
+        });
+        for (subject, findings) in of_owner.filter(|(subject, _)| concerns(subject)) {
+            for finding in findings {
+                let text = sighting(state, &node.facts.name, subject, finding);
+                found.entry(finding.cause).or_default().push(text);
+            }
+        }
+    }
+    // These also show as a lack of endpoints, or as failed connections.
+    let mut causes = found.keys().copied();
+    let root = causes.find(|cause| *cause == Cause::ForwardingLoop || cause.is_of_kernel_forwarding());
+    let Some(worst) = root.or(found.keys().next().copied()) else {
+        return Derived::holds(HEALTHY, "Healthy", nothing);
+    };
+    let messages: Vec<String> = found
+        .into_iter()
+        .map(|(cause, sightings)| format!("{}: {}", enumerate(&sightings, "; "), wording::advice(state, cause)))
+        .collect();
+    Derived::fails(HEALTHY, worst.reason(), enumerate(&messages, ". "))
+}
+
+fn sighting(state: &dyn StateView, node: &str, subject: &Subject, finding: &Finding) -> String {
+    format!(
+        "node {node:?}, listener {:?}: {}",
+        subject.listener.listener,
+        wording::explain(state, finding)
+    )
+}

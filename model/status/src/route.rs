@@ -1,0 +1,143 @@
+//! Status of a route: one entry for each parentRef to a Gateway or ListenerSet of ours.
+
+use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
+use guideway_resources::resource::{
+    AnyRoute, CONTROLLER_NAME, Listener, ParentReference, RouteParentStatus, RouteStatus,
+};
+
+use crate::attach::{Attachment, attach};
+use crate::backend_ref::resolve;
+use crate::condition::{
+    ACCEPTED, Derived, HEALTHY, Moment, PARTIALLY_INVALID, RESOLVED_REFS, SUPERSEDED, enumerate, merge,
+};
+use crate::host::HostKey;
+use crate::index::parent_key;
+use crate::owner::Owner;
+use crate::view::StateView;
+use crate::{healthy, wording};
+
+/// Most entries in `parents`; what others have written beyond it is dropped.
+const PARENTS: usize = 32;
+/// Types that are ours in our entries.
+const OWN: [&str; 5] = [ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, SUPERSEDED, HEALTHY];
+
+/// The status of a route: our entries in the order of its parentRefs, then those of other controllers. Parents of other
+/// kinds and of other controllers get no answer.
+pub fn derive(state: &dyn StateView, route: &AnyRoute<'_>, moment: Moment) -> RouteStatus {
+    let refs = resolved_refs(state, route);
+    let mut parents: Vec<RouteParentStatus> = route
+        .spec
+        .parent_refs
+        .iter()
+        .filter_map(|parent| {
+            let owner = Owner::of(state, &parent_key(parent, &route.metadata.namespace)?)?;
+            Some(entry(state, route, &owner, parent, &refs, moment))
+        })
+        .collect();
+    parents.extend(route.status.parents.iter().filter(|entry| !is_ours(entry)).cloned());
+    parents.truncate(PARENTS);
+    RouteStatus { parents }
+}
+
+/// Whether this controller has written the entry.
+pub(crate) fn is_ours(entry: &RouteParentStatus) -> bool {
+    entry.controller_name == CONTROLLER_NAME
+}
+
+fn entry(
+    state: &dyn StateView,
+    route: &AnyRoute<'_>,
+    owner: &Owner<'_>,
+    parent: &ParentReference,
+    refs: &Derived,
+    moment: Moment,
+) -> RouteParentStatus {
+    let fails = |reason, message| (Derived::fails(ACCEPTED, reason, message), None);
+    let attachment = attach(state, route, owner, parent);
+    let healthy = healthy::of_route(state, route, owner, (parent, &attachment));
+    let (accepted, superseded) = match attachment {
+        Attachment::NoMatchingParent(message) => fails("NoMatchingParent", message),
+        Attachment::NotAllowedByListeners(message) => fails("NotAllowedByListeners", message),
+        Attachment::NoMatchingListenerHostname(message) => fails("NoMatchingListenerHostname", message),
+        Attachment::Attached(listeners) => (
+            Derived::holds(ACCEPTED, "Accepted", "the route is attached"),
+            superseded(state, route, owner, &listeners),
+        ),
+    };
+    let mut conditions = vec![accepted, refs.clone()];
+    conditions.extend(superseded);
+    conditions.extend(partially_invalid(route));
+    conditions.extend(healthy);
+    let previous = route
+        .status
+        .parents
+        .iter()
+        .find(|entry| is_ours(entry) && entry.parent_ref == *parent);
+    RouteParentStatus {
+        parent_ref: parent.clone(),
+        controller_name: CONTROLLER_NAME.to_owned(),
+        conditions: merge(
+            previous.map_or(&[], |entry| entry.conditions.as_slice()),
+            &OWN,
+            conditions,
+            moment,
+        ),
+    }
+}
+
+/// Whether every backendRef leads somewhere. A Service without endpoints does: only its traffic is refused.
+fn resolved_refs(state: &dyn StateView, route: &AnyRoute<'_>) -> Derived {
+    let key = Name::of(route.metadata).key(route.kind);
+    let refs = route.spec.backend_refs().iter();
+    let mut faults: Vec<_> = refs.filter_map(|backend| resolve(state, &key, backend).err()).collect();
+    faults.sort_by_key(|fault| fault.reason);
+    let Some(worst) = faults.first().map(|fault| fault.reason) else {
+        return Derived::holds(RESOLVED_REFS, "ResolvedRefs", "every backendRef leads to a backend");
+    };
+    let messages: Vec<&str> = faults.iter().map(|fault| fault.message.as_str()).collect();
+    let message = format!("{}; {}", enumerate(&messages, "; "), wording::SHARE_REFUSED.at(state));
+    Derived::fails(RESOLVED_REFS, worst.as_str(), message)
+}
+
+/// Says of which listeners and host names an older route carries the traffic.
+fn superseded(
+    state: &dyn StateView,
+    route: &AnyRoute<'_>,
+    owner: &Owner<'_>,
+    listeners: &[(&Listener, Vec<HostKey>)],
+) -> Option<Derived> {
+    let own = Name::of(route.metadata).key(route.kind);
+    let (mut lost, mut places) = (Vec::new(), 0_usize);
+    for (listener, names) in listeners {
+        for name in names {
+            places += 1;
+            let pair = (owner.point(&listener.name), name.clone());
+            let carrier = state.index().carried.first(&pair);
+            if let Some(carrier) = carrier.filter(|carrier| carrier.key != own) {
+                let what = match listener.protocol.as_str() {
+                    "TLS" => format!("{name} of listener {:?}", listener.name),
+                    _ => format!("listener {:?}", listener.name),
+                };
+                lost.push(format!("{what} by {}", carrier.key));
+            }
+        }
+    }
+    if lost.is_empty() {
+        return None;
+    }
+    let reason = match route.kind {
+        _ if lost.len() == places => "OlderRoute",
+        Kind::TlsRoute => "OlderRouteForSomeHostnames",
+        _ => "OlderRouteOnSomeListeners",
+    };
+    let message = format!("an older route carries the traffic: {}", enumerate(&lost, "; "));
+    Some(Derived::holds(SUPERSEDED, reason, message))
+}
+
+fn partially_invalid(route: &AnyRoute<'_>) -> Option<Derived> {
+    (route.spec.rules.len() > 1).then(|| {
+        let message = "Dropped Rule: a route has one rule; those after the first are not served";
+        Derived::holds(PARTIALLY_INVALID, "UnsupportedValue", message)
+    })
+}
