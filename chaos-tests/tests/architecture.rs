@@ -117,7 +117,8 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "node",
-        "fixture text config system client shared telemetry rpc controllers lifecycle demo cli",
+        "admin_kubeconfig fixture parts text client config data_path system telemetry rpc controllers \
+         lifecycle compat demo cli",
     ),
 ];
 
