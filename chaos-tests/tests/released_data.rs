@@ -6,7 +6,7 @@ use std::path::Path;
 
 use guideway_chaos_tests::member::Member;
 use guideway_chaos_tests::released::{self, data};
-use guideway_chaos_tests::{Addresses, http, program, wait};
+use guideway_chaos_tests::{Addresses, http, wait};
 use serde_json::Value;
 
 #[test]
@@ -14,7 +14,7 @@ fn a_released_data_directory_opens_whole() {
     for release in released::directories() {
         let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
         let mut node = Member::prepare(directory.path(), data::NODE, addresses.base());
-        unpack(&release, node.data_dir());
+        data::unpack(&release, node.data_dir());
 
         // Snapshot plus log tail give the state that the release computed, to the byte, and in the release's format.
         let backup = directory.path().join("again.backup");
@@ -36,7 +36,7 @@ fn a_released_backup_is_restored_whole() {
     for release in released::directories() {
         let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
         let kept = directory.path().join("kept");
-        unpack(&release, &kept);
+        data::unpack(&release, &kept);
         let mut node = Member::prepare(directory.path(), "restored", addresses.base());
         let [backup, identity] =
             [release.join(data::BACKUP), kept.join("identity")].map(|path| path.display().to_string());
@@ -44,14 +44,6 @@ fn a_released_backup_is_restored_whole() {
             .expect("restored");
         check_before_and_after_finalizing(&release, &mut node);
     }
-}
-
-fn unpack(release: &Path, into: &Path) {
-    std::fs::create_dir_all(into).expect("a directory");
-    let mut tar = program::command("tar");
-    tar.args(["--extract", "--gzip", "--no-same-owner", "--file"])
-        .arg(release.join(data::ARCHIVE));
-    program::must(tar.arg("--directory").arg(into));
 }
 
 fn check_before_and_after_finalizing(release: &Path, node: &mut Member) {
@@ -70,8 +62,14 @@ fn check_before_and_after_finalizing(release: &Path, node: &mut Member) {
     node.start();
     check(node, &expected, |_| true);
 
+    let [level, supported] = data::levels(&node.api());
+    assert_eq!(level, expected.level.unwrap_or(6));
     let said = wait::until("finalizing", || node.guideway(&["cluster", "finalize"]));
-    assert!(said.starts_with("cluster level raised from"), "{said}");
+    let outcome = match supported > level {
+        true => format!("cluster level raised from {level} to {supported}"),
+        false => format!("the cluster is at level {level} already"),
+    };
+    assert!(said.starts_with(&outcome), "{said}");
     node.kill();
     node.start();
     // A new level may add built-in roles, and rules to the existing ones.
@@ -92,6 +90,9 @@ fn check(node: &Member, expected: &data::Expected, is_compared: impl Fn(&Value) 
     }
     let count = |objects: &[Value]| objects.iter().filter(|object| is_compared(object)).count();
     assert_eq!(count(&found), count(&expected.objects));
+    if expected.level.is_some() {
+        assert_eq!(data::revisions(&api), expected.revisions);
+    }
     assert_eq!(data::pins(&api), expected.pins);
     for [listener, client, endpoint] in &expected.flows {
         assert_eq!(

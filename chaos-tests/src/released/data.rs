@@ -1,5 +1,7 @@
 //! Stored data of a release: a data directory with a snapshot and a log tail, a backup, and what the release's API said of them.
 
+mod level_7;
+
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -29,6 +31,11 @@ const PINNED_CLIENTS: u8 = 20;
 pub struct Expected {
     /// An API token of the user `jane`, who may read the Services of `default`.
     pub token: String,
+    /// The cluster level; `None` for version 0.1.0.
+    pub level: Option<u64>,
+    /// The history, as [`revisions`] gives it.
+    #[serde(default)]
+    pub revisions: Vec<String>,
     /// Every stored object.
     pub objects: Vec<Value>,
     /// Every pin, as [`pins`] gives it.
@@ -63,6 +70,18 @@ pub fn objects(api: &Api) -> Vec<Value> {
     objects
 }
 
+/// Number, time and author of every revision.
+pub fn revisions(api: &Api) -> Vec<String> {
+    let listed = api.list("/apis/guideway.dev/v1alpha1/revisions", 500).expect("a list");
+    let describe = |revision: &Value| {
+        let fields = ["/metadata/name", "/metadata/creationTimestamp", "/spec/author"];
+        fields
+            .map(|field| revision.pointer(field).and_then(Value::as_str).expect(field))
+            .join(" ")
+    };
+    listed.iter().map(describe).collect()
+}
+
 /// Route, port, client and endpoint of every pin, sorted.
 pub fn pins(api: &Api) -> Vec<String> {
     let listed = api.list("/apis/guideway.dev/v1alpha1/pins", 500).expect("a list");
@@ -87,7 +106,23 @@ pub fn endpoint_of(api: &Api, listener: &str, client: &str) -> String {
     endpoint.unwrap_or_else(|| panic!("{listener}, {client}: {}", response.text()))
 }
 
+/// Extracts a release's data directory.
+pub fn unpack(release: &Path, into: &Path) {
+    std::fs::create_dir_all(into).expect("a directory");
+    let mut tar = program::command("tar");
+    tar.args(["--extract", "--gzip", "--no-same-owner", "--file"])
+        .arg(release.join(ARCHIVE));
+    program::must(tar.arg("--directory").arg(into));
+}
+
+/// The cluster level, and the highest level of the node's binary. Version 0.1.0 reports neither.
+pub fn levels(api: &Api) -> [u64; 2] {
+    let nodes = wait::until("the nodes", || api.nodes());
+    ["clusterLevel", "supportedLevel"].map(|field| nodes[0].object["status"][field].as_u64().unwrap_or(6))
+}
+
 /// Writes the fixtures of the binary under test into a directory.
+#[expect(clippy::too_many_lines, reason = "a test scenario")]
 pub fn record(into: &Path) {
     let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
     let mut node = Member::prepare(directory.path(), NODE, addresses.base());
@@ -105,6 +140,10 @@ pub fn record(into: &Path) {
     let udp: Vec<SocketAddr> = echoes.iter().map(LabelledEndpoint::address).collect();
     let gateway = configure(&api, &tcp[..3], &udp[..3]);
     api.wait_condition(&gateway, "Programmed", "True");
+    let level = Some(levels(&api)[0]).filter(|level| *level >= 7);
+    if level.is_some() {
+        level_7::configure(&node, tcp[1]);
+    }
     let printed = node
         .guideway(&["token", "create", "jane", "--lifetime", "3650d"])
         .expect("a token");
@@ -153,12 +192,15 @@ pub fn record(into: &Path) {
     };
     let flows = flows.into_iter().map(choose).collect();
     let (objects, pins) = (objects(&api), pins(&api));
+    let revisions = level.map(|_| revisions(&api)).unwrap_or_default();
     node.kill();
     write(
         into,
         &node,
         &Expected {
             token,
+            level,
+            revisions,
             objects,
             pins,
             flows,
@@ -190,7 +232,7 @@ fn write(into: &Path, node: &Member, expected: &Expected) {
     std::fs::write(into.join(EXPECTED), json + "\n").expect("written");
 }
 
-/// Creates an object of every stored kind but Drain and ApiToken; returns the Gateway.
+/// Creates an object of every kind of level 6 but Drain and ApiToken; returns the Gateway.
 fn configure(api: &Api, tcp: &[SocketAddr], udp: &[SocketAddr]) -> Value {
     let pem = |name: &str| repository::read(&Path::new("model/testdata/certificates").join(name));
     let gateway_api = |kind: &str, name: &str, spec: Value| {
