@@ -68,6 +68,7 @@ mod power_cuts;
 mod proxy_protocol;
 mod readme;
 mod released_data;
+mod released_handover;
 mod released_interfaces;
 mod renewals;
 mod replacing;

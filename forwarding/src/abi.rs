@@ -490,3 +490,6 @@ impl Flow {
         self.mapping.mode == mode::AFFINITY
     }
 }
+
+#[cfg(test)]
+mod released;

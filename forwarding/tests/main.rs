@@ -5,5 +5,6 @@
 mod admission;
 mod bed;
 mod packets;
+mod released;
 mod replication;
 mod selection;

@@ -212,3 +212,6 @@ pub(crate) struct Flow {
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_allocvec(value).unwrap_or_default()
 }
+
+#[cfg(test)]
+mod released;
