@@ -1,17 +1,18 @@
 #!/usr/bin/env bash
-# Upgrades a real three-node cluster from the previous release to this checkout under traffic, takes one node back, and
-# finalizes. The previous release is built from git once, below the target directory; PREVIOUS names a binary to use instead.
+# Upgrades real three-node clusters to this checkout under traffic: from 0.1.0 by restarts, and from the latest release in place.
+# Each release is built from git once, below the target directory. With PREVIOUS, only the upgrade from that binary runs.
+# The in-place upgrade needs root; without root it is skipped, and the script exits with 3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Guideway 0.1.0.
-release=745c933
+# Guideway 0.1.0 and 0.2.0.
+releases=(745c933 f9c4fd3)
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 build_release() {
+  local release=$1
   local source=$target/previous/$release
-  PREVIOUS=$source/guideway
-  [[ ! -x $PREVIOUS ]] || return 0
+  [[ ! -x $source/guideway ]] || return 0
   if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
     echo "commit $release is not in this clone: run git fetch --unshallow, or set PREVIOUS to a binary of that release" >&2
     exit 1
@@ -21,16 +22,38 @@ build_release() {
   # Unoptimised, which takes a third of the time and changes no format.
   (cd "$source" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false \
     cargo build --package guideway-node --bin guideway --locked)
-  mv "$source/target/debug/guideway" "$PREVIOUS"
+  mv "$source/target/debug/guideway" "$source/guideway"
   rm -rf "$source/target"
 }
 
+upgrade_from() {
+  local previous=$1
+  if ! "$previous" upgrade --help >/dev/null 2>&1; then
+    "$target/debug/upgrade" "$previous"
+  elif [[ $(id -u) -eq 0 ]]; then
+    # The lab finds the binary on PATH, so it must be named guideway.
+    mkdir -p "$target/previous/bin"
+    ln --symbolic --force "$previous" "$target/previous/bin/guideway"
+    local new=${GUIDEWAY_BINARY:-$target/debug/guideway}
+    GUIDEWAY_BINARY=$target/previous/bin/guideway "$target/debug/upgrade-in-place" "$new"
+  else
+    echo "skipped the in-place upgrade: it makes network namespaces, so run it as root" >&2
+    exit 3
+  fi
+}
+
 scripts/prerequisites.sh
-[[ -n ${PREVIOUS:-} ]] || build_release
-if [[ ! -x $PREVIOUS ]]; then
+if [[ -n ${PREVIOUS:-} && ! -x $PREVIOUS ]]; then
   echo "PREVIOUS=$PREVIOUS is not an executable file: name the guideway binary of the previous release" >&2
   exit 1
 fi
 # The same selection as `make test`, so that the two share one build.
 cargo build --profile test --workspace --bins --tests --example schemas --locked
-exec "$target/debug/upgrade" "$(realpath "$PREVIOUS")"
+if [[ -n ${PREVIOUS:-} ]]; then
+  upgrade_from "$(realpath "$PREVIOUS")"
+else
+  for release in "${releases[@]}"; do
+    build_release "$release"
+    upgrade_from "$target/previous/$release/guideway"
+  done
+fi

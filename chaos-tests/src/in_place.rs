@@ -29,9 +29,7 @@ pub struct Current(Option<u32>);
 impl Current {
     /// Takes the PID from the command's output.
     pub fn follow(&mut self, output: &str) -> u32 {
-        let pid = output.split_once(", pid ").and_then(|(_, rest)| rest.split_once('.'));
-        let pid = pid.and_then(|(pid, _)| pid.parse().ok());
-        *self.0.insert(pid.unwrap_or_else(|| panic!("no PID in {output:?}")))
+        *self.0.insert(reported_pid(output))
     }
 }
 
@@ -119,6 +117,13 @@ impl Node {
             (!process::is_running(pid)).then_some(()).ok_or_else(|| self.log())
         });
     }
+}
+
+/// The PID of the new process in the output of `guideway upgrade`.
+pub(crate) fn reported_pid(output: &str) -> u32 {
+    let pid = output.split_once(", pid ").and_then(|(_, rest)| rest.split_once('.'));
+    let pid = pid.and_then(|(pid, _)| pid.parse().ok());
+    pid.unwrap_or_else(|| panic!("no PID in {output:?}"))
 }
 
 fn prepare(folder: &Path, name: &str, address: Ipv4Addr, settings: &[&str]) -> Member {

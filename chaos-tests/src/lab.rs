@@ -5,6 +5,7 @@
 //! endpoints. Kernel forwarding needs endpoints in boxes of their own: see [`site`].
 
 pub mod bgp;
+mod binaries;
 pub mod clients;
 pub mod load;
 pub mod measure;

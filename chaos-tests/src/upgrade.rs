@@ -1,5 +1,7 @@
 //! The workload of the upgrade test: writes, TCP connections and UDP flows that run while nodes restart, and their checks.
 
+pub mod mixed;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -114,8 +116,9 @@ impl Workload {
         self.acknowledged.extend(written);
         self.connections += connections;
         self.rounds += rounds;
-        self.check_writes(nodes);
-        check_equal_states(nodes);
+        let apis: Vec<Api> = nodes.iter().map(Member::api).collect();
+        check_writes(&apis, &self.acknowledged);
+        check_equal_states(&apis);
     }
 
     /// The totals that the checks covered.
@@ -145,31 +148,29 @@ impl Workload {
             is_settled.then_some(()).ok_or(format!("{nodes:?}"))
         });
     }
+}
 
-    fn check_writes(&self, nodes: &[Member]) {
-        for node in nodes {
-            let stored = wait::until("a list", || {
-                node.api().list("/api/v1/namespaces/default/configmaps", 5000)
-            });
-            let names: BTreeSet<&str> = stored
-                .iter()
-                .filter_map(|object| object["metadata"]["name"].as_str())
-                .collect();
-            let lost: Vec<_> = self
-                .acknowledged
-                .iter()
-                .filter(|name| !names.contains(name.as_str()))
-                .collect();
-            assert!(lost.is_empty(), "{} lacks {lost:?}", node.address());
-        }
+/// Every node has every acknowledged write.
+fn check_writes(apis: &[Api], acknowledged: &BTreeSet<String>) {
+    for api in apis {
+        let stored = wait::until("a list", || api.list("/api/v1/namespaces/default/configmaps", 5000));
+        let names: BTreeSet<&str> = stored
+            .iter()
+            .filter_map(|object| object["metadata"]["name"].as_str())
+            .collect();
+        let lost: Vec<_> = acknowledged
+            .iter()
+            .filter(|name| !names.contains(name.as_str()))
+            .collect();
+        assert!(lost.is_empty(), "{} lacks {lost:?}", api.url(""));
     }
 }
 
 /// Every node has the same bytes at the same log index, whichever binary it runs.
-fn check_equal_states(nodes: &[Member]) {
+fn check_equal_states(apis: &[Api]) {
     wait::until("equal backups from every node", || {
-        let backup = |node: &Member| node.api().get("/backup").map_err(|error| error.to_string());
-        let backups = nodes.iter().map(backup).collect::<Result<Vec<_>, _>>()?;
+        let backup = |api: &Api| api.get("/backup").map_err(|error| error.to_string());
+        let backups = apis.iter().map(backup).collect::<Result<Vec<_>, _>>()?;
         let are_equal = backups
             .iter()
             .all(|backup| backup.status == 200 && backup.body == backups[0].body);
