@@ -1,6 +1,6 @@
-//! Writes the JSON Schema of every kind and version to a folder: `cargo run -p guideway-model --example schemas FOLDER`.
-//! With `--check`, writes nothing and fails if a file is not what would be written, or should not be there.
-//! With `--fields` alone, prints the field reference.
+//! Writes the JSON Schema of every kind and version to a directory:
+//! `cargo run -p guideway-model --example schemas DIRECTORY`. With `--check`, writes nothing and fails on a stale or
+//! extra file. With `--fields` alone, prints the field reference.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -58,7 +58,7 @@ fn main() -> io::Result<ExitCode> {
     })
 }
 
-/// Each file with what it must hold.
+/// The expected contents of each file.
 fn wanted(folder: &Path) -> io::Result<BTreeMap<PathBuf, String>> {
     let mut wanted = BTreeMap::new();
     for kind in Kind::all() {
@@ -72,7 +72,7 @@ fn wanted(folder: &Path) -> io::Result<BTreeMap<PathBuf, String>> {
     Ok(wanted)
 }
 
-/// The JSON files under a folder, which may be absent.
+/// The JSON files under a directory, which need not exist.
 fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let entries = match fs::read_dir(folder) {

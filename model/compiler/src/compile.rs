@@ -1,4 +1,4 @@
-//! The compiler.
+//! The plan compiler.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -21,17 +21,17 @@ use crate::touched::Touched;
 use crate::view::CompilerView;
 use crate::workers::spread;
 
-/// What a compilation works with. The plan does not depend on it.
+/// CPU resources for a compilation. They do not affect the result.
 #[derive(Clone, Copy)]
 pub struct Means<'a> {
-    /// That build tables, at most.
+    /// Maximum number of threads that build tables.
     pub threads: NonZeroUsize,
-    /// Called by each of them between parts of a table; see [`guideway_maglev::Table::build_with_pauses`].
+    /// Called by each thread between parts of a table; see [`guideway_maglev::Table::build_with_pauses`].
     pub pause: &'a (dyn Fn() + Sync),
 }
 
 impl Means<'_> {
-    /// The calling thread, without a pause.
+    /// Uses only the calling thread, and never pauses.
     pub const ALONE: Means<'static> = Means {
         threads: NonZeroUsize::MIN,
         pause: &|| (),
@@ -93,7 +93,7 @@ struct Compilation<'a> {
 }
 
 impl Compilation<'_> {
-    /// Listeners that are served by the same routes as before: only touched pools are looked at.
+    /// Fast path for unchanged route attachments: updates only the affected pools.
     fn patch(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
         let mut listeners = before.to_vec();
         if let Some(memory) = self.before {
@@ -101,7 +101,7 @@ impl Compilation<'_> {
             self.now.certificates = memory.certificates.clone();
             self.now.filters = memory.filters.clone();
         }
-        // A touched route that carries nothing has no pool, and needs none.
+        // A route that serves no traffic has no pool to rebuild.
         let made = &self.now.made;
         let touched = self.touched.routes.iter().filter(|route| made.contains_key(*route));
         let remade: BTreeSet<ObjectKey> = touched.cloned().collect();
@@ -122,7 +122,7 @@ impl Compilation<'_> {
         listeners
     }
 
-    /// Gives the routes of a listener that were made again their new pools.
+    /// Installs the rebuilt pools in a listener's routes.
     fn renew(&self, listener: &mut Listener, remade: &BTreeSet<ObjectKey>) {
         let protocol = listener.socket.protocol;
         let renewed = |kind: Kind, route: &Route| {
@@ -168,7 +168,7 @@ impl Compilation<'_> {
         }
     }
 
-    /// All listeners, put together again. A TLS port that says what the one before said is that one.
+    /// Rebuilds all listeners, reusing unchanged TLS ports.
     fn listeners(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
         let kept = self.before.map_or_else(Kept::default, |memory| Kept {
             certificates: Some(&memory.certificates),
@@ -232,7 +232,7 @@ impl Compilation<'_> {
         })
     }
 
-    /// Makes the pools of `routes` that are not there yet.
+    /// Builds the missing pools of `routes`.
     fn make_all(&mut self, routes: &BTreeSet<ObjectKey>) {
         let mut stale = Vec::new();
         for key in routes {

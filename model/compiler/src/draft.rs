@@ -1,4 +1,4 @@
-//! Which listener serves what, before there are pools.
+//! The first compiler pass: maps listeners to routes, before pools are built.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,15 +31,15 @@ pub(crate) struct Drafts {
     pub(crate) filters: OrdMap<Name, Filter>,
 }
 
-/// What the `authorization` of a policy was made into.
+/// A policy's compiled `authorization`.
 #[derive(Clone)]
 pub(crate) struct Filter {
-    /// Of the policy's spec.
+    /// The policy's UID and generation.
     version: (Uid, i64),
     sources: Arc<SourceFilter>,
 }
 
-/// What was made for the plan before, and what it was made of.
+/// Certificates and filters cached from the previous plan.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Kept<'a> {
     pub(crate) certificates: Option<&'a OrdMap<Name, Arc<Certificate>>>,
@@ -52,14 +52,14 @@ pub(crate) struct Draft {
     pub(crate) served: Served,
 }
 
-/// Where the sessions of a socket group go.
+/// How the sessions of a socket group are routed.
 pub(crate) enum Served {
     Opaque {
         name: ListenerName,
         settings: Arc<ClientSettings>,
         route: Option<ObjectKey>,
     },
-    /// The most specific first.
+    /// Ordered by hostname, most specific first.
     Tls(Vec<TlsDraft>),
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct TlsDraft {
     pub(crate) hostname: HostPattern,
     pub(crate) settings: Arc<ClientSettings>,
     pub(crate) handling: TlsHandling,
-    /// The most specific first.
+    /// Ordered by hostname, most specific first.
     pub(crate) routes: Vec<(HostPattern, ObjectKey)>,
 }
 
@@ -86,8 +86,8 @@ impl Served {
 }
 
 impl Drafts {
-    /// What `state` serves. Certificates and filters of the same version are taken over from `before`; other certificates
-    /// are opened by `sealer`.
+    /// Drafts the listeners of `state`. Unchanged certificates and filters are reused from `before`; `sealer` decrypts
+    /// the other certificates.
     pub(crate) fn of(state: &dyn CompilerView, before: Kept<'_>, sealer: Option<&dyn Sealer>) -> Drafts {
         let mut drawing = Drawing {
             state,
@@ -129,7 +129,7 @@ struct Drawing<'a> {
 }
 
 impl Drawing<'_> {
-    /// Whether a listener holds all that it claims: one that lost any of it is not accepted, and serves nothing.
+    /// Whether a listener won all its claims. One that lost any is not accepted, and serves nothing.
     fn holds_all(&mut self, claim: &Claim) -> bool {
         let index = self.state.index();
         let claims = index.claims_of(&claim.rank.owner);
@@ -184,8 +184,8 @@ impl Drawing<'_> {
                 .filter_map(|secret| self.certificate(secret))
                 .collect();
             if chains.is_empty() {
-                // Its host names stay its own: a connection for one of them finds no route and is refused. To leave the
-                // listener out would hand them to a wildcard.
+                // Keep the listener without routes, so that connections to its hostnames are refused. Omitting it would
+                // send them to a wildcard listener.
                 routes.clear();
             } else {
                 handling = TlsHandling::Terminate {
@@ -202,14 +202,14 @@ impl Drawing<'_> {
         }
     }
 
-    /// The carrier of each host name of a listener.
+    /// The winning route for each hostname of a listener.
     fn routes(&self, point: &AttachPoint) -> Vec<(HostPattern, ObjectKey)> {
         let start = (point.clone(), HostKey::default());
         let carried = self.state.index().carried.from(start);
         let mut last = None;
         let mut routes = Vec::new();
         for ((_, name), route) in carried.take_while(|((other, _), _)| other == point) {
-            // The first of a name carries it.
+            // The first route of each hostname wins.
             if last.replace(name) != Some(name) {
                 routes.push((name.pattern(), route.key.clone()));
             }
@@ -291,7 +291,7 @@ impl Drawing<'_> {
 }
 
 impl Drawing<'_> {
-    /// Chain and key. Without a sealer those of a sealed Secret are empty: the plan is not one to serve by.
+    /// The chain and key. Without a sealer they are empty for an encrypted Secret, and the plan cannot serve traffic.
     fn material(&self, secret: &Secret) -> Option<(Vec<Vec<u8>>, Vec<u8>)> {
         let read = match self.sealer {
             None if secret.sealed.is_some() => return Some(Default::default()),

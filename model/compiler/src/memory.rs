@@ -1,4 +1,4 @@
-//! What one compilation leaves to the next.
+//! The cache and change detection for incremental compilation.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -22,18 +22,18 @@ use crate::tables::Known;
 use crate::touched::Touched;
 use crate::view::CompilerView;
 
-/// The parts of the state that a plan was compiled from, and what was made of them. Everything is shared with the state;
-/// what it costs are the versions of objects that the state itself has dropped since.
+/// The inputs and outputs of a compilation. Inputs are shared with the state, so only object versions that the state
+/// has since dropped cost memory.
 #[derive(Clone)]
 pub(crate) struct Memory {
     pub(crate) size: TableSize,
     level: u32,
-    /// By route.
+    /// Compiled pools by route.
     pub(crate) made: OrdMap<ObjectKey, Made>,
     pub(crate) tables: Known,
-    /// By Secret.
+    /// Certificates by Secret.
     pub(crate) certificates: OrdMap<Name, Arc<Certificate>>,
-    /// By ClientTrafficPolicy.
+    /// Source filters by ClientTrafficPolicy.
     pub(crate) filters: OrdMap<Name, Filter>,
     objects: OrdMap<ObjectKey, Object>,
     resolved: OrdMap<String, Arc<[IpAddr]>>,
@@ -44,7 +44,7 @@ pub(crate) struct Memory {
     drained: Edges<SocketAddr, Drainer>,
 }
 
-/// A pool, and what it was built from besides objects.
+/// A compiled pool, with its inputs other than objects.
 #[derive(Clone)]
 pub(crate) struct Made {
     pub(crate) pool: Arc<Pool>,
@@ -53,7 +53,7 @@ pub(crate) struct Made {
 }
 
 impl Memory {
-    /// Remembers `state`, with nothing made of it yet.
+    /// A cache with the inputs from `state` and no outputs yet.
     pub(crate) fn of(state: &dyn CompilerView, size: TableSize) -> Memory {
         Memory {
             size,
@@ -72,16 +72,16 @@ impl Memory {
         }
     }
 
-    /// Whether the same listeners are served by the same routes in `state`. May say no although they are.
+    /// Whether `state` has the same listeners and route attachments. May give false negatives.
     pub(crate) fn has_shape_of(&self, state: &dyn CompilerView) -> bool {
         self.claims.is_same(&state.index().claims) && self.carried.is_same(&state.index().carried)
     }
 
-    /// What may be another one in `state`. Costs what differs, for a state that has grown out of the remembered one; any
-    /// other state gives the right answer too.
+    /// Finds the parts that `state` may have changed. Correct for any state; for a descendant of the cached one, the
+    /// cost is proportional to the difference.
     pub(crate) fn touched(&self, state: &dyn CompilerView) -> Touched {
         let mut touched = Touched::default();
-        // The same objects mean something else at another cluster level.
+        // The interpretation of objects depends on the cluster level.
         if self.level != state.level() {
             touched.listeners = true;
             touched.routes.extend(self.made.keys().cloned());
@@ -129,15 +129,15 @@ impl Memory {
         touched
     }
 
-    /// Whether the pool of a route, whose record is the same, is prepared for the same generation: that is not in the record,
-    /// and a state with another history may have another.
+    /// Whether a pool with an unchanged record has the same prepared generation. The record does not include that, and
+    /// it may differ in an unrelated state.
     fn has_prepared_of(&self, state: &dyn CompilerView, route: &ObjectKey) -> bool {
         let prepared = self.made.get(route).and_then(|made| made.pool.prepared.as_ref());
         prepared.is_none_or(|phase| Some(phase.generation) == state.prepared_generation())
     }
 
-    /// Whether the pool of a route, whose record is the same, has the past phases that it should have by now: they end
-    /// with time, and when another node is lost.
+    /// Whether a pool with an unchanged record still has the right failover grace tables. They expire with time, and
+    /// when another node is lost.
     fn has_past_of(&self, state: &dyn CompilerView, route: &ObjectKey) -> bool {
         let Some((made, record)) = self.made.get(route).zip(state.pool(route)) else {
             return true;
@@ -148,7 +148,7 @@ impl Memory {
     }
 }
 
-/// Whether an object has a say in which routes are in an affinity group.
+/// Whether an object affects affinity group membership.
 fn decides_groups(object: &Object) -> bool {
     let kinds = [
         Kind::BackendTrafficPolicy,

@@ -1,4 +1,4 @@
-//! Making a pool from its record and the objects.
+//! Builds a pool from its record and the objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::tables::SharedTables;
 use crate::view::CompilerView;
 use crate::wants::affinity;
 
-/// What pools are made of.
+/// The inputs for building a pool.
 pub(crate) struct Making<'a> {
     pub(crate) state: &'a dyn CompilerView,
     pub(crate) tables: &'a SharedTables,
@@ -29,9 +29,9 @@ pub(crate) struct Making<'a> {
     pub(crate) is_eager: bool,
     /// Whether BackendTLSPolicies apply to the route.
     pub(crate) originates_tls: bool,
-    /// What the route had before.
+    /// The route's previous pool.
     pub(crate) before: Option<&'a Made>,
-    /// Opens Secrets; without it the pool trusts nobody that a Secret names.
+    /// Decrypts Secrets. Without it, CA bundles from Secrets are empty.
     pub(crate) sealer: Option<&'a dyn Sealer>,
     /// Called between parts of a table.
     pub(crate) pause: &'a dyn Fn(),
@@ -57,7 +57,7 @@ impl Making<'_> {
         };
         let prepared = prepared.and_then(&mut phase);
         let past = self.state.past_phases(record).into_iter().filter_map(phase).collect();
-        // A drain that was cancelled is not over for living sessions while the endpoint is on its way back in.
+        // After a cancelled drain, existing sessions stay on the endpoint while it waits to rejoin the tables.
         let waiting = record.waiting.iter().flat_map(|list| list.iter());
         let waiting = waiting.map(|weighted| weighted.target);
         let draining = record.draining.iter().map(|address| Target::Endpoint(*address));
@@ -89,7 +89,7 @@ impl Making<'_> {
         })
     }
 
-    /// The table of a list, and the place of each of its targets in `entries`.
+    /// The table of a list, and the index of each of its targets in `entries`.
     fn table(
         &self,
         list: &WeightedList,
@@ -171,13 +171,13 @@ struct Entries<'a> {
     state: &'a dyn CompilerView,
     record: &'a PoolRecord,
     shares: &'a [Share],
-    /// The first share with weight that brings a target in, or keeps it for its sessions.
+    /// For each target, the first weighted share that has it as ready or draining.
     share_of: BTreeMap<Target, &'a Share>,
     standby: BTreeSet<SocketAddr>,
 }
 
 impl<'a> Entries<'a> {
-    /// The place of what there is no room for: no entry has it.
+    /// The sentinel index for a target that does not fit in the pool.
     const NOWHERE: u16 = u16::MAX;
 
     fn of(state: &'a dyn CompilerView, record: &'a PoolRecord, shares: &'a [Share]) -> Entries<'a> {
@@ -203,7 +203,7 @@ impl<'a> Entries<'a> {
         }
     }
 
-    /// The place of a target, which gets an entry if it has none.
+    /// The index of a target's entry, which is added if missing.
     fn place(&mut self, target: Target) -> u16 {
         if let Some(place) = self.places.get(&target) {
             return *place;
@@ -219,7 +219,7 @@ impl<'a> Entries<'a> {
     fn entry(&self, target: Target) -> Entry {
         match target {
             Target::Endpoint(address) => {
-                // Of one that has left no one knows any more from where it came, unless there is only one place.
+                // The origin of a removed endpoint is unknown, unless there is only one backendRef.
                 let only = match self.shares {
                     [only] if !only.targets.is_empty() => Some(only),
                     _ => None,
@@ -250,8 +250,8 @@ impl<'a> Entries<'a> {
         }
     }
 
-    /// Whether a threshold has an endpoint used that is agreed to be down: then no node passes it by for what its own probes find,
-    /// or all sessions would go to the few that are up.
+    /// Whether panic mode keeps a DOWN endpoint in use. Nodes must then ignore their local probe results for it, or all
+    /// sessions would go to the few healthy endpoints.
     fn spares(&self, share: &Share, address: SocketAddr) -> bool {
         let has_threshold = share
             .health
@@ -266,7 +266,7 @@ impl<'a> Entries<'a> {
         if names(record.wanted(), address) && !is_masked {
             Standing::Ready
         } else if is_masked || record.health.down.binary_search(&address).is_ok() {
-            // Also while it is being drained: its flows go elsewhere rather than nowhere.
+            // DOWN overrides draining, so that its flows move instead of being dropped.
             Standing::Down
         } else if self.standby.contains(&address) {
             Standing::Standby

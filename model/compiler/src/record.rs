@@ -21,60 +21,59 @@ pub type WeightedList = Arc<[Weighted]>;
 pub struct PoolRecord {
     /// 0 below [`State::TWO_PHASES`].
     pub number: PoolNumber,
-    /// The generation that was active when `active` became what it is.
+    /// The generation in which `active` took effect.
     pub since: u64,
-    /// What the active generation says.
+    /// The active generation's list.
     pub active: WeightedList,
-    /// What the prepared generation says, if it says otherwise.
+    /// The prepared generation's list, if it differs.
     pub prepared: Option<WeightedList>,
-    /// What the next generation is to say, if it cannot be prepared yet.
+    /// The list queued for the next generation.
     pub waiting: Option<WeightedList>,
-    /// What generations said that a grace names, the oldest first.
+    /// Earlier lists that grace periods refer to, oldest first.
     pub past: Vec<Past>,
     /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub draining: Arc<[SocketAddr]>,
-    /// How long what stands behind a pin can be silent, in milliseconds.
+    /// The idle timeout of pinned flows and affinity entries, in milliseconds.
     pub idle_ms: u64,
-    /// What health does to it.
+    /// Health exclusions, flap damping and slow start.
     pub health: PoolHealth,
 }
 
 impl PoolRecord {
-    /// What is wanted by now, active or not: endpoints in it take new sessions.
+    /// The latest desired list, even if not active yet. Its endpoints accept new sessions.
     pub fn wanted(&self) -> &WeightedList {
         let later = self.waiting.as_ref().or(self.prepared.as_ref());
         later.unwrap_or(&self.active)
     }
 
-    /// Whether an endpoint is in the set, comes into it, is being drained, or is out of it for its health.
+    /// Whether an endpoint is active, pending, draining or excluded as unhealthy.
     pub fn knows(&self, endpoint: SocketAddr) -> bool {
         let later = self.prepared.iter().chain(&self.waiting);
         let mut lists = std::iter::once(&self.active).chain(later);
         lists.any(|list| names(list, endpoint))
             || self.draining.binary_search(&endpoint).is_ok()
             || self.health.down.binary_search(&endpoint).is_ok()
-            // On its way back in.
+            // Recovered, but not yet back in the list.
             || self.health.out.iter().any(|watched| watched.endpoint == endpoint)
     }
 }
 
-/// What health does to a pool.
+/// A pool's health exclusions, flap damping and slow start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PoolHealth {
-    /// What what is wanted leaves out.
+    /// The targets that the desired list excludes.
     pub out: BTreeSet<Watched>,
-    /// When what is wanted last changed for nothing but health: the latest last, each within [`Pools::DAMPING_MS`]; at most
-    /// [`State::HEALTH_TURNS`].
+    /// Times of health-only changes within [`Pools::DAMPING_MS`], oldest first; at most [`State::HEALTH_TURNS`].
     pub turns: Vec<UnixMillis>,
-    /// Until when no more such change is made; `None` where none waits for it.
+    /// When the deferred health change may be applied, if there is one.
     pub damped: Option<UnixMillis>,
-    /// Endpoints that what is wanted names although they should be out: they take no new session. Ascending.
+    /// Unhealthy endpoints that are still in the desired list but get no new sessions, ascending.
     pub masked: Arc<[SocketAddr]>,
-    /// Endpoints that what is wanted gives a part of their weight.
+    /// Endpoints in slow start.
     pub ramp: Ramp,
-    /// Endpoints that are agreed to be down, ascending.
+    /// DOWN endpoints, ascending.
     pub down: Arc<[SocketAddr]>,
-    /// Those whose TCP sessions are closed, ascending.
+    /// DOWN endpoints whose TCP sessions are closed, ascending.
     pub closing: Arc<[SocketAddr]>,
 }
 
@@ -82,59 +81,59 @@ impl PoolHealth {
     /// The maximum number of table changes that health checks cause within the damping window.
     pub const MAX_TURNS: usize = 6;
 
-    /// How long a change for health counts against the bound, in milliseconds.
+    /// The window of the rate limit on health changes.
     const DAMPING_MS: u64 = 60_000;
 
-    /// Whether what is wanted may change for health once more, if it has changed fewer than `most` times; forgets changes that
-    /// count no longer.
+    /// Expires old health changes, and returns whether the rate limit allows another.
     pub fn may_turn(&mut self, now: UnixMillis, most: usize) -> bool {
         self.turns.retain(|turn| after(*turn, PoolHealth::DAMPING_MS) > now);
         self.turns.len() < most
     }
 
-    /// When one change more may be made than by now.
+    /// When the rate limit frees its next slot.
     pub fn next_turn(&self) -> Option<UnixMillis> {
         self.turns.first().map(|turn| after(*turn, PoolHealth::DAMPING_MS))
     }
 
-    /// Notes that such a change is made. Where it is one more than counts, the oldest no longer says when there is room again.
+    /// Records a health change. Above the limit the oldest is dropped, since it no longer determines the next free
+    /// slot.
     pub fn note_turn(&mut self, now: UnixMillis) {
         let beyond = (self.turns.len() + 1).saturating_sub(PoolHealth::MAX_TURNS);
         self.turns.drain(..beyond);
         self.turns.push(now);
     }
 
-    /// When it is to be looked at again, though nothing else happens.
+    /// The pool's next timer.
     pub fn next(&self) -> Option<UnixMillis> {
         self.damped.or(self.ramp.next)
     }
 
-    /// Puts a change off from the list `now` to the list `due`.
+    /// Defers the change from the list `now` to the list `due`.
     pub fn damp(&mut self, now: &[Weighted], due: &[Weighted]) {
         self.damped = self.next_turn();
         self.masked = endpoints(now).filter(|address| !names(due, *address)).collect();
     }
 }
 
-/// What a pool once said.
+/// A formerly active endpoint list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Past {
-    /// The first generation that said so.
+    /// The first generation with this list.
     pub since: u64,
-    /// The last.
+    /// The last generation with this list.
     pub through: u64,
     /// The targets and their weights.
     pub weighted: WeightedList,
 }
 
 impl Past {
-    /// Whether this is what a generation said.
+    /// Whether this list was active in `generation`.
     pub fn is_of(&self, generation: u64) -> bool {
         self.since <= generation && generation <= self.through
     }
 }
 
-/// Whether a list names an endpoint.
+/// Whether a list contains an endpoint.
 pub fn names(list: &[Weighted], endpoint: SocketAddr) -> bool {
     let target = Target::Endpoint(endpoint);
     list.binary_search_by(|weighted| weighted.target.cmp(&target)).is_ok()

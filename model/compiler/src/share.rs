@@ -1,4 +1,4 @@
-//! From a route's backendRefs to targets.
+//! Resolves a route's backendRefs to targets.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,11 +17,11 @@ use guideway_status::{backend_tls, backend_traffic};
 
 use crate::view::CompilerView;
 
-/// What one backendRef brings into the pool.
+/// One backendRef's contribution to a pool.
 #[derive(Clone, Debug)]
 pub(crate) struct Share {
     pub(crate) weight: u64,
-    /// None for an invalid ref, or one that has nothing to connect to: its share is refused.
+    /// Empty if the ref is invalid or has no endpoints; its share is then rejected.
     pub(crate) targets: Vec<(Target, u64)>,
     /// Endpoints that keep the sessions they have and take no new ones, ascending; none of them is in `targets`.
     pub(crate) draining: Vec<SocketAddr>,
@@ -29,18 +29,18 @@ pub(crate) struct Share {
     pub(crate) standby: StandbyEndpoints,
     /// Where the targets come from, or why there are none.
     pub(crate) origin: String,
-    /// What policies set for the targets.
+    /// The targets' policy settings.
     pub(crate) upstream: Arc<Upstream>,
-    /// What the health of the targets may take out of them.
+    /// The targets' health settings.
     pub(crate) health: Option<Exclusion>,
-    /// Over how long an endpoint takes its weight, in milliseconds; `None` for at once.
+    /// The slow-start window in milliseconds, if any.
     pub(crate) window_ms: Option<u64>,
 }
 
 /// The standby endpoints of a backendRef.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StandbyEndpoints {
-    /// Those that have weight and are not drained, in the order of the Backend.
+    /// The undrained standby endpoints with non-zero weight, in the Backend's order.
     pub(crate) endpoints: Vec<(SocketAddr, u64)>,
     pub(crate) settings: BackendStandby,
 }
@@ -50,7 +50,7 @@ impl StandbyEndpoints {
         self.endpoints.iter().map(|(address, _)| *address)
     }
 
-    /// Those that replace the primary endpoints, out of the usable ones.
+    /// The usable standby endpoints that replace the primary ones.
     pub(crate) fn replacements(&self, is_usable: impl Fn(SocketAddr) -> bool) -> Vec<(Target, u64)> {
         let count = match self.settings.mode {
             StandbyMode::All => usize::MAX,
@@ -82,7 +82,7 @@ pub(crate) fn shares(
 }
 
 impl Share {
-    /// What has no weight takes no new session, and keeps those it has.
+    /// Treats endpoints with weight 0 as draining.
     fn keep_weightless(&mut self) {
         let whole = self.weight == 0;
         let weightless = self.targets.iter().filter(|(_, weight)| whole || *weight == 0);
@@ -125,7 +125,7 @@ impl Share {
     }
 }
 
-/// What a backendRef brings in; an error says why it is nothing.
+/// Resolves a backendRef, or returns why it is invalid.
 fn share(
     state: &dyn CompilerView,
     route: &AnyRoute<'_>,
@@ -173,7 +173,7 @@ fn share(
         share.separate_standby(&standby_of(state, backend), backend.spec.standby);
     }
     if share.standby.endpoints.is_empty() && share.targets.iter().all(|(_, weight)| *weight == 0) {
-        // What it has to keep is kept: only new sessions are refused.
+        // Draining endpoints keep their sessions; only new sessions are refused.
         share.targets.clear();
         share.origin.push_str(": it has no ready endpoint with weight");
     }

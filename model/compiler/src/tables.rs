@@ -11,7 +11,7 @@ use crate::record::WeightedList;
 /// route's previous table was in use.
 pub(crate) const EAGER_ROUTES: usize = 256;
 
-/// Tables by what they were made from. An entry does not keep its table alive.
+/// Weak references to tables, keyed by their inputs.
 pub(crate) type Known = OrdMap<WeightedList, Weak<Table>>;
 
 /// The tables that one compilation can share, among its threads.
@@ -30,8 +30,8 @@ impl SharedTables {
         }
     }
 
-    /// The table of a list, perhaps without rows yet. Of more targets than it can name it takes the first in canonical order:
-    /// serving with those that fit beats serving with none.
+    /// The table of a list, possibly without rows yet. Too many targets are truncated in canonical order, since serving
+    /// with some beats serving with none.
     pub(crate) fn get(&self, list: &WeightedList) -> Option<Arc<Table>> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(table) = known.get(list).and_then(Weak::upgrade) {
@@ -47,7 +47,8 @@ impl SharedTables {
         Some(table)
     }
 
-    /// What the next compilation may share. Dead entries are dropped when they outnumber those that `routes` can have alive.
+    /// The tables that the next compilation may reuse. Dead entries are dropped when they outnumber those that `routes`
+    /// can keep alive.
     pub(crate) fn into_known(self, routes: usize) -> Known {
         let known = self.known.into_inner().unwrap_or_else(PoisonError::into_inner);
         if known.len() <= 4 * routes {

@@ -10,19 +10,19 @@ use guideway_status::index::target_key;
 
 use crate::view::CompilerView;
 
-/// What may be another one than before.
+/// The parts of a plan that need recompiling.
 #[derive(Debug, Default)]
 pub struct Touched {
-    /// Routes whose pool may.
+    /// Routes whose pool may have changed.
     pub routes: BTreeSet<ObjectKey>,
-    /// Whether some listener may serve otherwise, with the same routes.
+    /// Whether any listener's settings may have changed.
     pub listeners: bool,
 }
 
 impl Touched {
-    /// Adds what depends on an object that has changed.
+    /// Marks the dependents of a changed object.
     pub fn by_change(&mut self, state: &dyn CompilerView, old: Option<&Object>, new: Option<&Object>) {
-        // Not by generation: the other state may be of another cluster.
+        // Do not compare generations: the other state may be from another cluster.
         let same_spec = old
             .zip(new)
             .is_some_and(|(old, new)| old.meta().uid == new.meta().uid && spec_equal(old, new));
@@ -34,15 +34,14 @@ impl Touched {
         }
     }
 
-    /// Adds what depends on a DNS name that has other addresses.
+    /// Marks the dependents of a DNS name whose addresses changed.
     pub fn by_name(&mut self, state: &dyn CompilerView, hostname: &str) {
         for backend in state.index().backends_of_hostname.of(&hostname.to_owned()) {
             self.by_backend(state, &backend.key(Kind::Backend));
         }
     }
 
-    /// Adds what depends on one version of an object that has changed. `same_spec` says that nothing has but its status
-    /// and metadata.
+    /// Marks the dependents of one version of a changed object. `same_spec` means that only status or metadata changed.
     fn by_object(&mut self, state: &dyn CompilerView, object: &Object, same_spec: bool) {
         let key = object.key();
         match object {
@@ -91,7 +90,7 @@ impl Touched {
         }
     }
 
-    /// Adds what depends on something that `user` refers to.
+    /// Marks the dependents of `user`, which references a changed object.
     fn by_user(&mut self, state: &dyn CompilerView, user: &ObjectKey) {
         match user.kind {
             Kind::Gateway | Kind::ListenerSet | Kind::ClientTrafficPolicy => self.listeners = true,
@@ -119,7 +118,7 @@ impl Touched {
         }
     }
 
-    /// Routes that reach an endpoint of a Backend some other way: it is emptied there too.
+    /// Marks routes that reach a drained Backend's endpoints through other objects, since the drain applies there too.
     fn by_drained(&mut self, state: &dyn CompilerView, backend: &Backend) {
         let mut drains = state.index().drains_of_backend.iter_of(&Name::of(&backend.metadata));
         if drains.next().is_some() {

@@ -1,4 +1,4 @@
-//! What the objects say of a pool, before there are tables.
+//! The desired state of a pool, derived from the objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,19 +15,19 @@ use crate::record::{Ramp, WeightedList};
 use crate::share::{Share, StandbyEndpoints, shares};
 use crate::view::CompilerView;
 
-/// How long a UDP flow is silent until it ends, if no policy says.
+/// The default idle timeout of UDP flows.
 const UDP_IDLE: Duration = Duration::from_secs(60);
 
-/// What a pool should be.
+/// The desired state of a pool.
 pub struct Wants {
     refs: Vec<Wanted>,
     /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub draining: Arc<[SocketAddr]>,
-    /// How long what stands behind a pin can be silent, in milliseconds.
+    /// The idle timeout of pinned flows and affinity entries, in milliseconds.
     pub idle_ms: u64,
 }
 
-/// What one backendRef wants in it.
+/// The desired state of one backendRef.
 struct Wanted {
     weight: u64,
     targets: Vec<(Target, u64)>,
@@ -35,12 +35,12 @@ struct Wanted {
     draining: Vec<SocketAddr>,
     standby: StandbyEndpoints,
     health: Option<Exclusion>,
-    /// Over how long an endpoint takes its weight, in milliseconds; `None` for at once.
+    /// The slow-start window in milliseconds, if any.
     window_ms: Option<u64>,
 }
 
 impl Wants {
-    /// The checks that are asked for.
+    /// The pool's health-check targets.
     pub fn watched(&self) -> BTreeSet<Watched> {
         let mut watched = BTreeSet::new();
         for wanted in &self.refs {
@@ -55,7 +55,7 @@ impl Wants {
         watched
     }
 
-    /// What is to be left out of the tables on account of health.
+    /// The unhealthy targets to exclude from the tables.
     pub fn excluded(&self, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<Watched> {
         let mut excluded = BTreeSet::new();
         for wanted in &self.refs {
@@ -66,8 +66,8 @@ impl Wants {
         excluded
     }
 
-    /// What is `excluded`, and of endpoints that are being drained what is down, if their sessions would fare better elsewhere:
-    /// these are in no table anyway.
+    /// `excluded`, plus draining endpoints that are down and whose sessions have a healthy alternative. Draining
+    /// endpoints are in no table anyway.
     pub fn lost(&self, excluded: &BTreeSet<Watched>, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<Watched> {
         let is_any_up = self.refs.iter().any(|wanted| wanted.has_up(&is_down));
         let mut lost = excluded.clone();
@@ -82,8 +82,8 @@ impl Wants {
         lost
     }
 
-    /// Whether new sessions of a backendRef have nowhere to go while `out` is left out and not yet `due`: what it leads to changes,
-    /// and nothing that stays is up.
+    /// Whether excluding `out` instead of `due` leaves a backendRef without a usable endpoint: its targets change, and
+    /// none that remains is up.
     pub fn starves(
         &self,
         out: &BTreeSet<Watched>,
@@ -97,7 +97,7 @@ impl Wants {
         })
     }
 
-    /// Those of `lost` whose TCP sessions are to be closed, ascending.
+    /// The endpoints in `lost` whose TCP sessions must be closed, ascending.
     pub fn closing(&self, lost: &BTreeSet<Watched>) -> Arc<[SocketAddr]> {
         let closes = self.refs.iter().filter_map(|wanted| wanted.health.as_ref());
         let closes: Vec<&Exclusion> = closes.filter(|health| health.closes).collect();
@@ -107,7 +107,7 @@ impl Wants {
         closing.into_iter().collect()
     }
 
-    /// Endpoints that are to take their weight over a time, in milliseconds; none that is left out.
+    /// The slow-start window of each endpoint that is not excluded, in milliseconds.
     pub fn windows(&self, excluded: &BTreeSet<Watched>) -> BTreeMap<SocketAddr, u64> {
         let mut windows = BTreeMap::new();
         for wanted in &self.refs {
@@ -123,8 +123,7 @@ impl Wants {
         windows
     }
 
-    /// The weighted endpoints without those that are left out, and with a part of the weight of those that are starting. Each
-    /// backendRef keeps its share.
+    /// The weighted endpoints after health exclusion and slow start. Each backendRef keeps its share.
     pub fn weighted(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> WeightedList {
         let refs = self.refs.iter().map(|wanted| {
             let targets = wanted.members(excluded).into_iter();
@@ -160,7 +159,7 @@ impl Wants {
 }
 
 impl Wanted {
-    /// Whether an endpoint of it is up that new sessions go to.
+    /// Whether any endpoint that accepts new sessions is up.
     fn has_up(&self, is_down: impl Fn(&Watched) -> bool) -> bool {
         let mut weighted = self.targets.iter().filter(|(_, weight)| self.weight > 0 && *weight > 0);
         let mut standby = self.standby.addresses().map(Target::Endpoint);
@@ -175,7 +174,7 @@ impl Wanted {
         })
     }
 
-    /// The endpoints that health leaves out. A standby endpoint that is up goes before panic mode.
+    /// The unhealthy endpoints to exclude. A healthy standby endpoint takes precedence over panic mode.
     fn excluded(&self, health: &Exclusion, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<SocketAddr> {
         let mut excluded = health.excluded(&self.targets, &is_down);
         if self.standby.endpoints.is_empty() {
@@ -205,7 +204,7 @@ impl Wanted {
         members
     }
 
-    /// Where new sessions go while this is left out.
+    /// The targets that get new sessions, given `excluded`.
     fn taking(&self, excluded: &BTreeSet<Watched>) -> BTreeSet<Target> {
         let weighted = self.members(excluded).into_iter().filter(|(_, weight)| *weight > 0);
         weighted.map(|(target, _)| target).collect()
@@ -220,7 +219,7 @@ impl Wanted {
     }
 }
 
-/// Whether a target is not left out.
+/// Whether a target is not excluded.
 fn takes(excluded: &BTreeSet<Watched>, health: Option<&Exclusion>, target: Target) -> bool {
     match (health, target.canonical()) {
         (Some(health), Target::Endpoint(endpoint)) => !excluded.contains(&health.watched(endpoint)),
@@ -228,7 +227,7 @@ fn takes(excluded: &BTreeSet<Watched>, health: Option<&Exclusion>, target: Targe
     }
 }
 
-/// What the pool of a route's first rule should be. `originates_tls` says whether BackendTLSPolicies apply to it.
+/// The desired state of the pool of a route's first rule. `originates_tls` says whether BackendTLSPolicies apply.
 pub fn wants(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_tls: bool) -> Wants {
     let mut shares = shares(state, route, originates_tls, None);
     for share in &mut shares {
@@ -251,12 +250,12 @@ pub fn wants(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_tls: boo
     }
 }
 
-/// What a route's pool keeps clients to.
+/// A route's session affinity.
 pub(crate) fn affinity(state: &dyn CompilerView, route: &AnyRoute<'_>) -> Affinity {
     backend_traffic::affinity(state, route)
 }
 
-/// How long a node remembers what stands behind a pin without hearing from it.
+/// The idle timeout of pinned flows and affinity entries.
 fn idle(affinity: Affinity, shares: &[Share]) -> Duration {
     match affinity.kind {
         AffinityKind::ClientIp { timeout, .. } => timeout,

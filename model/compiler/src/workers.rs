@@ -1,11 +1,10 @@
-//! Work that is spread over threads.
+//! A parallel map on scoped threads.
 
 use std::num::NonZeroUsize;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// `job` of each item, in the order of the items. At most `threads` threads work at it, none of which outlives the call;
-/// the result does not depend on how many.
+/// Maps `job` over `items` on at most `threads` scoped threads, preserving order.
 pub(crate) fn spread<T: Sync, R: Send>(threads: NonZeroUsize, items: &[T], job: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let threads = threads.get().min(items.len());
     if threads <= 1 {
@@ -40,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_are_in_order_whatever_the_threads() {
+    fn order_is_preserved_for_any_thread_count() {
         let items: Vec<u32> = (0..1000).collect();
         let doubled: Vec<u32> = items.iter().map(|item| item * 2).collect();
         for threads in [1, 2, 7, 2000] {

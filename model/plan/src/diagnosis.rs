@@ -1,8 +1,8 @@
-//! Why traffic does not flow: the causes that a node names from what it counts, and the words for them.
+//! Traffic diagnosis: the failure causes that a node derives from its counters, and their messages.
 //!
-//! A data plane counts, for each listener and route, what went wrong and out of how much ([`Counts`]). A node judges these
-//! and reports what it has found or what is over ([`Finding`]); the replicated state keeps that per node, and the status of
-//! Gateways and routes tells it as the condition `guideway.dev/Healthy`.
+//! The data plane counts failures and totals per listener and route ([`Counts`]). Each node evaluates them and reports
+//! when a [`Finding`] starts or ends. Findings are replicated per node, and appear as the condition
+//! `guideway.dev/Healthy` on Gateways and routes.
 
 mod words;
 
@@ -15,65 +15,65 @@ use crate::plan::ListenerName;
 
 pub use self::words::{advice, explain};
 
-/// A likely cause of trouble that is seen in traffic. One closed list; the order is that of importance: what stands first
-/// is the reason of the condition where several are seen. [`Cause::ForwardingLoop`] is the exception, and goes before all.
+/// A likely cause of traffic failures, in priority order: of several causes, the first becomes the condition's reason.
+/// The exception is [`Cause::ForwardingLoop`], which has the highest priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Cause {
-    /// Sessions were refused for want of an endpoint: none is ready, or the chosen backendRef leads nowhere.
+    /// Sessions were refused because no endpoint is ready, or the selected backendRef is invalid.
     NoEndpoints,
     /// Sessions were refused because no route is attached to the listener.
     NoRoute,
-    /// The listener's policy denies the addresses of all who come.
+    /// The listener's ACL denies every client.
     ClientsDenied,
-    /// Nobody new is let in: there are as many sessions as a limit allows.
+    /// A session limit rejects all new sessions.
     SessionLimit,
-    /// All who come do so faster than a limit allows.
+    /// A rate limit rejects all new sessions.
     RateLimited,
-    /// An endpoint's host answered that nobody listens at the port.
+    /// An endpoint refused the connection.
     ConnectRefused,
-    /// An endpoint's host did not answer: most often a firewall drops what is sent to it.
+    /// Connecting to an endpoint timed out, usually because a firewall drops the packets.
     ConnectTimeout,
-    /// There is no way to the endpoint's host.
+    /// The endpoint's host is unreachable.
     ConnectUnreachable,
-    /// Every endpoint that was tried has as many sessions as it may.
+    /// Every endpoint tried is at its connection limit.
     EndpointLimit,
     /// Clients begin with a TLS handshake where the listener requires a PROXY header.
     TlsInsteadOfProxyHeader,
     /// Clients send no PROXY header in time where the listener requires one.
     NoProxyHeader,
-    /// What clients begin with looks like a PROXY header and is none.
+    /// Clients send a malformed PROXY header.
     BadProxyHeader,
-    /// The listener requires a PROXY header, and clients come from addresses that it trusts none from.
+    /// The listener requires a PROXY header, and clients connect from untrusted addresses.
     UntrustedProxy,
-    /// An endpoint ended sessions at once when it had got a PROXY header.
+    /// An endpoint closed sessions right after receiving a PROXY header.
     EndpointRefusesProxyHeader,
-    /// The TLS handshake with an endpoint failed, to which a BackendTLSPolicy asks for TLS.
+    /// The TLS handshake with an endpoint under a BackendTLSPolicy failed.
     EndpointHandshakeFailed,
     /// Clients speak TLS to an endpoint that does not.
     TlsToPlaintextEndpoint,
     /// Clients do not speak TLS to an endpoint that does.
     PlaintextToTlsEndpoint,
-    /// An endpoint ended TLS handshakes with an alert: it wants a certificate of the client.
+    /// An endpoint aborted TLS handshakes with an alert that demands a client certificate.
     ClientCertificateRequired,
     /// An endpoint answered ClientHellos with an alert.
     EndpointRefusesHello,
-    /// Clients of a TLS listener name no server, and no route takes such.
+    /// Clients send no SNI, and no route matches without one.
     NoServerName,
-    /// Clients of a TLS listener name a server that no listener and route has.
+    /// Clients send an SNI that matches no listener and route.
     UnknownServerName,
-    /// The listener requires a certificate, and no client shows one.
+    /// The listener requires a client certificate, and no client presents one.
     NoClientCertificate,
-    /// The listener takes none of the certificates that clients show.
+    /// The listener rejects every client certificate.
     BadClientCertificate,
-    /// What clients of a TLS listener send is no ClientHello.
+    /// Clients of a TLS listener send something other than a ClientHello.
     PlaintextToTlsListener,
-    /// Clients of a TLS listener send no whole ClientHello in time.
+    /// Clients of a TLS listener do not complete their ClientHello in time.
     ClientSilent,
-    /// An endpoint accepts connections and answers nothing.
+    /// An endpoint accepts connections but never responds.
     EndpointSilent,
-    /// An endpoint ends connections without an answer.
+    /// An endpoint closes connections without responding.
     EndpointHangsUp,
-    /// An endpoint ends connections that nobody used for a while.
+    /// An endpoint closes idle connections.
     EndpointClosesIdle,
     /// The idle timeout ends sessions whose clients keep them alive.
     IdleTimeoutTooShort,
@@ -83,16 +83,16 @@ pub enum Cause {
     RepliesFromElsewhere,
     /// Datagrams are sent to endpoints, and none comes back.
     NoReplies,
-    /// Replies are larger than the listener's policy allows for what clients have sent.
+    /// Replies exceed the listener's amplification limit.
     RepliesWithheld,
-    /// No local port toward an endpoint is free, or the source address is none of the node's.
+    /// Ephemeral ports toward an endpoint are exhausted, or the source address is not local.
     NoLocalPort,
     /// Clients of a TLS listener speak TLS 1.1 or older.
     TlsTooOld,
-    /// An endpoint is a listener of this cluster that leads back to the route. It is found in the plan and not in traffic, so it is not
-    /// in [`Cause::ALL`] and has no place in [`Counts`].
+    /// An endpoint is a listener of this cluster that leads back to the route. Loops are detected in the plan, not in
+    /// traffic, so this cause is in neither [`Cause::ALL`] nor [`Counts`].
     ForwardingLoop,
-    /// The route asks for kernel forwarding with a setting that rules it out, and serves nobody.
+    /// The route combines kernel forwarding with an incompatible setting, and serves no traffic.
     ForwardingNotSupported,
     /// The kernel cannot forward to an endpoint from this node.
     EndpointNotForwardable,
@@ -104,23 +104,23 @@ pub enum Cause {
     FlowTableFull,
 }
 
-/// What a number of [`Cause`]s is out of.
+/// The denominator of a [`Cause`]'s failure ratio.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Basis {
-    /// Sessions that ended, those that were refused among them. A datagram that is refused a flow is one, too.
+    /// Closed sessions, including refused ones and datagrams that were denied a flow.
     Sessions,
     /// Attempts to connect to an endpoint.
     Attempts,
     /// Datagrams to endpoints.
     Requests,
-    /// Datagrams that came back from those that are expected to reply.
+    /// Reply datagrams from endpoints that are expected to reply.
     Replies,
-    /// Of the requests, those of clients that their endpoint has never answered.
+    /// Requests from clients that have had no reply from their endpoint yet.
     FirstRequests,
 }
 
 impl Cause {
-    /// How many are counted in traffic.
+    /// The number of causes that are counted in traffic.
     pub const COUNT: usize = Cause::ALL.len();
 
     /// Every cause that is counted in traffic, in its order.
@@ -235,7 +235,8 @@ impl Cause {
         }
     }
 
-    /// Whether it is no trouble while sessions live that were let in before: it says whom the listener turns away.
+    /// Whether active sessions count toward this cause's total. Rejections by policy are no problem while other clients
+    /// are served.
     pub const fn spares_served(self) -> bool {
         matches!(
             self,
@@ -243,7 +244,7 @@ impl Cause {
         )
     }
 
-    /// What its number is out of.
+    /// The denominator of this cause's failure ratio.
     pub const fn basis(self) -> Basis {
         match self {
             Cause::ConnectRefused
@@ -288,9 +289,8 @@ impl Cause {
         }
     }
 
-    /// Of a hundred, from how many on it is named. One endpoint of many that cannot be connected to is worth a word; that
-    /// some clients leave without an answer is everyday. That a listener turns clients away is what it is told to do, unless it
-    /// turns away everyone.
+    /// The failure percentage at which this cause is reported. One unreachable endpoint among many matters, whereas a
+    /// few sessions without a response are normal. Rejections by policy are intended, unless they hit every client.
     pub const fn share_percent(self) -> u64 {
         match self {
             Cause::EndpointHangsUp | Cause::EndpointClosesIdle => 50,
@@ -336,24 +336,24 @@ impl Cause {
     }
 }
 
-/// Whose traffic was looked at: a listener and the route that carries it.
+/// A listener-route pair whose traffic is diagnosed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Subject {
-    /// The listener; of a TLS port that several share, `*:` and the port while it is not known whose a session is.
+    /// The listener, or `*:PORT` for sessions on a shared TLS port that have not matched a listener yet.
     pub listener: ListenerName,
-    /// `namespace/name` of the route; empty where none took the sessions.
+    /// `namespace/name` of the route; empty if no route matched.
     pub route: String,
 }
 
-/// What was counted of one [`Subject`] since its node started.
+/// The counters of one [`Subject`] since the node started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
-    /// By [`Cause::index`].
+    /// Failures, indexed by [`Cause::index`].
     pub seen: [u64; Cause::COUNT],
-    /// By [`Basis`].
+    /// Totals, indexed by [`Basis`].
     pub of: [u64; Basis::COUNT],
-    /// Sessions that live and have reached an endpoint.
+    /// Active sessions that have reached an endpoint.
     pub served: u64,
     /// The endpoint at which each cause was last seen, by [`Cause::index`].
     pub endpoints: [Option<SocketAddr>; Cause::COUNT],
@@ -380,23 +380,23 @@ impl Default for Counts {
 }
 
 impl Basis {
-    /// How many there are.
+    /// The number of variants.
     pub const COUNT: usize = 5;
 }
 
-/// A cause with its numbers, as one node has seen it.
+/// A cause that one node has diagnosed, with its counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Finding {
-    /// What.
+    /// The diagnosed cause.
     pub cause: Cause,
-    /// How often; of a forwarding loop, how many endpoints are in it.
+    /// The number of failures, or of endpoints in a forwarding loop.
     pub seen: u64,
-    /// Out of how many: see [`Cause::basis`].
+    /// The total; see [`Cause::basis`].
     pub of: u64,
-    /// Within how many seconds.
+    /// Length of the observation window.
     pub seconds: u64,
-    /// The endpoint at which it was last seen, where one was.
+    /// The endpoint of the last failure, if any.
     pub endpoint: Option<SocketAddr>,
     /// The exact error of the last case, where one is known. Needs cluster level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -424,11 +424,11 @@ mod tests {
     ];
 
     #[test]
-    fn the_page_has_every_cause_and_no_other() {
+    fn docs_list_exactly_the_known_causes() {
         let page = include_str!("../../../docs/diagnosis.md");
         for cause in Cause::ALL {
             let told = format!("diagnosed: `{}`", cause.reason());
-            assert!(page.contains(&told), "docs/diagnosis.md does not tell of {told}");
+            assert!(page.contains(&told), "docs/diagnosis.md does not mention {told}");
         }
         let mut diagnosed = 0;
         for told in page.split("diagnosed: `").skip(1) {
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_has_its_place_its_reason_and_its_words() {
+    fn causes_have_index_reason_and_messages() {
         let mut reasons = std::collections::BTreeSet::new();
         for (index, cause) in Cause::ALL.into_iter().enumerate() {
             assert_eq!(cause.index(), index);

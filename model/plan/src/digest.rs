@@ -1,4 +1,4 @@
-//! SHA-256 as the replicated state keeps it, of keys and of secrets. Nothing here computes one.
+//! The stored form of SHA-256 digests of keys and secrets. This module does not compute them.
 
 use std::fmt;
 
@@ -47,10 +47,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_comes_back_from_json_and_nothing_else_is_one() {
-        let digest = Digest(std::array::from_fn(|place| u8::try_from(place * 7).expect("small")));
-        let json = serde_json::to_string(&digest).expect("text");
-        assert_eq!(serde_json::from_str::<Digest>(&json).expect("the same"), digest);
+    fn json_round_trips_and_rejects_invalid_digests() {
+        let digest = Digest(std::array::from_fn(|place| {
+            u8::try_from(place * 7).expect("value in range")
+        }));
+        let json = serde_json::to_string(&digest).expect("serializable");
+        assert_eq!(serde_json::from_str::<Digest>(&json).expect("valid digest"), digest);
         for wrong in [json.to_uppercase(), json.replace("07", "0g"), json.replace("07", "7")] {
             assert!(serde_json::from_str::<Digest>(&wrong).is_err(), "{wrong}");
         }

@@ -1,4 +1,4 @@
-//! What nodes report about floating addresses, and what the replicated state tells them to do.
+//! Node reports and assignments for floating addresses.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use crate::node::NodeId;
 
 pub use guideway_resources::resource::MoveReason;
 
-/// What one node sees of one floating address.
+/// One node's view of a floating address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AddressReport {
@@ -93,6 +93,6 @@ pub struct Assignment {
     pub owner: Option<NodeId>,
     /// The highest recorded epoch.
     pub epoch: u32,
-    /// Where an operator wants it, or the home node of a source address.
+    /// The target of a requested move, or the home node of a source address.
     pub move_to: Option<NodeId>,
 }

@@ -9,14 +9,14 @@ use crate::node::Protocol;
 
 /// Canonical bytes of one flow: protocol, listener port, client address, client port.
 ///
-/// The node's own address is not in it, so a client's flow gets one answer through every address of
-/// every node. IPv4-mapped IPv6 addresses count as IPv4; scope ids are dropped.
+/// The key excludes the node's address, so a flow selects the same endpoint through any address of any node.
+/// IPv4-mapped IPv6 addresses count as IPv4; scope IDs are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FlowKey {
     bytes: [u8; FlowKey::LENGTH],
 }
 
-/// What a flow key says, for people.
+/// The decoded fields of a flow key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlowParts {
     /// Protocol of the sessions.
@@ -30,13 +30,13 @@ pub struct FlowParts {
 }
 
 impl FlowKey {
-    /// How many bytes a key has.
+    /// Length of a key in bytes.
     pub const LENGTH: usize = 21;
 
     /// Set in the first byte of keys of client-IP affinity.
     const CLIENT_IP: u8 = 0x80;
 
-    /// The default key: the 5-tuple less the node's address.
+    /// The default key: the 5-tuple without the node's address.
     pub fn five_tuple(protocol: Protocol, listener_port: u16, client: SocketAddr) -> FlowKey {
         let mut bytes = [0; FlowKey::LENGTH];
         bytes[0] = number_of(protocol);
@@ -57,7 +57,7 @@ impl FlowKey {
         key
     }
 
-    /// The key with these canonical bytes; `None` if no key has them.
+    /// Parses canonical bytes; `None` if they are not a valid key.
     pub fn from_bytes(bytes: [u8; FlowKey::LENGTH]) -> Option<FlowKey> {
         let key = FlowKey { bytes };
         let parts = key.parts()?;
@@ -67,7 +67,7 @@ impl FlowKey {
         (canonical == key).then_some(key)
     }
 
-    /// What the key says; `None` only for bytes that no constructor makes.
+    /// Decodes the key; `None` only for bytes that no constructor produces.
     pub fn parts(&self) -> Option<FlowParts> {
         let [number, p0, p1, address @ .., c0, c1] = self.bytes;
         let protocol = [Protocol::Tcp, Protocol::Udp].into_iter();
@@ -82,7 +82,7 @@ impl FlowKey {
         })
     }
 
-    /// The keyed hash that finds the table's row.
+    /// The keyed hash that selects a table row.
     pub fn hash(&self, seed: Seed) -> u64 {
         guideway_maglev::hash(seed, &self.bytes)
     }
@@ -97,7 +97,7 @@ impl FlowKey {
     }
 }
 
-/// The protocol's number at IANA.
+/// The IANA protocol number.
 fn number_of(protocol: Protocol) -> u8 {
     match protocol {
         Protocol::Tcp => 6,
@@ -123,7 +123,7 @@ mod tests {
     /// These bytes decide which endpoint a flow reaches: another layout would move every flow of a cluster that is
     /// being upgraded.
     #[test]
-    fn bytes_are_golden() {
+    fn encoding_matches_golden_bytes() {
         let v4 = [
             6, 0x15, 0x38, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 192, 0, 2, 7, 0xc3, 0x50,
         ];
@@ -135,13 +135,13 @@ mod tests {
     }
 
     #[test]
-    fn one_client_has_one_key() {
+    fn equivalent_addresses_give_equal_keys() {
         assert_eq!(key("[::ffff:192.0.2.7]:50000"), key("192.0.2.7:50000"));
         assert_eq!(key("[fe80::1%3]:1"), key("[fe80::1]:1"));
     }
 
     #[test]
-    fn every_part_counts() {
+    fn every_field_affects_the_key() {
         let base = key("192.0.2.7:50000");
         assert_ne!(base, key("192.0.2.8:50000"));
         assert_ne!(base, key("192.0.2.7:50001"));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_says_what_it_was_made_of() {
+    fn key_decodes_to_its_inputs() {
         let parts = key("192.0.2.7:50000").parts().expect("a key");
         assert_eq!((parts.protocol, parts.listener_port), (Protocol::Tcp, 5432));
         assert_eq!(parts.client.to_string(), "192.0.2.7");
@@ -167,7 +167,11 @@ mod tests {
         }
         let mut strange = masked.bytes;
         strange[20] = 1;
-        assert_eq!(FlowKey::from_bytes(strange), None, "a client without port has one");
+        assert_eq!(
+            FlowKey::from_bytes(strange),
+            None,
+            "a client-IP key must not have a port"
+        );
         assert_eq!(FlowKey::from_bytes([0; FlowKey::LENGTH]), None);
     }
 }

@@ -1,8 +1,8 @@
-//! Health of endpoints: what is checked, what a node finds, and what the cluster has agreed on.
+//! Endpoint health: check definitions, each node's local status, and the cluster's status.
 //!
-//! A check is named by what it says, so that equal checks of one endpoint are one, whichever routes ask for them. Each node
-//! carries out every check, keeps an [`Opinion`] of its own, and reports it as a vote; [`State::apply`](crate::State::apply)
-//! turns votes into a verdict (see [`crate::state`]).
+//! Checks are identified by value, so routes with identical checks of an endpoint share one. Each node runs every check
+//! and reports its local status ([`Opinion`]) as a vote. `State::apply` derives the cluster's status ([`Verdict`]) from
+//! the votes.
 
 mod passive;
 
@@ -11,51 +11,51 @@ use serde::{Deserialize, Serialize};
 pub use self::passive::{Ejection, EjectionCause};
 pub use guideway_resources::probe::{Check, DnsProbe, Exchange, HttpProbe, Passive, Probe, TlsProbe, Trust, Watched};
 
-/// What one node found out by itself.
+/// One node's local health status of a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Opinion {
-    /// Whether the endpoint answers this node as it should.
+    /// Whether the endpoint passes this node's probes.
     pub up: bool,
-    /// Why so, for people; of a longer one the first [`Opinion::REASON_BYTES`] are kept.
+    /// Human-readable reason, truncated to [`Opinion::REASON_BYTES`].
     pub reason: String,
 }
 
-/// What the last probe of an endpoint came to on one node; never replicated, asked for when someone looks.
+/// The result of a node's last probe of an endpoint. Fetched on demand, never replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LastProbe {
     /// Whether it passed.
     pub passed: bool,
-    /// Why not, or why it could not be sent.
+    /// Why the probe failed or could not be sent.
     pub reason: String,
     /// How long it took, in microseconds.
     pub took_us: u64,
-    /// How long it has been over, in milliseconds.
+    /// Time since the probe finished, in milliseconds.
     pub age_ms: u64,
 }
 
-/// What one node has met at an endpoint lately; never replicated, asked for when someone looks.
+/// A node's recent observations of an endpoint. Fetched on demand, never replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Met {
-    /// What its last probe came to; `None` before the first is over, and where nothing is asked.
+    /// The last probe result; `None` before the first, or without an active check.
     pub probe: Option<LastProbe>,
-    /// Pools whose sessions it lets pass by, for what those before met there.
+    /// The endpoint's current passive ejections on this node, per pool.
     pub ejections: Vec<Ejection>,
 }
 
 impl Opinion {
-    /// Bytes of a reason that are kept.
+    /// Maximum length of a reason in bytes.
     pub const REASON_BYTES: usize = 160;
 
-    /// The same with a reason that is kept whole.
+    /// Truncates the reason to the maximum length.
     pub fn bounded(mut self) -> Opinion {
         shorten(&mut self.reason, Opinion::REASON_BYTES);
         self
     }
 }
 
-/// Keeps the characters of a text that are within its first `bytes`.
+/// Truncates text to at most `bytes`, at a character boundary.
 pub fn shorten(text: &mut String, bytes: usize) {
     let mut end = bytes.min(text.len());
     while !text.is_char_boundary(end) {

@@ -13,12 +13,12 @@ use crate::digest::Digest;
 use crate::floating::AddressReport;
 use crate::node::{BindResult, Incarnation, NodeFacts, NodeFigures, NodeId, Role, SocketKey};
 
-/// A member as the replicated state knows it.
+/// A member's replicated record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
-    /// What it said when it last started; a joined node that never started has what `join` said.
+    /// The metadata from its last startup, or from `join` if it has never started.
     pub facts: NodeFacts,
-    /// The current start; `None` until the node has started once.
+    /// The current incarnation; `None` until the first startup.
     pub incarnation: Option<Incarnation>,
     /// Whether the cluster agrees that it is alive.
     pub live: bool,
@@ -26,19 +26,19 @@ pub struct NodeRecord {
     pub joined: UnixMillis,
     /// When `live` last flipped.
     pub since: UnixMillis,
-    /// SHA-256 of the public keys by which other members know it; without any, none lets it in.
+    /// SHA-256 of the public keys that authenticate it. If empty, peers reject it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<Digest>,
-    /// Socket groups this node has reported on. A persistent map: one report must not cost a copy of all others.
+    /// Bind results by socket group. A persistent map, so that a report does not copy the other entries.
     #[serde(with = "pairs")]
     pub binds: OrdMap<SocketKey, BindResult>,
-    /// What it has found in the traffic of its listeners.
+    /// The problems that it has diagnosed in its traffic.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty", with = "pairs")]
     pub findings: OrdMap<Subject, Vec<Finding>>,
     /// Listener addresses that its kernel does not route as local. Always empty at cluster level 6.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub nonlocal_addresses: Arc<BTreeSet<IpAddr>>,
-    /// What it reports about floating addresses. Always empty at cluster level 6.
+    /// Its floating address reports. Always empty at cluster level 6.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty", with = "pairs")]
     pub addresses: OrdMap<IpAddr, AddressReport>,
 }
@@ -46,13 +46,13 @@ pub struct NodeRecord {
 /// A member as the API shows it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeView {
-    /// Its number.
+    /// The node ID.
     pub id: NodeId,
-    /// What is replicated about it.
+    /// The replicated record.
     pub record: NodeRecord,
-    /// What it is in the Raft group, as the asked node sees it.
+    /// Its Raft role, according to the queried node.
     pub role: Role,
-    /// Its own figures; `None` if it did not answer in time.
+    /// Its statistics; `None` if the request timed out.
     pub figures: Option<NodeFigures>,
 }
 

@@ -1,11 +1,11 @@
-//! Nodes of the cluster as the replicated state knows them.
+//! Replicated records of the cluster's nodes.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// A member's number; given by the cluster at `init` or `join`, never used twice.
+/// A member's ID, assigned at `init` or `join` and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
@@ -16,15 +16,15 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// One start of a node's process: random, made at start; carried by what the process reports.
+/// A random ID for one run of a node's process, included in its reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Incarnation(pub u64);
 
-/// What a node says of itself when it starts.
+/// The metadata that a node reports at startup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFacts {
-    /// Unique name, for people.
+    /// Unique human-readable name.
     pub name: String,
     /// `host:port` of the transport between nodes.
     pub peer_address: String,
@@ -54,12 +54,12 @@ pub enum Protocol {
 pub enum BindAddress {
     /// The node's configured data address (its default: all, which is `0.0.0.0` and `[::]`).
     NodeDefault,
-    /// Exactly this address, present on the machine or not yet.
+    /// This address, even if the host does not have it yet.
     Exactly(IpAddr),
 }
 
 impl BindAddress {
-    /// What it is on a node with this data address; `None` for all addresses.
+    /// The address to bind on a node with this data address; `None` for the wildcard.
     pub fn resolve(self, data_address: Option<IpAddr>) -> Option<IpAddr> {
         match self {
             BindAddress::NodeDefault => data_address,
@@ -73,27 +73,27 @@ impl BindAddress {
 pub struct SocketKey {
     /// Transport protocol.
     pub protocol: Protocol,
-    /// Where.
+    /// The bind address.
     pub address: BindAddress,
     /// 1..=65535
     pub port: u16,
 }
 
-/// What became of binding a socket group on one node.
+/// The result of binding a socket group on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BindResult {
-    /// It listens.
+    /// The sockets are listening.
     Bound,
-    /// It does not; retried with back-off.
+    /// Binding failed, and is retried with backoff.
     Failed(BindFailure),
 }
 
-/// Why a socket group does not listen.
+/// A bind error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindFailure {
-    /// The very address and port that failed, such as `127.0.0.2:5432`.
+    /// The address and port that failed, such as `127.0.0.2:5432`.
     pub address: String,
-    /// The operating system's number.
+    /// The OS error number.
     pub errno: i32,
     /// Its name and meaning, such as `EADDRINUSE: address already in use`.
     pub message: String,
@@ -104,11 +104,11 @@ impl BindFailure {
     pub const NOT_FORWARDED: i32 = -1;
 }
 
-/// What a member is in the Raft group at this moment.
+/// A member's current Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Leads.
+    /// The Raft leader.
     Leader,
     /// Votes and follows (or is a candidate).
     Follower,
@@ -116,7 +116,7 @@ pub enum Role {
     Learner,
 }
 
-/// Figures that only the node itself knows; asked for over the transport between nodes, never replicated.
+/// A node's local statistics. Fetched by peer RPC, never replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFigures {
     /// Raft term that the node knows of.
@@ -126,13 +126,13 @@ pub struct NodeFigures {
     pub applied_index: u64,
     /// Live sessions on its data plane.
     pub sessions: u64,
-    /// Generation of the tables that every relay thread of its data plane runs.
+    /// The table generation that all of its workers use.
     pub plan_generation: u64,
-    /// Generation of the tables that are active in the state it has applied.
+    /// The active generation in its applied state.
     pub active_generation: u64,
-    /// Generation of the tables that are prepared in it, if any are.
+    /// The prepared generation in its applied state, if any.
     pub prepared_generation: Option<u64>,
-    /// What carries its sessions; `None` while its data plane does not run.
+    /// Its I/O driver; `None` while its data plane is not running.
     #[serde(default)]
     pub driver: Option<DriverFacts>,
     /// TLS-terminated sessions that processes from before its in-place upgrades still relay.
@@ -143,11 +143,11 @@ pub struct NodeFigures {
     pub source_addresses: Vec<IpAddr>,
 }
 
-/// What carries the sessions of a node.
+/// A node's I/O driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriverFacts {
     /// `io_uring` or `epoll`.
     pub name: String,
-    /// Why that one, in a few words for people.
+    /// Why this driver was selected, in human-readable form.
     pub reason: String,
 }

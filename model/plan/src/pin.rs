@@ -1,4 +1,4 @@
-//! Pins: replicated exceptions to the tables. In this pool, this flow key goes to this endpoint, whatever the table says.
+//! Pins: replicated overrides that map a flow key in a pool to an endpoint, regardless of the table.
 
 pub mod compact;
 mod endpoints;
@@ -21,49 +21,49 @@ use crate::node::{Incarnation, NodeId};
 
 pub use self::compact::canonical;
 
-/// Number of a pool: given when its route first appears, never used twice. What pins name instead of the uid of a route.
+/// A compact pool ID that pins use instead of the route's UID. Assigned when the route is created, and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PoolNumber(pub u32);
 
-/// What a pin is about: one flow key in one pool.
+/// The key of a pin: one flow key in one pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PinKey {
     /// The pool.
     pub pool: PoolNumber,
-    /// The flow, or the clients with one affinity.
+    /// The 5-tuple or client-IP key.
     pub flow: FlowKey,
 }
 
-/// Who needs a pin. A pin ends with its last holder.
+/// A node incarnation that needs a pin. A pin is removed with its last holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder {
     /// The node that has the session or the affinity entry.
     pub node: NodeId,
-    /// The start of it that asked for the pin.
+    /// The incarnation that requested the pin.
     pub incarnation: Incarnation,
 }
 
-/// One hold: an endpoint that a holder needs a key to go to.
+/// One holder's reference to a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// Where the key goes.
+    /// The pinned endpoint.
     pub endpoint: SocketAddr,
-    /// For whom.
+    /// The owner of the hold.
     pub holder: Holder,
-    /// Orders holds by age: of two that disagree the lower one wins for new sessions.
+    /// Creation order. Of two conflicting holds, the lower serial wins for new sessions.
     pub serial: u64,
 }
 
-/// What a node says of its pins: the difference between those it needs and those that name it as holder.
+/// A node's pin updates: the difference between the pins that it needs and those that it holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PinBatch {
-    /// Who says so.
+    /// The reporting node.
     pub node: NodeId,
-    /// This start of it.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// Rises with each batch of this start, from 1; `apply` ignores what it has seen. A batch without changes shows
+    /// Increases with each batch of an incarnation, from 1; `apply` ignores duplicates. An empty batch signals
     /// progress.
     pub sequence: u64,
     /// At most [`PinBatch::CHANGES`], else the batch is refused.
@@ -71,46 +71,46 @@ pub struct PinBatch {
     pub changes: Vec<PinChange>,
 }
 
-/// One difference.
+/// Sets or releases one hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PinChange {
-    /// Of which key.
+    /// The pin's key.
     pub key: PinKey,
-    /// Where it must go for this holder; `None` releases.
+    /// The endpoint to pin; `None` releases the hold.
     pub endpoint: Option<SocketAddr>,
 }
 
 impl PinBatch {
-    /// Changes in one batch at most; a node sends more in further batches.
+    /// Maximum changes per batch; a node splits larger updates.
     pub const CHANGES: usize = 4096;
 }
 
 /// All pins of the cluster. Cloning is O(1) and shares everything.
 ///
-/// They are kept as holds, by pool and holder: nearly every pin has one holder, and what ends together, with a pool or
-/// with a holder, is together.
+/// Holds are grouped by pool and holder: nearly every pin has one holder, and removing a pool or a holder then removes
+/// whole groups.
 #[derive(Clone, Debug, Default)]
 pub struct Pins {
     shelves: OrdMap<(PoolNumber, Holder), Shelf>,
-    /// Holders that have a hold.
+    /// Holders with at least one hold.
     holders: OrdMap<Holder, Tally>,
     endpoints: Endpoints,
-    /// The last batch of each node's current start.
+    /// The last batch sequence number of each node's current incarnation.
     sequences: OrdMap<NodeId, u64>,
-    /// Keys that have a hold.
+    /// The number of pinned keys.
     pins: usize,
     holds: usize,
-    /// The serial that was given last.
+    /// The last assigned serial.
     serial: u64,
     shed: u64,
-    /// Those to shed next; see [`oldest`].
+    /// Cached eviction candidates; see [`oldest`].
     next_to_shed: Vector<(u64, PinKey, Holder)>,
 }
 
 /// The holds of one holder in one pool.
 type Shelf = OrdMap<FlowKey, Held>;
 
-/// A hold as it is kept. There may be a million of them, so every byte counts.
+/// The stored form of a hold. There may be a million, so size matters.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(4))]
 struct Held {
@@ -118,7 +118,7 @@ struct Held {
     endpoint: Number,
 }
 
-/// A serial is given to one hold only, and a hold never changes.
+/// Comparing serials suffices, because they are unique and holds are immutable.
 impl PartialEq for Held {
     fn eq(&self, other: &Held) -> bool {
         let (one, other) = (self.serial, other.serial);
@@ -126,16 +126,16 @@ impl PartialEq for Held {
     }
 }
 
-/// What is known of one holder.
+/// Per-holder state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Tally {
     holds: usize,
-    /// When its node went down, started again or was removed: its holds are orphans since then.
+    /// When its node went down, restarted or was removed, which orphaned its holds.
     lost: Option<UnixMillis>,
 }
 
 impl Holder {
-    /// No holder is less: where a search begins.
+    /// The lower bound for range queries.
     const LEAST: Holder = Holder {
         node: NodeId(0),
         incarnation: Incarnation(0),
@@ -143,13 +143,13 @@ impl Holder {
 }
 
 impl Pins {
-    /// Holds at most; beyond it the oldest is shed and counted. Nearly every pin has one.
+    /// Maximum number of holds; beyond it the oldest is evicted and counted. Nearly every pin has one hold.
     pub const MOST: usize = 1_000_000;
 
-    /// Where a key is pinned to, for new sessions: by the hold that counts first.
+    /// The pinned endpoint for new sessions of a key, from the hold with the highest precedence.
     ///
-    /// A session that came over from a lost node may have been sent elsewhere since. So holds of living nodes count before
-    /// orphans, and orphans of nodes that were lost later before others. Among equals the first that was made counts.
+    /// A session that failed over from a lost node may have moved since. So holds of live nodes precede orphans, and
+    /// recent orphans precede older ones. The oldest hold breaks ties.
     pub fn get(&self, key: &PinKey) -> Option<SocketAddr> {
         if self.shelves.is_empty() {
             return None;
@@ -157,7 +157,7 @@ impl Pins {
         self.endpoints.address(self.first(key)?.endpoint)
     }
 
-    /// How many UDP flows are pinned to these endpoints, each for the node whose hold counts first.
+    /// Counts the UDP flows pinned to these endpoints, by the node with the winning hold.
     #[doc(hidden)]
     pub fn flows_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
         let mut flows = BTreeMap::new();
@@ -169,7 +169,7 @@ impl Pins {
             if numbers.is_empty() {
                 continue;
             }
-            // Keys of client-IP affinity, of which there may be a million, are the last in order.
+            // Client-IP keys sort last. Skip them, since there may be a million.
             let has_port = |flow: &FlowKey| flow.parts().is_some_and(|parts| parts.client_port.is_some());
             for (&flow, held) in shelf.iter().take_while(|(flow, _)| has_port(flow)) {
                 let endpoint = held.endpoint;
@@ -181,26 +181,26 @@ impl Pins {
         flows
     }
 
-    /// Whether a hold on a key names another endpoint than this.
+    /// Whether any hold on `key` has a different endpoint.
     pub fn is_disputed(&self, key: &PinKey, endpoint: SocketAddr) -> bool {
         let mut held = self.shelves_of(key.pool).filter_map(|(_, shelf)| shelf.get(&key.flow));
         held.any(|held| self.endpoints.address(held.endpoint) != Some(endpoint))
     }
 
-    /// Every hold on a key, the one that counts first.
+    /// All holds on a key, in order of precedence.
     pub fn holds_of(&self, key: &PinKey) -> Vec<Hold> {
         let shelves = self.shelves_of(key.pool);
         let held = shelves.filter_map(|(holder, shelf)| Some((holder, *shelf.get(&key.flow)?)));
         self.as_holds(held)
     }
 
-    /// Where this holder has a key pinned to.
+    /// The endpoint to which `holder` has pinned `key`.
     pub fn held(&self, key: &PinKey, holder: Holder) -> Option<SocketAddr> {
         let held = self.shelves.get(&(key.pool, holder))?.get(&key.flow)?;
         self.endpoints.address(held.endpoint)
     }
 
-    /// Everything that this holder has pinned, in the order of the keys.
+    /// All pins of a holder, in key order.
     pub fn of_holder(&self, holder: Holder) -> impl Iterator<Item = (PinKey, SocketAddr)> + '_ {
         let shelves = self.shelves.iter().filter(move |((_, other), _)| *other == holder);
         shelves.flat_map(|((pool, _), shelf)| {
@@ -214,42 +214,42 @@ impl Pins {
         })
     }
 
-    /// Pins there are.
+    /// The number of pins.
     pub fn len(&self) -> usize {
         self.pins
     }
 
-    /// Whether there is none.
+    /// Whether there are no pins.
     pub fn is_empty(&self) -> bool {
         self.pins == 0
     }
 
-    /// Holds there are: as many as pins, but for keys that several nodes need.
+    /// The number of holds. It exceeds the number of pins if several nodes hold the same key.
     pub fn holds(&self) -> usize {
         self.holds
     }
 
-    /// Holds there are of this holder.
+    /// The number of holds of one holder.
     pub fn holds_by(&self, holder: Holder) -> usize {
         self.holders.get(&holder).map_or(0, |tally| tally.holds)
     }
 
-    /// When the node of a holder was lost, for one that has holds: they are orphans, and end some time after.
+    /// When a holder's node was lost, if it still has holds. These orphans expire later.
     pub fn lost(&self, holder: Holder) -> Option<UnixMillis> {
         self.holders.get(&holder)?.lost
     }
 
-    /// Holds that were shed so far because there were too many.
+    /// The total number of holds evicted from the full table.
     pub fn shed(&self) -> u64 {
         self.shed
     }
 
-    /// Every pin in the order of its key, with its holds, the one that counts first.
+    /// All pins in key order, each with its holds in order of precedence.
     pub fn iter(&self) -> impl Iterator<Item = (PinKey, Vec<Hold>)> + '_ {
         self.iter_after(None)
     }
 
-    /// The pins behind `after`, or all, in the order of their keys. Costs what it yields.
+    /// The pins after the cursor `after`, in key order. The cost is proportional to the items yielded.
     pub fn iter_after(&self, after: Option<PinKey>) -> impl Iterator<Item = (PinKey, Vec<Hold>)> + '_ {
         let mut pool = Some(after.map_or(PoolNumber(0), |key| key.pool));
         let mut start = after.map_or(Bound::Unbounded, |key| Bound::Excluded(key.flow));
@@ -264,7 +264,7 @@ impl Pins {
         pools.flat_map(|(pool, begin)| self.in_pool(pool, begin))
     }
 
-    /// Whether a key may be pinned elsewhere than in `before`: holds differ, or other nodes are lost.
+    /// Whether any lookup may differ from `before`, because holds or lost nodes have changed.
     pub fn differ_from(&self, before: &Pins) -> bool {
         let lost = |pins: &Pins| -> Vec<(Holder, UnixMillis)> {
             let lost = pins
@@ -276,13 +276,14 @@ impl Pins {
         lost(self) != lost(before) || self.differing(before).next().is_some()
     }
 
-    /// Keys whose holds differ from those in `before`; one that several holders have may come more than once. Costs what
-    /// differs, for tables of one history.
+    /// Keys whose holds differ from `before`. A key with several holders may repeat. The cost is proportional to the
+    /// difference if the tables share structure.
     pub fn differing<'a>(&'a self, before: &'a Pins) -> impl Iterator<Item = PinKey> + 'a {
         self.differing_shelves(before).flat_map(|(_, keys)| keys)
     }
 
-    /// Keys that this holder has pinned otherwise than in `before`. Costs what differs, for tables of one history.
+    /// Keys whose hold by `holder` differs from `before`. The cost is proportional to the difference if the tables
+    /// share structure.
     pub fn differing_of<'a>(&'a self, before: &'a Pins, holder: Holder) -> impl Iterator<Item = PinKey> + 'a {
         let shelves = self.differing_shelves(before);
         shelves
@@ -313,7 +314,7 @@ impl Pins {
         })
     }
 
-    /// The hold on a key that counts first.
+    /// The hold with the highest precedence.
     fn first(&self, key: &PinKey) -> Option<&Held> {
         let held = self.shelves_of(key.pool);
         let held = held.filter_map(|(holder, shelf)| Some((holder, shelf.get(&key.flow)?)));
@@ -329,7 +330,7 @@ impl Pins {
             .map(|((_, holder), shelf)| (*holder, shelf))
     }
 
-    /// The pins of one pool: its shelves merged.
+    /// The pins of one pool, merged across holders.
     fn in_pool(&self, pool: PoolNumber, start: Bound<FlowKey>) -> impl Iterator<Item = (PinKey, Vec<Hold>)> + '_ {
         let shelves = self.shelves_of(pool);
         let mut rows: Vec<_> = shelves
@@ -362,13 +363,13 @@ impl Pins {
         holds
     }
 
-    /// Less for a hold that counts before others.
+    /// The sort key of a hold; the lowest wins.
     fn precedence(&self, holder: Holder, serial: u64) -> (Reverse<UnixMillis>, u64) {
         (Reverse(self.lost(holder).unwrap_or(UnixMillis(u64::MAX))), serial)
     }
 }
 
-/// Pins that did not come from a log, of one holder: for data planes that run without a cluster.
+/// Builds a single-holder table, for data planes that run without a cluster.
 impl FromIterator<(PinKey, SocketAddr)> for Pins {
     fn from_iter<T: IntoIterator<Item = (PinKey, SocketAddr)>>(pins: T) -> Pins {
         let mut table = Pins::default();

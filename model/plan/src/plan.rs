@@ -1,4 +1,4 @@
-//! What a data plane needs, compiled from the replicated state.
+//! The data plane's configuration, compiled from the replicated state.
 
 mod choice;
 pub(crate) mod pool;
@@ -27,7 +27,8 @@ pub use guideway_resources::settings::{
     SourceFilter, UdpSettings,
 };
 
-/// Everything a data plane needs. Immutable; unchanged tables and listeners are shared with the plan before it.
+/// The data plane's complete, immutable configuration. Unchanged tables and listeners are shared with the previous
+/// plan.
 #[derive(Clone)]
 pub struct Plan {
     /// Generation of the tables that are active.
@@ -38,40 +39,40 @@ pub struct Plan {
     pub seed: Seed,
     /// One per socket group, ordered by socket.
     pub listeners: Vec<Arc<Listener>>,
-    /// What the next compilation takes over; no part of what the plan means.
+    /// The cache for incremental compilation. It does not affect the plan's behaviour.
     memory: Option<Arc<dyn Any + Send + Sync + RefUnwindSafe>>,
 }
 
-/// One socket group and what to do with its sessions.
+/// One socket group and its routing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
     /// The group of sockets.
     pub socket: SocketKey,
-    /// Where its sessions go.
+    /// How its sessions are routed.
     pub service: ListenerService,
 }
 
-/// Where the sessions of a socket group go.
+/// How the sessions of a socket group are routed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListenerService {
-    /// Protocols TCP and UDP: one listener has the port, one route carries all of it.
+    /// TCP and UDP: one listener owns the port, and one route gets all its traffic.
     Opaque(OpaqueListener),
-    /// Protocol TLS: listeners and routes are told apart by the name in the ClientHello.
+    /// TLS: the SNI selects the listener and the route.
     Tls(Arc<TlsPort>),
 }
 
-/// A listener whose sessions are carried without a look inside.
+/// A listener that relays sessions without inspecting them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpaqueListener {
-    /// Who asked for it: metric labels, access log, `Programmed` condition.
+    /// Identifies the listener in metric labels, the access log and the `Programmed` condition.
     pub name: ListenerName,
-    /// What a ClientTrafficPolicy sets.
+    /// The ClientTrafficPolicy settings.
     pub settings: Arc<ClientSettings>,
     /// The route that carries traffic; `None` closes each session with `no_route`, and drops datagrams.
     pub route: Option<Route>,
 }
 
-/// Which listener of which Gateway or ListenerSet.
+/// The qualified name of a listener in a Gateway or ListenerSet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ListenerName {
     /// Namespace of the Gateway or ListenerSet.
@@ -94,10 +95,10 @@ pub struct Route {
 }
 
 impl ListenerName {
-    /// What begins the name of a ListenerSet, to tell it from a Gateway.
+    /// The name prefix that distinguishes a ListenerSet from a Gateway.
     const SET: &str = "ListenerSet:";
 
-    /// Stands for a namespace, Gateway or listener where several have a port in common.
+    /// The placeholder for a namespace, Gateway or listener name when several share a port.
     pub const SHARED: &str = "*";
 
     /// The name of a listener of a Gateway or ListenerSet.
@@ -112,12 +113,12 @@ impl ListenerName {
         }
     }
 
-    /// What stands for all listeners of a port.
+    /// The placeholder name for all listeners of a port.
     pub fn of_port(port: u16) -> String {
         format!("{}:{port}", ListenerName::SHARED)
     }
 
-    /// The port that listeners of several Gateways or ListenerSets have in common, if this stands for them.
+    /// The port, if this is the placeholder for a port that several Gateways or ListenerSets share.
     pub fn shared_port(&self) -> Option<u16> {
         let is_of_several = self.gateway == ListenerName::SHARED || self.namespace == ListenerName::SHARED;
         let port = self.listener.strip_prefix(ListenerName::SHARED)?.strip_prefix(':')?;
@@ -150,8 +151,8 @@ impl Plan {
         }
     }
 
-    /// The listeners that this plan does not share with `other`: all that differ, and maybe some that are equal. A change of
-    /// endpoints leaves those of other routes shared, and nothing of them is read here.
+    /// The listeners that are not pointer-equal to one in `other`: all changed ones, and possibly some unchanged. An
+    /// endpoint change leaves other routes' listeners shared, and those are skipped without being read.
     pub fn unshared<'a>(&'a self, other: Option<&'a Plan>) -> impl Iterator<Item = &'a Listener> {
         let mut others = other.into_iter().flat_map(|other| &other.listeners);
         let listeners = self.listeners.iter();
@@ -160,13 +161,13 @@ impl Plan {
             .map(Arc::as_ref)
     }
 
-    /// How many tables this plan has that `previous` has not: those that were built for it.
+    /// The number of tables that were built for this plan and not reused from `previous`.
     pub fn tables_built(&self, previous: Option<&Plan>) -> usize {
         let before = previous.map(|previous| previous.tables(Some(self))).unwrap_or_default();
         self.tables(previous).difference(&before).count()
     }
 
-    /// The plan with nothing of what lost nodes had: every unknown key is chosen by the active tables.
+    /// The plan without failover grace tables, so that every unknown key uses the active tables.
     pub fn without_past(mut self) -> Plan {
         for listener in self.listeners.iter_mut().map(Arc::make_mut) {
             listener.service.routes_mut().into_iter().for_each(Route::forget_past);
@@ -204,7 +205,7 @@ impl Route {
 }
 
 impl ListenerService {
-    /// Every route that carries something here.
+    /// All routes that serve traffic on this socket group.
     pub fn routes(&self) -> Vec<&Route> {
         match self {
             ListenerService::Opaque(listener) => listener.route.iter().collect(),
@@ -215,7 +216,7 @@ impl ListenerService {
         }
     }
 
-    /// The same, to be changed.
+    /// All routes that serve traffic on this socket group, mutably.
     pub fn routes_mut(&mut self) -> Vec<&mut Route> {
         match self {
             ListenerService::Opaque(listener) => listener.route.iter_mut().collect(),
@@ -228,7 +229,7 @@ impl ListenerService {
     }
 }
 
-/// Plans are equal when they say the same; what they remember does not count.
+/// Equality ignores the compilation cache.
 impl PartialEq for Plan {
     fn eq(&self, other: &Plan) -> bool {
         (self.generation, self.prepared) == (other.generation, other.prepared)

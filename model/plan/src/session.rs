@@ -1,4 +1,4 @@
-//! Live sessions as nodes tell of them: never replicated, asked for when someone looks.
+//! Descriptions of active sessions. They are fetched from nodes on demand, and never replicated.
 
 mod events;
 mod filter;
@@ -24,42 +24,42 @@ pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
 pub use self::sort::{SessionSort, SortKey, SortValue};
 pub use guideway_resources::network::Network;
 
-/// Identity of a session in the cluster, for as long as it lives; never given twice.
+/// A cluster-wide session ID; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId {
     /// The node that carries it.
     pub node: NodeId,
-    /// The start of that node.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// Where that start keeps it.
+    /// The ID within that incarnation.
     pub local: LocalSessionId,
 }
 
-/// Identity of a session within one start of a node.
+/// A session's ID within one node incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LocalSessionId {
-    /// Its protocol, as its sockets have it.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// The relay thread.
+    /// The worker index.
     pub seat: u16,
-    /// Its place there.
+    /// The slot in the worker's session table.
     pub index: u32,
-    /// Tells apart those that had the place one after another.
+    /// Distinguishes successive sessions in the same slot.
     pub generation: u32,
 }
 
 impl LocalSessionId {
-    /// The seats that stand for the kernel, which no worker thread has.
+    /// Reserved worker indices for sessions that the kernel forwards.
     const FORWARDED: [(u16, ForwardingMode); 2] =
         [(0xffff, ForwardingMode::Nat), (0xfffe, ForwardingMode::DirectReturn)];
 
-    /// The seat of sessions that the kernel forwards in this mode; 0 for [`ForwardingMode::Proxy`].
+    /// The worker index of sessions that the kernel forwards in this mode; 0 for [`ForwardingMode::Proxy`].
     pub fn seat_of(mode: ForwardingMode) -> u16 {
         let mut seats = LocalSessionId::FORWARDED.into_iter();
         seats.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
     }
 
-    /// How the session is carried.
+    /// The session's forwarding mode.
     pub fn forwarding(&self) -> ForwardingMode {
         let mut seats = LocalSessionId::FORWARDED.into_iter();
         seats
@@ -73,17 +73,17 @@ impl LocalSessionId {
     }
 }
 
-/// What a session is doing.
+/// The state of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub enum SessionState {
-    /// It is not known yet where it goes, or for whom: a ClientHello or PROXY header is awaited.
+    /// Waiting for a PROXY header or a ClientHello.
     Greeting,
     /// An endpoint is being dialed.
     Connecting,
-    /// Bytes pass both ways.
+    /// Relaying in both directions.
     Established,
-    /// One side has ended.
+    /// One side has shut down its sending direction.
     HalfClosed,
 }
 
@@ -96,33 +96,33 @@ pub struct SessionRow {
     pub listener: Arc<ListenerName>,
     /// `namespace/name` of the route; empty without one.
     pub route: Arc<str>,
-    /// Who dialled; behind PROXY protocol, the source that was conveyed.
+    /// The client's address; with the PROXY protocol, the source in the header.
     pub client: SocketAddr,
-    /// Who sent the PROXY header that conveyed it; `None` where none did.
+    /// The sender of the PROXY header, if there was one.
     #[serde(default)]
     pub peer: Option<SocketAddr>,
-    /// Where it goes; `None` while that is sought.
+    /// The endpoint; `None` until one is selected.
     pub endpoint: Option<SocketAddr>,
-    /// Why there.
+    /// Why the endpoint was selected.
     pub why: Option<Why>,
     /// Server name of the ClientHello.
     pub sni: Option<Arc<str>>,
-    /// Protocol that ALPN would have chosen first.
+    /// The preferred ALPN protocol.
     pub alpn: Option<Arc<str>>,
-    /// What it is doing.
+    /// The session's state.
     pub state: SessionState,
-    /// Since it was accepted.
+    /// Time since accept.
     pub age: Duration,
-    /// Since a byte or datagram last passed.
+    /// Time since the last byte or datagram.
     pub idle: Duration,
-    /// Taken from the client, from the endpoint.
+    /// Bytes received from the client and from the endpoint.
     pub bytes: [u64; 2],
-    /// Datagrams taken from the client, from the endpoint; of TCP, segments, those without data included, and 0 where many
-    /// sessions are listed.
+    /// Datagrams or TCP segments (including empty ones) received from the client and from the endpoint. TCP reports 0
+    /// in bulk listings.
     pub packets: [u64; 2],
 }
 
-/// What the kernel says of one TCP connection (`TCP_INFO`, tcp(7)).
+/// Kernel statistics of a TCP connection (`TCP_INFO`, tcp(7)).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TcpFacts {
@@ -130,66 +130,65 @@ pub struct TcpFacts {
     pub rtt_us: u32,
     /// Its mean deviation in microseconds.
     pub rtt_deviation_us: u32,
-    /// Segments sent again since the connection began.
+    /// Total retransmitted segments.
     pub retransmits: u32,
     /// Congestion window in segments.
     pub congestion_window: u32,
-    /// Bytes sent that are not acknowledged yet, in segments.
+    /// Unacknowledged segments.
     pub unacknowledged: u32,
 }
 
-/// A session with what is only looked up for one at a time.
+/// A session with the details that lists omit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionDetail {
-    /// What lists show.
+    /// The fields that lists include.
     pub row: SessionRow,
     /// The node's address that the client dialled.
     pub local: Option<SocketAddr>,
     /// The node's address toward the endpoint.
     pub source: Option<SocketAddr>,
-    /// Toward the client, toward the endpoint; `None` for UDP and while there is no connection.
+    /// Statistics of the client and endpoint connections; `None` for UDP and before connecting.
     pub tcp: [Option<TcpFacts>; 2],
-    /// Where its key lay when its endpoint was first chosen; `None` before.
+    /// The table position at the first endpoint selection; `None` before it.
     pub place: Option<TablePlace>,
-    /// Whom the certificate is for that the client has shown.
+    /// The identity in the client's certificate.
     #[serde(default)]
     pub certificate: Option<ClientIdentity>,
-    /// What passes in a second, if it was measured.
+    /// The current throughput, if measured.
     pub rates: Option<Rates>,
 }
 
-/// Where a key lies in the table of its pool.
+/// A key's position in its pool's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablePlace {
     /// The row.
     pub row: u32,
-    /// The active generation of the plan by which that was; beyond 2³² the highest number.
+    /// The plan's active generation at the time; saturates at `u32::MAX`.
     pub generation: u32,
 }
 
-/// How a session is looked at.
+/// How to sample a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Look {
-    /// Once.
+    /// Take one sample.
     Glance,
-    /// Twice, to measure what passes in between.
+    /// Take two samples, to measure throughput.
     Measure,
 }
 
-/// What passes in a second, measured over a short while.
+/// Throughput over a short interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rates {
-    /// Bytes in a second from the client, from the endpoint.
+    /// Bytes per second from the client and from the endpoint.
     pub bytes: [u64; 2],
-    /// Datagrams, or segments, in a second.
+    /// Datagrams or segments per second.
     pub packets: [u64; 2],
-    /// How long it was measured.
+    /// The measurement interval.
     pub over: Duration,
 }
 
 impl Rates {
-    /// Of a session that was looked at twice, by how it had aged between; `None` if it is not the older look that comes
-    /// first.
+    /// The rates between two samples of a session, timed by its age; `None` unless `before` is the earlier one.
     pub fn between(before: &SessionRow, after: &SessionRow) -> Option<Rates> {
         let over = after.age.checked_sub(before.age).filter(|over| !over.is_zero())?;
         let micros = over.as_micros();
@@ -233,12 +232,12 @@ impl SessionRow {
         route.map_or(&self.listener.namespace, |(namespace, _)| namespace)
     }
 
-    /// Bytes both ways together.
+    /// Total bytes in both directions.
     pub fn total_bytes(&self) -> u64 {
         self.bytes[0].saturating_add(self.bytes[1])
     }
 
-    /// Bytes a second since it was accepted; in its first second, what has passed so far.
+    /// Mean bytes per second since accept; during the first second, the bytes so far.
     pub fn mean_rate(&self) -> u64 {
         let millis = self.age.as_millis().max(1000);
         let rate = u128::from(self.total_bytes()) * 1000 / millis;
@@ -246,19 +245,19 @@ impl SessionRow {
     }
 }
 
-/// What is wrong with a question for sessions.
+/// An invalid session query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {value:?}: {rule}")]
 pub struct SessionQueryError {
-    /// Which part of it.
+    /// The invalid field.
     pub field: String,
-    /// What it says.
+    /// The invalid value.
     pub value: String,
-    /// What it must be.
+    /// The rule that it breaks.
     pub rule: &'static str,
 }
 
-/// A name that no session has.
+/// A malformed session name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a session is named NODE-START-THREAD-PLACE-COUNT, such as 1-5be8a1c0-t0-2a-1")]
 pub struct NoSessionName;
@@ -296,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_comes_back_and_nothing_else_is_taken() {
+    fn names_round_trip_and_reject_invalid_text() {
         for (protocol, name) in [(Protocol::Tcp, "3-ff-t1-2a-7"), (Protocol::Udp, "3-ff-u1-2a-7")] {
             let id = SessionId {
                 node: NodeId(3),

@@ -15,7 +15,7 @@ use crate::plan::ListenerName;
 pub use self::closed::{AddressMatch, ClosedField, ClosedId, ClosedQuery, ClosedSession, NameMatch, Outcome};
 pub use self::latency::Latencies;
 
-/// What a set of statistics is about.
+/// The scope of a set of statistics.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Key {
     /// All sessions.
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_has_the_finest_resolution_that_covers_it() {
+    fn window_uses_finest_covering_resolution() {
         for (seconds, expected) in [
             (0, None),
             (1, Some((Resolution::Fine, 1))),

@@ -1,8 +1,8 @@
-//! Certificates and keys in Secrets and ConfigMaps: what can be told of them without signing anything.
+//! Parses and validates certificates and keys in Secrets and ConfigMaps, without signing anything.
 //!
-//! Admission stores any bytes, as Kubernetes does. What refers to a Secret says in its status whether it can be used, and
-//! this is where that is found out: the same bytes give the same answer on every node. Validity in time is not looked at,
-//! since nothing here reads a clock.
+//! Admission stores any bytes, as Kubernetes does. An object that references a Secret reports in its status whether the
+//! Secret is usable, so this validation must be deterministic. Validity periods are not checked, because that needs a
+//! clock.
 
 mod client;
 mod der;
@@ -22,89 +22,89 @@ pub use self::key::KeyFault;
 pub use crate::pem::{PemFault, authorities_of_pem};
 pub use crate::resource::sealed::{CertificateFacts, SecretFacts};
 
-/// Certificates in one chain at most; longer ones are refused. Clients give up sooner.
+/// Maximum chain length; longer chains are rejected. Clients have lower limits.
 const CHAIN_MOST: usize = 16;
-/// Key of a bundle of certificate authorities, in ConfigMaps and Secrets.
+/// Data key of the CA bundle in ConfigMaps and Secrets.
 pub const AUTHORITIES_KEY: &str = "ca.crt";
-/// Key of lists of revoked certificates, in ConfigMaps.
+/// Data key of the CRLs in ConfigMaps.
 pub const REVOCATIONS_KEY: &str = "ca.crl";
-/// Lists of revoked certificates in one ConfigMap at most; more are refused.
+/// Maximum CRLs per ConfigMap; more are rejected.
 const REVOCATIONS_MOST: usize = 64;
 
-/// Why `ca.crl` of a ConfigMap cannot be used, as a part of a sentence about it.
+/// Why a ConfigMap's `ca.crl` is invalid. Displays as a sentence fragment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RevocationFault {
-    /// There is no such key in the data.
+    /// The data key is missing.
     #[error("{} is not set", Place(REVOCATIONS_KEY))]
     Missing,
-    /// No PEM at all, or of something else.
+    /// There is no PEM block of the expected type.
     #[error("{} has no PEM block BEGIN X509 CRL", Place(REVOCATIONS_KEY))]
     Empty,
-    /// A PEM block is damaged.
+    /// A PEM block is malformed.
     #[error("{} is damaged: {problem}", Place(REVOCATIONS_KEY))]
     Damaged {
-        /// What is wrong with it.
+        /// The parse error.
         problem: &'static str,
     },
-    /// Too many lists.
+    /// Too many CRLs.
     #[error("{} has more than {most} lists", Place(REVOCATIONS_KEY))]
     TooMany {
-        /// The bound.
+        /// The limit.
         most: usize,
     },
-    /// A block is PEM, and what is in it is no list that can be used.
+    /// A PEM block does not contain a usable CRL.
     #[error(
         "{} has a list that cannot be used, number {place}: it is no X.509 CRL of version 2",
         Place(REVOCATIONS_KEY)
     )]
     NotAList {
-        /// From 1.
+        /// Position of the PEM block, starting at 1.
         place: usize,
     },
 }
 
-/// A certificate chain with its private key, checked. Its `Debug` does not show the key.
+/// A validated certificate chain and its private key. `Debug` omits the key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ServerCertificate {
     /// DER of the chain, the leaf first.
     pub chain: Vec<Vec<u8>>,
     /// PEM of the private key.
     pub key: Vec<u8>,
-    /// DNS names of the leaf, as it has them: perhaps with a wildcard, perhaps none.
+    /// The leaf's DNS names, verbatim. May be empty or contain wildcards.
     pub dns_names: Vec<String>,
 }
 
-/// Why a Secret cannot be used as a certificate, as a part of a sentence about it.
+/// Why a Secret is not a usable certificate. Displays as a sentence fragment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateFault {
-    /// It is of another type.
+    /// The Secret has the wrong type.
     #[error("it has type {found:?} and must have type kubernetes.io/tls")]
     WrongType {
-        /// Its type.
+        /// The actual type.
         found: String,
     },
     /// The chain cannot be read.
     #[error("{} {problem}", Place(Secret::TLS_CERTIFICATE))]
     Chain {
-        /// What is wrong with it.
+        /// The underlying error.
         problem: PemFault,
     },
     /// The private key cannot be used.
     #[error("{} {problem}", Place(Secret::TLS_PRIVATE_KEY))]
     Key {
-        /// What is wrong with it.
+        /// The parse error.
         problem: KeyFault,
     },
-    /// Chain and key are each in order and do not belong together.
+    /// The private key does not match the certificate.
     #[error("its private key is not that of the first certificate in data[tls.crt]")]
     KeyOfAnother,
 }
 
-/// Reads a Secret of type `kubernetes.io/tls` that is not sealed: the chain must be PEM with an X.509 leaf, the key one that can be served
-/// with, and the two must belong together as far as the key tells its public half.
+/// Parses a plaintext Secret of type `kubernetes.io/tls`. The chain must be PEM with an X.509 leaf, and the key of a
+/// supported type. If the private key includes its public key, that must match the leaf.
 ///
 /// # Errors
-/// What is wrong with it, without showing any of it.
+/// If the Secret is invalid. The error contains none of its data.
 pub fn of_secret(secret: &Secret) -> Result<ServerCertificate, CertificateFault> {
     if secret.secret_type != Secret::TLS {
         return Err(CertificateFault::WrongType {
@@ -134,17 +134,17 @@ pub fn of_secret(secret: &Secret) -> Result<ServerCertificate, CertificateFault>
 /// DER of the certificate authorities in `ca.crt` of a ConfigMap.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the bundle is missing or invalid.
 pub fn authorities_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, PemFault> {
     let text = map.data.get(AUTHORITIES_KEY).map(String::as_bytes);
     let bytes = map.binary_data.get(AUTHORITIES_KEY).map(|blob| blob.0.as_slice());
     read_authorities(text.or(bytes))
 }
 
-/// DER of the lists of revoked certificates in `ca.crl` of a ConfigMap.
+/// The CRLs in a ConfigMap's `ca.crl`, as DER.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the CRLs are missing or invalid.
 pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, RevocationFault> {
     let text = map.data.get(REVOCATIONS_KEY).map(String::as_bytes);
     let bytes = map.binary_data.get(REVOCATIONS_KEY).map(|blob| blob.0.as_slice());
@@ -168,10 +168,10 @@ pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, Revoca
     Ok(found)
 }
 
-/// DER of the certificate authorities in `ca.crt` of a Secret of any type that is not sealed.
+/// The CA certificates in `ca.crt` of a plaintext Secret of any type, as DER.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the bundle is missing or invalid.
 pub fn authorities_of_secret(secret: &Secret) -> Result<Vec<Vec<u8>>, PemFault> {
     read_authorities(secret.data.get(AUTHORITIES_KEY).map(|blob| blob.0.as_slice()))
 }
@@ -188,7 +188,7 @@ impl std::fmt::Debug for ServerCertificate {
 fn read_chain(pem: Option<&Blob>) -> Result<Vec<Vec<u8>>, PemFault> {
     let chain = read_blocks(pem.map(|blob| blob.0.as_slice()), CHAIN_MOST)?;
     for (index, certificate) in chain.iter().enumerate().skip(1) {
-        // Clients judge these; only what cannot be a certificate at all is refused here.
+        // Clients verify intermediates, so only check the outer DER structure.
         if !der::is_one_sequence(certificate) {
             return Err(PemFault::NotACertificate {
                 place: index + 1,
@@ -216,7 +216,7 @@ fn read_leaf(leaf: &CertificateDer<'_>) -> Result<(Vec<String>, key::PublicKey),
     Ok((names, key::read_public(&key).ok_or(not_a_certificate(UNREADABLE))?))
 }
 
-/// Where in the data something is.
+/// Displays the data key that an error refers to.
 pub struct Place(&'static str);
 
 impl std::fmt::Display for Place {

@@ -11,19 +11,19 @@ use crate::schema::shape::{Shape, Unknown};
 use crate::validation::{Cause, CauseReason, Faults, ShownText};
 
 impl Object {
-    /// Reads one object of `kind` from JSON: checks `apiVersion` and `kind`, unknown fields by `fields`,
-    /// fills in defaults, then validates. Every fault is in the list, each with its field path.
+    /// Decodes an object of `kind` from JSON: checks `apiVersion` and `kind`, handles unknown fields according to
+    /// `fields`, fills in defaults, then validates. Returns every error with its field path.
     ///
-    /// `null` counts as absent. `status` in the input is dropped; [`Object::decode_status`] reads it for the sub-resource.
-    /// Two things may be missing that the API layer knows better: `metadata.namespace`, which is in the request's path,
-    /// and `metadata.name` if `metadata.generateName` is there; see [`Object::set_name`]. A field that occurs twice
-    /// cannot be seen here: JSON values keep the last one.
+    /// `null` counts as absent. `status` is dropped; [`Object::decode_status`] reads it for the subresource. The API
+    /// layer fills in two fields that may be missing: `metadata.namespace`, from the request path, and `metadata.name`
+    /// if `metadata.generateName` is set; see [`Object::set_name`]. Duplicate fields cannot be detected here, because a
+    /// JSON value keeps only the last.
     pub fn decode(kind: Kind, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
         decode(kind, json, fields)
     }
 
-    /// Like [`Object::decode`], for what is to replace this object. A fault that this object has too is tolerated, so that a
-    /// stored object can be written back in every version, also in one with stricter rules than it was created in.
+    /// Like [`Object::decode`], for an update of this object. Errors that the stored object already has are tolerated
+    /// (ratcheting), so it can be written back even in an API version with stricter rules.
     pub fn decode_update(&self, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
         decode_update(self, json, fields)
     }
@@ -58,7 +58,7 @@ fn decode_update(stored: &Object, json: Value, fields: FieldValidation) -> Resul
     }
 }
 
-/// The object if it can be read at all, with its warnings and faults.
+/// Returns the object, if it can be deserialized, with its warnings and validation errors.
 fn examine(kind: Kind, json: Value, fields: FieldValidation) -> (Option<Object>, Vec<String>, Faults) {
     let mut faults = Faults::default();
     let Some((version, mut map)) = open(kind, json, &mut faults) else {
@@ -73,10 +73,10 @@ fn examine(kind: Kind, json: Value, fields: FieldValidation) -> (Option<Object>,
     let mut warnings = judge(unknown, fields, &mut faults);
     let object = read(kind, json, &mut faults).map(|mut object| {
         let meta = object.meta_mut();
-        // Only a server that holds a deletion back sets these.
+        // These fields are only for deferred deletion, which is not supported.
         meta.deletion_timestamp = None;
         meta.deletion_grace_period_seconds = None;
-        // The API says who set what; it takes what the client says of it off the object first.
+        // The API layer maintains managed fields, and has already extracted the client's value.
         meta.managed_fields = Vec::new();
         object.fill_defaults();
         object.check(version, &mut faults);
@@ -125,7 +125,7 @@ fn finish(object: Option<Object>, warnings: Vec<String>, faults: Faults) -> Resu
     }
 }
 
-/// Takes `apiVersion` and `kind` off the object. The version is the stored one if the object's cannot be used.
+/// Removes `apiVersion` and `kind` from the object. Falls back to the storage version if `apiVersion` is invalid.
 fn open(kind: Kind, json: Value, faults: &mut Faults) -> Option<(&'static str, Map<String, Value>)> {
     let Value::Object(mut map) = json else {
         faults.wrong_type("", "object", &json);
@@ -165,7 +165,7 @@ fn versions(info: &'static KindInfo) -> impl Iterator<Item = &'static str> {
     std::iter::once(info.version).chain(info.accepted_versions.iter().copied())
 }
 
-/// Makes faults or warnings of the fields that the type does not have.
+/// Turns unknown fields into errors or warnings.
 fn judge(unknown: Unknown, fields: FieldValidation, faults: &mut Faults) -> Vec<String> {
     let told = unknown
         .into_iter()
@@ -182,13 +182,13 @@ fn judge(unknown: Unknown, fields: FieldValidation, faults: &mut Faults) -> Vec<
     }
 }
 
-/// Reads the typed object. What its shape lets through and its type does not is a fault with the field's path.
+/// Deserializes the object. A value that passed the schema check but fails here is reported with its field path.
 fn read(kind: Kind, json: Value, faults: &mut Faults) -> Option<Object> {
     fn typed<T: DeserializeOwned>(json: Value, faults: &mut Faults) -> Option<Arc<T>> {
         match serde_path_to_error::deserialize::<_, T>(json) {
             Ok(object) => Some(Arc::new(object)),
             Err(error) => {
-                // Faults of the shape say it better.
+                // Schema errors have better messages.
                 if faults.is_empty() {
                     let path = error.path().to_string();
                     faults.add(path, CauseReason::FieldValueInvalid, error.inner());

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn usual_forms_are_read_and_stored_in_one_grammar() {
+    fn common_forms_are_parsed_and_normalized() {
         for (text, stored) in [
             ("90s", "90s"),
             ("30m1h", "30m1h"),

@@ -1,6 +1,7 @@
 //! What each field of each stored kind does: it takes effect, or setting it gives a warning at apply.
 //!
-//! A test holds the table against the schemas, so that a new field cannot be forgotten, and `docs/fields.md` is generated from it.
+//! A test checks the table against the schemas, so that a new field cannot be forgotten. `docs/fields.md` is generated
+//! from the table.
 
 mod gateway_api;
 mod guideway;
@@ -14,9 +15,9 @@ use crate::object::Object;
 
 pub use self::page::page;
 
-/// Fields of one object in a manifest that behave alike.
+/// Sibling fields with the same effect.
 struct Row {
-    /// Path of the object that has them, with `[]` after lists; empty at the top level.
+    /// Path of the parent object, with `[]` after lists; empty at the top level.
     parent: &'static str,
     /// Their names, separated by spaces. Only a row that warns may name a field that has fields of its own.
     names: &'static str,
@@ -24,9 +25,9 @@ struct Row {
 }
 
 enum Effect {
-    /// They do what their description says; the note may say more.
+    /// The fields take effect as documented, with an optional note.
     Applies(&'static str),
-    /// Where `when` holds they do not, and the writer is told.
+    /// If `when` is true, the fields have no effect and cause a warning.
     Warns {
         when: fn(&Found<'_>) -> bool,
         /// Follows the field's path in the warning.
@@ -146,7 +147,7 @@ fn join(parent: &str, name: &str) -> String {
     format!("{parent}{dot}{name}")
 }
 
-/// One warning for each field of an object that is set and does not do what it says.
+/// One warning for each field that is set but has no effect.
 pub(crate) fn warnings(object: &Object) -> Vec<String> {
     let json = object.encode(object.kind().info().version);
     let all = entries(METADATA).chain(entries(groups(object.kind())));

@@ -1,4 +1,4 @@
-//! Text formats of the API, by the patterns that the published schemas carry.
+//! String formats of the API, defined by the patterns in the published schemas.
 
 use std::sync::LazyLock;
 
@@ -10,7 +10,7 @@ use crate::validation::Faults;
 pub(crate) const DNS_LABEL: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
 /// RFC 1123 subdomain: labels joined by dots.
 pub(crate) const DNS_SUBDOMAIN: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
-/// One segment of a path, as roles are named.
+/// A path segment, the format of role names.
 pub(crate) const PATH_SEGMENT: &str = r"^[^/%\s.][^/%\s]*$";
 /// SHA-256 in lower-case hexadecimal digits.
 pub(crate) const SHA256: &str = r"^[0-9a-f]{64}$";
@@ -18,7 +18,7 @@ pub(crate) const SHA256: &str = r"^[0-9a-f]{64}$";
 pub(crate) const GROUP: &str = r"^$|^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
 /// Kind of an object.
 pub(crate) const KIND: &str = r"^[a-zA-Z]([-a-zA-Z0-9]*[a-zA-Z0-9])?$";
-/// Host name, perhaps with a wildcard as its first label.
+/// Hostname, optionally with a wildcard as its first label.
 pub(crate) const HOSTNAME: &str = r"^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
 /// `domain/path`, as controllers are named.
 pub(crate) const DOMAIN_PATH: &str =
@@ -34,19 +34,19 @@ pub(crate) const CONDITION_TYPE: &str =
     r"^([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])$";
 /// Reason of a condition.
 pub(crate) const CONDITION_REASON: &str = r"^[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?$";
-/// Span of time (GEP-2257).
+/// Duration (GEP-2257).
 pub(crate) const DURATION: &str = r"^([0-9]{1,5}(h|m|s|ms)){1,4}$";
 /// A duration as it may be typed; see [`crate::duration`].
 pub(crate) const DURATION_INPUT: &str = r"^\s*(0|([0-9]+(\.[0-9]+)?\s*[a-z]+\s*)+)\s*$";
-/// A DNS name to resolve or to send, as it may be typed: in any case, with underscores, perhaps with a final dot.
+/// A DNS name in user input: any case, with underscores and a trailing dot allowed.
 pub(crate) const DNS_NAME_INPUT: &str =
     r"^\s*[A-Za-z0-9_]([-A-Za-z0-9_]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([-A-Za-z0-9_]*[A-Za-z0-9_])?)*\.?\s*$";
 /// URI with its scheme (RFC 3986).
 pub(crate) const URI: &str = r"^(([^:/?#]+):)(//([^/?#]*))([^?#]*)(\?([^#]*))?(#(.*))?";
-/// A set of certificate authorities that has a name.
+/// The name of a well-known CA set.
 pub(crate) const WELL_KNOWN_AUTHORITIES: &str = r"^(System|([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*/([A-Za-z0-9][-A-Za-z0-9_.]{0,61})?[A-Za-z0-9]))$";
 
-/// A pattern, compiled, with the rule in words.
+/// A compiled pattern and its description for error messages.
 struct Format {
     pattern: &'static str,
     regex: Regex,
@@ -142,7 +142,7 @@ pub(crate) fn known(pattern: &str) -> Option<&'static str> {
         .map(|format| format.pattern)
 }
 
-/// Kubernetes' qualified name: at most 63 characters, perhaps after a DNS name of at most 253 and `/`.
+/// Kubernetes qualified name: up to 63 characters, with an optional prefix of a DNS name (up to 253) and `/`.
 pub(crate) fn is_qualified_name(text: &str) -> bool {
     let (prefix, name) = match text.split_once('/') {
         Some((prefix, name)) => (Some(prefix), name),
@@ -163,7 +163,7 @@ pub(crate) fn is_dns_label(text: &str) -> bool {
     text.len() <= 63 && matches(DNS_LABEL, text)
 }
 
-/// The rule of [`is_dns_label`] in words.
+/// A description of [`is_dns_label`], for error messages.
 pub(crate) const DNS_LABEL_RULE: &str =
     "must be at most 63 lower-case letters, digits and '-', starting and ending with a letter or digit (RFC 1123)";
 
@@ -180,7 +180,7 @@ pub(crate) fn is_port_name(text: &str) -> bool {
         && !text.contains("--")
 }
 
-/// The grammar in words, for error messages.
+/// A description of the grammar, for error messages.
 pub const DURATION_RULE: &str =
     "must be a duration in whole milliseconds with a unit from ms to weeks, such as 500ms, 1.5s, 1h30m or 7d";
 

@@ -6,10 +6,10 @@ use crate::name::Name;
 use crate::object::ObjectKey;
 use crate::resource::{IpProtocol, Service, ServicePort};
 
-/// Begins the names of generated objects.
+/// The name prefix of generated objects.
 pub const NAME_PREFIX: &str = "service-";
 
-/// Begins their uids. Users cannot choose a uid, so they cannot pass an object off as generated.
+/// The UID prefix of generated objects. Users cannot choose a UID, so they cannot forge a generated object.
 pub const UID_PREFIX: &str = "generated-";
 
 /// Ports of one Service that are served: a Gateway has at most this many listeners.

@@ -1,4 +1,4 @@
-//! What every object carries: names, labels, versions, times and conditions.
+//! Object metadata: names, labels, versions, timestamps and conditions.
 
 mod condition;
 mod managed_fields;

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-/// Addresses that begin alike. IPv4-mapped IPv6 addresses count as IPv4.
+/// A CIDR. IPv4-mapped IPv6 addresses count as IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Network {
@@ -15,13 +15,13 @@ pub struct Network {
     net: IpNet,
 }
 
-/// Text that is no network.
+/// Text that is not a CIDR.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be an address such as 10.0.0.7, or a CIDR such as 10.0.0.0/8 or 2001:db8::/32")]
 pub struct NoNetwork;
 
 impl Network {
-    /// Its first address, and how many bits all of its addresses have in common.
+    /// The network address and prefix length.
     pub(crate) fn parts(&self) -> (IpAddr, u8) {
         (self.net.network(), self.net.prefix_len())
     }
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn networks_hold_what_begins_alike() {
+    fn contains_matches_by_prefix() {
         for (network, inside, outside) in [
             ("10.0.0.0/8", "10.255.0.1", "11.0.0.1"),
             ("10.1.2.3/8", "10.9.9.9", "::a01:203"),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_refused() {
+    fn invalid_cidrs_are_rejected() {
         for text in [
             "",
             "10",

@@ -1,4 +1,4 @@
-//! One stored object of any kind, and the key that finds it.
+//! A stored object of any kind, and its key.
 
 mod address_user;
 mod variants;
@@ -22,7 +22,7 @@ use crate::validation::{Cause, Faults};
 
 pub(crate) use self::variants::{for_each_pair, for_each_type, for_each_variant};
 
-/// Kind, namespace and name: unique in a cluster at one time. Ordered as lists are.
+/// Kind, namespace and name, which identify an object. `Ord` is the order of list responses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectKey {
     /// Stored kind.
@@ -100,7 +100,7 @@ pub enum Object {
     ExposurePolicy(Arc<ExposurePolicy>),
 }
 
-/// What to do with fields that the type does not have, or has twice (Kubernetes `fieldValidation`).
+/// How to handle unknown and duplicate fields (Kubernetes `fieldValidation`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FieldValidation {
     /// Refuse, naming each path.
@@ -161,12 +161,12 @@ impl Object {
         for_each_variant!(self, inner => &inner.metadata)
     }
 
-    /// `metadata`, to change; clones the object if it is shared.
+    /// Mutable `metadata`; clones the object if it is shared.
     pub fn meta_mut(&mut self) -> &mut ObjectMeta {
         for_each_variant!(self, inner => &mut Arc::make_mut(inner).metadata)
     }
 
-    /// The key that finds this object.
+    /// The object's key.
     pub fn key(&self) -> ObjectKey {
         let meta = self.meta();
         ObjectKey {
@@ -176,7 +176,7 @@ impl Object {
         }
     }
 
-    /// What all kinds of route have, if this is a route.
+    /// A kind-independent view, if this is a route.
     pub fn as_route(&self) -> Option<AnyRoute<'_>> {
         let kind = self.kind();
         let (metadata, spec, hostnames, status) = match self {
@@ -197,7 +197,7 @@ impl Object {
         })
     }
 
-    /// The status of a route, to change; clones the object if it is shared.
+    /// A route's mutable status; clones the object if it is shared.
     pub fn route_status_mut(&mut self) -> Option<&mut RouteStatus> {
         match self {
             Object::TcpRoute(route) => Some(&mut Arc::make_mut(route).status),
@@ -207,7 +207,7 @@ impl Object {
         }
     }
 
-    /// What all kinds of policy have, if this is a policy.
+    /// A kind-independent view, if this is a policy.
     pub fn as_policy(&self) -> Option<AnyPolicy<'_>> {
         let kind = self.kind();
         let (metadata, targets, status) = match self {
@@ -224,7 +224,7 @@ impl Object {
         })
     }
 
-    /// The status of a policy, to change; clones the object if it is shared.
+    /// A policy's mutable status; clones the object if it is shared.
     pub fn policy_status_mut(&mut self) -> Option<&mut PolicyStatus> {
         match self {
             Object::BackendTlsPolicy(policy) => Some(&mut Arc::make_mut(policy).status),
@@ -272,7 +272,7 @@ impl Object {
     }
 }
 
-/// What forbids that `new` takes the place of `old`: name, namespace and fields that must not change.
+/// Checks that an update changes neither name, namespace nor any immutable field.
 pub fn validate_update(old: &Object, new: &Object) -> Vec<Cause> {
     let mut faults = Faults::default();
     for (field, before, after) in [
@@ -291,8 +291,7 @@ pub fn validate_update(old: &Object, new: &Object) -> Vec<Cause> {
     faults.into_causes()
 }
 
-/// Whether two objects want the same: all but `metadata` and `status` are equal. A change of it raises
-/// `metadata.generation`.
+/// Whether two objects are equal apart from `metadata` and `status`. Any other change increments `metadata.generation`.
 pub fn spec_equal(one: &Object, other: &Object) -> bool {
     for_each_pair!((one, other), (one, other) => one.wants_same(other), else false)
 }
@@ -301,7 +300,7 @@ fn names_of<T: Rules>(_: &T) -> NameRule {
     T::NAMES
 }
 
-/// The least of all keys: where a search begins.
+/// The minimum key, as the lower bound for range queries.
 impl Default for ObjectKey {
     fn default() -> ObjectKey {
         ObjectKey {
@@ -312,7 +311,7 @@ impl Default for ObjectKey {
     }
 }
 
-/// As people name it: `TCPRoute default/postgres`.
+/// Displays as `TCPRoute default/postgres`.
 impl std::fmt::Display for ObjectKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} ", self.kind.info().name)?;

@@ -4,35 +4,35 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::{self, PemObject};
 use webpki::anchor_from_trusted_cert;
 
-/// Authorities in one bundle at most; larger ones are refused. Those of an operating system are about 150.
+/// Maximum CA certificates per bundle; larger bundles are rejected. An OS trust store has about 150.
 const AUTHORITIES_MOST: usize = 512;
 
 pub(crate) const UNREADABLE: &str = "it is no X.509 certificate in DER";
 
-/// Why PEM text is not the certificates that are wanted.
+/// Why PEM text cannot be parsed as certificates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemFault {
-    /// There is no such key in the data.
+    /// The data key is missing.
     #[error("is not set")]
     Missing,
-    /// No PEM at all, or of something else.
+    /// There is no PEM block of the expected type.
     #[error("has no PEM block BEGIN CERTIFICATE")]
     Empty,
-    /// A PEM block is damaged.
+    /// A PEM block is malformed.
     #[error("is damaged: {0}")]
     Damaged(&'static str),
     /// Too many certificates.
     #[error("has more than {most} certificates")]
     TooMany {
-        /// The bound.
+        /// The limit.
         most: usize,
     },
-    /// A block is PEM, and what is in it cannot be used as a certificate.
+    /// A PEM block does not contain a usable certificate.
     #[error("has a certificate that cannot be used, number {place}: {problem}")]
     NotACertificate {
-        /// From 1.
+        /// Position of the PEM block, starting at 1.
         place: usize,
-        /// What is wrong with it.
+        /// The parse error.
         problem: &'static str,
     },
 }
@@ -40,7 +40,7 @@ pub enum PemFault {
 /// DER of the certificate authorities in PEM text.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the bundle is invalid.
 pub fn authorities_of_pem(pem: &[u8]) -> Result<Vec<Vec<u8>>, PemFault> {
     read_authorities(Some(pem))
 }
@@ -73,7 +73,7 @@ pub(crate) fn read_blocks(pem: Option<&[u8]>, most: usize) -> Result<Vec<Vec<u8>
     Ok(found)
 }
 
-/// What is wrong with PEM, without a word of it.
+/// Describes a PEM error without quoting the input.
 pub(crate) fn damage(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a PEM block has no END line",
@@ -83,7 +83,7 @@ pub(crate) fn damage(error: &pem::Error) -> &'static str {
     }
 }
 
-/// Why a certificate cannot be used; the same words whatever version of the parser a node has.
+/// Describes a certificate error in text that does not depend on the parser's version.
 pub(crate) fn unusable(error: &webpki::Error) -> &'static str {
     match error {
         webpki::Error::UnsupportedCertVersion => "it is not of X.509 version 3",

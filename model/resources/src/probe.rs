@@ -12,33 +12,33 @@ use crate::settings::ProxyVersion;
 
 pub use self::effect::Exclusion;
 
-/// How the health of an endpoint is found out. Two are the same check if they say the same.
+/// A health check definition, identified by value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Check {
-    /// From one probe to the next while nothing changes, in milliseconds; at least 1.
+    /// Probe interval in steady state, in milliseconds; at least 1.
     pub interval_ms: u64,
     /// How long one probe may take, in milliseconds; at least 1.
     pub timeout_ms: u64,
-    /// Probes in a row that must fail until the endpoint counts as down; at least 1.
+    /// Consecutive failures that mark the endpoint down; at least 1.
     pub unhealthy_threshold: u32,
-    /// Probes in a row that must pass until it counts as up again; at least 1.
+    /// Consecutive successes that mark the endpoint up; at least 1.
     pub healthy_threshold: u32,
-    /// Where the probe goes, if not to the endpoint's own address.
+    /// Overrides the endpoint's address for probes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
-    /// To which port, if not to the endpoint's own.
+    /// Overrides the endpoint's port for probes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
-    /// What comes before everything else, because the endpoint expects a PROXY header of every connection.
+    /// The PROXY header to send first, for endpoints that require one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<ProxyVersion>,
-    /// What is asked.
+    /// The probe to run.
     pub probe: Probe,
 }
 
 impl Check {
-    /// Of an endpoint that nobody asks anything.
+    /// The check of an endpoint that has only passive checks.
     pub fn passive() -> Check {
         Check {
             interval_ms: 1,
@@ -53,27 +53,27 @@ impl Check {
     }
 }
 
-/// What a probe does.
+/// The type and parameters of a probe.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Probe {
-    /// Connects by TCP, and then exchanges what the steps say; without steps a connection is enough.
+    /// Connects by TCP and runs the send/expect steps, if any.
     Tcp(Vec<Exchange>),
-    /// Asks by HTTP/1.1.
+    /// Sends an HTTP/1.1 request.
     Http(HttpProbe),
     /// Sends a datagram and waits for one.
     Udp(Exchange),
-    /// Asks a name server by UDP (RFC 1035).
+    /// Sends a DNS query over UDP (RFC 1035).
     Dns(DnsProbe),
     /// Makes a TLS handshake.
     Tls(TlsProbe),
-    /// Signs in to MySQL or MariaDB as someone whom the server need not know; that it says no is an answer.
+    /// Attempts a MySQL or MariaDB login. The user need not exist: a denied login passes.
     MySql,
-    /// Asks nothing: only what sessions meet counts, on each node for itself (see [`Passive`]). There are no votes of it.
+    /// No probe and no votes: each node uses only passive checks (see [`Passive`]).
     Sessions,
 }
 
 impl Probe {
-    /// The word in metrics and in the API.
+    /// The label in metrics and in the API.
     pub fn word(&self) -> &'static str {
         match self {
             Probe::Tcp(_) => "TCP",
@@ -87,25 +87,25 @@ impl Probe {
     }
 }
 
-/// One step of a conversation: first something is sent, then something is waited for.
+/// One send/expect step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Exchange {
-    /// What is sent; may be empty.
+    /// The payload to send; may be empty.
     pub send: Vec<u8>,
-    /// What must come then: an answer that has one of these in it. Empty asks for none.
+    /// The response must contain one of these. If empty, no response is required.
     pub expect: Vec<Vec<u8>>,
 }
 
-/// A question to a name server. Any answer that is no failure of the server passes, also that there is no such name.
+/// A DNS query. Any response other than a server failure passes, including NXDOMAIN.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DnsProbe {
-    /// The name that is asked for; empty for the root.
+    /// The query name; empty for the root.
     pub name: String,
 }
 
-/// A request by HTTP/1.1, and which answers are good.
+/// An HTTP/1.1 request and its expected response.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpProbe {
@@ -113,39 +113,39 @@ pub struct HttpProbe {
     pub method: String,
     /// Such as `/primary`.
     pub path: String,
-    /// The `Host` header; `None` for the address that is asked.
+    /// The `Host` header; defaults to the probed address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
-    /// Status codes that are good, ascending.
+    /// Expected status codes, ascending.
     pub statuses: Vec<u16>,
-    /// What the body must have in it; empty asks for nothing.
+    /// A required substring of the body; may be empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub body: Vec<u8>,
 }
 
-/// A TLS handshake, and whose certificate is good.
+/// A TLS handshake and its certificate verification.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsProbe {
-    /// What the ClientHello asks for, and what the certificate must be for; `None` for the address that is asked.
+    /// The name for SNI and certificate verification; defaults to the probed address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// Who may have signed the certificate.
+    /// The trusted CAs.
     pub trust: Trust,
 }
 
-/// Who may have signed a certificate.
+/// The trust anchors for certificate verification.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Trust {
-    /// Anyone: it is not looked at.
+    /// Skip verification.
     Anyone,
-    /// The authorities that the machine trusts.
+    /// The system trust store.
     System,
-    /// These, in DER.
+    /// These CA certificates, in DER.
     Authorities(Vec<Vec<u8>>),
 }
 
-/// One endpoint under one check: what verdicts are about.
+/// A health-check target: one endpoint with one check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Watched {
@@ -156,26 +156,26 @@ pub struct Watched {
 }
 
 impl Watched {
-    /// Where probes go.
+    /// The address to probe.
     pub fn target(&self) -> SocketAddr {
         let ip = self.check.address.unwrap_or(self.endpoint.ip());
         SocketAddr::new(ip, self.check.port.unwrap_or(self.endpoint.port()))
     }
 }
 
-/// When a node leaves an endpoint out for what its own sessions meet there, and for how long.
+/// When and for how long a node ejects an endpoint whose sessions fail.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Passive {
-    /// Failures in a row after which it is left out; at least 1.
+    /// Consecutive failures that eject the endpoint; at least 1.
     pub consecutive: u32,
-    /// Share of the attempts within `window` that fail, in percent, from which on it is left out; `None` for no such limit.
+    /// Percentage of failed attempts within `window` that ejects the endpoint; `None` disables this.
     pub failure_percent: Option<u8>,
-    /// How long attempts are added up for `failure_percent`.
+    /// The measurement window for `failure_percent`.
     pub window: Duration,
-    /// How long the first ejection lasts. Each that follows soon lasts twice as long as the one before.
+    /// Base ejection time. It doubles with each ejection that follows shortly after the last.
     pub ejection: Duration,
-    /// How long one lasts at most.
+    /// Maximum ejection time.
     pub longest_ejection: Duration,
-    /// Endpoints of a backendRef that may be out at once, in percent, with those that are agreed to be down.
+    /// Maximum percentage of a backendRef's endpoints that may be ejected, counting those that are DOWN.
     pub most_percent: u8,
 }

@@ -1,6 +1,6 @@
 //! Byte quantities with a Kubernetes-style suffix.
 
-/// A number, perhaps with a suffix of Kubernetes' quantities.
+/// Parses a number with an optional Kubernetes quantity suffix.
 pub fn quantity(value: &str) -> Result<u64, &'static str> {
     let rule = "must be a number of bytes such as 5000, 10k, 4Mi or 1G";
     let digits = value

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::kind::Kind;
 
-/// Something that is counted for a namespace.
+/// A quantity that quotas can limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Measure {
     /// Objects of one kind.

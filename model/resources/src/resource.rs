@@ -1,8 +1,7 @@
-//! The resource types, one file a kind: shape, defaults and rules.
+//! The resource types, one file per kind, with their defaults and validation.
 //!
-//! The serde attributes give the JSON of the API, the schemars attributes the bounds of single fields; both the
-//! published schemas and decoding use them. What needs more than one field is in `rules` and each kind's part
-//! of it.
+//! The serde attributes define the API's JSON, and the schemars attributes the constraints on single fields. Both the
+//! published schemas and decoding use them. Cross-field validation is in each kind's `Rules` implementation.
 
 mod address_range;
 mod api_token;

@@ -15,7 +15,7 @@ use crate::resource::{RouteSpec, TlsRouteSpec};
 
 pub use self::editor::{json_schema, json_schema_path};
 
-/// OpenAPI v3 components of `kind` at its stored version: schemas by name, complete in themselves.
+/// The self-contained OpenAPI v3 components of `kind` at its storage version, by name.
 ///
 /// References are of the form `#/components/schemas/NAME`. Kinds of one group and version share names only for equal
 /// schemas, so their components can be merged into one document.
@@ -107,7 +107,7 @@ fn rename_references(schema: &mut Value, prefix: &str) {
     }
 }
 
-/// What later versions of routes demand beyond what their types do.
+/// Adds the stricter constraints of newer route versions.
 fn bound_route(schema: &mut Value, version: &str) {
     if let Some(most) = RouteSpec::rules_most(version) {
         schema["properties"]["rules"]["maxItems"] = Value::from(most);

@@ -1,8 +1,8 @@
-//! Secrets as they are replicated: what must not be read is sealed, and beside it stands what the state needs to know.
+//! Encryption of Secrets at rest. A replicated Secret is ciphertext plus the plaintext metadata that the state needs.
 //!
-//! The data of a Secret and its annotations (kubectl keeps a copy of the data in one) are sealed by the node that proposes
-//! the write, with a key that is in no state. Every node holds the same bytes and derives the same status from the facts;
-//! a node opens a Secret where it is shown or served with. Keys and ciphers are elsewhere: see [`Sealer`].
+//! The proposing node encrypts the data and the annotations (kubectl copies the data into one) with a key that is not
+//! in the state. Every node stores the same bytes and derives status from the metadata. A node decrypts only to serve
+//! API reads or traffic. A [`Sealer`] provides the keys and the cipher.
 
 use std::collections::BTreeMap;
 
@@ -15,46 +15,46 @@ use crate::resource::{Blob, Secret};
 
 pub use crate::resource::sealed::Sealed;
 
-/// Seals and opens with the keys of this node.
+/// Encrypts and decrypts with this node's keys.
 pub trait Sealer: Send + Sync {
-    /// Seals bytes so that they open only together with `place`.
+    /// Encrypts `plain`, with `place` as associated data.
     ///
     /// # Errors
-    /// The system gives no random bytes.
+    /// If the system's random number generator fails.
     fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault>;
 
-    /// What was sealed for `place`.
+    /// Decrypts an envelope, with `place` as associated data.
     ///
     /// # Errors
-    /// The key is not here, or the envelope is not what was made for this place.
+    /// If the key is missing or authentication fails.
     fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault>;
 }
 
-/// Why a [`Sealer`] could not, as a part of a sentence. It shows nothing of what is sealed.
+/// A [`Sealer`] error, as a sentence fragment. It contains no secret data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SealerFault(pub String);
 
-/// A Secret that was not sealed or opened.
+/// A failure to encrypt or decrypt a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealingError {
-    /// It could not be sealed.
+    /// Encryption failed.
     #[error("Secret {secret} cannot be encrypted: {problem}")]
     Seal {
         /// Namespace and name.
         secret: String,
-        /// Why.
+        /// The underlying error.
         problem: SealerFault,
     },
-    /// It could not be opened.
+    /// Decryption failed.
     #[error("Secret {secret} cannot be decrypted: {problem}")]
     Open {
         /// Namespace and name.
         secret: String,
-        /// Why.
+        /// The underlying error.
         problem: SealerFault,
     },
-    /// It opened, and what was in it cannot be read.
+    /// The decrypted contents cannot be parsed.
     #[error("Secret {secret} was decrypted but cannot be decoded: a node of another version encrypted it")]
     Contents {
         /// Namespace and name.
@@ -62,7 +62,7 @@ pub enum SealingError {
     },
 }
 
-/// What is in an envelope.
+/// The plaintext of an envelope.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Contents {
@@ -70,11 +70,11 @@ pub struct Contents {
     data: BTreeMap<String, Blob>,
 }
 
-/// `secret` as it is proposed. `stored` is what it takes the place of: where they say the same, its envelope is kept, so
-/// that a write which changes nothing changes nothing.
+/// Encrypts `secret` for a proposal. If the version in `stored` has the same contents, its envelope is reused, so that
+/// a no-op write stays a no-op.
 ///
 /// # Errors
-/// The sealer could not.
+/// If encryption fails.
 pub fn seal(
     mut secret: Secret,
     uid: &Uid,
@@ -83,9 +83,9 @@ pub fn seal(
 ) -> Result<Secret, SealingError> {
     let stored = stored.filter(|stored| stored.metadata.uid == *uid);
     let before = stored.and_then(|stored| stored.sealed.as_deref());
-    // Text that is on its way into the data would stay readable.
+    // Merge `stringData` first, or it would stay in plaintext.
     secret.fill_defaults();
-    // One that does not open here is no reason not to replace it.
+    // A stored version that fails to decrypt can still be replaced.
     let opened = stored.and_then(|stored| contents(stored, sealer).ok().flatten());
     let facts = SecretFacts::of(&secret);
     let contents = Contents {
@@ -97,7 +97,7 @@ pub fn seal(
     let envelope = match before {
         Some(before) if opened.as_ref() == Some(&contents) => before.envelope.clone(),
         _ => {
-            // No map in it has a key that JSON cannot write.
+            // Cannot fail: all map keys are strings.
             let plain = serde_json::to_vec(&contents).unwrap_or_default();
             let place = place(uid, &secret);
             let sealed = sealer.seal(&plain, &place);
@@ -115,10 +115,10 @@ pub fn seal(
     Ok(secret)
 }
 
-/// `secret` as clients see it and traffic is served with it. One that is not sealed is what it is.
+/// Decrypts `secret`. A plaintext Secret is returned unchanged.
 ///
 /// # Errors
-/// The sealer could not, or another version sealed it.
+/// If decryption fails, or the contents are in another version's format.
 pub fn open(secret: &Secret, sealer: &dyn Sealer) -> Result<Secret, SealingError> {
     let mut secret = secret.clone();
     if let Some(contents) = contents(&secret, sealer)? {
@@ -165,7 +165,7 @@ fn contents(secret: &Secret, sealer: &dyn Sealer) -> Result<Option<Contents>, Se
         .map_err(|_| SealingError::Contents { secret: name(secret) })
 }
 
-/// What an envelope is bound to: this object and no other, not even a later one of the same name.
+/// The associated data, which binds an envelope to this object and excludes a later one of the same name.
 fn place(uid: &Uid, secret: &Secret) -> Vec<u8> {
     let meta = &secret.metadata;
     // None of the three has a NUL in it.

@@ -1,4 +1,4 @@
-//! What policies set, as the data plane takes it.
+//! Policy settings in the form that the data plane uses.
 
 mod balancing;
 mod guard;
@@ -20,28 +20,29 @@ pub use self::guard::{Amplification, ClientPrefix, DatagramBounds, GuardSettings
 pub use self::port_range::PortRange;
 pub use self::sources::SourceFilter;
 
-/// What a ClientTrafficPolicy sets for a listener; `None` leaves it to the node's configuration.
+/// A listener's ClientTrafficPolicy settings. `None` falls back to the node's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientSettings {
     /// Time for a whole ClientHello, and in Terminate mode for the whole handshake. Default 5 s.
     pub handshake_timeout: Option<Duration>,
-    /// A TCP session without a byte either way for this long is closed. Default 1 h.
+    /// Idle timeout of TCP sessions. Default 1 h.
     pub tcp_idle_timeout: Option<Duration>,
-    /// A session is closed this long after it was accepted, whatever it does. Default: never.
+    /// Maximum session lifetime from accept. Default: unlimited.
     pub max_connection_duration: Option<Duration>,
     /// TCP keepalive toward clients. Default: off.
     pub keepalive: Option<Keepalive>,
     /// `TCP_USER_TIMEOUT` toward clients (RFC 5482): how long sent bytes may stay unacknowledged. Default: the kernel's.
     pub user_timeout: Option<Duration>,
-    /// UDP flows at most on this listener, on each node.
+    /// Maximum UDP flows on this listener, per node.
     pub max_flows: Option<u32>,
-    /// UDP flows at most of one client on this listener, on each node.
+    /// Maximum UDP flows per client on this listener, per node.
     pub max_flows_per_client: Option<u32>,
     /// PROXY protocol of TCP and TLS connections. Default: off.
     pub proxy: Option<Arc<ProxyIn>>,
-    /// Certificates that clients show where their TLS ends. Default: none is asked for.
+    /// Client certificate verification for terminated TLS. Default: off.
     pub clients: Option<Arc<ClientTrust>>,
-    /// The same by the Gateway's `spec.tls.frontend`; a client must satisfy both. Here `optional` also admits invalid certificates.
+    /// Client certificate verification from the Gateway's `spec.tls.frontend`; a client must satisfy both. Here
+    /// `optional` also admits invalid certificates.
     pub gateway_clients: Option<Arc<ClientTrust>>,
     /// Application protocols that a listener offers where it terminates TLS, the preferred one first. Default: none.
     pub alpn_protocols: Vec<String>,
@@ -51,21 +52,20 @@ pub struct ClientSettings {
     pub port_range: Option<PortRange>,
     /// The client certificate toward endpoints under a BackendTLSPolicy. Default: none.
     pub backend_certificate: Option<Arc<Certificate>>,
-    /// Whom it serves, and how much of it.
+    /// The ACL, connection limits and rate limits.
     pub guard: GuardSettings,
 }
 
-/// What a BackendTrafficPolicy sets for sessions toward an endpoint; `None` leaves it to the listener, then to the node's
-/// configuration.
+/// An endpoint's BackendTrafficPolicy settings. `None` falls back to the listener, then to the node's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackendSettings {
     /// How long one endpoint may take to accept a connection, and with BackendTLSPolicy to finish the handshake.
     pub connect_timeout: Option<Duration>,
-    /// How long the endpoint may take to its first byte after the first byte was sent to it. Default: not limited.
+    /// Timeout from the first byte sent to the endpoint until its first response byte. Default: unlimited.
     pub first_byte_timeout: Option<Duration>,
-    /// A TCP session without a byte either way for this long is closed.
+    /// Idle timeout of TCP sessions.
     pub tcp_idle_timeout: Option<Duration>,
-    /// A session is closed that has had bytes queued for a side this long without any of them being taken. Default: off.
+    /// Closes a session whose pending writes to either side make no progress for this long. Default: off.
     pub write_stall_timeout: Option<Duration>,
     /// TCP keepalive toward endpoints. Default: off.
     pub keepalive: Option<Keepalive>,
@@ -73,9 +73,9 @@ pub struct BackendSettings {
     pub user_timeout: Option<Duration>,
     /// PROXY protocol. Default: off.
     pub proxy: Option<ProxyOut>,
-    /// TCP and TLS sessions at most with one endpoint, through one route, from each node. Default: not limited.
+    /// Maximum TCP and TLS sessions per endpoint, route and node. Default: unlimited.
     pub max_connections: Option<u32>,
-    /// Of these at most so many wait for one endpoint that has as many as it may.
+    /// Maximum sessions queued for an endpoint that is at its limit.
     pub max_waiting: u32,
     /// Whether sessions are proxied or forwarded in the kernel.
     pub forwarding: ForwardingMode,
@@ -83,44 +83,44 @@ pub struct BackendSettings {
     pub udp: UdpSettings,
 }
 
-/// How UDP flows end.
+/// Settings for the lifetime of UDP flows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UdpSettings {
-    /// A flow without a datagram either way for this long is closed. Default 60 s.
+    /// Idle timeout of a flow. Default 60 s.
     pub idle_timeout: Option<Duration>,
-    /// No reply is expected (syslog, statsd): missing replies are no fault, and the first ICMP error moves a flow.
+    /// No reply is expected (syslog, statsd): missing replies are not failures, and the first ICMP error moves a flow.
     pub one_way: bool,
     /// The flow ends after this many replies (DNS: 1). Default: not limited.
     pub expected_replies: Option<u32>,
 }
 
-/// Which certificates clients show.
+/// Client certificate verification settings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientTrust {
-    /// Clients without one are served, too.
+    /// Also accept clients without a certificate.
     pub optional: bool,
-    /// Who may have signed them, in DER; empty where nobody is known, and then every client is refused.
+    /// Trusted CA certificates in DER. If empty, every client is refused.
     pub authorities: Vec<Vec<u8>>,
-    /// Lists of those that are revoked, in DER (RFC 5280, section 5).
+    /// CRLs in DER (RFC 5280, section 5).
     pub revoked: Vec<Vec<u8>>,
 }
 
 /// PROXY protocol from load balancers in front of a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyIn {
-    /// Connections without a header, and those of sources that are not trusted, are taken as they are; else they are refused.
+    /// Accept connections without a header, or from untrusted sources, as direct connections instead of refusing them.
     pub optional: bool,
-    /// Who may say for whom it speaks.
+    /// The CIDRs that may send a PROXY header.
     pub trusted: Vec<Network>,
-    /// Time for a whole header, from accept.
+    /// Timeout for the complete header, from accept.
     pub timeout: Duration,
-    /// Bytes of the longest header that is taken.
+    /// Maximum header size.
     pub max_header_bytes: usize,
 }
 
 impl ProxyIn {
-    /// The strictest of those of listeners that share a port, and so its first bytes: what requires a header goes before
-    /// what does not, and the first of those that are alike counts.
+    /// The strictest setting among listeners that share a port, since the header is read before a listener is known.
+    /// Required beats optional, and the first wins ties.
     pub fn strictest<'a>(settings: impl Iterator<Item = &'a ClientSettings>) -> Option<&'a Arc<ProxyIn>> {
         let mut found = settings.filter_map(|settings| settings.proxy.as_ref());
         let first = found.next()?;
@@ -130,8 +130,7 @@ impl ProxyIn {
         Some(found.find(|other| !other.optional).unwrap_or(first))
     }
 
-    /// Whether a connection from `source` may say for whom it speaks. Costs a comparison for each network, of which there are
-    /// 64 at most.
+    /// Whether `source` may send a PROXY header. A linear search of at most 64 CIDRs.
     pub fn trusts(&self, source: IpAddr) -> bool {
         self.trusted.iter().any(|network| network.contains(source))
     }
@@ -140,7 +139,7 @@ impl ProxyIn {
 /// PROXY protocol toward an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProxyOut {
-    /// The version for TCP. Datagrams have headers with `V2` alone.
+    /// The version for TCP. Datagrams get headers only with `V2`.
     pub version: ProxyVersion,
     /// Each datagram of a UDP flow has a header, not only the first.
     pub each_datagram: bool,
@@ -160,7 +159,7 @@ pub enum ProxyVersion {
 /// TCP keepalive of one socket; `None` leaves a value to the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Keepalive {
-    /// Silence before the first probe (`TCP_KEEPIDLE`).
+    /// Idle time before the first probe (`TCP_KEEPIDLE`).
     pub idle: Option<Duration>,
     /// Time between probes (`TCP_KEEPINTVL`).
     pub interval: Option<Duration>,
@@ -168,7 +167,7 @@ pub struct Keepalive {
     pub probes: Option<u32>,
 }
 
-/// A certificate chain with its key. Equal by origin and version alone.
+/// A certificate chain and its key. Equality compares only origin and version.
 #[derive(Clone)]
 pub struct Certificate {
     /// The Secret, such as `default/shop-tls`.
@@ -189,7 +188,7 @@ impl PartialEq for Certificate {
 
 impl Eq for Certificate {}
 
-/// Without the key.
+/// Omits the private key.
 impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Certificate")

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The faults of one object, in the order in which they were found.
+/// The validation errors of one object, in order of discovery.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
     causes: Vec<Cause>,
@@ -13,7 +13,7 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    /// Faults that are kept; those beyond are counted and the last entry says how many.
+    /// Maximum errors to report. A final entry counts the omitted ones.
     const KEPT: usize = 100;
 
     pub(crate) fn add(&mut self, field: impl Into<String>, reason: CauseReason, message: impl fmt::Display) {
@@ -28,7 +28,7 @@ impl Faults {
         });
     }
 
-    /// `value` breaks a rule, told as "must be ...".
+    /// Reports an invalid value. `rule` has the form "must be ...".
     pub(crate) fn invalid(&mut self, field: impl Into<String>, value: &Value, rule: impl fmt::Display) {
         self.add(
             field,
@@ -51,7 +51,7 @@ impl Faults {
         self.add(field, CauseReason::FieldValueInvalid, rule);
     }
 
-    /// A rule over several fields, with the message of the standard first and what broke it after.
+    /// Reports a cross-field error: the upstream message, then the offending values.
     pub(crate) fn broken_rule(&mut self, field: impl Into<String>, message: &str, found: impl fmt::Display) {
         self.add(
             field,
@@ -199,18 +199,18 @@ fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// One fault in an object: where, what kind of fault, and what to do. The shape of a Kubernetes `StatusCause`.
+/// A validation error, in the form of a Kubernetes `StatusCause`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
     /// Path such as `spec.listeners[0].port`.
     pub field: String,
-    /// Class of the fault.
+    /// The error type.
     pub reason: CauseReason,
     /// The value that was found and the rule it breaks.
     pub message: String,
 }
 
-/// Class of a fault, in Kubernetes' words.
+/// The type of a validation error (Kubernetes `CauseType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CauseReason {
     /// A needed field is absent.
@@ -219,7 +219,7 @@ pub enum CauseReason {
     FieldValueInvalid,
     /// A value is not one of those allowed.
     FieldValueNotSupported,
-    /// A value that must be unique is there twice.
+    /// A value that must be unique is duplicated.
     FieldValueDuplicate,
     /// A field that may not be set, or may not change.
     FieldValueForbidden,

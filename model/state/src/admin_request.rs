@@ -4,40 +4,40 @@ use std::net::IpAddr;
 
 use guideway_plan::node::NodeId;
 
-/// One that was carried out, or was to be.
+/// The audit record of a successful or failed administrative request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Errand {
-    /// What.
+    /// The requested operation.
     pub act: Act,
-    /// Name of the node whose certificate was shown; of one that joins, the name it asks for.
+    /// The node name in the caller's certificate, or the name that a joining node requests.
     pub by: String,
-    /// From where.
+    /// The caller's address.
     pub from: IpAddr,
-    /// Index of the log at which it was done; `None` if it was not, or is no entry of the log.
+    /// Log index of the operation; `None` if it failed or has no log entry.
     pub index: Option<u64>,
-    /// Why it was not done.
+    /// The error message, if it failed.
     pub outcome: Result<(), String>,
 }
 
-/// What is asked for.
+/// An administrative operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// A token with which one node may join.
+    /// Creates a join token.
     Invite {
-        /// Its id; the secret is nowhere.
+        /// The token ID. The secret is never recorded.
         token: String,
     },
-    /// A place in the cluster.
+    /// Joins the cluster.
     Join {
-        /// Id of the token that was shown.
+        /// ID of the presented token.
         token: String,
     },
-    /// A member is removed for good.
+    /// Removes a member permanently.
     Remove {
-        /// Which.
+        /// The removed member.
         node: NodeId,
     },
-    /// The node takes another key.
+    /// Rotates the node's key.
     RotateKey,
     /// The CA and the Secret encryption key are rotated.
     RotateClusterKeys,
@@ -48,7 +48,7 @@ pub enum Act {
 }
 
 impl Act {
-    /// In one word.
+    /// The verb in the audit log.
     pub fn verb(&self) -> &'static str {
         match self {
             Act::Invite { .. } => "invite",
@@ -61,7 +61,7 @@ impl Act {
         }
     }
 
-    /// The token it is about.
+    /// ID of the join token involved.
     pub fn token(&self) -> Option<&str> {
         match self {
             Act::Invite { token } | Act::Join { token } => Some(token),
@@ -69,7 +69,7 @@ impl Act {
         }
     }
 
-    /// The member it is about, where that is not the one that asks.
+    /// The target member, if it is not the caller.
     pub fn node(&self) -> Option<NodeId> {
         match self {
             Act::Remove { node } => Some(*node),

@@ -4,7 +4,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::resource::PolicyRule;
 
-/// Their names, from the mightiest down.
+/// The names of the built-in roles, most privileged first.
 pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
 
 /// One more built-in role, from [`State::MONITORING`] on. It reads `/metrics` and nothing else.
@@ -23,13 +23,13 @@ const WRITE: &[&str] = &[
 ];
 const OWN_GROUP: &str = "guideway.dev";
 
-/// What each of [`BUILT_IN_ROLES`] allows at a cluster level; nothing for another name. What nodes below the level do not
-/// have is in no rule: the rules are replicated, and all nodes must make the same ones.
+/// The rules of a role in [`BUILT_IN_ROLES`] at a cluster level; empty for other names. Resources of higher levels are
+/// omitted, because the rules are replicated and all nodes must produce the same ones.
 ///
 /// - `cluster-admin`: everything.
 /// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, and closing sessions.
-/// - `edit`, for one namespace: its configuration, Secrets among it.
-/// - `view`: reads configuration, Secrets left out, sessions, pins, nodes, health of endpoints and metrics.
+/// - `edit`, for one namespace: its configuration, including Secrets.
+/// - `view`: reads configuration (except Secrets), sessions, pins, nodes, endpoint health and metrics.
 /// - `operator`: what `view` allows, drains, moving floating addresses and closing sessions; no configuration.
 #[expect(clippy::too_many_lines, reason = "a table of rules per role")]
 pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
@@ -108,12 +108,12 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     }
 }
 
-/// Whether the role `view` reads objects of a kind as configuration. Of others nothing may be told to whoever reads Events.
+/// Whether the role `view` can read this kind as configuration. Events must not reveal anything about other kinds.
 pub fn is_viewed(kind: Kind) -> bool {
     is_configuration(kind) && kind != Kind::Secret
 }
 
-/// What says how traffic goes. Written as a match, so that a new kind cannot be forgotten.
+/// Whether a kind configures traffic. The match is exhaustive, so that a new kind cannot be forgotten.
 fn is_configuration(kind: Kind) -> bool {
     match kind {
         Kind::Service
@@ -147,7 +147,7 @@ fn is_configuration(kind: Kind) -> bool {
     }
 }
 
-/// One rule for each API group, with the kinds that are wanted.
+/// One rule per API group, covering the kinds that pass the filter.
 fn by_group(verbs: &[&str], level: u32, wanted: impl Fn(Kind) -> bool) -> Vec<PolicyRule> {
     let mut rules: Vec<PolicyRule> = Vec::new();
     for info in Kind::all()

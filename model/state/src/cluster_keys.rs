@@ -1,4 +1,5 @@
-//! Which CA and which Secret encryption key are in force, and how far their rotation has come. The keys themselves are never replicated.
+//! The active CA and Secret encryption key, and the progress of their rotation. The keys themselves are never
+//! replicated.
 //!
 //! ```text
 //! Stable ──► Prepared ──► Distributing ──► Switching ──► Stable
@@ -16,7 +17,7 @@ pub struct ClusterKeys {
     pub step: u64,
     /// The keys that sign and encrypt.
     pub active: KeyIds,
-    /// What else is accepted.
+    /// The rotation phase, with the other accepted keys.
     pub phase: RotationPhase,
     /// How many members had been removed when the newest keys were generated. A member that was removed later may have them.
     pub removed_members: u64,
@@ -37,9 +38,9 @@ pub struct KeyIds {
 pub enum RotationPhase {
     /// No rotation is in progress.
     Stable,
-    /// Members fetch and accept these new keys; the rotation goes on when an operator says so.
+    /// Members fetch and accept these new keys; the rotation waits for an operator to continue it.
     Prepared(KeyIds),
-    /// The same, and the rotation goes on when every live member has them.
+    /// Like `Prepared`, but the rotation continues once every live member has the keys.
     Distributing(KeyIds),
     /// These old keys are accepted until every live member uses the active ones and every Secret is re-encrypted.
     Switching(KeyIds),

@@ -1,4 +1,4 @@
-//! What is replicated: every change of the state is one of these.
+//! Commands in the Raft log. Every state change is a command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,17 +18,17 @@ use serde::{Deserialize, Serialize};
 use crate::history::Author;
 use crate::naming::NameReport;
 
-/// A command with the time the leader stamped on it when it proposed it.
+/// A command with the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proposal {
     /// The leader's clock; `apply` uses max(previous, this).
     pub time: UnixMillis,
-    /// What to do.
+    /// The command to apply.
     pub command: Command,
 }
 
-/// Which half of an object a replace writes.
+/// The part of an object that a replace writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
     /// Everything but status.
@@ -49,7 +49,7 @@ pub enum Command {
         hash_seed: [u8; 16],
         /// Identities for the built-in objects (`default` namespace, `guideway` GatewayClass), in that order.
         uids: [Uid; 2],
-        /// The node that creates the cluster; it becomes node 1.
+        /// The founding node, which becomes node 1.
         node: NodeFacts,
     },
     /// Creates an object; refused if its key is taken or its namespace is missing.
@@ -59,147 +59,148 @@ pub enum Command {
         /// Identity of the new object.
         uid: Uid,
     },
-    /// Replaces one half of an object; refused if it is missing or not at `expected`.
+    /// Replaces an object or its status; refused if it is missing or not at version `expected`.
     Replace {
         /// Decoded, defaulted and valid.
         object: Object,
-        /// Which half to take from `object`.
+        /// The part to take from `object`.
         part: Part,
         /// `resourceVersion` the writer saw; `None` replaces whatever is there.
         expected: Option<u64>,
-        /// Identity the writer saw; `None` for any.
+        /// UID precondition; `None` matches any.
         uid: Option<Uid>,
     },
-    /// Deletes an object; a namespace takes its contents with it.
+    /// Deletes an object. Deleting a namespace also deletes its contents.
     Delete {
-        /// What to delete.
+        /// The object to delete.
         key: ObjectKey,
         /// `resourceVersion` the writer saw; `None` for any.
         expected: Option<u64>,
-        /// Identity the writer saw; `None` for any.
+        /// UID precondition; `None` matches any.
         uid: Option<Uid>,
     },
-    /// Gives a node its number and records what it said. Without a key no member lets it in: nodes join by `Admit`.
+    /// Assigns a node ID and records the node's metadata, but no key, so peers reject the node. Real nodes join with
+    /// `Admit`.
     JoinNode {
-        /// What the node says of itself.
+        /// The node's metadata.
         node: NodeFacts,
     },
     /// Creates a join token.
     CreateJoinToken {
-        /// What it is called.
+        /// The token ID.
         id: String,
         /// SHA-256 of its secret.
         secret: Digest,
-        /// From then on it opens nothing.
+        /// The token's expiry time.
         expires: UnixMillis,
         /// How many nodes may join with it; `None` for a single-use token.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         nodes: Option<u8>,
     },
-    /// Forgets such a token.
+    /// Revokes a join token.
     RevokeJoinToken {
-        /// Which.
+        /// The token ID.
         id: String,
     },
-    /// Gives a joining node that shows a token its number, and records what it said and its key.
+    /// Checks a join token, assigns the node an ID, and records its metadata and key.
     Admit {
-        /// What the node says of itself.
+        /// The node's metadata.
         node: NodeFacts,
         /// SHA-256 of its public key.
         key: Digest,
         /// Id of the token.
         token: String,
-        /// SHA-256 of the secret that was shown.
+        /// SHA-256 of the presented secret.
         secret: Digest,
     },
-    /// By which keys a member is known from now on: the one it has, and while it takes a new one that, too.
+    /// Sets the keys that authenticate a member: its current key and, during a rotation, the new one.
     SetNodeKeys {
-        /// Which.
+        /// The member.
         node: NodeId,
-        /// SHA-256 of each public key; of more than two, the first two.
+        /// SHA-256 of each public key. Only the first two are kept.
         keys: Vec<Digest>,
     },
-    /// Which key seals Secrets from now on; every member must have it.
+    /// Selects the key that encrypts Secrets. Every member must have it.
     SetSealingKey {
-        /// Its id; not the key.
+        /// The key's ID.
         id: String,
     },
     /// The next step of a rotation of the CA and the Secret encryption key. Any other step is ignored.
     SetClusterKeys(crate::cluster_keys::ClusterKeys),
     /// A node has started, or is alive again; proposed with its incarnation.
     NodeUp {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// This start.
+        /// The node's incarnation.
         incarnation: Incarnation,
-        /// What it says of itself now.
+        /// The node's current metadata.
         facts: NodeFacts,
     },
-    /// The leader no longer hears from this start of the node.
+    /// The leader has lost contact with an incarnation of a node.
     NodeDown {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// The start that went silent; a newer one is left alone.
+        /// The unresponsive incarnation. A newer one is not affected.
         incarnation: Incarnation,
     },
-    /// A member is gone for good.
+    /// Removes a member permanently.
     RemoveNode {
-        /// Which.
+        /// The member.
         node: NodeId,
     },
-    /// What became of a node's socket groups: only what differs from what is recorded.
+    /// Reports changes to a node's bind results.
     ReportBinds {
-        /// Who reports.
+        /// The reporting node.
         node: NodeId,
-        /// This start of it.
+        /// The node's incarnation.
         incarnation: Incarnation,
-        /// `None` forgets the group (closed).
+        /// `None` removes the entry of a closed socket group.
         binds: Vec<(SocketKey, Option<BindResult>)>,
     },
-    /// What a node has found in the traffic of its listeners: only what differs from what is recorded.
+    /// Reports changes to the problems that a node has diagnosed in its traffic.
     ReportFindings {
-        /// Who reports.
+        /// The reporting node.
         node: NodeId,
-        /// This start of it.
+        /// The node's incarnation.
         incarnation: Incarnation,
-        /// All that is found of a subject now; nothing forgets it.
+        /// All current findings of each listener-route pair. An empty list removes the entry.
         findings: Vec<(Subject, Vec<Finding>)>,
     },
     /// The data plane of a node runs the prepared generation, and every pin that its sessions need is committed.
     Prepared {
-        /// Which node.
+        /// The node.
         node: NodeId,
-        /// This start of it.
+        /// The node's incarnation.
         incarnation: Incarnation,
         /// The prepared generation.
         generation: u64,
     },
     /// The leader no longer waits for a node that makes no progress in preparing.
     PassOver {
-        /// Which node.
+        /// The node.
         node: NodeId,
         /// The prepared generation.
         generation: u64,
     },
-    /// A node leads, and says so once in its term.
+    /// Announces a new leader, once per term.
     Lead {
-        /// Which node.
+        /// The node.
         node: NodeId,
         /// The Raft term.
         term: u64,
     },
-    /// Pins that a node needs, and that it needs no more.
+    /// Adds and releases a node's pins.
     Pins(PinBatch),
-    /// Ends the pins of lost holders and the graces whose time is over.
+    /// Removes expired orphan pins and failover grace periods.
     Expire {
-        /// What ended before this.
+        /// The cutoff time.
         before: UnixMillis,
     },
-    /// What is left to drain, by node; the leader says so for each drain that is under way.
+    /// The leader's progress report for a running Drain.
     ReportDrain {
         /// The Drain.
         name: String,
-        /// Its uid; a report about an older one of the name is refused.
+        /// The Drain's UID. A report for an earlier Drain of the same name is refused.
         uid: Uid,
         /// Sessions left on each node.
         remaining: BTreeMap<NodeId, u64>,
@@ -209,31 +210,31 @@ pub enum Command {
         /// Sorted addresses by lower-case name.
         names: BTreeMap<String, Vec<IpAddr>>,
     },
-    /// What a node finds that DNS names of endpoints stand for: only what differs from what is recorded.
+    /// Reports changes to a node's DNS results for endpoint names.
     ReportNames {
-        /// Who reports.
+        /// The reporting node.
         node: NodeId,
-        /// This start of it.
+        /// The node's incarnation.
         incarnation: Incarnation,
-        /// By lower-case name.
+        /// Reports, keyed by lower-case DNS name.
         changes: Vec<(String, NameReport)>,
     },
-    /// What a node finds of the health of endpoints: only what differs from the votes that are recorded.
+    /// Reports changes to a node's endpoint health votes.
     ReportHealth {
-        /// Who reports.
+        /// The reporting node.
         node: NodeId,
-        /// This start of it.
+        /// The node's incarnation.
         incarnation: Incarnation,
-        /// `None` takes the vote back.
+        /// `None` withdraws the vote.
         changes: Vec<(Watched, Option<Opinion>)>,
     },
-    /// Commands that are carried out at one moment, in this order; if one is refused, none is.
+    /// Applies commands atomically and in order. If one is refused, none takes effect.
     ///
-    /// What a command expects of versions is about the state before all of them.
+    /// Version preconditions refer to the state before the batch.
     Together(Vec<Command>),
     /// A user's write. If it changes the configuration, it is recorded as a revision. Needs cluster level 7.
     Authored {
-        /// Who made it.
+        /// The author of the change.
         author: Author,
         /// The revision that it restores, if it is a rollback.
         rollback_to: Option<u64>,
@@ -260,16 +261,16 @@ pub enum Command {
     ReportNonlocal {
         /// The reporting node.
         node: NodeId,
-        /// This start of it.
+        /// The node's incarnation.
         incarnation: Incarnation,
-        /// Every such address.
+        /// The complete set of non-local addresses.
         addresses: BTreeSet<IpAddr>,
     },
-    /// What a node sees of floating addresses, where it differs from its last report. Needs cluster level 7.
+    /// Reports changes to a node's view of floating addresses. Needs cluster level 7.
     ReportAddresses {
         /// The reporting node.
         node: NodeId,
-        /// This start of it.
+        /// The node's incarnation.
         incarnation: Incarnation,
         /// `None` withdraws the report.
         reports: Vec<(IpAddr, Option<AddressReport>)>,

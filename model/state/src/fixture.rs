@@ -1,4 +1,4 @@
-//! A state to play with in tests, and short ways to say what is in it.
+//! Test fixture: a cluster state, with builders and accessors.
 
 mod manifests;
 
@@ -27,11 +27,11 @@ pub(crate) use self::manifests::{
 
 /// A cluster of one node, `a`, that is live in incarnation 1.
 ///
-/// Its nodes prepare at once whatever is to be prepared, unless it is told otherwise.
+/// By default, its nodes acknowledge each prepared generation immediately.
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) state: State,
-    /// Whether nodes prepare only when a test says so.
+    /// Whether the test acknowledges prepared generations itself.
     pub(crate) by_hand: bool,
     level: u32,
     seconds: u64,
@@ -72,7 +72,7 @@ impl World {
         World::at_level(State::LEVEL)
     }
 
-    /// Of nodes that support this cluster level.
+    /// A cluster whose nodes support `level`.
     pub(crate) fn at_level(level: u32) -> World {
         let mut world = World {
             state: State::default(),
@@ -107,19 +107,19 @@ impl World {
         })
     }
 
-    /// Every live node prepares what is prepared, in the same second.
+    /// Acknowledges the prepared generation on every live node, without advancing the clock.
     pub(crate) fn prepare(&mut self) {
         for command in preparations(&self.state) {
             assert_eq!(self.propose(command), Outcome::Done);
         }
     }
 
-    /// Seconds go by.
+    /// Advances the clock.
     pub(crate) fn wait(&mut self, seconds: u64) {
         self.seconds += seconds;
     }
 
-    /// A start of a node says that it has prepared what is prepared.
+    /// Acknowledges the prepared generation for one node incarnation.
     pub(crate) fn prepared(&mut self, node: u64, incarnation: u64) -> Outcome {
         let generation = self.state.prepared_generation().unwrap_or_default();
         self.apply(Command::Prepared {
@@ -144,7 +144,7 @@ impl World {
         })
     }
 
-    /// The leader ends what is over by now.
+    /// Applies `Command::Expire` at the current time.
     pub(crate) fn expire(&mut self) -> Outcome {
         let before = UnixMillis((self.seconds + 1) * 1000);
         self.apply(Command::Expire { before })
@@ -155,7 +155,7 @@ impl World {
     }
 
     pub(crate) fn seconds(&self) -> i64 {
-        i64::try_from(self.seconds).expect("small")
+        i64::try_from(self.seconds).expect("value in range")
     }
 
     pub(crate) fn create(&mut self, json: Value) -> Object {
@@ -254,7 +254,7 @@ impl World {
         found.expect("a status for the listener").clone()
     }
 
-    /// The only entry of a route.
+    /// The route's only parent status.
     pub(crate) fn parent(&self, route: &str) -> RouteParentStatus {
         let route = self.route(route);
         assert_eq!(route.parents.len(), 1, "{route:?}");
@@ -262,7 +262,7 @@ impl World {
     }
 }
 
-/// What the live nodes have to say so that the prepared generation becomes active.
+/// The acknowledgements that activate the prepared generation.
 pub(crate) fn preparations(state: &State) -> Vec<Command> {
     let generation = state.prepared_generation();
     let nodes = state.preparing_nodes().into_iter();
@@ -357,7 +357,7 @@ pub(crate) fn busy(address: &str) -> BindResult {
     })
 }
 
-/// The condition of a type, which must be there once.
+/// The condition of this type, which must occur exactly once.
 pub(crate) fn condition<'a>(conditions: &'a [Condition], condition_type: &str) -> &'a Condition {
     let mut found = conditions
         .iter()
@@ -369,7 +369,7 @@ pub(crate) fn condition<'a>(conditions: &'a [Condition], condition_type: &str) -
     condition
 }
 
-/// Type, status and reason of each condition, in their order, but for the one that tells of traffic.
+/// Type, status and reason of each condition, in order, except `guideway.dev/Healthy`.
 pub(crate) fn summary(conditions: &[Condition]) -> Vec<String> {
     conditions
         .iter()

@@ -45,7 +45,7 @@ pub struct Revision {
     pub number: u64,
     /// When it was committed.
     pub time: UnixMillis,
-    /// Who made it.
+    /// The author of the change.
     pub author: Author,
     /// The revision that it restored, if it was a rollback.
     pub rollback_to: Option<u64>,
@@ -57,20 +57,20 @@ pub struct Revision {
     pub(crate) bytes: usize,
 }
 
-/// What a revision did to one object.
+/// One object's change in a revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ObjectChange {
     /// The object.
     pub key: ObjectKey,
-    /// What happened to it.
+    /// The type of change.
     pub action: Action,
     /// The object before the change, without its status. A Secret stays encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Object>,
 }
 
-/// What a change does to an object.
+/// The type of a change to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Action {
     /// The object is created.
@@ -89,7 +89,7 @@ pub struct History {
 }
 
 impl Action {
-    /// What leads from one version of an object to another; `None` if they have the same configuration.
+    /// The action that turns `before` into `after`; `None` if they have the same configuration.
     pub fn between(before: Option<&Object>, after: Option<&Object>) -> Option<Action> {
         match (before, after) {
             (None, None) => None,
@@ -101,10 +101,10 @@ impl Action {
 }
 
 impl History {
-    /// Most revisions; the oldest is dropped beyond it.
+    /// Maximum number of revisions; the oldest is dropped beyond it.
     pub const REVISIONS_KEPT: usize = 1000;
 
-    /// Most bytes of JSON in all revisions, and so in a snapshot; the oldest are dropped beyond it.
+    /// Maximum JSON size of all revisions, which snapshots include; the oldest are dropped beyond it.
     pub const BYTES_KEPT: usize = 8 * 1024 * 1024;
 
     /// The revisions, oldest first.

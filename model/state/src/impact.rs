@@ -1,4 +1,4 @@
-//! What a change of plans means: for tables, and for each living session.
+//! The impact of a plan change on tables and active sessions.
 
 mod deadlines;
 
@@ -14,53 +14,53 @@ use serde::{Deserialize, Serialize};
 
 pub use self::deadlines::Deadlines;
 
-/// What becomes of one living session.
+/// The effect of a change on one active session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Effect {
-    /// It goes on as it is, with no trace of the change.
+    /// The session is unaffected.
     Stays,
-    /// It goes on, and a pin says so to the other nodes.
+    /// The session keeps its endpoint, and needs a pin.
     Pinned,
-    /// It goes on at another endpoint.
+    /// The session moves to another endpoint.
     Moved,
-    /// It ends.
+    /// The session is closed.
     Closed,
-    /// It goes on until the deadline of a Drain, and ends then.
+    /// The session is closed at a Drain's deadline.
     ClosedAtDeadline,
 }
 
-/// How many sessions a change has each effect on.
+/// Session counts by effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EffectCounts {
-    /// Those that go on as they are.
+    /// Unaffected sessions.
     pub stays: u64,
-    /// Those that are pinned.
+    /// Sessions that get a pin.
     pub pinned: u64,
-    /// Those that go to another endpoint.
+    /// Sessions that move to another endpoint.
     pub moved: u64,
-    /// Those that end.
+    /// Sessions that are closed.
     pub closed: u64,
-    /// Those that end when the deadline of a Drain passes, if they live so long.
+    /// Sessions that are closed if still open at a Drain's deadline.
     pub closed_at_deadline: u64,
     /// TCP connections that are reset because their floating address leaves the node; in none of the other counts.
     pub reset: u64,
 }
 
-/// What a change means for tables.
+/// The impact of a change on the tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Impact {
-    /// Pools whose choice changes, by route.
+    /// Pools whose endpoint selection changes, ordered by route.
     pub pools: Vec<PoolImpact>,
-    /// `namespace/name` of routes that carry nothing any more.
+    /// `namespace/name` of routes that no longer serve traffic.
     pub routes_gone: Vec<String>,
     /// Listeners that are not served any more.
     pub listeners_gone: Vec<ListenerName>,
 }
 
-/// What a change means for one pool. Rows stand for shares: of all clients, so many go elsewhere.
+/// The impact of a change on one pool. The fraction of moved rows is the share of clients that would move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PoolImpact {
@@ -70,24 +70,24 @@ pub struct PoolImpact {
     pub rows: u64,
     /// Rows that have another endpoint, or none, after the change.
     pub moved_rows: u64,
-    /// Endpoints that are in no table any more, and keep nothing.
+    /// Endpoints that are removed without draining.
     pub endpoints_gone: Vec<SocketAddr>,
-    /// Endpoints that keep what they have from now on.
+    /// Endpoints that start draining.
     pub endpoints_draining: Vec<SocketAddr>,
 }
 
-/// Two plans, made ready to look at sessions one by one.
+/// Two plans, indexed to evaluate individual sessions.
 pub struct Comparison<'a> {
     before: &'a Plan,
     after: &'a Plan,
     pools_after: BTreeMap<&'a PoolId, &'a Pool>,
-    /// By listener and `namespace/name` of the route: how the sessions came in, and the pool they were chosen in.
+    /// The old plan's socket and pool, by listener and route `namespace/name`.
     carried: BTreeMap<(&'a ListenerName, String), (SocketKey, &'a Pool)>,
     listeners_after: BTreeSet<&'a ListenerName>,
     deadlines: Option<(Deadlines, NodeId)>,
 }
 
-/// What the change from one plan to another means for tables. What is on its way in either of them counts as there.
+/// Compares the tables of two plans. Prepared tables count as active.
 pub fn impact(before: &Plan, after: &Plan) -> Impact {
     let pools_after: BTreeMap<&PoolId, &Pool> = pools(after).map(|(_, pool)| (&pool.id, pool)).collect();
     let mut impact = Impact::default();
@@ -108,13 +108,13 @@ pub fn impact(before: &Plan, after: &Plan) -> Impact {
     impact
 }
 
-/// Rows of a pool's active table that go elsewhere in the latest table of what it becomes.
+/// The number of rows that differ between the active table of `before` and the latest table of `after`.
 pub fn moved_rows(before: &Pool, after: &Pool) -> u64 {
     let (old, new) = (&before.table, latest(after));
     let rows = u64::try_from(old.size().rows()).unwrap_or(u64::MAX);
     match disruption(old, new) {
         Ok(disruption) => u64::try_from(disruption.moved).unwrap_or(rows),
-        // Another size moves nearly everything.
+        // Resizing a table moves nearly every row.
         Err(_) => rows,
     }
 }
@@ -144,8 +144,8 @@ fn pool_impact(route: String, before: &Pool, after: &Pool) -> Option<PoolImpact>
     })
 }
 
-/// What becomes of one living session to `endpoint` whose client came to a listener on `socket`. `after` is `None` if
-/// nothing carries its kind any more.
+/// The effect on an active session to `endpoint` that was accepted on `socket`. `after` is `None` if its route or
+/// listener is gone.
 ///
 /// | endpoint is now | connection | flow | client-IP affinity |
 /// |---|---|---|---|
@@ -163,7 +163,7 @@ pub fn effect(
 ) -> Effect {
     let relayed = socket.protocol == Protocol::Tcp;
     let Some(after) = after else {
-        // Its own socket holds a connection; a flow is of its listener.
+        // A connection has its own socket, but a UDP flow depends on the listener's.
         return if relayed { Effect::Stays } else { Effect::Closed };
     };
     let (was, kind) = (before.key_kind(socket.protocol), after.key_kind(socket.protocol));
@@ -180,7 +180,7 @@ pub fn effect(
         (Some(Standing::Standby), KeyKind::Relayed) => Effect::Stays,
         (Some(Standing::Ready | Standing::Draining | Standing::Closing), KeyKind::Relayed)
         | (Some(Standing::Draining | Standing::Closing), KeyKind::Client) => Effect::Stays,
-        // Clients are remembered from their next session on.
+        // Affinity entries are created by each client's next session.
         (Some(Standing::Ready), KeyKind::Client) if was != KeyKind::Client => Effect::Stays,
         (Some(Standing::Draining | Standing::Closing), KeyKind::Flow)
         | (Some(Standing::Ready | Standing::Standby), KeyKind::Flow | KeyKind::Client) => {
@@ -200,7 +200,7 @@ pub fn effect(
 }
 
 impl<'a> Comparison<'a> {
-    /// Makes two plans ready.
+    /// Indexes two plans for comparison.
     pub fn new(before: &'a Plan, after: &'a Plan) -> Comparison<'a> {
         let mut carried = BTreeMap::new();
         for (socket, listener, route) in carriers(before) {
@@ -221,14 +221,14 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Looks at sessions of `node`, of which some are closed at deadlines.
+    /// Also applies Drain deadlines to the sessions of `node`.
     pub fn with_deadlines(mut self, deadlines: Deadlines, node: NodeId) -> Self {
         self.deadlines = Some((deadlines, node));
         self
     }
 
-    /// What becomes of one living session of a node that runs the first plan. One that has no endpoint yet, or that an
-    /// older plan chose for a route that is gone already, stays as it is.
+    /// The effect on an active session under the old plan. A session is unaffected if it has no endpoint yet, or if its
+    /// route was removed earlier.
     pub fn effect(&self, row: &SessionRow) -> Effect {
         let closes = |(deadlines, node): &(Deadlines, NodeId)| deadlines.close(*node, row.id.protocol, row.endpoint);
         match self.effect_of_plans(row) {
@@ -247,7 +247,7 @@ impl<'a> Comparison<'a> {
         effect(before, after, self.after.seed, *socket, row.client, endpoint)
     }
 
-    /// How many sessions the change has each effect on.
+    /// Counts sessions by effect.
     pub fn count<'r>(&self, rows: impl IntoIterator<Item = &'r SessionRow>) -> EffectCounts {
         let mut counts = EffectCounts::default();
         for row in rows {
@@ -256,7 +256,7 @@ impl<'a> Comparison<'a> {
         counts
     }
 
-    /// What the change means for tables.
+    /// The impact of the change on the tables.
     pub fn impact(&self) -> Impact {
         impact(self.before, self.after)
     }
@@ -287,7 +287,7 @@ impl AddAssign for EffectCounts {
     }
 }
 
-/// The table that a pool is on its way to.
+/// The prepared table, or else the active one.
 fn latest(pool: &Pool) -> &Table {
     pool.prepared.as_ref().map_or(&pool.table, |phase| &phase.table)
 }
@@ -299,7 +299,7 @@ fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, Standing)> {
     })
 }
 
-/// Each route of each listener, with where it listens.
+/// Every route of every listener, with the listener's socket.
 fn carriers(plan: &Plan) -> impl Iterator<Item = (SocketKey, &ListenerName, &guideway_plan::plan::Route)> {
     plan.listeners.iter().flat_map(|listener| {
         let found: Vec<_> = match &listener.service {

@@ -11,7 +11,7 @@ use guideway_resources::kind::Kind;
 
 use crate::state::State;
 
-/// Whether something can serve new sessions.
+/// Whether a listener, route or endpoint can serve new sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Availability {
     /// It serves, and nothing below it is down.
@@ -29,20 +29,20 @@ pub enum Availability {
     Inactive,
 }
 
-/// What the configuration says about a [`Key`].
+/// The configured state of a [`Key`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Item {
     /// Whether it can serve new sessions.
     pub availability: Availability,
-    /// Of a route, and of its endpoints.
+    /// The route's kind, for a route or an endpoint.
     pub route_kind: Option<Kind>,
-    /// Of a route: its endpoints that are up.
+    /// For a route, the number of endpoints that are up.
     pub endpoints_up: usize,
-    /// Of a route: all its endpoints.
+    /// For a route, the total number of endpoints.
     pub endpoints: usize,
 }
 
-/// A route while the plan is walked.
+/// Accumulates a route's state from the plan.
 struct RouteFacts {
     kind: Kind,
     listeners: BTreeSet<ListenerName>,

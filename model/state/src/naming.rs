@@ -1,9 +1,8 @@
-//! What DNS names of endpoints stand for.
+//! DNS resolution results for endpoint names.
 //!
-//! Every node looks the names up with its own resolvers. An address that one finds joins the agreed set at once; it leaves when
-//! every node that has answers has missed it for long enough, which each node finds out by its own clock. So answers that take
-//! turns among many addresses, and nodes that are told different things, change nothing once everything has been seen. See
-//! [`crate::state`].
+//! Every node resolves the names itself. An address joins the replicated set as soon as one node finds it. It is
+//! removed once it has been absent for long enough, by each node's own clock, on every node that gets answers. So
+//! round-robin and split-horizon DNS cause no churn once all addresses have been seen.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,57 +11,57 @@ use guideway_plan::node::Incarnation;
 use guideway_resources::meta::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-/// What a node has found out about one name by itself.
+/// One node's resolution state for a name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// Addresses of its last answer.
+    /// The addresses in the last DNS response.
     pub found: BTreeSet<IpAddr>,
-    /// Agreed ones that its answers have lacked for long enough to let them go.
+    /// Replicated addresses that have been absent long enough to be removed.
     pub missed: BTreeSet<IpAddr>,
-    /// Why it has no answer, if it has none.
+    /// The resolution error, if any.
     pub problem: Option<String>,
 }
 
-/// What a node reports of a name: all that it has to object, and what it adds.
+/// A node's report for a name: new addresses, and all of its removal votes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NameReport {
-    /// Addresses that the agreed set lacks.
+    /// Addresses to add to the replicated set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub found: Vec<IpAddr>,
-    /// Addresses of the set that may go, for all this node knows, ascending.
+    /// Addresses that this node votes to remove, ascending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed: Vec<IpAddr>,
-    /// Why it has no answer; of a longer text the first [`NameReport::PROBLEM_BYTES`] are kept.
+    /// The resolution error, truncated to [`NameReport::PROBLEM_BYTES`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// What is kept of a node's last report, if it objects to something.
+/// The removal votes or the error from a node's last report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Objection {
-    /// The start of the node that reported it.
+    /// The reporting node's incarnation.
     pub incarnation: Incarnation,
-    /// Addresses that may go, ascending.
+    /// Addresses that the node votes to remove, ascending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed: Vec<IpAddr>,
-    /// Why the node has no answer: then it has no say in what goes.
+    /// The resolution error. A node with an error does not vote on removals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-/// An address that a name no longer stands for: sessions that it has stay.
+/// An address that a name no longer resolves to. It keeps its existing sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Departed {
     /// The address.
     pub address: IpAddr,
-    /// Until when UDP flows stay with it.
+    /// When its UDP flows are moved to other endpoints.
     pub until: UnixMillis,
 }
 
 impl NameReport {
-    /// Bytes of a problem that are kept.
+    /// Maximum length of an error message in bytes.
     pub const PROBLEM_BYTES: usize = 160;
 }

@@ -1,4 +1,4 @@
-//! What applying a command gave. A refusal is data: every node computes the same one.
+//! The result of applying a command. A refusal is data: every node computes the same one.
 
 mod display;
 
@@ -8,28 +8,28 @@ use serde::{Deserialize, Serialize};
 
 pub use guideway_resources::validation::{Cause, CauseReason};
 
-/// What a command did.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Nothing to report: node records, bind reports and the like.
+    /// Success without a value, as for node records and bind reports.
     Done,
-    /// The object as it now is; for a delete, as it last was.
+    /// The resulting object, or the last version of a deleted one.
     Object(Box<Object>),
-    /// The identity that was given to a joining node.
+    /// The ID assigned to a joining node.
     NodeId(NodeId),
-    /// What each of several commands did that were carried out together; their objects are as all of them left them.
+    /// The outcome of each command in a batch. Objects are in their state after the whole batch.
     Together(Vec<Outcome>),
     /// Nothing changed.
     Refused(Refusal),
 }
 
-/// Why a token opens nothing, as the end of a sentence about it.
+/// Why a join token is invalid. Displays as a sentence fragment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TokenFault {
-    /// There is none of this id, or it has another secret.
+    /// The ID is unknown or the secret is wrong.
     #[error("is not known to this cluster")]
     Unknown,
-    /// Its time is over.
+    /// The token has expired.
     #[error("has expired")]
     Expired,
     /// Another node joined with it, or this one has started since.
@@ -37,20 +37,20 @@ pub enum TokenFault {
     Used,
 }
 
-/// Why a command changed nothing.
+/// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Refusal {
     /// No object has this key.
     NotFound(ObjectKey),
-    /// An object with this key is there already.
+    /// An object with this key already exists.
     AlreadyExists(ObjectKey),
-    /// The object has changed since the version the writer saw, or is another one of the same name.
+    /// The `resourceVersion` or UID precondition failed.
     Conflict {
         /// The object.
         key: ObjectKey,
         /// `resourceVersion` the writer expected.
         expected: Option<u64>,
-        /// `resourceVersion` it has.
+        /// The current `resourceVersion`.
         actual: u64,
     },
     /// The change breaks rules that need the stored object, such as an immutable field.
@@ -60,45 +60,45 @@ pub enum Refusal {
         /// Every rule that is broken.
         causes: Vec<Cause>,
     },
-    /// The object may not be changed so, with the reason.
+    /// The change is not allowed.
     Forbidden {
         /// The object.
         key: ObjectKey,
-        /// Why not, and what to do.
+        /// The reason and the remedy.
         message: String,
     },
-    /// A bound of the state would be passed.
+    /// A limit of the state would be exceeded.
     TooMany {
-        /// What there is too much of.
+        /// The limited resource.
         what: String,
-        /// The bound.
+        /// The limit.
         limit: u64,
     },
     /// A node's command came from an incarnation that is no longer the current one.
     StaleIncarnation(NodeId),
-    /// No member has this number: it never joined, or it was removed.
+    /// No member has this ID: it never joined, or it was removed.
     UnknownNode(NodeId),
     /// `InitCluster` on a cluster that has been initialised.
     AlreadyInitialised,
     /// A node of this name is a member already; names are how operators tell nodes apart.
     NodeNameTaken(String),
-    /// A token with which a node would join opens nothing.
+    /// The join token is invalid.
     JoinToken {
-        /// Which.
+        /// The token ID.
         id: String,
-        /// Why not.
+        /// Why it is invalid.
         fault: TokenFault,
     },
     /// The command needs a higher cluster level; `guideway cluster finalize` raises it.
     LevelTooLow {
-        /// The cluster level that has it.
+        /// The required cluster level.
         needed: u32,
-        /// The one in force.
+        /// The current cluster level.
         level: u32,
     },
-    /// One of several commands was refused that were to be carried out together.
+    /// A command in an atomic batch was refused.
     Together {
-        /// Its place among them, from 0.
+        /// Its zero-based index in the batch.
         place: usize,
         /// Why it was refused.
         refusal: Box<Refusal>,

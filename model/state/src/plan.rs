@@ -14,9 +14,8 @@ pub fn compile(state: &State, previous: Option<&Plan>) -> Plan {
     compile_on(state, previous, NonZeroUsize::MIN)
 }
 
-/// Compiles the plan of `state` on at most `threads` threads. What cannot have changed since `previous` is taken over
-/// from it, and every table whose inputs are the same, so a change costs what it touches; the result does not otherwise
-/// depend on `previous`, and not at all on `threads`.
+/// Compiles the plan of `state` on at most `threads` threads. Unchanged parts and tables of `previous` are reused, so
+/// the cost is proportional to the change. The result does not otherwise depend on `previous`, and never on `threads`.
 pub fn compile_on(state: &State, previous: Option<&Plan>, threads: NonZeroUsize) -> Plan {
     let means = Means {
         threads,
@@ -35,9 +34,9 @@ pub(crate) fn compile_after(state: &State, previous: &Plan) -> Plan {
     compile_with(state, Some(previous), table_size(previous))
 }
 
-/// As [`compile_on`], with the Secrets opened: the plan that traffic is served by. The other functions give one that is the
-/// same but for certificates and authorities of sealed Secrets, which are empty in it unless `previous` has them. A
-/// certificate that does not open is left out, and so is the traffic that needs it.
+/// Like [`compile_on`], but decrypts Secrets, so the plan can serve traffic. The other functions leave certificates and
+/// CAs from encrypted Secrets empty, unless `previous` has them. A certificate that fails to decrypt is omitted, and
+/// traffic that needs it is not served.
 pub fn compile_opened(state: &State, previous: Option<&Plan>, means: Means<'_>, sealer: &dyn Sealer) -> Plan {
     compile_sized(state, previous, (means, Some(sealer)), TableSize::DEFAULT)
 }

@@ -1,9 +1,8 @@
 //! The RBAC authorizer.
 //!
-//! Kubernetes' role-based access control: rules only add, a RoleBinding counts in its namespace, a ClusterRoleBinding
-//! everywhere. Three things hold without any binding: the group [`MASTERS`] may do everything, whoever has signed in may
-//! read what the API consists of, ask what they may do and send several objects at once, each of which they must be allowed
-//! to write, and nobody may anything else.
+//! Follows Kubernetes: rules are additive, a RoleBinding applies in its namespace, and a ClusterRoleBinding everywhere.
+//! Without any binding, the group [`MASTERS`] may do everything. Authenticated users may use discovery, review their
+//! own access, and submit ChangeSets, whose objects are authorized individually. Everything else is denied.
 
 mod cover;
 mod held;
@@ -19,14 +18,14 @@ pub use self::held::{Grant, Held, held};
 
 /// The group whose members may do everything, whatever the roles say.
 pub const MASTERS: &str = "system:masters";
-/// The group of everyone who has signed in.
+/// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
-/// The group of those who have not.
+/// The group of unauthenticated users.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// The user who has not signed in.
+/// The user name of unauthenticated requests.
 pub const ANONYMOUS: &str = "system:anonymous";
 
-/// Someone who asks.
+/// The identity behind a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// Name.
@@ -35,26 +34,26 @@ pub struct User {
     pub groups: Vec<String>,
 }
 
-/// What is asked for.
+/// The attributes of a request to authorize.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes<'a> {
     /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete`, `deletecollection`, or a verb of a resource's own;
     /// for a path, the HTTP method in lower case.
     pub verb: &'a str,
-    /// What it is asked for on.
+    /// The target of the request.
     pub on: Subject<'a>,
 }
 
-/// What something is asked for on.
+/// The target of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject<'a> {
-    /// Objects.
+    /// A resource.
     Resource(ResourceAttributes<'a>),
-    /// A path that is no resource, such as `/metrics`.
+    /// A non-resource URL, such as `/metrics`.
     Path(&'a str),
 }
 
-/// Objects that something is asked for on.
+/// The resource that a request targets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResourceAttributes<'a> {
     /// API group; empty for the core group.
@@ -69,17 +68,17 @@ pub struct ResourceAttributes<'a> {
     pub name: &'a str,
 }
 
-/// Whether it may be done.
+/// An authorization decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether it may.
+    /// Whether the request is allowed.
     pub allowed: bool,
     /// Which binding allows it; empty if none does.
     pub reason: String,
 }
 
-/// Whether `user` may do what `attributes` say, by the roles and bindings of `state`. Costs what there are of bindings in
-/// the cluster and in the namespace asked about.
+/// Authorizes a request against the roles and bindings in `state`. Linear in the ClusterRoleBindings and the
+/// namespace's RoleBindings.
 pub fn authorize(state: &State, user: &User, attributes: &Attributes<'_>) -> Decision {
     for grant in held(state, user, attributes.namespace()) {
         if grant.rules.iter().any(|rule| allows(rule, attributes)) {
@@ -95,7 +94,7 @@ pub fn authorize(state: &State, user: &User, attributes: &Attributes<'_>) -> Dec
     }
 }
 
-/// Whether one rule allows it.
+/// Whether a rule allows a request.
 pub(crate) fn allows(rule: &PolicyRule, attributes: &Attributes<'_>) -> bool {
     let has = |list: &[String], value: &str| list.iter().any(|entry| entry == "*" || entry == value);
     if !has(&rule.verbs, attributes.verb) {
@@ -118,7 +117,7 @@ pub(crate) fn allows(rule: &PolicyRule, attributes: &Attributes<'_>) -> bool {
     }
 }
 
-/// Whether `*`, `gateways`, `gateways/status` or `*/status` is what is asked for.
+/// Whether a pattern such as `*`, `gateways`, `gateways/status` or `*/status` matches the requested resource.
 fn names(pattern: &str, asked: &ResourceAttributes<'_>) -> bool {
     if pattern == "*" {
         return true;
@@ -128,9 +127,9 @@ fn names(pattern: &str, asked: &ResourceAttributes<'_>) -> bool {
 }
 
 impl User {
-    /// Someone who has signed in.
+    /// An authenticated user.
     pub fn authenticated(name: impl Into<String>, mut groups: Vec<String>) -> User {
-        // What says that someone has signed in, or has not, is said here and nowhere else.
+        // These two groups are set only here, never by a credential.
         groups.retain(|group| group != AUTHENTICATED && group != UNAUTHENTICATED);
         groups.push(AUTHENTICATED.to_owned());
         User {
@@ -139,7 +138,7 @@ impl User {
         }
     }
 
-    /// Someone who has not.
+    /// The anonymous user.
     pub fn anonymous() -> User {
         User {
             name: ANONYMOUS.to_owned(),
@@ -160,7 +159,7 @@ impl Default for Subject<'_> {
 }
 
 impl<'a> Attributes<'a> {
-    /// A verb on objects.
+    /// A resource request.
     pub fn resource(verb: &'a str, on: ResourceAttributes<'a>) -> Attributes<'a> {
         Attributes {
             verb,
@@ -168,7 +167,7 @@ impl<'a> Attributes<'a> {
         }
     }
 
-    /// A method on a path.
+    /// A non-resource request.
     pub fn path(verb: &'a str, path: &'a str) -> Attributes<'a> {
         Attributes {
             verb,

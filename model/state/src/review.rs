@@ -1,6 +1,6 @@
-//! Which endpoint a client would get, and why: the chain of reasons, in sentences.
+//! Route review: explains step by step which endpoint a client would get.
 //!
-//! Nothing is decided here: listeners, routes, keys and endpoints are chosen by what the data plane chooses with.
+//! It calls the data plane's own selection code for listeners, routes, keys and endpoints.
 
 mod balancing;
 mod words;
@@ -23,23 +23,23 @@ use crate::state::State;
 
 pub use self::balancing::balancing_notes;
 
-/// Which client is meant.
+/// The hypothetical session to explain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReviewRequest {
-    /// Where it comes in.
+    /// The listener that the client connects to.
     pub listener: ReviewListener,
-    /// Who dials; behind PROXY protocol, the source that is conveyed.
+    /// The client's address; with the PROXY protocol, the source in the header.
     pub client: SocketAddr,
     /// Server name of its ClientHello, on a TLS port.
     #[serde(default)]
     pub sni: Option<String>,
-    /// Endpoints that are to be taken for gone; canonical.
+    /// Endpoints to treat as removed, in canonical form.
     #[serde(default)]
     pub without: Vec<SocketAddr>,
 }
 
-/// Where a client comes in.
+/// Selects the listener for a review.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ReviewListener {
@@ -62,27 +62,28 @@ pub struct Review {
     pub listener: Option<ListenerName>,
     /// `namespace/name` of the route that carries it.
     pub route: Option<String>,
-    /// What pins call the route's pool.
+    /// The number of the route's pool.
     pub pool: Option<PoolNumber>,
-    /// Where it goes; `None` if it is refused, or if `why` is an algorithm whose selection depends on the node and the moment.
+    /// The selected endpoint; `None` if the session is refused, or if the algorithm in `why` depends on the node and
+    /// the time.
     pub endpoint: Option<SocketAddr>,
-    /// Why there.
+    /// The reason for the selection.
     pub why: Option<Why>,
     /// Row of the active table.
     pub row: Option<u64>,
     /// Generation of the active table.
     pub generation: u64,
-    /// The chain of reasons, a sentence each.
+    /// The explanation, one sentence per step.
     pub steps: Vec<String>,
 }
 
-/// Which endpoint a client would get, and why, as `state` has it and `plan`, which is compiled from it.
+/// Explains which endpoint a client would get. `plan` must be compiled from `state`.
 pub fn review(state: &State, plan: &Plan, request: &ReviewRequest) -> Review {
     review_for(state, plan, request, &|_| true)
 }
 
-/// The same for someone who sees into some namespaces: of a port that is shared with others they learn no more than its clients
-/// do.
+/// Like [`review`], for a user who can read only some namespaces. It reveals no more about a shared port than a client
+/// could learn.
 pub fn review_for(state: &State, plan: &Plan, request: &ReviewRequest, sees: &dyn Fn(&str) -> bool) -> Review {
     if request.without.is_empty() {
         return look(state, plan, request, sees);
@@ -121,7 +122,7 @@ impl<'a> Reviewing<'a> {
         self.review.steps.push(step.into());
     }
 
-    /// The route that carries the session, and where it comes in.
+    /// Finds the session's socket and route.
     fn route(&mut self) -> Option<(SocketKey, &'a Route)> {
         let Some(listener) = self.listener() else {
             let what = match &self.request.listener {
@@ -171,7 +172,7 @@ impl<'a> Reviewing<'a> {
         Some((route.pool.key_socket(socket, range), route))
     }
 
-    /// What stands before the listener.
+    /// Explains the inbound PROXY protocol policy.
     fn say_gate(&mut self, proxy: Option<&ProxyIn>) {
         let Some(proxy) = proxy else { return };
         let trusted: Vec<String> = proxy.trusted.iter().map(ToString::to_string).collect();
@@ -276,7 +277,7 @@ impl<'a> Reviewing<'a> {
         }
     }
 
-    /// Chooses in the pool of a route, and says why.
+    /// Selects an endpoint in the route's pool, and explains the selection.
     fn choose(&mut self, socket: SocketKey, route: &Route) {
         self.say_gone();
         let pool = &*route.pool;
@@ -306,7 +307,7 @@ impl<'a> Reviewing<'a> {
         self.conclude(pool, hash, choice);
     }
 
-    /// The endpoints that are taken for gone: what is none has no part in it.
+    /// Lists the endpoints treated as removed. Addresses that are not endpoints have no effect.
     fn say_gone(&mut self) {
         let gone = self.request.without.iter();
         let gone = gone.filter(|address| self.state.is_endpoint(**address));
@@ -330,7 +331,7 @@ impl<'a> Reviewing<'a> {
         pinned
     }
 
-    /// What an algorithm selects among. The endpoint is known only if there is one candidate.
+    /// Lists an algorithm's candidates. The endpoint is known only if there is one candidate.
     fn by_algorithm(&mut self, pool: &Pool, hash: u64, why: Why) {
         let weights = pool.balancing.weights.iter().copied();
         let ready: Vec<(u16, u64)> = weights.filter(|(entry, _)| pool.is_ready(*entry)).collect();
@@ -372,7 +373,7 @@ impl<'a> Reviewing<'a> {
         Some(pinned)
     }
 
-    /// What the tables say.
+    /// Explains the table lookups.
     fn by_tables(&mut self, pool: &Pool, kind: KeyKind, hash: u64) {
         if kind.is_pinned() {
             for phase in &pool.past {

@@ -1,4 +1,4 @@
-//! The replicated state: what it holds and how it is read. [`State::apply`] is the only way to change it.
+//! The replicated state and its accessors. [`State::apply`] is the only way to change it.
 
 pub(crate) mod addresses;
 mod apply;
@@ -67,7 +67,7 @@ pub use self::join_tokens::JoinTokenRecord;
 pub use self::snapshot::SnapshotDecodeError;
 pub use guideway_resources::resource::CONTROLLER_NAME;
 
-/// The replicated state. Cloning is O(1) and shares everything; applying a command costs what it changes.
+/// The replicated state. Cloning is O(1), and the cost of a command is proportional to what it changes.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     time: UnixMillis,
@@ -84,7 +84,7 @@ pub struct State {
     cluster_keys: Option<crate::cluster_keys::ClusterKeys>,
     /// Gateways and Services that get a floating address without asking for one.
     auto_assigned: OrdSet<ObjectKey>,
-    /// Listeners that want what another Gateway serves.
+    /// Listeners that wait for a port or hostname that another Gateway serves.
     held_back: OrdSet<HeldBack>,
     names: Names,
     pools: Pools,
@@ -97,7 +97,7 @@ pub struct State {
     index: Index,
 }
 
-/// What `InitCluster` fixed for the life of the cluster.
+/// The immutable cluster identity from `InitCluster`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Cluster {
     uid: Uid,
@@ -108,18 +108,17 @@ impl State {
     /// How many changes are kept for watches that resume; older ones answer [`ChangesExpired`].
     pub const CHANGES_KEPT: usize = 16_384;
 
-    /// How many bytes of JSON the objects of these changes have at most together; what is kept for watches shrinks to
-    /// fewer changes when objects are large.
+    /// Maximum total JSON size of the changes kept for watches. With large objects, fewer changes are kept.
     pub const CHANGES_BYTES: usize = 16 * 1024 * 1024;
 
-    /// How many objects the state holds at most; a create beyond it is refused with `TooMany`.
+    /// Maximum number of objects; a create beyond it is refused with `TooMany`.
     pub const OBJECTS_KEPT: usize = 100_000;
 
-    /// How many listeners a Gateway has at most, those of its ListenerSets included. The Gateway's own come first, then those
-    /// of the older set; one beyond the bound is not accepted, with the reason `TooManyListeners`, and not served.
+    /// Maximum listeners per Gateway, including those of its ListenerSets. The Gateway's own come first, then the sets'
+    /// by age. Excess listeners are rejected with the reason `TooManyListeners`.
     pub const MERGED_LISTENERS: usize = MERGED_LISTENERS;
 
-    /// Time of the last command that had a later one than those before it.
+    /// The latest timestamp of any applied command.
     pub fn time(&self) -> UnixMillis {
         self.time
     }
@@ -129,8 +128,8 @@ impl State {
         self.revision
     }
 
-    /// The `resourceVersion` of the last change of a role, a binding or an API token: while it stays the same, who may do
-    /// what does too. Of a state that came by a snapshot it is that of the snapshot, which may be later.
+    /// The `resourceVersion` of the last change to a role, binding or API token. Authorization results are stable while
+    /// it is unchanged. After loading a snapshot it is the snapshot's revision, which may be later.
     pub fn access_revision(&self) -> u64 {
         self.access_revision
     }
@@ -150,7 +149,7 @@ impl State {
         Seed(self.cluster.as_ref().map(|cluster| cluster.seed).unwrap_or_default())
     }
 
-    /// Id of the key with which Secrets are sealed; `None` before `SetSealingKey`.
+    /// ID of the key that encrypts Secrets; `None` before `SetSealingKey`.
     pub fn sealing_key(&self) -> Option<&str> {
         self.sealing_key.as_deref()
     }
@@ -165,8 +164,7 @@ impl State {
         self.objects.get(key)
     }
 
-    /// How many listeners of ListenerSets are not accepted because their Gateway has
-    /// [as many as it takes](State::MERGED_LISTENERS).
+    /// The number of ListenerSet listeners that are rejected for exceeding [`State::MERGED_LISTENERS`].
     pub fn listeners_beyond(&self) -> usize {
         self.index.listeners_beyond()
     }
@@ -178,7 +176,7 @@ impl State {
 
     /// Objects of a kind, in one namespace or (`None`) in all, ordered by namespace and name, after `after` if given.
     ///
-    /// Costs what it yields, not what there is.
+    /// The cost is proportional to the items yielded.
     pub fn list<'a>(
         &'a self,
         kind: Kind,
@@ -200,7 +198,7 @@ impl State {
             .map(|(_, object)| object)
     }
 
-    /// Changes after `revision`, oldest first. Costs what it yields.
+    /// Changes after `revision`, oldest first. The cost is proportional to the items yielded.
     ///
     /// # Errors
     /// The changes right after `revision` are no longer kept: the watcher must list again.
@@ -208,7 +206,7 @@ impl State {
         self.changes.since(revision)
     }
 
-    /// Members, by number.
+    /// All members, by ID.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         self.nodes.iter().map(|(id, record)| (*id, record))
     }
@@ -223,7 +221,7 @@ impl State {
         self.names.resolved.get(name)
     }
 
-    /// The DNS names, in lower case, that endpoints of Backends have: those to look up. Ascending, each once.
+    /// The distinct lower-case DNS names of all Backend endpoints, ascending.
     pub fn hostnames(&self) -> impl Iterator<Item = &str> {
         let mut last = None;
         let names = self.index.backends_of_hostname.iter().map(|(name, _)| name.as_str());
@@ -248,7 +246,7 @@ impl State {
     }
 }
 
-/// A state and the log index it stands for: what watchers of the consensus layer see.
+/// A state and its log index, as the consensus layer publishes them.
 #[derive(Clone, Debug, Default)]
 pub struct Applied {
     /// Log index of the last entry that was applied; 0 before the first.

@@ -1,33 +1,32 @@
 //! Events that record what a user did.
 //!
-//! Like live sessions it is never replicated: each node keeps what was done through it since it started, and is asked when
-//! someone looks.
+//! They are never replicated. Each node keeps the actions that it has handled since startup, and is queried on demand.
 
 use std::collections::VecDeque;
 
 use guideway_resources::meta::{Uid, UnixMillis};
 use serde::{Deserialize, Serialize};
 
-/// Something that a user has done.
+/// An event for a user's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deed {
-    /// Unique among the deeds of all nodes.
+    /// A cluster-wide unique ID.
     pub id: String,
-    /// To what.
+    /// The target object.
     pub about: About,
-    /// What.
+    /// The action.
     pub act: Act,
-    /// Who.
+    /// The user name.
     pub by: String,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
-    /// When first.
+    /// Time of the first occurrence.
     pub first: UnixMillis,
-    /// When last.
+    /// Time of the last occurrence.
     pub last: UnixMillis,
 }
 
-/// The object that something was done to.
+/// The target of a user's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
     /// Group and version.
@@ -38,33 +37,33 @@ pub struct About {
     pub namespace: String,
     /// Name.
     pub name: String,
-    /// Identity.
+    /// The object's UID.
     pub uid: Uid,
 }
 
-/// What was done.
+/// A user's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Act {
-    /// Sessions were closed; so many in all.
+    /// This many sessions were closed in total.
     ClosedSessions(u64),
-    /// A drain of this name was begun.
+    /// The named Drain was created.
     BeganDrain(String),
-    /// It was changed.
+    /// The named Drain was changed.
     ChangedDrain(String),
-    /// It was deleted, which ends it.
+    /// The named Drain was deleted.
     EndedDrain(String),
     /// The object was created.
     Created,
-    /// It was changed.
+    /// The object was changed.
     Changed,
-    /// It was deleted.
+    /// The object was deleted.
     Deleted,
-    /// Nothing was done: the user may not do this verb to it.
+    /// The user was denied this verb on the object.
     Refused(String),
 }
 
 impl Act {
-    /// One act for this and an earlier one, if they are the same that is done again.
+    /// Merges this action with an earlier one, if it is a repeat.
     fn again(&self, earlier: &Act) -> Option<Act> {
         match (self, earlier) {
             (Act::ClosedSessions(more), Act::ClosedSessions(closed)) => {
@@ -75,7 +74,7 @@ impl Act {
         }
     }
 
-    /// Whether it goes before others when there are too many: programs write more than people drain and close.
+    /// Whether it is evicted first. Automated writes far outnumber manual drains and session closes.
     fn is_common(&self) -> bool {
         match self {
             Act::Created | Act::Changed | Act::Deleted | Act::Refused(_) => true,
@@ -84,8 +83,8 @@ impl Act {
     }
 }
 
-/// The last deeds, oldest first. When there are too many the oldest write or refusal goes, and without one the oldest of all: they are
-/// for people who look soon, and the audit log has them all.
+/// Recent user events, oldest first. When full, it evicts the oldest write or denial, or else the oldest event. The
+/// audit log has the complete record.
 #[derive(Clone, Debug)]
 pub struct Deeds {
     prefix: String,
@@ -94,10 +93,10 @@ pub struct Deeds {
 }
 
 impl Deeds {
-    /// How many are kept.
+    /// Maximum number of events.
     pub const KEPT: usize = 1024;
 
-    /// None yet; `prefix`, of this start of the node, is in the identity of each.
+    /// An empty buffer. `prefix` identifies the node incarnation in event IDs.
     pub fn new(prefix: impl Into<String>) -> Deeds {
         Deeds {
             prefix: prefix.into(),
@@ -106,7 +105,7 @@ impl Deeds {
         }
     }
 
-    /// Keeps one. The same that a user does to the same object again is one deed.
+    /// Records an action. Repeats by the same user on the same object are merged.
     pub fn note(&mut self, about: About, act: Act, by: &str, now: UnixMillis) {
         if let Some((act, place)) = self.again(&about, &act, by)
             && let Some(mut deed) = self.kept.remove(place)
@@ -133,7 +132,7 @@ impl Deeds {
         self.next += 1;
     }
 
-    /// Those that are kept, oldest first.
+    /// The retained events, oldest first.
     pub fn kept(&self) -> impl Iterator<Item = &Deed> {
         self.kept.iter()
     }
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_closing_again_is_one_deed_and_another_is_not() {
+    fn only_repeated_closes_are_merged() {
         let mut deeds = Deeds::new("1-a");
         deeds.note(about("x"), Act::ClosedSessions(2), "jane", UnixMillis(1));
         deeds.note(about("x"), Act::ClosedSessions(1), "joe", UnixMillis(2));
@@ -184,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_and_refusals_are_told_apart_and_counted() {
+    fn changes_and_denials_are_counted_separately() {
         let mut deeds = Deeds::new("1-a");
         let (update, delete) = (Act::Refused("update".to_owned()), Act::Refused("delete".to_owned()));
         for act in [
@@ -205,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_programs_write_displaces_no_drain() {
+    fn writes_do_not_evict_drain_events() {
         let mut deeds = Deeds::new("1-a");
         deeds.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(0));
         for number in 1..=Deeds::KEPT as u64 {
@@ -216,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go() {
+    fn oldest_events_are_evicted() {
         let mut deeds = Deeds::new("1-a");
         for number in 0..=Deeds::KEPT as u64 {
             deeds.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(number));

@@ -1,7 +1,7 @@
 //! How a [`Proposal`] is written into the Raft log: one version byte, then JSON.
 //!
-//! A node that meets a version or a command it does not know must stop applying: skipping it would leave its state
-//! unlike that of every other node. The error names what was met.
+//! A node must stop at an unknown version or command, because skipping it would make its state diverge. The error names
+//! the version or command.
 
 use guideway_resources::level;
 use serde_json::Value;
@@ -17,7 +17,7 @@ const VERSION: u8 = 2;
 /// A log entry that cannot be applied by this binary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// Not even a version byte.
+    /// The entry has no version byte.
     #[error("the proposal is empty: the log entry is damaged")]
     Empty,
     /// Written by a newer binary.
@@ -31,18 +31,18 @@ pub enum WireError {
         /// Version that can be read.
         known: u8,
     },
-    /// The command is not one of those this binary has.
+    /// This binary does not know the command.
     #[error("this binary has no command {name:?}: start a binary at least as new as the one that proposed it")]
     UnknownCommand {
         /// Name of the command.
         name: String,
     },
-    /// The command is known, its contents are not.
+    /// The command's fields cannot be decoded.
     #[error("the proposal {command:?} cannot be read: {problem}")]
     Malformed {
         /// Name of the command; empty if not even that could be read.
         command: String,
-        /// What is wrong, with its place in the JSON.
+        /// The decoding error and its position in the JSON.
         problem: String,
     },
 }
@@ -60,7 +60,8 @@ pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
         LEVEL_6_VERSION
     };
     let mut bytes = vec![version];
-    // Fails only for map keys that JSON cannot write, and commands have none; what is left would be refused when read.
+    // Fails only for map keys that JSON cannot write, and commands have none. The decoder would reject the partial
+    // output.
     if let Err(error) = serde_json::to_writer(&mut bytes, proposal) {
         debug_assert!(false, "failed to encode a proposal as JSON: {error}");
     }
@@ -70,7 +71,7 @@ pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
 /// Reads a proposal.
 ///
 /// # Errors
-/// The entry is damaged, or from a binary that knows more than this one.
+/// If the entry is corrupt, or from a newer binary.
 pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
     let (version, json) = bytes.split_first().ok_or(WireError::Empty)?;
     if !(LEVEL_6_VERSION..=VERSION).contains(version) {
@@ -415,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_golden() {
+    fn encoding_matches_golden_bytes() {
         let golden = include_str!("../../testdata/wire-v1.txt");
         let mut actual = String::new();
         for command in commands() {
@@ -431,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_is_read_as_it_was_written() {
+    fn every_command_round_trips() {
         let commands = commands();
         assert_eq!(commands.len(), COMMANDS.len());
         for (command, name) in commands.into_iter().zip(COMMANDS) {
@@ -452,13 +453,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_named() {
+    fn errors_name_unknown_version_or_command() {
         assert_eq!(decode_proposal(b""), Err(WireError::Empty));
         assert_eq!(
             decode_proposal(b"\x03{}"),
             Err(WireError::UnknownVersion { found: 3, known: 2 })
         );
-        let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("it was read");
+        let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("invalid entry");
         for json in [
             r#"{"time":1,"command":{"Pin":{"pool":1}}}"#,
             r#"{"time":1,"command":"Pin"}"#,

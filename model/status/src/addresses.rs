@@ -1,4 +1,4 @@
-//! Addresses of a Gateway: those it asks for, and those on which it can be dialled.
+//! A Gateway's requested and reachable addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,10 +15,10 @@ use crate::condition::enumerate;
 use crate::view::StateView;
 use crate::wording;
 
-/// Most addresses in a status.
+/// Maximum addresses in a status.
 const ADDRESSES: usize = 16;
 
-/// Which entries of `spec.addresses` are of a kind that cannot be bound.
+/// Describes the entries of `spec.addresses` with an unsupported type.
 pub(crate) fn unsupported(state: &dyn StateView, gateway: &Gateway) -> Option<String> {
     let has_pools = state.level() >= level::FLOATING_ADDRESSES;
     let names_pool = |address: &GatewayAddress| {
@@ -38,7 +38,7 @@ pub(crate) fn unsupported(state: &dyn StateView, gateway: &Gateway) -> Option<St
     })
 }
 
-/// Which entries of `spec.addresses` are addresses on which no one can listen for connections, on whatever machine.
+/// Describes the entries of `spec.addresses` on which no host could listen.
 pub(crate) fn unusable(state: &dyn StateView, gateway: &Gateway) -> Option<String> {
     let unusable = named(gateway, |address| value(address).is_some_and(|ip| !is_usable(ip)));
     (!unusable.is_empty()).then(|| format!("{} {}", wording::NOT_UNICAST.at(state), enumerate(&unusable, ", ")))
@@ -61,8 +61,8 @@ pub(crate) fn bind_addresses(state: &dyn StateView, gateway: &Gateway) -> BTreeS
     exact.map(BindAddress::Exactly).chain(default).collect()
 }
 
-/// The addresses that clients should dial: the Gateway's floating addresses, and each other one that a live node has and on which
-/// one has bound some of `held`.
+/// The addresses that clients should connect to: the Gateway's floating addresses, and any other that a live node has
+/// and on which some socket in `held` is bound.
 pub(crate) fn dialled(
     state: &dyn StateView,
     gateway: &Gateway,
@@ -89,7 +89,7 @@ pub(crate) fn dialled(
         .collect()
 }
 
-/// The value of an entry, if it is an address on which one can listen.
+/// An entry's value, if it is a usable listen address.
 pub fn usable_value(address: &GatewayAddress) -> Option<IpAddr> {
     value(address).filter(|ip| is_usable(*ip))
 }
@@ -122,8 +122,8 @@ pub(crate) fn is_usable(ip: IpAddr) -> bool {
     !ip.is_unspecified() && !ip.is_multicast() && !broadcast
 }
 
-/// The address that reaches a socket of a node. A node that listens on all its addresses is reached where the other
-/// nodes reach it, as far as that is an address.
+/// The address at which clients reach a node's socket. For a wildcard bind it is the node's peer address, if that is an
+/// IP address.
 fn reached_at(address: BindAddress, node: &NodeRecord) -> Option<IpAddr> {
     address.resolve(node.facts.data_address).or_else(|| {
         let peer: std::net::SocketAddr = node.facts.peer_address.parse().ok()?;

@@ -10,17 +10,17 @@ use crate::listener::shape;
 use crate::owner::Owner;
 use crate::view::StateView;
 
-/// What became of one parentRef to a Gateway or ListenerSet of ours.
+/// The result of attaching one parentRef to a managed Gateway or ListenerSet.
 #[derive(Clone, Debug)]
 pub(crate) enum Attachment<'a> {
     /// The parent has no such listener.
     NoMatchingParent(String),
-    /// It has, and none of them lets the route in.
+    /// No matching listener allows the route.
     NotAllowedByListeners(String),
-    /// Some would let it in, and it has no host name that they serve.
+    /// A listener allows the route, but no hostnames intersect.
     NoMatchingListenerHostname(String),
-    /// To these listeners, each with the host names that the route carries there (the listener's, if the route
-    /// has none). Whether the listeners are accepted themselves does not matter.
+    /// The listeners, each with the intersected hostnames (the listener's, if the route has none). The listeners need
+    /// not be accepted.
     Attached(Vec<(&'a Listener, Vec<HostKey>)>),
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn attach<'a>(
     }
 }
 
-/// Everywhere a route is attached.
+/// All of a route's attachments.
 pub fn attach_points(state: &dyn StateView, route: &AnyRoute<'_>) -> Points {
     let mut points = Points::new();
     for parent in &route.spec.parent_refs {
@@ -82,7 +82,7 @@ pub fn attach_points(state: &dyn StateView, route: &AnyRoute<'_>) -> Points {
     points
 }
 
-/// The host names that a route carries on a listener: those of both, the more specific of each pair.
+/// The intersection of a route's and a listener's hostnames.
 fn names(route: &AnyRoute<'_>, listener: &Listener) -> Vec<HostKey> {
     let served = HostKey::of(listener.hostname.as_deref());
     if route.hostnames.is_empty() {
@@ -92,7 +92,7 @@ fn names(route: &AnyRoute<'_>, listener: &Listener) -> Vec<HostKey> {
     names.filter_map(|name| name.intersect(&served)).collect()
 }
 
-/// Whether a parentRef to the owner of a listener means it.
+/// Whether a parentRef's `sectionName` and `port` match a listener.
 pub(crate) fn selects(parent: &ParentReference, listener: &Listener) -> bool {
     parent.section_name.as_ref().is_none_or(|name| *name == listener.name)
         && parent.port.is_none_or(|port| port == listener.port)
@@ -116,7 +116,7 @@ fn no_listener(owner: &Owner<'_>, parent: &ParentReference) -> String {
     )
 }
 
-/// Why a listener does not let the route in.
+/// Why a listener does not allow the route.
 fn refusal(
     state: &dyn StateView,
     route: &AnyRoute<'_>,

@@ -8,7 +8,7 @@ use crate::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, enumerate, merg
 use crate::view::StateView;
 use crate::wording;
 
-/// Types that are ours in a Backend.
+/// The condition types that this controller owns.
 pub(crate) const OWN: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
 
 /// The status of a Backend.
@@ -57,7 +57,7 @@ fn names(state: &dyn StateView, backend: &Backend) -> Derived {
     }
 }
 
-/// Whose resolvers have no answer for a name, and why; empty if all have.
+/// Describes the nodes that cannot resolve a name; empty if there are none.
 fn problems(state: &dyn StateView, name: &str) -> String {
     let problems = state.name_problems(name);
     let problems: Vec<String> = problems

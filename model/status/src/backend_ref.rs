@@ -1,4 +1,4 @@
-//! What a backendRef leads to, or why it leads nowhere.
+//! Resolves backendRefs.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::mirror::OTHER_SOURCE;
@@ -19,17 +19,17 @@ pub enum Referent<'a> {
     Backend(&'a Backend, Option<u16>),
 }
 
-/// Why a backendRef leads nowhere: its share of the traffic is refused.
+/// Why a backendRef is invalid. Its share of the traffic is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefFault {
     /// The reason in the `ResolvedRefs` condition.
     pub reason: RefReason,
-    /// Which ref and what is wrong with it.
+    /// Names the backendRef and its error.
     pub message: String,
 }
 
-/// Reasons of `ResolvedRefs=False`. The Gateway API gives no order for several at once; the least is reported, since
-/// permission and kind must be put right before the rest can be judged.
+/// Reasons for `ResolvedRefs=False`, in priority order, which the Gateway API leaves open. Permission and kind come
+/// first, since the other checks depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RefReason {
     /// The route may not refer to the backend.
@@ -62,7 +62,7 @@ pub(crate) fn protocol_of(route: Kind) -> IpProtocol {
     }
 }
 
-/// Finds what `backend` of `route` leads to.
+/// Resolves one of a route's backendRefs.
 pub fn resolve<'a>(
     state: &'a dyn StateView,
     route: &ObjectKey,
@@ -73,7 +73,7 @@ pub fn resolve<'a>(
         reason,
         message: format!("{} {name}: {problem}", backend.kind),
     };
-    // Before anything is looked up: the answer must not tell whether an object exists in a namespace out of reach.
+    // Check the grant first, so that the result does not reveal whether the object exists in another namespace.
     if !permits(state, route, (&backend.group, &backend.kind), &name) {
         return Err(fault(RefReason::RefNotPermitted, not_permitted(route, &name)));
     }

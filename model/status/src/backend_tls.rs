@@ -1,7 +1,7 @@
-//! Status of a BackendTLSPolicy, and which one a Backend or a port of a Service has.
+//! BackendTLSPolicy status, and the policy lookup for a Backend or Service port.
 //!
-//! Ancestors are the Gateways that send traffic to the target by a TLSRoute or TCPRoute; without any, the target itself, so that a
-//! policy is never without an answer.
+//! The ancestors are the Gateways that reach the target through a TLSRoute or TCPRoute. Without any, the target itself
+//! is used, so that a policy always has a status.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,19 +29,18 @@ use crate::wording;
 
 const NOT_FOR_UDP: &str = "TLS cannot protect UDP, so datagrams are dropped; limit the policy to TCP ports";
 
-/// What the references of a policy lead to.
+/// A policy's resolved CA references.
 struct Authorities {
-    /// None of them can be used.
+    /// `None` if no reference is usable.
     roots: Option<Roots>,
     faults: Vec<(&'static str, String)>,
 }
 
-/// TLS toward the endpoints of a referent of a route of kind `route`; `None` without a policy. Authorities in Secrets are there if `sealer`
-/// opens them. A policy that cannot be followed is an
-/// error: its endpoints must not be talked to in another way.
+/// The upstream TLS settings for a referent of a route of kind `route`; `None` without a policy. CAs in Secrets are
+/// included if `sealer` decrypts them.
 ///
 /// # Errors
-/// What is wrong with the policy.
+/// If the policy is invalid. Its endpoints must then get no traffic, rather than unverified traffic.
 pub fn tls(
     state: &dyn StateView,
     route: Kind,
@@ -178,7 +177,7 @@ fn messages(faults: &[(&'static str, String)]) -> String {
     enumerate(&messages, "; ")
 }
 
-/// A way of validation that is not known.
+/// Describes an unsupported validation setting.
 fn unsupported(validation: &BackendTlsValidation) -> Option<String> {
     let named = validation.well_known_ca_certificates.as_deref()?;
     (named != BackendTlsValidation::SYSTEM).then(|| {
@@ -186,7 +185,7 @@ fn unsupported(validation: &BackendTlsValidation) -> Option<String> {
     })
 }
 
-/// The authorities of all references that lead to some.
+/// Collects the CAs of all valid references.
 fn look_up(state: &dyn StateView, policy: &BackendTlsPolicy, sealer: Option<&dyn Sealer>) -> Authorities {
     let validation = &policy.spec.validation;
     if validation.well_known_ca_certificates.is_some() {
@@ -245,7 +244,7 @@ fn bundle(
     authorities(object, sealer).map_err(invalid)
 }
 
-/// Who sends traffic to the target.
+/// The Gateways that send traffic to the target.
 fn ancestors(state: &dyn StateView, target: &PolicyTarget, namespace: &str) -> Vec<ParentReference> {
     let mut gateways = BTreeSet::new();
     if let Some(service) = target_key(target, namespace) {

@@ -1,4 +1,4 @@
-//! Status of a BackendTrafficPolicy, and which one a backendRef has.
+//! BackendTrafficPolicy status, and the policy lookup for a backendRef.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
@@ -14,14 +14,14 @@ use crate::index::target_key;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::view::StateView;
 
-/// What sessions of a route's first rule toward `referent` are set to.
+/// The effective settings for sessions from a route's first rule to `referent`.
 pub fn settings(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> BackendSettings {
     let policy = of_route(state, route).or_else(|| of_referent(state, referent));
     policy.map(|policy| policy.spec.settings()).unwrap_or_default()
 }
 
-/// The policy for what holds in all of a route's first rule, such as affinity and the algorithm: the route's, or else that of the
-/// first backendRef that has one.
+/// The policy for rule-wide settings such as affinity and algorithm: the route's, or else that of the first backendRef
+/// that has one.
 pub fn of_rule<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<&'a BackendTrafficPolicy> {
     of_route(state, route).or_else(|| {
         let key = Name::of(route.metadata).key(route.kind);
@@ -30,12 +30,12 @@ pub fn of_rule<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<&'a
     })
 }
 
-/// What clients of a route's first rule are kept to.
+/// The session affinity of a route's first rule.
 pub fn affinity(state: &dyn StateView, route: &AnyRoute<'_>) -> Affinity {
     let key = Name::of(route.metadata).key(route.kind);
     let policy = of_rule(state, route);
     let mut affinity = policy.map(|policy| policy.spec.affinity.settings()).unwrap_or_default();
-    // A policy that asks for client-IP affinity itself has the finer settings.
+    // A policy's client-IP affinity overrides the Service's, since it has more settings.
     let of_service = |backend| match resolve(state, &key, backend) {
         Ok(Referent::Service(service, _)) => service.affinity(),
         Ok(Referent::Backend(..)) | Err(_) => None,
@@ -49,8 +49,8 @@ pub fn affinity(state: &dyn StateView, route: &AnyRoute<'_>) -> Affinity {
     affinity
 }
 
-/// How endpoints of `referent` are checked for a route's first rule: as the policy says that sets most about them, if it
-/// says so, else as the Backend itself does.
+/// The health check for `referent` in a route's first rule: from the most specific policy if it has one, else from the
+/// Backend.
 pub fn health<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'a>) -> Option<&'a HealthCheck> {
     let policy = of_route(state, route).or_else(|| of_referent(state, referent));
     let own = match referent {
@@ -136,7 +136,7 @@ fn can_be_target(kind: Kind) -> bool {
     )
 }
 
-/// Whether an object has a part of this name: a rule of a route, a port of a Service.
+/// Whether an object has a section of this name: a route's rule or a Service's port.
 pub(crate) fn has_section(object: &Object, section: &str) -> bool {
     if let Some(route) = object.as_route() {
         let mut rules = route.spec.rules.iter();

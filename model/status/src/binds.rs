@@ -1,4 +1,4 @@
-//! Whether the live nodes have bound what a listener needs.
+//! Aggregates the live nodes' bind results for a listener.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::condition::enumerate;
 use crate::floating_address::{PENDING, announced};
 use crate::view::StateView;
 
-/// What the live nodes have reported about some socket groups.
+/// The live nodes' bind results for a set of socket groups.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Binds {
     live: usize,
@@ -21,26 +21,26 @@ pub(crate) struct Binds {
     unannounceable: Vec<String>,
     /// A floating address that no node announces yet.
     unannounced: Option<String>,
-    /// Names of nodes that have not reported on all of them.
+    /// Names of nodes that have not reported on every socket.
     pending: Vec<String>,
 }
 
-/// The answer, worst first.
+/// The aggregate bind status, worst first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// At least one live node cannot bind; says which, where and why.
     Failed(String),
     /// No live node has one of the addresses, so no client reaches it; says which.
     NotLocal(String),
-    /// None has failed, and not all have reported; says who is waited for.
+    /// No bind has failed, but the nodes in the message have not reported yet.
     Pending(String),
     /// Every live node has bound them all.
     Bound,
 }
 
 impl Binds {
-    /// Asks every live node about `sockets`. A node that has never started, or that the cluster holds for dead, is not
-    /// asked: it serves no one, and what it would say is unknown.
+    /// Collects the live nodes' results for `sockets`. Nodes that are down or have never started are ignored, since
+    /// they serve no traffic.
     pub(crate) fn of(state: &dyn StateView, sockets: &BTreeSet<SocketKey>) -> Binds {
         let mut binds = Binds::default();
         for (_, node) in state.nodes().filter(|(_, node)| node.live) {

@@ -14,24 +14,23 @@ use crate::listener::terminates;
 use crate::owner::Owner;
 use crate::view::StateView;
 
-/// What the certificateRefs of a listener lead to, in their order.
+/// A listener's resolved certificateRefs, in order.
 #[derive(Debug, Default)]
 pub struct Certificates<'a> {
     /// Secrets with a chain and its key.
     pub valid: Vec<&'a Secret>,
-    /// References that lead to none.
+    /// Invalid references.
     pub(crate) faults: Vec<CertificateFault>,
 }
 
-/// A reference that leads to no certificate.
+/// An invalid certificate reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CertificateFault {
     pub(crate) reason: CertificateReason,
     pub(crate) message: String,
 }
 
-/// Reasons of `ResolvedRefs=False`; the least is reported, since permission must be put right before the rest can be
-/// judged.
+/// Reasons for `ResolvedRefs=False`, in priority order. Permission comes first, since the other checks depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CertificateReason {
     RefNotPermitted,
@@ -47,7 +46,7 @@ impl CertificateReason {
     }
 }
 
-/// Looks up the certificates of a listener where TLS ends.
+/// Resolves the certificates of a Terminate listener.
 pub fn certificates<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Certificates<'a> {
     let refs = listener.tls.as_ref().map_or(&[][..], |tls| &tls.certificate_refs);
     let mut found = Certificates::default();
@@ -66,10 +65,10 @@ pub fn certificates<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &
     found
 }
 
-/// Names that are looked at of one listener's certificates; what others share beyond them is not told.
+/// Maximum certificate names per listener that are checked for overlap.
 const NAMES_COMPARED: usize = 64;
 
-/// The names of the certificates that a listener shows, none where TLS does not end at it.
+/// The DNS names in a listener's certificates; empty unless it terminates TLS.
 pub fn names(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Vec<HostKey> {
     if !terminates(listener) {
         return Vec::new();
@@ -86,7 +85,7 @@ fn names_of(secret: &Secret) -> Vec<String> {
     facts.map(|facts| facts.dns_names).unwrap_or_default()
 }
 
-/// The Secret with a certificate and key that a reference of the object `owner` leads to.
+/// Resolves a certificate reference of `owner` to a valid Secret.
 pub(crate) fn look_up<'a>(
     state: &'a dyn StateView,
     owner: &ObjectKey,
@@ -97,7 +96,7 @@ pub(crate) fn look_up<'a>(
         reason,
         message: format!("{} {name}: {problem}", reference.kind),
     };
-    // Before anything is looked up: the answer must not tell whether an object exists in a namespace out of reach.
+    // Check the grant first, so that the result does not reveal whether the object exists in another namespace.
     if !permits(state, owner, (&reference.group, &reference.kind), &name) {
         return Err(fault(CertificateReason::RefNotPermitted, &not_permitted(owner, &name)));
     }
@@ -119,11 +118,11 @@ pub(crate) fn look_up<'a>(
     }
 }
 
-/// The authorities (DER) in a ConfigMap or Secret. Of a sealed Secret that is not or cannot be opened it is none, and the
-/// facts say whether there are some: a connection that nothing is trusted for is refused.
+/// The DER CA certificates in a ConfigMap or Secret. For a Secret that is not decrypted, validity comes from its
+/// metadata and the list is empty, so verification fails closed.
 ///
 /// # Errors
-/// A sentence that says what is wrong with it.
+/// A message if the bundle is invalid.
 pub(crate) fn authorities(object: &Object, sealer: Option<&dyn Sealer>) -> Result<Vec<Vec<u8>>, String> {
     let read = match object {
         Object::ConfigMap(map) => certificate::authorities_of_config_map(map),

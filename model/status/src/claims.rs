@@ -1,4 +1,4 @@
-//! The sockets that Gateways and ListenerSets want.
+//! Computes the socket claims of Gateways and ListenerSets.
 
 use guideway_plan::node::SocketKey;
 
@@ -9,8 +9,8 @@ use crate::listener::{rivals, shape};
 use crate::owner::Owner;
 use crate::view::StateView;
 
-/// The sockets that a Gateway or ListenerSet claims: for each listener that could serve and has a place, each of
-/// its addresses. A listener that lacks a certificate claims too: its host names must not fall to a wildcard of someone else.
+/// One claim per address for each servable listener within the listener limit. A listener without a certificate claims
+/// too, so that its hostnames do not fall to another owner's wildcard.
 pub fn claims(state: &dyn StateView, owner: &Owner<'_>) -> Claims {
     let mut claims = Claims::new();
     if owner.fault(state).is_some() {

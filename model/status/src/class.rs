@@ -5,7 +5,7 @@ use guideway_resources::resource::{CONTROLLER_NAME, GatewayClass, GatewayClassSt
 use crate::condition::{ACCEPTED, Derived, Moment, SUPPORTED_VERSION, merge};
 use crate::view::StateView;
 
-/// Types that are ours in a GatewayClass that is ours.
+/// The condition types that this controller owns.
 pub(crate) const OWN: [&str; 2] = [ACCEPTED, SUPPORTED_VERSION];
 
 /// Features of the Gateway API that are served, by the names of its conformance suite, sorted.
@@ -36,7 +36,7 @@ pub fn is_ours(class: &GatewayClass) -> bool {
     class.spec.controller_name == CONTROLLER_NAME
 }
 
-/// Why a class of ours cannot be used.
+/// Why a managed class is invalid.
 pub(crate) fn fault(class: &GatewayClass) -> Option<String> {
     let parameters = class.spec.parameters_ref.as_ref()?;
     Some(format!(
@@ -45,7 +45,7 @@ pub(crate) fn fault(class: &GatewayClass) -> Option<String> {
     ))
 }
 
-/// The status of a class of ours.
+/// The status of a managed class.
 pub fn derive(state: &dyn StateView, class: &GatewayClass, moment: Moment) -> GatewayClassStatus {
     let accepted = match fault(class) {
         None => Derived::holds(

@@ -1,4 +1,4 @@
-//! What the references of a ClientTrafficPolicy's client certificates lead to.
+//! Resolves the CA and CRL references of a ClientTrafficPolicy.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ use crate::grants::{not_permitted, permits};
 use crate::view::StateView;
 use crate::wording;
 
-/// What is wrong with a reference: reason and sentence.
+/// The condition reason and message for an invalid reference.
 pub(crate) type Fault = (&'static str, String);
 
-/// Who may have signed the certificates of clients; `None` where the policy asks for none. With any reference that cannot be
-/// used nobody may: a missing list of revoked ones must not let them in.
+/// The client certificate settings, if the policy has any. Any invalid reference fails closed, so that a missing CRL
+/// cannot admit revoked certificates.
 pub(crate) fn trust(
     state: &dyn StateView,
     policy: &ClientTrafficPolicy,
@@ -85,7 +85,7 @@ fn look_up(
     (trusted, revoked, faults)
 }
 
-/// The CA certificates that a reference of the object `own` leads to.
+/// Resolves a CA reference of the object `own`.
 pub(crate) fn bundle(
     state: &dyn StateView,
     own: &ObjectKey,
@@ -107,7 +107,7 @@ fn referent<'a>(
         reference.namespace.as_deref().unwrap_or(&own.namespace),
         &reference.name,
     );
-    // Before anything is looked up: the answer must not tell whether an object exists in a namespace out of reach.
+    // Check the grant first, so that the result does not reveal whether the object exists in another namespace.
     if !permits(state, own, (&reference.group, &reference.kind), &name) {
         let message = format!("{} {name}: {}", reference.kind, not_permitted(own, &name));
         return Err(("RefNotPermitted", message));

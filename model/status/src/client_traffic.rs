@@ -1,4 +1,4 @@
-//! Status of a ClientTrafficPolicy, and which one a listener has.
+//! ClientTrafficPolicy status, and the policy lookup for a listener.
 
 use std::sync::Arc;
 
@@ -16,8 +16,7 @@ use crate::owner::Owner;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::view::StateView;
 
-/// Which certificates the clients of a listener show where their TLS ends. Authorities in Secrets are there if `sealer` opens
-/// them.
+/// A listener's client certificate settings. CAs in Secrets are included if `sealer` decrypts them.
 pub fn clients(
     state: &dyn StateView,
     owner: &Owner<'_>,
@@ -40,7 +39,7 @@ pub fn policy_of<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &str
     }
 }
 
-/// The status of a policy: one entry for each target that is ours, or that is not there.
+/// A policy's status: one entry for each managed or missing target.
 pub fn derive(state: &dyn StateView, policy: &ClientTrafficPolicy, moment: Moment) -> PolicyStatus {
     let any = AnyPolicy {
         kind: Kind::ClientTrafficPolicy,
@@ -66,7 +65,7 @@ fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget
         return Some(Derived::fails(ACCEPTED, "Invalid", message));
     };
     let Some(owner) = Owner::of(state, &key) else {
-        // One that is another controller's gets no answer.
+        // Another controller's target gets no entry.
         return state.get(&key).is_none().then(|| {
             let message = format!("there is no {key}");
             Derived::fails(ACCEPTED, "TargetNotFound", message)

@@ -1,21 +1,20 @@
-//! Conditions: their types, and how derived ones are merged with those that are there.
+//! Condition types, and the merging of derived conditions with stored ones.
 
 use std::fmt::Display;
 
 use guideway_resources::meta::{Condition, ConditionStatus, Timestamp};
 
-/// Whether the object is well-formed and taken up.
+/// Whether the object is valid and accepted by this controller.
 pub const ACCEPTED: &str = "Accepted";
 /// Whether it is in force on every live node.
 pub const PROGRAMMED: &str = "Programmed";
-/// Whether no session is left of what a Drain empties.
+/// Whether a Drain's target has no sessions left.
 pub const DRAINED: &str = "Drained";
-/// Whether everything it refers to is there and may be used.
+/// Whether all its references exist and are permitted.
 pub const RESOLVED_REFS: &str = "ResolvedRefs";
 /// Whether a listener clashes with another one.
 pub const CONFLICTED: &str = "Conflicted";
-/// Whether another TLS listener of the port serves some of the same host names, or shows a certificate for some of the
-/// same names; never False.
+/// Whether another TLS listener on the port has overlapping hostnames or certificate names; never False.
 pub const OVERLAPPING_TLS_CONFIG: &str = "OverlappingTLSConfig";
 /// Whether a Gateway admits clients whose certificate is missing or invalid although it asks for one; never False.
 pub const INSECURE_FRONTEND_VALIDATION: &str = "InsecureFrontendValidationMode";
@@ -29,14 +28,14 @@ pub const SUPPORTED_VERSION: &str = "SupportedVersion";
 /// oldest carry traffic; without this type the others would look as if they did.
 pub const SUPERSEDED: &str = "guideway.dev/Superseded";
 
-/// Whether no cause of trouble is seen in the traffic of a Gateway, ListenerSet or route.
+/// Whether the traffic of a Gateway, ListenerSet or route is free of diagnosed problems.
 ///
-/// The conditions of the Gateway API say what the configuration is worth; this one says how its traffic fares.
+/// The Gateway API's conditions describe the configuration; this one describes the traffic.
 pub const HEALTHY: &str = "guideway.dev/Healthy";
 
-/// Whether a Service has a selector and no EndpointSlice, so that it leads nowhere; never False.
+/// Whether a Service has a selector but no EndpointSlice, and so no endpoints; never False.
 ///
-/// No one selects pods here: a Service is served from the EndpointSlices that carry its name, whoever writes them.
+/// Guideway does not select pods. A Service's endpoints come from the EndpointSlices labelled with its name.
 pub const NO_ENDPOINT_SLICES: &str = "guideway.dev/NoEndpointSlices";
 
 /// Whether a Service of type LoadBalancer is served at all its addresses and ports.
@@ -46,14 +45,14 @@ pub const ANNOUNCED: &str = "Announced";
 /// Whether a floating address would survive the loss of a node, and no live node has a problem with it.
 pub const FAILOVER_READY: &str = "FailoverReady";
 
-/// Most conditions in one list; what others have written beyond it is dropped.
+/// Maximum conditions per list; excess conditions of other writers are dropped.
 const CONDITIONS: usize = 8;
-/// Most bytes of a message (the schema's bound); the rest is cut off.
+/// The schema's limit on message length; longer messages are truncated.
 const MESSAGE_BYTES: usize = 32_768;
-/// Most items that a message names one by one.
+/// Maximum items that a message lists.
 const NAMED: usize = 8;
 
-/// A condition that was derived, before it is known when it last flipped.
+/// A derived condition, without its transition time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Derived {
     pub(crate) condition_type: &'static str,
@@ -63,7 +62,7 @@ pub(crate) struct Derived {
 }
 
 impl Derived {
-    /// The condition holds.
+    /// A condition with status True.
     pub(crate) fn holds(condition_type: &'static str, reason: &'static str, message: impl Into<String>) -> Derived {
         Derived {
             condition_type,
@@ -73,7 +72,7 @@ impl Derived {
         }
     }
 
-    /// The condition does not hold.
+    /// A condition with status False.
     pub(crate) fn fails(condition_type: &'static str, reason: &'static str, message: impl Into<String>) -> Derived {
         Derived {
             status: ConditionStatus::False,
@@ -81,7 +80,7 @@ impl Derived {
         }
     }
 
-    /// It is not known whether the condition holds.
+    /// A condition with status Unknown.
     pub(crate) fn unknown(condition_type: &'static str, reason: &'static str, message: impl Into<String>) -> Derived {
         Derived {
             status: ConditionStatus::Unknown,
@@ -94,7 +93,7 @@ impl Derived {
     }
 }
 
-/// What a merge needs to know of the object and the moment.
+/// The observed generation and time to stamp on conditions.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// `metadata.generation` of the object.
@@ -140,14 +139,14 @@ fn bounded(mut message: String) -> String {
     message
 }
 
-/// `written` with the conditions of the types in `own` as they are in `stored`: a writer does not set our conditions.
+/// Restores the conditions with a type in `own` from `stored`, because users cannot write them.
 pub(crate) fn keep_own(stored: &[Condition], own: &[&str], written: &mut Vec<Condition>) {
     let is_own = |condition: &Condition| own.contains(&condition.condition_type.as_str());
     written.retain(|condition| !is_own(condition));
     written.splice(0..0, stored.iter().filter(|condition| is_own(condition)).cloned());
 }
 
-/// What the Gateway API's schema puts into a new object, for whichever controller takes it up.
+/// The Gateway API's default conditions for an object that no controller has reconciled.
 pub fn waiting(condition_types: &[&str]) -> Vec<Condition> {
     condition_types
         .iter()
@@ -162,7 +161,7 @@ pub fn waiting(condition_types: &[&str]) -> Vec<Condition> {
         .collect()
 }
 
-/// The items, parted by `between`, at most a few of them by name.
+/// Joins the first few items with `between`, and summarizes the rest.
 pub fn enumerate<T: Display>(items: &[T], between: &str) -> String {
     let mut text = String::new();
     for (position, item) in items.iter().take(NAMED).enumerate() {
@@ -189,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn time_changes_only_with_status() {
+    fn transition_time_changes_only_with_status() {
         let own = [ACCEPTED];
         let first = merge(&[], &own, vec![Derived::holds(ACCEPTED, "Accepted", "a")], at(10, 1));
         let second = merge(&first, &own, vec![Derived::holds(ACCEPTED, "Other", "b")], at(20, 2));
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_what_others_wrote_and_drops_own_that_no_longer_holds() {
+    fn merge_keeps_foreign_and_drops_stale_conditions() {
         let mut previous = waiting(&["example.com/Theirs", SUPERSEDED, ACCEPTED]);
         previous[0].reason = "Kept".to_owned();
         let own = [ACCEPTED, SUPERSEDED];
@@ -220,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_does_not_set_ours() {
+    fn users_cannot_write_owned_conditions() {
         let stored = merge(&[], &[], vec![Derived::holds(ACCEPTED, "Accepted", "")], at(5, 1));
         let mut written = waiting(&["example.com/Theirs", ACCEPTED]);
         keep_own(&stored, &[ACCEPTED], &mut written);

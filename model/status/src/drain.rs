@@ -1,4 +1,4 @@
-//! Status of a Drain: what follows from the state, and from what was last reported of it.
+//! Drain status, derived from the state and the last progress report.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
@@ -9,10 +9,10 @@ use guideway_resources::resource::{AtDeadline, Drain, DrainPhase, DrainStatus, D
 use crate::condition::{ACCEPTED, DRAINED, Derived, Moment, enumerate, merge};
 use crate::view::StateView;
 
-/// Types that are ours in a Drain.
+/// The condition types that this controller owns.
 pub(crate) const OWN: [&str; 2] = [ACCEPTED, DRAINED];
 
-/// The status of a Drain. What was reported is in the status that it has, and stays.
+/// A Drain's status. Reported progress is preserved from the stored status.
 pub fn derive(state: &dyn StateView, drain: &Drain, moment: Moment) -> DrainStatus {
     let phase = phase(drain, state.time());
     let before = &drain.status;
@@ -32,7 +32,7 @@ pub fn derive(state: &dyn StateView, drain: &Drain, moment: Moment) -> DrainStat
     }
 }
 
-/// How far a Drain is at `now`.
+/// A Drain's phase at `now`.
 pub fn phase(drain: &Drain, now: UnixMillis) -> DrainPhase {
     let passed = drain.deadline().is_some_and(|deadline| deadline <= now);
     match (drain.remaining(), passed, drain.spec.at_deadline) {
@@ -43,7 +43,7 @@ pub fn phase(drain: &Drain, now: UnixMillis) -> DrainPhase {
     }
 }
 
-/// Whether the target is there.
+/// Whether the target exists.
 fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
     let not_found = |message| Derived::fails(ACCEPTED, "TargetNotFound", message);
     let Some(target) = drain.spec.target.drained() else {
@@ -79,7 +79,7 @@ fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
     }
 }
 
-/// Why nobody can count the sessions that are left: the reason, and words for it.
+/// The reason and message if the remaining sessions cannot be counted.
 fn uncounted(state: &dyn StateView, drain: &Drain) -> Option<(&'static str, String)> {
     let Some(target @ Drained::Node(name)) = drain.spec.target.drained() else {
         return None;

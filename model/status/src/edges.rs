@@ -1,11 +1,11 @@
-//! A persistent many-to-many relation that is read from one side.
+//! A persistent ordered multimap.
 
 use std::ops::Bound;
 
 use imbl::OrdSet;
 use imbl::ordset::DiffItem;
 
-/// Pairs, ordered by `From` and then by `To`. `To::default()` must be the least of its type.
+/// Pairs, ordered by `From` and then by `To`. `To::default()` must be the minimum of its type.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Edges<From: Ord, To: Ord> {
     pairs: OrdSet<(From, To)>,
@@ -28,7 +28,7 @@ impl<From: Ord + Clone, To: Ord + Clone + Default> Edges<From, To> {
         self.pairs.remove(&(from, to)).is_some()
     }
 
-    /// Everything that `from` leads to, ascending.
+    /// The values of `from`, ascending.
     pub fn of<'a>(&'a self, from: &'a From) -> impl Iterator<Item = &'a To> {
         let start = Bound::Included((from.clone(), To::default()));
         self.pairs
@@ -37,7 +37,7 @@ impl<From: Ord + Clone, To: Ord + Clone + Default> Edges<From, To> {
             .map(|(_, to)| to)
     }
 
-    /// Everything that `from` leads to, ascending; borrows only the relation.
+    /// Like `of`, without borrowing the key.
     pub fn iter_of<'a>(&'a self, from: &From) -> impl Iterator<Item = &'a To> + use<'a, From, To> {
         let wanted = from.clone();
         self.from(wanted.clone())
@@ -45,26 +45,26 @@ impl<From: Ord + Clone, To: Ord + Clone + Default> Edges<From, To> {
             .map(|(_, to)| to)
     }
 
-    /// Every pair from the least that begins with `from` on, ascending.
+    /// All pairs whose key is at least `from`, ascending.
     pub fn from<'a>(&'a self, from: From) -> impl Iterator<Item = (&'a From, &'a To)> + use<'a, From, To> {
         let start = Bound::Included((from, To::default()));
         self.pairs.range((start, Bound::Unbounded)).map(|(from, to)| (from, to))
     }
 
-    /// The least that `from` leads to.
+    /// The smallest value of `from`.
     pub fn first(&self, from: &From) -> Option<&To> {
         let start = Bound::Included((from.clone(), To::default()));
         let (other, to) = self.pairs.range((start, Bound::Unbounded)).next()?;
         (other == from).then_some(to)
     }
 
-    /// Whether both are one and the same, or copies of which neither has changed since. Costs nothing.
+    /// O(1) pointer equality: true for unmodified clones.
     pub fn is_same(&self, other: &Edges<From, To>) -> bool {
         self.pairs.ptr_eq(&other.pairs)
     }
 
-    /// What leads elsewhere than in `other`, once for each pair that only one of them has. Costs what differs, for
-    /// relations of one history.
+    /// The key of each pair that is in only one of the maps. The cost is proportional to the difference if they share
+    /// structure.
     pub fn differing<'a>(&'a self, other: &'a Edges<From, To>) -> impl Iterator<Item = &'a From> {
         self.pairs.diff(&other.pairs).map(|difference| match difference {
             DiffItem::Add((from, _)) | DiffItem::Remove((from, _)) => from,
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_one_side() {
+    fn looks_up_values_by_key() {
         let mut edges = Edges::default();
         assert!(edges.insert(2, 20));
         assert!(edges.insert(2, 10));

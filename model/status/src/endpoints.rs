@@ -15,8 +15,7 @@ use guideway_resources::resource::{
 use crate::backend_ref::{Referent, protocol_of, resolve};
 use crate::view::StateView;
 
-/// For each backendRef with weight that leads somewhere, what it leads to, and the endpoints there that would take new
-/// sessions if nothing were drained.
+/// For each valid backendRef with non-zero weight, its name and the endpoints that would be ready without Drains.
 pub fn undrained(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<(String, Vec<SocketAddr>)> {
     let key = Name::of(route.metadata).key(route.kind);
     let refs = route.spec.backend_refs().iter().filter(|backend| backend.weight > 0);
@@ -28,7 +27,7 @@ pub fn undrained(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<(String, Ve
     .collect()
 }
 
-/// The endpoints of a referent, and what it is called.
+/// The endpoints and display name of a referent.
 pub fn endpoints(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> (Found, String) {
     match referent {
         Referent::Service(service, port) => {
@@ -45,14 +44,14 @@ pub fn endpoints(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referen
 /// The endpoints of a referent.
 #[derive(Debug, Default)]
 pub struct Found {
-    /// Those that take new sessions, each with its weight; an address that is there twice has the sum.
+    /// Ready endpoints and their weights. The weights of duplicate addresses are summed.
     pub ready: Vec<(SocketAddr, u64)>,
-    /// Those that keep what they have.
+    /// Endpoints that only keep their existing sessions.
     pub draining: BTreeSet<SocketAddr>,
 }
 
 impl Found {
-    /// Without those that a Drain empties: they keep what they have, but for flows that are to be chosen anew.
+    /// Applies Drains: drained endpoints keep their sessions, except flows that are to be rebalanced.
     pub fn drained(mut self, state: &dyn StateView, flows: bool) -> Found {
         let keeps = |address: &SocketAddr| match state.drainer(*address) {
             Some(drainer) => !(flows && drainer.rechooses_flows),
@@ -131,17 +130,17 @@ fn of_service(state: &dyn StateView, service: &Service, port: &ServicePort, prot
     }
 }
 
-/// What an endpoint of a slice takes, the better first.
+/// The state of an EndpointSlice endpoint, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Readiness {
-    /// New sessions.
+    /// Accepts new sessions.
     Ready,
-    /// The sessions it has, until it has shut down.
+    /// Keeps existing sessions until it has shut down.
     Terminating,
 }
 
 impl Readiness {
-    /// `None` for an endpoint that takes nothing.
+    /// `None` for an endpoint that is not serving.
     fn of(state: &dyn StateView, service: &Service, mut conditions: EndpointConditions) -> Option<Readiness> {
         if !state.enforces_settings() {
             // Level 6 reads an absent `serving` as `ready`.
@@ -157,8 +156,8 @@ impl Readiness {
     }
 }
 
-/// Endpoints of a Backend at `port`, or all. Each address of a DNS name has the weight of its endpoint;
-/// those that have departed keep what they have.
+/// A Backend's endpoints, optionally filtered by `port`. Each address of a DNS name gets the endpoint's weight;
+/// addresses that have left DNS are draining.
 fn of_backend(state: &dyn StateView, backend: &Backend, port: Option<u16>) -> Found {
     let is_wanted = |address: &SocketAddr| port.is_none_or(|port| address.port() == port);
     let endpoints = state.endpoints_of_backend(backend).into_iter();

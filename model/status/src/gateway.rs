@@ -17,7 +17,7 @@ use crate::owner::Owner;
 use crate::view::StateView;
 use crate::{gateway_tls, healthy};
 
-/// Types that are ours in a Gateway of a class that is ours.
+/// The condition types that this controller owns.
 pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
     if state.enforces_settings() {
         &[
@@ -32,7 +32,7 @@ pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
     }
 }
 
-/// What a Gateway has before its controller has looked at it, and when it has none.
+/// The status of a Gateway that no controller has reconciled.
 pub fn unclaimed() -> GatewayStatus {
     GatewayStatus {
         conditions: waiting(&[ACCEPTED, PROGRAMMED]),
@@ -40,7 +40,7 @@ pub fn unclaimed() -> GatewayStatus {
     }
 }
 
-/// The status of a Gateway whose class is ours.
+/// The status of a managed Gateway.
 pub fn derive(state: &dyn StateView, owner: &Owner<'_>, moment: Moment) -> GatewayStatus {
     let gateway = owner.gateway;
     let fault = owner.fault(state);
@@ -84,17 +84,17 @@ pub(crate) fn accepted<'a, 'b: 'a>(
     }
 }
 
-/// What the nodes say of all listeners together.
+/// The combined bind status of all listeners.
 pub(crate) enum Together {
     Failed(String),
     NotLocal(String),
     Pending(String),
     Bound,
-    /// None of them is served.
+    /// No listener is served.
     Nothing,
 }
 
-/// Sums up what the nodes say.
+/// Combines the listeners' bind statuses.
 pub(crate) fn together(views: &[View<'_>]) -> Together {
     let (mut failed, mut pending, mut bound) = (Vec::new(), Vec::new(), 0_usize);
     let mut not_local = None;
@@ -102,7 +102,7 @@ pub(crate) fn together(views: &[View<'_>]) -> Together {
         let of = |message: &str| format!("listener {:?}: {message}", view.judged.shape.listener.name);
         match &view.binds {
             Some(Verdict::Failed(message)) => failed.push(of(message)),
-            // Listeners share their addresses, so each says the same.
+            // Listeners share their addresses, so all have the same message.
             Some(Verdict::NotLocal(message)) => not_local = Some(message.clone()),
             Some(Verdict::Pending(message)) => pending.push(of(message)),
             Some(Verdict::Bound) => bound += 1,

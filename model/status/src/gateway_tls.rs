@@ -16,7 +16,7 @@ use crate::listener::terminates;
 use crate::owner::Owner;
 use crate::view::StateView;
 
-/// What the CA references of `spec.tls.frontend` lead to for one listener.
+/// The resolved CA references of `spec.tls.frontend` for one listener.
 pub struct Frontend {
     /// How client certificates are verified.
     pub trust: Arc<ClientTrust>,
@@ -25,7 +25,8 @@ pub struct Frontend {
     has_ca: bool,
 }
 
-/// The validation of client certificates at a listener that terminates TLS. CAs in Secrets are there if `sealer` opens them.
+/// Client certificate validation for a listener that terminates TLS. CAs in Secrets are included if `sealer` decrypts
+/// them.
 pub fn frontend(
     state: &dyn StateView,
     owner: &Owner<'_>,
@@ -75,7 +76,7 @@ pub fn refusal(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) ->
     Some(("UnsupportedValue", unenforceable(state, owner, listener)?))
 }
 
-/// Says so if a listener must require client certificates and does not terminate TLS.
+/// An error message if a listener must require client certificates but does not terminate TLS.
 pub fn unenforceable(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Option<String> {
     let (setting, remedy) = requirement(state, owner, listener)?;
     let when = if state.enforces_settings() {
@@ -91,7 +92,7 @@ pub fn unenforceable(state: &dyn StateView, owner: &Owner<'_>, listener: &Listen
 
 /// The setting that requires client certificates of a listener that does not terminate TLS, and how to exempt the listener.
 ///
-/// A setting for a whole Gateway is not meant for its TCP and UDP listeners if they stand beside one that terminates TLS.
+/// A Gateway-wide setting does not apply to TCP and UDP listeners if another listener terminates TLS.
 fn requirement(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Option<(String, String)> {
     if terminates(listener) || !matches!(listener.protocol.as_str(), "TCP" | "UDP" | "TLS") {
         return None;

@@ -1,4 +1,4 @@
-//! Who may refer to what in another namespace (ReferenceGrant).
+//! Checks cross-namespace references against ReferenceGrants.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::mirror::source_of;
@@ -7,8 +7,8 @@ use guideway_resources::object::{Object, ObjectKey};
 
 use crate::view::StateView;
 
-/// Whether the object `from` may refer to the object `name` of `kind`, given with its group. Within one namespace it
-/// always may. Looks at grants only, never at whether the object is there: the answer must not tell.
+/// Whether `from` may reference the object `name` of this group and kind. Always true within a namespace. Does not look
+/// up the object, so the result cannot reveal whether it exists.
 pub(crate) fn permits(state: &dyn StateView, from: &ObjectKey, kind: (&str, &str), name: &Name) -> bool {
     if from.namespace == name.namespace {
         return true;
@@ -23,7 +23,7 @@ pub(crate) fn permits(state: &dyn StateView, from: &ObjectKey, kind: (&str, &str
     })
 }
 
-/// What to do about a reference that is not permitted.
+/// The remedy for a reference that is not permitted.
 pub(crate) fn not_permitted(from: &ObjectKey, name: &Name) -> String {
     format!(
         "it is in another namespace, and no ReferenceGrant in {:?} permits the reference from {} of namespace {:?}",

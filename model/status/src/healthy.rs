@@ -1,4 +1,4 @@
-//! Whether traffic flows: what nodes have found in it, and what keeps it from flowing whatever comes.
+//! The `guideway.dev/Healthy` condition, from the nodes' findings and from configuration that blocks all traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ use crate::wording;
 const UNSUPPORTED_KIND: &str = "UnsupportedKind";
 const ADDRESS_NOT_USABLE: &str = "AddressNotUsable";
 
-/// Of a route at one parent.
+/// The condition of a route for one parent.
 pub(crate) fn of_route(
     state: &dyn StateView,
     route: &AnyRoute<'_>,
@@ -86,7 +86,7 @@ pub(crate) fn of_route(
     Some(told(state, owner, concerns, wording::ROUTE_HEALTHY.at(state)))
 }
 
-/// Of a Gateway or ListenerSet that is accepted.
+/// The condition of an accepted Gateway or ListenerSet.
 pub(crate) fn of_listeners(state: &dyn StateView, owner: &Owner<'_>, views: &[View<'_>]) -> Derived {
     let refusing = views
         .iter()
@@ -124,7 +124,7 @@ pub(crate) fn of_listeners(state: &dyn StateView, owner: &Owner<'_>, views: &[Vi
     told(state, owner, |_| true, wording::LISTENERS_HEALTHY.at(state))
 }
 
-/// Why a listener serves nobody on account of its configuration, according to its status.
+/// Why a listener's configuration refuses all traffic, according to its status.
 pub fn refusal_of(status: &ListenerStatus) -> Option<&str> {
     let failed = |name: &str| {
         let mut conditions = status.conditions.iter();
@@ -136,7 +136,7 @@ pub fn refusal_of(status: &ListenerStatus) -> Option<&str> {
         .map(|found| found.message.as_str())
 }
 
-/// The condition for listeners, each with its name, that serve nobody.
+/// The condition for listeners that refuse all traffic, given as name and reason.
 fn not_valid<'a>(state: &dyn StateView, refusing: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Derived> {
     let messages: Vec<String> = refusing
         .map(|(name, why)| format!("listener {name:?}: {why}"))
@@ -145,7 +145,7 @@ fn not_valid<'a>(state: &dyn StateView, refusing: impl Iterator<Item = (&'a str,
         .then(|| Derived::fails(HEALTHY, "ListenerNotValid", enumerate(&messages, "; ")))
 }
 
-/// The backendRefs whose sessions are refused because their BackendTLSPolicy cannot be followed.
+/// The backendRefs whose sessions are refused because their BackendTLSPolicy is invalid.
 fn without_backend_tls(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
     let key = Name::of(route.metadata).key(route.kind);
     if !state.enforces_settings() || !originates_tls(state, &key) {
@@ -195,7 +195,7 @@ fn not_local<'a>(mut verdicts: impl Iterator<Item = &'a Verdict>) -> Option<Deri
     })
 }
 
-/// Says so if none of the backendRefs with weight has an endpoint that is ready.
+/// An error message if no weighted backendRef has a ready endpoint.
 fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
     let refs = undrained(state, route);
     if refs.iter().any(|(_, ready)| !ready.is_empty()) {
@@ -209,7 +209,7 @@ fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<Stri
     Some(format!("{whose}; {}", wording::advice(state, Cause::NoEndpoints)))
 }
 
-/// What live nodes have found of the subjects of `owner` that `concerns` chooses.
+/// The condition from the live nodes' findings for `owner`, filtered by `concerns`.
 fn told(state: &dyn StateView, owner: &Owner<'_>, concerns: impl Fn(&Subject) -> bool, nothing: &str) -> Derived {
     let first = Subject {
         listener: ListenerName::of(&owner.key, ""),
@@ -228,7 +228,7 @@ fn told(state: &dyn StateView, owner: &Owner<'_>, concerns: impl Fn(&Subject) ->
             }
         }
     }
-    // These also show as a lack of endpoints, or as failed connections.
+    // Prefer these root causes, which also appear as missing endpoints or failed connections.
     let mut causes = found.keys().copied();
     let root = causes.find(|cause| *cause == Cause::ForwardingLoop || cause.is_of_kernel_forwarding());
     let Some(worst) = root.or(found.keys().next().copied()) else {

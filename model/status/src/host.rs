@@ -2,19 +2,19 @@
 
 use guideway_plan::plan::HostPattern;
 
-/// A host name, a wildcard or any name, written from the right: `com.example.www`, `com.example.*`, `*`.
+/// A hostname pattern with its labels reversed: `com.example.www`, `com.example.*`, `*`.
 ///
-/// So all that a wildcard covers stands together in order, right where its own text without the `*` would.
+/// The names that a wildcard covers then form a contiguous range, starting at its text without the `*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostKey(String);
 
 impl HostKey {
-    /// Every name, and none.
+    /// Matches any name, or no SNI.
     pub fn any() -> HostKey {
         HostKey("*".to_owned())
     }
 
-    /// The key of `hostname` as it stands in a listener or route; absent and empty mean every name.
+    /// The key of a listener's or route's `hostname`. Absent or empty matches any name.
     pub fn of(hostname: Option<&str>) -> HostKey {
         let hostname = hostname.unwrap_or_default().to_ascii_lowercase();
         if hostname.is_empty() {
@@ -24,8 +24,8 @@ impl HostKey {
         HostKey(labels.join("."))
     }
 
-    /// The names that both mean: the more specific of the two, if one covers the other. `*.example.com` means names
-    /// with one or more labels before the suffix, and not `example.com`.
+    /// The intersection: the more specific pattern, if one covers the other. `*.example.com` matches one or more labels
+    /// before the suffix, but not `example.com`.
     pub(crate) fn intersect(&self, other: &HostKey) -> Option<HostKey> {
         if self.covers(other) {
             Some(other.clone())
@@ -36,17 +36,17 @@ impl HostKey {
         }
     }
 
-    /// Whether every name that `other` means is meant by this one.
+    /// Whether this pattern matches every name that `other` matches.
     pub fn covers(&self, other: &HostKey) -> bool {
         self == other || self.prefix().is_some_and(|prefix| other.0.starts_with(prefix))
     }
 
-    /// What every key that this one covers begins with; `None` for an exact name, which covers itself alone.
+    /// The common prefix of the keys that a wildcard covers; `None` for an exact name.
     pub(crate) fn prefix(&self) -> Option<&str> {
         self.0.strip_suffix('*')
     }
 
-    /// The wildcards that cover this key, itself left out, the widest first.
+    /// The other wildcards that cover this key, widest first.
     pub fn wider(&self) -> impl Iterator<Item = HostKey> {
         let text = &self.0;
         let dots = text
@@ -57,13 +57,13 @@ impl HostKey {
             .filter(move |wider| wider != self)
     }
 
-    /// The wildcard in place of the first label as people write it; of a wildcard, itself. `None` for every name.
+    /// The hostname with its leftmost label replaced by `*`; `None` for the catch-all.
     pub(crate) fn beside(&self) -> Option<HostKey> {
         let parent = self.0.rsplit_once('.').map(|(parent, _)| parent)?;
         Some(HostKey(format!("{parent}.*")))
     }
 
-    /// The least key, for a search, that begins with `prefix`.
+    /// The lower bound for a range query on `prefix`.
     pub(crate) fn starting_with(prefix: &str) -> HostKey {
         HostKey(prefix.to_owned())
     }
@@ -73,7 +73,7 @@ impl HostKey {
         self.0.starts_with(prefix)
     }
 
-    /// As plans have it.
+    /// Converts to the plan's pattern type.
     pub fn pattern(&self) -> HostPattern {
         let forward = |text: &str| text.rsplit('.').collect::<Vec<_>>().join(".");
         match self.prefix() {
@@ -84,7 +84,7 @@ impl HostKey {
     }
 }
 
-/// As people write it.
+/// Displays the labels in normal order.
 impl std::fmt::Display for HostKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.pattern() {
@@ -105,7 +105,7 @@ mod tests {
 
     /// The table of the Gateway API's page on host names.
     #[test]
-    fn intersections_are_the_more_specific() {
+    fn intersection_is_the_more_specific_pattern() {
         for (one, other, both) in [
             ("a.example.com", "a.example.com", Some("a.example.com")),
             ("a.example.com", "b.example.com", None),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn wider_wildcards_come_from_the_top() {
+    fn covering_wildcards_are_listed_widest_first() {
         let wider = |text: &str| key(text).wider().map(|wider| wider.to_string()).collect::<Vec<_>>();
         assert_eq!(wider("a.example.com"), ["every name", "*.com", "*.example.com"]);
         assert_eq!(wider("*.example.com"), ["every name", "*.com"]);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_written_forward() {
+    fn patterns_use_normal_label_order() {
         assert_eq!(
             key("a.example.com").pattern(),
             HostPattern::Exact("a.example.com".to_owned())

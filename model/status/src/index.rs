@@ -1,5 +1,5 @@
-//! Who depends on whom. Everything in here follows from the objects: a snapshot does not carry it, and one change of
-//! an object costs only the entries that the object has.
+//! The dependency index. It is derived from the objects, so snapshots omit it, and changing an object updates only that
+//! object's entries.
 
 mod certified;
 mod links;
@@ -40,14 +40,14 @@ pub type Claims = BTreeSet<(SocketKey, Claim)>;
 /// The listeners that one route is attached to, each with a host name that it carries there.
 pub type Points = BTreeSet<(AttachPoint, HostKey)>;
 
-/// What empties an endpoint.
+/// A Drain's effect on an endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Drainer {
-    /// The Drain; of several, the oldest goes first.
+    /// The Drain; the oldest sorts first.
     pub drain: Seniority,
     /// Whether UDP flows leave with their next datagram.
     pub rechooses_flows: bool,
-    /// Whether no flow may come over any more: the sessions that are left are being closed, or none is left.
+    /// Whether the Drain is closing sessions or complete, so that flows may no longer fail over to the endpoint.
     pub closes: bool,
 }
 
@@ -58,43 +58,43 @@ struct Attachments {
     points: Arc<Points>,
 }
 
-/// Dependencies between objects, and what routes, Gateways and ListenerSets hold. What an object refers to is in here
-/// whether it exists or not.
+/// Dependencies between objects, socket claims and route attachments. References are indexed even if their target does
+/// not exist.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Index {
-    /// By name of the class.
+    /// Gateways by class name.
     pub gateways_of_class: Edges<String, Name>,
-    /// By Gateway that a ListenerSet names as its parent.
+    /// ListenerSets by parent Gateway.
     pub sets_of_gateway: Edges<Name, Name>,
-    /// By Gateway or ListenerSet that a parentRef names.
+    /// Routes by parent Gateway or ListenerSet.
     pub routes_of_parent: Edges<ObjectKey, ObjectKey>,
-    /// By Service or Backend that a backendRef names.
+    /// Routes by referenced Service or Backend.
     pub routes_of_backend: Edges<ObjectKey, ObjectKey>,
-    /// By Service.
+    /// EndpointSlices by Service.
     pub slices_of_service: Edges<Name, Name>,
-    /// By lower-case DNS name.
+    /// Backends by lower-case DNS name.
     pub backends_of_hostname: Edges<String, Name>,
     /// Gateways, ListenerSets and policies, by the Secret or ConfigMap that they take certificates from.
     pub users_of_certificate: Edges<ObjectKey, ObjectKey>,
-    /// Objects that refer to something in this namespace from another one: what a ReferenceGrant in it may concern.
+    /// Objects with a cross-namespace reference, by target namespace. A ReferenceGrant there may affect them.
     pub strangers_of_namespace: Edges<String, ObjectKey>,
-    /// By target; of those of one kind, the first goes first.
+    /// Policies by target, in order of precedence within each kind.
     pub policies_of_target: Edges<ObjectKey, Seniority>,
-    /// EndpointSlices and Backends, by address that they have.
+    /// EndpointSlices and Backends by endpoint address.
     pub holders_of_ip: Edges<IpAddr, ObjectKey>,
-    /// Lower-case DNS names, by address that they stand for.
+    /// Lower-case DNS names by resolved address.
     pub names_of_ip: Edges<IpAddr, String>,
     /// Drains of an endpoint, by its address.
     pub drains_of_ip: Edges<IpAddr, Seniority>,
-    /// By Backend that is emptied.
+    /// Drains by target Backend.
     pub drains_of_backend: Edges<Name, Seniority>,
-    /// By name of the node that is emptied; the first goes first.
+    /// Drains by target node name, oldest first.
     pub drains_of_node: Edges<String, Seniority>,
-    /// Drains that change by time alone: those that wait, by their deadline, and those that have an estimated end, by that.
+    /// Drain timers: pending deadlines and estimated completion times.
     pub drains_due: Edges<UnixMillis, ObjectKey>,
-    /// By endpoint; the first goes first.
+    /// Drains by endpoint, oldest first.
     pub drained: Edges<SocketAddr, Drainer>,
-    /// What each Drain empties.
+    /// The endpoints of each Drain.
     pub drained_by: OrdMap<ObjectKey, (Drainer, Arc<BTreeSet<SocketAddr>>)>,
     /// Floating addresses and their users.
     pub allocations: Allocations,
@@ -102,29 +102,28 @@ pub struct Index {
     pub held_back_of: OrdMap<ObjectKey, BTreeSet<HeldBack>>,
     /// Port ranges, and which of them are in force.
     pub port_ranges: PortRanges,
-    /// What each namespace stores.
+    /// Quota usage per namespace.
     pub usage: Usage,
-    /// Gateways whose class is ours, and ListenerSets whose Gateway is.
+    /// The Gateways and ListenerSets that this controller manages.
     pub ours: OrdSet<ObjectKey>,
-    /// ListenerSets that their Gateway lets in, whether they are accepted or not.
+    /// ListenerSets that their Gateway allows, whether accepted or not.
     merged_sets: OrdMap<ObjectKey, (Name, MergedSet)>,
-    /// The same by Gateway, in their order in the list of its listeners.
+    /// Allowed ListenerSets by Gateway, in merge order.
     merged_of_gateway: Edges<Name, MergedSet>,
-    /// By Gateway that lets a ListenerSet in.
+    /// Listener slot allocation of each Gateway that has ListenerSets.
     places: OrdMap<Name, merged::Places>,
     /// Accepted ListenerSets, each with its Gateway.
     accepted_sets: OrdMap<Name, Name>,
     accepted_count: OrdMap<Name, i32>,
-    /// By socket group.
+    /// Listener claims by socket group.
     pub claims: Edges<SocketKey, Claim>,
-    /// Those of protocol TLS, by socket group and host name.
+    /// TLS listener claims by socket group and hostname.
     pub names: Edges<(SocketKey, HostKey), Claim>,
     claims_of: OrdMap<ObjectKey, Arc<Claims>>,
-    /// Listeners where TLS ends, by name of their certificates.
+    /// Terminate listeners by certificate DNS name.
     certified: Edges<CertifiedName, Claim>,
     certified_of: OrdMap<ObjectKey, Arc<Certified>>,
-    /// Accepted routes by listener and host name (any, where the listener is not of protocol TLS); the first carries the
-    /// traffic.
+    /// Accepted routes by listener and hostname (the catch-all for non-TLS listeners). The first gets the traffic.
     pub carried: Edges<(AttachPoint, HostKey), Seniority>,
     attached_count: OrdMap<AttachPoint, i32>,
     attachments_of: OrdMap<ObjectKey, Attachments>,
@@ -157,7 +156,7 @@ impl Index {
         }
     }
 
-    /// Replaces the endpoints that a Drain empties; `None` for a Drain that is gone.
+    /// Replaces a Drain's endpoints; `None` for a deleted Drain.
     pub fn set_drained(&mut self, drain: &ObjectKey, drained: Option<(Drainer, BTreeSet<SocketAddr>)>) {
         let before = self.drained_by.get(drain);
         let is_same = match (before, &drained) {

@@ -1,8 +1,7 @@
-//! Derived status: the conditions that follow from the objects, from what nodes report and from nothing else.
+//! Derives status from the objects and the nodes' reports.
 //!
-//! Each file derives the status of one kind from a [`State`](crate::State) and writes nothing. Which objects to derive
-//! again after a command is decided by the state; what a user or another controller has written under a condition
-//! type, parent, ancestor or kind that is not ours is kept.
+//! Each module is a read-only function of the state. The state machine decides which objects to recompute after a
+//! command. Conditions, parents, ancestors and kinds that belong to users or other controllers are preserved.
 //!
 //! No derived status depends on another one, so their order does not matter.
 #![forbid(unsafe_code)]

@@ -1,4 +1,4 @@
-//! What can be said of a listener by looking at its Gateway or ListenerSet alone.
+//! Listener properties that depend only on the listener's own Gateway or ListenerSet.
 
 use guideway_plan::node::Protocol;
 use guideway_resources::kind::Kind;
@@ -12,7 +12,7 @@ pub const MERGED_LISTENERS: usize = 1024;
 /// Protocols that are served, for messages.
 pub(crate) const SERVED: &str = "TCP, UDP and TLS are";
 
-/// Which routes a listener can carry.
+/// The route kinds that a listener supports.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape<'a> {
     pub(crate) listener: &'a Listener,
@@ -50,13 +50,13 @@ impl Shape<'_> {
         self.carries == Some(Kind::TlsRoute)
     }
 
-    /// Whether TLS ends at it, so that it needs a certificate.
+    /// Whether it terminates TLS, and so needs a certificate.
     pub(crate) fn terminates(&self) -> bool {
         terminates(self.listener)
     }
 }
 
-/// Whether TLS ends at a listener.
+/// Whether a listener terminates TLS.
 pub fn terminates(listener: &Listener) -> bool {
     let mode = listener.tls.as_ref().map(|tls| tls.mode).unwrap_or_default();
     listener.protocol == "TLS" && mode == TlsMode::Terminate
@@ -71,7 +71,7 @@ fn route_kind(kind: Kind) -> RouteGroupKind {
     }
 }
 
-/// Which routes `listener` can carry.
+/// The route kinds that `listener` supports.
 pub(crate) fn shape<'a>(state: &dyn StateView, listener: &'a Listener) -> Shape<'a> {
     let carries = match listener.protocol.as_str() {
         "TCP" => Some(Kind::TcpRoute),
@@ -94,8 +94,8 @@ pub(crate) fn shape<'a>(state: &dyn StateView, listener: &'a Listener) -> Shape<
     }
 }
 
-/// Other listeners of the same object that want the same port for something that is not served, and that would stand in
-/// the way if it were. All of them lose. What served listeners do to each other is decided socket by socket.
+/// Sibling listeners on the same port with an unsupported protocol that would conflict if it were supported. All of
+/// them lose. Conflicts among supported listeners are resolved per socket.
 pub(crate) fn rivals<'a>(listeners: &'a [Listener], listener: &Listener) -> Vec<&'a Listener> {
     let others = listeners.iter().filter(|other| other.name != listener.name);
     others.filter(|other| clash(listener, other)).collect()

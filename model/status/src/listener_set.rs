@@ -9,10 +9,10 @@ use crate::listener_view::{Judged, View};
 use crate::owner::Owner;
 use crate::view::StateView;
 
-/// Types that are ours in a ListenerSet whose Gateway is ours.
+/// The condition types that this controller owns.
 pub(crate) const OWN: [&str; 3] = [ACCEPTED, PROGRAMMED, HEALTHY];
 
-/// What a ListenerSet has before its controller has looked at it, and when it has none.
+/// The status of a ListenerSet that no controller has reconciled.
 pub fn unclaimed() -> ListenerSetStatus {
     ListenerSetStatus {
         conditions: waiting(&[ACCEPTED, PROGRAMMED]),
@@ -25,7 +25,7 @@ pub fn is_accepted(state: &dyn StateView, owner: &Owner<'_>) -> bool {
     accepted(owner.fault(state), Judged::all(state, owner).iter()).is_true()
 }
 
-/// The status of a ListenerSet whose Gateway is ours.
+/// The status of a managed Gateway's ListenerSet.
 pub fn derive(state: &dyn StateView, set: &ListenerSet, owner: &Owner<'_>, moment: Moment) -> ListenerSetStatus {
     let fault = owner.fault(state);
     let views = View::all(state, owner, fault.is_some());

@@ -1,7 +1,7 @@
-//! Everything that decides the conditions of one listener.
+//! Evaluates one listener, and derives its conditions.
 //!
-//! A listener's `Accepted` is about the configuration alone. What a node reports about its sockets shows in
-//! `Programmed`, never in `Accepted`: a port that is busy on one node must not take the listener from the others.
+//! `Accepted` depends only on the configuration. Bind results affect only `Programmed`, so that a busy port on one node
+//! does not disable the listener on the others.
 
 mod overlap;
 
@@ -23,13 +23,13 @@ use crate::owner::Owner;
 use crate::view::StateView;
 use crate::{gateway_tls, wording};
 
-/// Types that are ours in a listener.
+/// The condition types that this controller owns.
 pub(crate) const OWN: [&str; 5] = [ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS_CONFIG];
 
 /// Begins the `Programmed` message of a listener that has no certificate.
 pub(crate) const NO_CERTIFICATE: &str = "without a certificate its connections are refused";
 
-/// What follows from the configuration.
+/// A listener, evaluated against the configuration alone.
 pub(crate) struct Judged<'a> {
     pub(crate) shape: Shape<'a>,
     pub(crate) accepted: Derived,
@@ -40,16 +40,16 @@ pub(crate) struct Judged<'a> {
     claims: Vec<(SocketKey, Claim)>,
 }
 
-/// One listener with everything that decides its conditions.
+/// An evaluated listener with its bind status.
 pub(crate) struct View<'a> {
     pub(crate) judged: Judged<'a>,
     programmed: Derived,
-    /// What the nodes say, if it is served.
+    /// The bind status, if it is served.
     pub(crate) binds: Option<Verdict>,
 }
 
 impl<'a> Judged<'a> {
-    /// Each listener of `owner`, with what the configuration makes of it.
+    /// Evaluates each listener of `owner`.
     pub(crate) fn all(state: &'a dyn StateView, owner: &Owner<'a>) -> Vec<Judged<'a>> {
         let claims = state.index().claims_of(&owner.key);
         let wanted = if state.has_held_back(&owner.key) {
@@ -105,7 +105,7 @@ impl<'a> Judged<'a> {
         self.accepted.is_true() && self.certified
     }
 
-    /// Name and what is wrong with it, for one that is not valid.
+    /// The name and error of an invalid listener.
     pub(crate) fn complaint(&self) -> String {
         let reason = if self.accepted.is_true() {
             self.resolved.reason
@@ -115,12 +115,12 @@ impl<'a> Judged<'a> {
         format!("{:?} ({reason})", self.shape.listener.name)
     }
 
-    /// What it claims, whether it holds it or not.
+    /// Its claims, including lost ones.
     pub(crate) fn claims(&self) -> &[(SocketKey, Claim)] {
         &self.claims
     }
 
-    /// The sockets that it has, if it holds all that it claims.
+    /// Its sockets, if it won all its claims.
     pub(crate) fn sockets(&self) -> impl Iterator<Item = SocketKey> {
         let held = self.accepted.is_true().then_some(&self.claims);
         held.into_iter().flatten().map(|(socket, _)| *socket)
@@ -128,7 +128,7 @@ impl<'a> Judged<'a> {
 }
 
 impl<'a> View<'a> {
-    /// Each listener of `owner`. `rejected` says that the owner as a whole is.
+    /// Each listener of `owner`. `rejected` means that the whole owner is rejected.
     pub(crate) fn all(state: &'a dyn StateView, owner: &Owner<'a>, rejected: bool) -> Vec<View<'a>> {
         let judged = Judged::all(state, owner);
         judged
@@ -182,7 +182,7 @@ fn accepted(shape: &Shape<'_>, fault: Option<&(&'static str, String)>) -> Derive
     }
 }
 
-/// Says nothing of how many there are: the answer must stay true while others come and go.
+/// The message omits the listener count, so that it stays valid as other sets change.
 fn too_many(owner: &Owner<'_>) -> String {
     let (gateway, most) = (Name::of(&owner.gateway.metadata), MERGED_LISTENERS);
     format!(
@@ -200,7 +200,7 @@ fn conflict(
     conflict_with_unserved(state, owner, shape).or_else(|| conflict_on_sockets(state, owner, shape, claims))
 }
 
-/// What a listener that is held back waits for.
+/// Describes the conflict of a held-back listener.
 fn held_back(state: &dyn StateView, socket: &SocketKey, claim: &Claim) -> Option<(&'static str, String)> {
     let (taken, incumbent) = state.incumbent(socket, claim)?;
     let (reason, what) = match (&claim.takes, &incumbent.takes) {
@@ -229,7 +229,7 @@ fn place(socket: &SocketKey) -> String {
     }
 }
 
-/// A listener of the same object that is not served and cannot share the port.
+/// Describes a port conflict with a sibling listener of an unsupported protocol.
 fn conflict_with_unserved(
     state: &dyn StateView,
     owner: &Owner<'_>,
@@ -273,7 +273,7 @@ fn conflict_on_sockets(
             Some((*socket, index.conflict(socket, claim, holder.as_ref())?))
         })
         .collect();
-    // Two protocols on one socket is the more basic fault.
+    // A protocol conflict takes priority over a hostname conflict.
     let reason = conflicts.iter().map(|(_, conflict)| conflict.reason()).max()?;
     let messages: Vec<String> = conflicts
         .iter()
@@ -338,8 +338,8 @@ fn programmed(judged: &Judged<'_>, rejected: bool, binds: Option<&Verdict>) -> D
     }
 }
 
-/// Whether everything it refers to is there, and whether it has a certificate or needs none. A listener with one of
-/// several certificates is served with that one.
+/// The `ResolvedRefs` condition, and whether the listener has a certificate or needs none. One valid certificate of
+/// several suffices.
 fn resolved(state: &dyn StateView, owner: &Owner<'_>, shape: &Shape<'_>) -> (Derived, bool) {
     let mut messages = Vec::new();
     let mut reason = None;

@@ -1,4 +1,4 @@
-//! Writes to the status sub-resource: others write theirs, never ours.
+//! Protects this controller's entries from writes to the status subresource.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::condition::keep_own;
 use crate::view::StateView;
 use crate::{backend, class, drain, gateway, listener_set, listener_view, policy, route, service};
 
-/// `written`, which is `stored` with a status that someone wrote, with our part of the status as it was. Deriving it
-/// again then knows since when each of our conditions has held.
+/// Restores this controller's part of the status from `stored`, which preserves the transition times for the next
+/// derivation.
 pub fn keep_ours(state: &dyn StateView, stored: &Object, mut written: Object) -> Object {
     let ours = state.index().ours.contains(&stored.key());
     if let (Some(stored), Some(written)) = (stored.as_route(), written.route_status_mut()) {
@@ -50,7 +50,7 @@ pub fn keep_ours(state: &dyn StateView, stored: &Object, mut written: Object) ->
             let written = Arc::make_mut(written);
             let mut conditions = std::mem::take(&mut written.status.conditions);
             keep_own(&stored.status.conditions, &drain::OWN, &mut conditions);
-            // All else is ours: what was reported cannot be derived again.
+            // The controller owns all other fields, and reported progress cannot be derived again.
             written.status = stored.status.clone();
             written.status.conditions = conditions;
         }

@@ -1,4 +1,4 @@
-//! Gateways and ListenerSets, as far as they are alike: objects that have listeners.
+//! A common view of Gateways and ListenerSets, which both own listeners.
 
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -8,14 +8,14 @@ use crate::index::{AttachPoint, Rank, parent_of_set};
 use crate::view::StateView;
 use crate::{addresses, class};
 
-/// A Gateway whose class is ours, or a ListenerSet whose Gateway is one.
+/// A Gateway that this controller manages, or one of its ListenerSets.
 #[derive(Clone, Debug)]
 pub struct Owner<'a> {
     /// The Gateway or ListenerSet.
     pub key: ObjectKey,
     /// `spec.listeners`.
     pub listeners: &'a [Listener],
-    /// What the listeners' status was last.
+    /// The stored listener statuses.
     pub statuses: &'a [ListenerStatus],
     /// The Gateway itself, or the parent.
     pub gateway: &'a Gateway,
@@ -23,7 +23,7 @@ pub struct Owner<'a> {
 }
 
 impl<'a> Owner<'a> {
-    /// The Gateway or ListenerSet of this key, if it is ours.
+    /// The Gateway or ListenerSet with this key, if this controller manages it.
     pub fn of(state: &'a dyn StateView, key: &ObjectKey) -> Option<Owner<'a>> {
         match state.get(key)? {
             Object::Gateway(gateway) => state.is_ours(&gateway.spec.gateway_class_name).then(|| Owner {
@@ -47,8 +47,7 @@ impl<'a> Owner<'a> {
         }
     }
 
-    /// Those of its listeners that have a place in the list of the Gateway; all of them where nothing of it is accepted
-    /// anyway.
+    /// Its listeners within the Gateway's listener limit; all of them if the whole owner is rejected anyway.
     pub fn placed(&self, state: &dyn StateView) -> &'a [Listener] {
         let places = self.set.and_then(|_| state.index().places_of(&self.key));
         let places = places.unwrap_or(self.listeners.len()).min(self.listeners.len());
@@ -62,7 +61,7 @@ impl<'a> Owner<'a> {
         }
     }
 
-    /// A listener as routes see it.
+    /// A listener's attachment point for routes.
     pub fn point(&self, listener: &str) -> AttachPoint {
         AttachPoint {
             owner: self.key.clone(),
@@ -70,12 +69,12 @@ impl<'a> Owner<'a> {
         }
     }
 
-    /// What the status of a listener was last.
+    /// The stored status of a listener.
     pub(crate) fn status_of(&self, listener: &str) -> Option<&'a ListenerStatus> {
         self.statuses.iter().find(|status| status.name == listener)
     }
 
-    /// What keeps all of it from being accepted, whatever its listeners are: reason and message.
+    /// The reason and message if the whole owner is rejected, regardless of its listeners.
     pub fn fault(&self, state: &dyn StateView) -> Option<(&'static str, String)> {
         let Some(set) = self.set else {
             return gateway_fault(state, self.gateway);
@@ -90,10 +89,10 @@ impl<'a> Owner<'a> {
     }
 }
 
-/// What keeps the whole Gateway from being accepted: reason and message.
+/// The reason and message if the whole Gateway is rejected.
 ///
-/// A Gateway without a valid listener of its own is not accepted either, and yet its ListenerSets are served: what is
-/// wrong with one object's listeners does not take down those of another.
+/// A Gateway without a valid listener is not accepted either, but its ListenerSets are still served: one object's
+/// invalid listeners do not affect another's.
 fn gateway_fault(state: &dyn StateView, gateway: &Gateway) -> Option<(&'static str, String)> {
     let class = state.gateway_class(&gateway.spec.gateway_class_name)?;
     if let Some(message) = class::fault(class) {
@@ -110,7 +109,7 @@ fn gateway_fault(state: &dyn StateView, gateway: &Gateway) -> Option<(&'static s
     addresses::unsupported(state, gateway).map(|message| ("UnsupportedAddress", message))
 }
 
-/// Why a Gateway does not let a ListenerSet in.
+/// Why a Gateway does not allow a ListenerSet.
 fn not_allowed(state: &dyn StateView, set: &ListenerSet, gateway: &Gateway) -> Option<String> {
     let namespaces = gateway
         .spec

@@ -1,10 +1,8 @@
-//! What policies have in common (GEP-713): which one goes first, and what is said of it by ancestor.
+//! Policy precedence and per-ancestor status (GEP-713).
 //!
-//! A policy is taken as a whole: of those that apply, the most specific one sets everything, and what it leaves out is
-//! not looked up in a less specific one. For a listener that is: the policy for the listener, then for its ListenerSet,
-//! then for the Gateway. For a backendRef: the policy for the rule of the route, then for the route, then for the port
-//! of the Service, then for the Service or Backend: what is said of one use goes before what is said of the thing used.
-//! Two policies of one kind for the very same target conflict; the older one has it.
+//! Policies are not merged: the most specific one applies in full. For a listener the order is listener, ListenerSet,
+//! Gateway. For a backendRef it is route rule, route, Service port, Service or Backend, so a route's policy overrides
+//! its backend's. Of two policies of one kind with the same target, the older wins.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::mirror::{OTHER_SOURCE, source_of};
@@ -18,12 +16,12 @@ use crate::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, merge};
 use crate::index::target_key;
 use crate::view::StateView;
 
-/// Most entries in `ancestors`; what others have written beyond it is dropped.
+/// Maximum entries in `ancestors`; excess entries of other controllers are dropped.
 const ANCESTORS: usize = 16;
-/// Types that are ours in our entries.
+/// The condition types that this controller owns.
 const OWN: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
 
-/// The policy of `kind` that goes first for all of `target` or, with `section`, for this part of it alone.
+/// The winning policy of `kind` for the whole `target`, or for exactly this `section`.
 pub fn winner<'a>(
     state: &'a dyn StateView,
     kind: Kind,
@@ -34,7 +32,7 @@ pub fn winner<'a>(
     of_kind(state, kind, target).find(|object| targets(object, target).any(wanted))
 }
 
-/// The older policy that has the target in place of `policy`.
+/// The older policy that overrides `policy` on a target.
 pub(crate) fn rival(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Option<ObjectKey> {
     let key = target_key(target, &policy.metadata.namespace)?;
     let found = winner(state, policy.kind, &key, target.section_name.as_deref())?;
@@ -42,13 +40,13 @@ pub(crate) fn rival(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &Poli
     Some(found.key()).filter(|found| *found != own)
 }
 
-/// That the target is from another source than the policy, if it is.
+/// The condition for a target that is from another source than the policy.
 pub(crate) fn foreign_target(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &ObjectKey) -> Option<Derived> {
     let is_foreign = state.crosses_sources(&Name::of(policy.metadata).key(policy.kind), target);
     is_foreign.then(|| Derived::fails(ACCEPTED, "TargetNotFound", format!("{target}: {OTHER_SOURCE}")))
 }
 
-/// That an older policy has the target.
+/// The condition for a policy that an older one overrides.
 pub(crate) fn conflicted(rival: &ObjectKey) -> Derived {
     let message = format!("{rival} is older and has the same target; it is in force in place of this one");
     Derived::fails(ACCEPTED, "Conflicted", message)
@@ -59,8 +57,8 @@ pub(crate) fn is_ours(entry: &PolicyAncestorStatus) -> bool {
     entry.controller_name == CONTROLLER_NAME
 }
 
-/// The status with our `entries`, then those of other controllers. Of several entries for one ancestor, the one with
-/// the worst news is shown.
+/// The status with `entries`, followed by those of other controllers. Of several entries for one ancestor, the worst is
+/// kept.
 pub(crate) fn status(
     policy: &AnyPolicy<'_>,
     entries: Vec<(ParentReference, Vec<Derived>)>,
@@ -105,7 +103,7 @@ pub(crate) fn as_ancestor(target: &PolicyTarget, namespace: &str) -> ParentRefer
     }
 }
 
-/// Policies of `kind` for the target or a part of it, the first in precedence first.
+/// The policies of `kind` for a target or its sections, in order of precedence.
 fn of_kind<'a>(state: &'a dyn StateView, kind: Kind, target: &ObjectKey) -> impl Iterator<Item = &'a Object> {
     let policies = state.index().policies_of_target.iter_of(target);
     let keys = policies.filter(move |policy| policy.key.kind == kind);

@@ -12,9 +12,9 @@ const ADDRESSES: usize = 16;
 /// One address that an object asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// This one. If no pool has it, it is bound without being allocated.
+    /// A specific address. If no pool has it, it is bound without being allocated.
     Exact(IpAddr),
-    /// Any free one.
+    /// Any free address.
     Free {
         /// From this pool; otherwise from one with `autoAssign`.
         pool: Option<String>,

@@ -1,4 +1,4 @@
-//! Status of a route: one entry for each parentRef to a Gateway or ListenerSet of ours.
+//! Route status: one entry for each parentRef to a managed Gateway or ListenerSet.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
@@ -17,13 +17,13 @@ use crate::owner::Owner;
 use crate::view::StateView;
 use crate::{healthy, wording};
 
-/// Most entries in `parents`; what others have written beyond it is dropped.
+/// Maximum entries in `parents`; excess entries of other controllers are dropped.
 const PARENTS: usize = 32;
-/// Types that are ours in our entries.
+/// The condition types that this controller owns.
 const OWN: [&str; 5] = [ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, SUPERSEDED, HEALTHY];
 
-/// The status of a route: our entries in the order of its parentRefs, then those of other controllers. Parents of other
-/// kinds and of other controllers get no answer.
+/// A route's status: this controller's entries in parentRef order, then those of other controllers. Unmanaged parents
+/// get no entry.
 pub fn derive(state: &dyn StateView, route: &AnyRoute<'_>, moment: Moment) -> RouteStatus {
     let refs = resolved_refs(state, route);
     let mut parents: Vec<RouteParentStatus> = route
@@ -86,7 +86,7 @@ fn entry(
     }
 }
 
-/// Whether every backendRef leads somewhere. A Service without endpoints does: only its traffic is refused.
+/// Whether every backendRef resolves. A Service without endpoints does, although its traffic is refused.
 fn resolved_refs(state: &dyn StateView, route: &AnyRoute<'_>) -> Derived {
     let key = Name::of(route.metadata).key(route.kind);
     let refs = route.spec.backend_refs().iter();
@@ -100,7 +100,7 @@ fn resolved_refs(state: &dyn StateView, route: &AnyRoute<'_>) -> Derived {
     Derived::fails(RESOLVED_REFS, worst.as_str(), message)
 }
 
-/// Says of which listeners and host names an older route carries the traffic.
+/// The condition that lists the listeners and hostnames where an older route gets the traffic.
 fn superseded(
     state: &dyn StateView,
     route: &AnyRoute<'_>,

@@ -1,4 +1,4 @@
-//! Status of a Service: what people and other controllers have written, and our conditions and addresses.
+//! Service status: this controller's conditions and addresses, merged with those of other writers.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
@@ -9,7 +9,7 @@ use crate::condition::{Derived, LOAD_BALANCER_READY, Moment, NO_ENDPOINT_SLICES,
 use crate::load_balancer;
 use crate::view::StateView;
 
-/// Types that are ours in a Service.
+/// The condition types that this controller owns.
 pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
     if state.level() >= level::FLOATING_ADDRESSES {
         &[NO_ENDPOINT_SLICES, LOAD_BALANCER_READY]

@@ -184,12 +184,12 @@ pub trait StateView {
         }
     }
 
-    /// What empties an endpoint, as the index has it.
+    /// The index entry of an endpoint's Drain.
     fn drainer(&self, endpoint: SocketAddr) -> Option<&Drainer> {
         self.index().drained.first(&endpoint)
     }
 
-    /// Whether some Drain is closing the sessions that an endpoint has left, or has said that none is left.
+    /// Whether a Drain of this endpoint is closing sessions or has completed.
     fn is_closing(&self, endpoint: SocketAddr) -> bool {
         let mut drainers = self.index().drained.of(&endpoint);
         drainers.any(|drainer| drainer.closes)

@@ -22,7 +22,7 @@ fn endpoints_are_addresses_or_names() {
 }
 
 #[test]
-fn endpoints_that_are_refused() {
+fn invalid_endpoints_are_rejected() {
     let long_label = format!("[{{hostname: {}.example.com, port: 1}}]", "a".repeat(64));
     for (endpoints, expected) in [
         ("[]", vec![("spec.endpoints", "0 entries: must be at least 1")]),
@@ -80,7 +80,7 @@ fn endpoints_that_are_refused() {
 }
 
 #[test]
-fn a_thousand_endpoints_and_no_more() {
+fn endpoints_are_limited_to_1000() {
     let endpoints = |count: u32| {
         let entries: Vec<String> = (0..count)
             .map(|number| format!("{{ip: 10.0.{}.{}, port: 80}}", number / 256, number % 256))

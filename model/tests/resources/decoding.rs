@@ -60,7 +60,7 @@ fn warn_and_ignore_drop_unknown_fields() {
 }
 
 #[test]
-fn every_wrong_type_is_told_with_its_path() {
+fn type_errors_include_their_path() {
     let mut json = object(Kind::Gateway, GATEWAY);
     json["spec"]["listeners"][0]["port"] = json!("x");
     json["spec"]["gatewayClassName"] = json!(7);
@@ -88,7 +88,7 @@ fn every_wrong_type_is_told_with_its_path() {
 }
 
 #[test]
-fn faults_of_shape_and_of_rules_are_told_together() {
+fn schema_and_rule_errors_are_combined() {
     let mut json = object(Kind::Gateway, GATEWAY);
     json["spec"]["listeners"][0]["tls"] = json!({ "mode": "Passthrough" });
     json["spec"]["listeners"][0]["name"] = json!("A");
@@ -167,7 +167,7 @@ fn api_version_and_kind_are_checked() {
 }
 
 #[test]
-fn a_flood_of_faults_is_cut() {
+fn error_list_is_truncated() {
     let ports: Vec<Value> = (0..500).map(|_| json!({ "port": 0 })).collect();
     let mut json = object(Kind::Service, "spec: {}");
     json["spec"]["ports"] = ports.into();
@@ -177,7 +177,7 @@ fn a_flood_of_faults_is_cut() {
 }
 
 #[test]
-fn status_is_dropped_and_read_by_its_own_call() {
+fn status_is_decoded_only_by_subresource() {
     let mut json = object(Kind::Gateway, GATEWAY);
     json["status"] = json!({ "attachedListenerSets": 3, "nonsense": true });
     let stored = decode(Kind::Gateway, json).expect("accepted");
@@ -240,7 +240,7 @@ fn status_is_checked() {
 }
 
 #[test]
-fn labels_come_first() {
+fn api_version_and_kind_are_encoded_first() {
     let json = Object::Service(Service::default().into()).encode("v1");
     let keys: Vec<&String> = json.as_object().expect("an object").keys().collect();
     assert_eq!(keys, ["apiVersion", "kind", "metadata", "spec"]);

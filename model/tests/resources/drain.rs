@@ -13,7 +13,7 @@ fn with(fields: &str) -> String {
 }
 
 #[test]
-fn what_is_left_out_has_a_default() {
+fn omitted_fields_get_defaults() {
     let body = with("target: {endpoint: {ip: '::ffff:10.0.0.1', port: 5432}}");
     let object = accept(Kind::Drain, &body);
     let json = object.encode("v1alpha1");
@@ -31,7 +31,7 @@ fn what_is_left_out_has_a_default() {
 }
 
 #[test]
-fn everything_can_be_said() {
+fn all_fields_are_decoded() {
     let body = with(
         "target: {backend: {namespace: apps, name: db}}, deadline: 1h30m, atDeadline: Close, udp: Rechoose, force: true,
          pace: {sessionsPerSecond: 1, jitterPercent: 100}",
@@ -59,7 +59,7 @@ fn everything_can_be_said() {
 }
 
 #[test]
-fn drains_that_are_refused() {
+fn invalid_drains_are_rejected() {
     const NODE: &str = "target: {node: {name: a}}";
     for (fields, field, message) in [
         ("force: true".to_owned(), "spec.target", "must be set"),
@@ -124,7 +124,7 @@ fn drains_that_are_refused() {
 }
 
 #[test]
-fn closing_without_a_deadline_is_warned_of() {
+fn close_without_deadline_warns() {
     let warnings = |fields: &str| {
         let json = object(Kind::Drain, &with(fields));
         let decoded = Object::decode(Kind::Drain, json, FieldValidation::Strict).expect("valid");

@@ -7,7 +7,7 @@ use guideway_model::resource::IpProtocol;
 use crate::{accept, object, reject};
 
 #[test]
-fn a_slice_of_kubernetes_is_accepted() {
+fn kubernetes_slice_is_accepted() {
     let body = "
 addressType: IPv4
 endpoints:
@@ -39,7 +39,7 @@ ports:
 }
 
 #[test]
-fn the_service_is_named_by_a_label() {
+fn service_is_named_by_label() {
     let mut json = object(Kind::EndpointSlice, "addressType: IPv4");
     json["metadata"]["labels"] = serde_json::json!({ "kubernetes.io/service-name": "db" });
     let Ok(Object::EndpointSlice(slice)) = crate::decode(Kind::EndpointSlice, json) else {
@@ -49,7 +49,7 @@ fn the_service_is_named_by_a_label() {
 }
 
 #[test]
-fn slices_that_are_refused() {
+fn invalid_slices_are_rejected() {
     for (body, expected) in [
         ("endpoints: []", vec![("addressType", "must be set")]),
         (

@@ -52,7 +52,7 @@ fn address_type_is_ip_address_by_default() {
 }
 
 #[test]
-fn listeners_that_are_accepted() {
+fn valid_listeners_are_accepted() {
     for listeners in [
         "[{name: a, port: 80, protocol: TCP}, {name: b, port: 80, protocol: UDP}]",
         "[{name: a, port: 443, protocol: TLS, tls: {mode: Passthrough}}]",
@@ -70,7 +70,7 @@ fn listeners_that_are_accepted() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn listeners_that_are_refused() {
+fn invalid_listeners_are_rejected() {
     for (listeners, expected) in [
         ("[]", vec![("spec.listeners", "0 entries: must be at least 1")]),
         (
@@ -162,7 +162,7 @@ fn listeners_that_are_refused() {
 }
 
 #[test]
-fn addresses_that_are_refused() {
+fn invalid_addresses_are_rejected() {
     for (addresses, expected) in [
         (
             "[{value: 1.1.1}]",
@@ -197,7 +197,7 @@ fn addresses_that_are_refused() {
 }
 
 #[test]
-fn other_fields_that_are_refused() {
+fn other_invalid_fields_are_rejected() {
     let nine_labels = "infrastructure: {labels: {a: x, b: x, c: x, d: x, e: x, f: x, g: x, h: x, i: x}}";
     for (fields, expected) in [
         (
@@ -255,7 +255,7 @@ fn other_fields_that_are_refused() {
 }
 
 #[test]
-fn controller_name_of_a_class_is_domain_and_path() {
+fn controller_name_needs_domain_and_path() {
     accept(
         Kind::GatewayClass,
         "spec: {controllerName: guideway.dev/controller, description: ours}",

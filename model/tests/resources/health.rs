@@ -31,7 +31,7 @@ fn tls(server_name: Option<&str>, trust: Trust) -> Probe {
 }
 
 #[test]
-fn an_empty_check_connects_twice_a_second() {
+fn default_check_is_tcp_every_500ms() {
     let expected = Check {
         interval_ms: 500,
         timeout_ms: 500,
@@ -130,7 +130,7 @@ fn each_type_has_its_probe() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn what_makes_no_sense_is_refused_by_name() {
+fn invalid_checks_report_the_field() {
     let active = "spec.healthCheck.active";
     for (fields, field, message) in [
         (

@@ -6,7 +6,7 @@ use guideway_model::object::Object;
 use crate::{accept, decode, object, reject};
 
 #[test]
-fn a_listener_set_is_for_a_gateway_unless_it_says_other() {
+fn parent_kind_defaults_to_gateway() {
     let body = "spec: {parentRef: {name: edge}, listeners: [{name: a, port: 53, protocol: UDP}]}";
     let Object::ListenerSet(set) = accept(Kind::ListenerSet, body) else {
         panic!("a ListenerSet")
@@ -23,7 +23,7 @@ fn a_listener_set_is_for_a_gateway_unless_it_says_other() {
     assert_eq!(set.spec.parent_ref.namespace_or("home"), "apps");
 }
 
-/// The table of a Gateway's listeners holds for both, since the rules are the same code; a sample shows that it runs.
+/// Gateways and ListenerSets share their listener validation, so a sample of the cases suffices.
 #[test]
 fn listeners_have_the_rules_of_a_gateway() {
     for (listeners, expected) in [
@@ -66,7 +66,7 @@ fn listeners_have_the_rules_of_a_gateway() {
 }
 
 #[test]
-fn a_grant_is_for_whom_and_what_it_names() {
+fn grant_allows_only_listed_references() {
     let body = "spec: {from: [{group: gateway.networking.k8s.io, kind: TLSRoute, namespace: apps},
                               {group: gateway.networking.k8s.io, kind: Gateway, namespace: edge}],
                        to: [{group: '', kind: Service}, {group: '', kind: Secret, name: cert}]}";
@@ -99,7 +99,7 @@ fn a_grant_is_for_whom_and_what_it_names() {
 }
 
 #[test]
-fn grants_that_are_refused() {
+fn invalid_grants_are_rejected() {
     const FROM: &str = "from: [{group: '', kind: A, namespace: apps}]";
     const TO: &str = "to: [{group: '', kind: B}]";
     for (fields, field, message) in [

@@ -1,4 +1,4 @@
-//! How objects are read: what is accepted, what is refused, and in which words.
+//! Tests decoding and validation of objects, including the error messages.
 
 mod backend;
 mod decoding;
@@ -45,7 +45,7 @@ fn accept(kind: Kind, body: &str) -> Object {
     decode(kind, object(kind, body)).unwrap_or_else(|causes| panic!("{body}\nis refused: {causes:#?}"))
 }
 
-/// Asserts that exactly these faults are found: each a field path and a part of its message.
+/// Asserts exactly these errors, each given as a field path and a message substring.
 #[track_caller]
 fn reject(kind: Kind, body: &str, expected: &[(&str, &str)]) {
     expect_causes(body, decode(kind, object(kind, body)), expected);

@@ -13,7 +13,7 @@ fn class(metadata: Value) -> Value {
 }
 
 #[test]
-fn what_tools_send_is_accepted() {
+fn metadata_from_tools_is_accepted() {
     let object = decode(
         Kind::GatewayClass,
         class(json!({
@@ -35,7 +35,7 @@ fn what_tools_send_is_accepted() {
 }
 
 #[test]
-fn names_follow_their_kind() {
+fn name_format_depends_on_kind() {
     let long = "a".repeat(253);
     for good in ["a", "a.b-c", "0", long.as_str()] {
         decode(Kind::GatewayClass, class(json!({ "name": good }))).expect(good);
@@ -75,7 +75,7 @@ fn names_follow_their_kind() {
 }
 
 #[test]
-fn a_name_can_be_left_to_the_server() {
+fn generate_name_replaces_name() {
     let mut object = decode(
         Kind::Namespace,
         json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "generateName": "team-" } }),
@@ -89,7 +89,7 @@ fn a_name_can_be_left_to_the_server() {
 }
 
 #[test]
-fn metadata_that_is_refused() {
+fn invalid_metadata_is_rejected() {
     let big = "x".repeat(256 * 1024);
     let owner = |controller: bool, uid: &str| json!({ "apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid, "controller": controller });
     for (metadata, expected) in [

@@ -20,12 +20,12 @@ fn upstream() -> PathBuf {
     PathBuf::from(String::from_utf8(output.stdout).expect("UTF-8").trim_end())
 }
 
-/// Every object of a kind of ours in the YAML files under `folder`, with the file it is from.
+/// Every object of a supported kind in the YAML files under a directory, with its file.
 fn manifests(folder: &Path) -> Vec<(PathBuf, Kind, Value)> {
     let mut found = Vec::new();
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     for entry in entries {
-        let path = entry.expect("a folder entry").path();
+        let path = entry.expect("a directory entry").path();
         if path.is_dir() {
             found.extend(manifests(&path));
             continue;
@@ -84,7 +84,7 @@ fn upstream_must_reject_manifests_are_refused() {
     }
 }
 
-/// What each of them is refused for.
+/// The fields for which each invalid manifest is rejected.
 const OFFENDING: [(&str, &[&str]); 14] = [
     ("invalid-controller.yaml", &["spec.controllerName"]),
     ("duplicate-listeners.yaml", &["spec.listeners"]),
@@ -110,7 +110,7 @@ const OFFENDING: [(&str, &[&str]); 14] = [
 ];
 
 #[test]
-fn schemas_have_the_fields_and_bounds_of_upstream() {
+fn schemas_match_upstream_fields_and_bounds() {
     let upstream = upstream();
     for (kind, file) in [
         (Kind::GatewayClass, "gatewayclasses"),
@@ -156,7 +156,7 @@ fn schemas_have_the_fields_and_bounds_of_upstream() {
     }
 }
 
-/// Keywords that bound a value; the rest is prose, or CEL, which the tables of the other tests hold.
+/// The constraint keywords. The rest of a schema is prose, or CEL rules, which other tests cover.
 const BOUNDS: [&str; 12] = [
     "type",
     "format",
@@ -182,11 +182,11 @@ fn compare(theirs: &Value, ours: &Value, components: &Value, path: &str, differe
             ("minLength", theirs, ours) => {
                 theirs.and_then(Value::as_u64).unwrap_or(0) == ours.and_then(Value::as_u64).unwrap_or(0)
             }
-            // An integer of ours may know the bounds of its type.
+            // Our integer schemas may add the range of their Rust type.
             ("minimum" | "maximum", None, _) => true,
             (_, theirs, ours) => theirs == ours,
         };
-        // Of a condition's type upstream says only the longest, since its pattern excludes the empty one.
+        // Upstream omits `minLength` for a condition's type, since its pattern excludes the empty string.
         let excused = key == "minLength" && path.ends_with("conditions[].type");
         if !same && !excused {
             differences.push(format!("{path} {key}: theirs {:?}, ours {mine:?}", theirs.get(key)));
@@ -225,7 +225,7 @@ fn compare(theirs: &Value, ours: &Value, components: &Value, path: &str, differe
     }
 }
 
-/// The schema that a reference leads to, with what stands beside the reference.
+/// Resolves a `$ref`, and merges in its sibling keywords.
 fn resolve(schema: &Value, components: &Value) -> Value {
     let target = schema["$ref"].as_str().or_else(|| schema["allOf"][0]["$ref"].as_str());
     match target.and_then(|target| target.strip_prefix("#/components/schemas/")) {

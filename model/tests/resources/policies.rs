@@ -25,7 +25,7 @@ fn backend(fields: &str) -> String {
 }
 
 #[test]
-fn every_field_of_a_client_policy_reaches_the_data_plane() {
+fn client_policy_fields_reach_data_plane() {
     let body = client(
         "timeout: {tls: {handshakeTimeout: 2s}, tcp: {idleTimeout: 1h30m, userTimeout: 30s}},
          proxyProtocol: {optional: true, trustedCIDRs: [10.0.0.7, '2001:db8::/32'], timeout: 2s, maxHeaderBytes: 232},
@@ -107,7 +107,7 @@ fn rate(amount: u64, seconds: u64, burst: u64) -> Option<Rate> {
 }
 
 #[test]
-fn a_hundred_thousand_networks_are_taken_as_they_were_written_and_one_more_is_not() {
+fn acl_round_trips_up_to_cidr_limit() {
     let networks = |count: u32| -> Vec<String> {
         let network = |number: u32| format!("{}/32", std::net::Ipv4Addr::from_bits(0x0a00_0000 + 2 * number));
         (0..count).map(network).collect()
@@ -120,8 +120,8 @@ fn a_hundred_thousand_networks_are_taken_as_they_were_written_and_one_more_is_no
         body
     };
     let whole = body(100_000);
-    assert!(whole.to_string().len() < 3 << 20, "the API takes no longer body");
-    let object = decode(Kind::ClientTrafficPolicy, whole.clone()).expect("as many as may be");
+    assert!(whole.to_string().len() < 3 << 20, "exceeds the API's body limit");
+    let object = decode(Kind::ClientTrafficPolicy, whole.clone()).expect("exactly at the limit");
     assert_eq!(
         object.encode("v1alpha1")["spec"]["authorization"],
         whole["spec"]["authorization"]
@@ -144,7 +144,7 @@ fn a_hundred_thousand_networks_are_taken_as_they_were_written_and_one_more_is_no
 }
 
 #[test]
-fn every_field_of_a_backend_policy_reaches_the_data_plane() {
+fn backend_policy_fields_reach_data_plane() {
     let body = backend(
         "timeout: {tcp: {connectTimeout: 500ms, firstByteTimeout: 5s, idleTimeout: 2h, writeStallTimeout: 20s,
                          userTimeout: 10s}},
@@ -254,7 +254,7 @@ fn affinity_has_defaults() {
 }
 
 #[test]
-fn spans_are_kept_as_they_were_written() {
+fn durations_keep_their_original_text() {
     let object = accept(Kind::BackendTrafficPolicy, &backend("udp: {idleTimeout: 90s}"));
     let json = object.encode("v1alpha1");
     assert_eq!(json["spec"]["udp"]["idleTimeout"], "90s");
@@ -263,7 +263,7 @@ fn spans_are_kept_as_they_were_written() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn client_policies_that_are_refused() {
+fn invalid_client_policies_are_rejected() {
     for (fields, field, message) in [
         (
             "timeout: {tcp: {idleTimeout: 0s}}",
@@ -385,7 +385,7 @@ fn client_policies_that_are_refused() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn backend_policies_that_are_refused() {
+fn invalid_backend_policies_are_rejected() {
     for (fields, field, message) in [
         (
             "timeout: {tcp: {connectTimeout: 2h}}",
@@ -463,7 +463,7 @@ fn backend_policies_that_are_refused() {
 }
 
 #[test]
-fn targets_are_of_the_kinds_that_a_policy_is_for() {
+fn target_kinds_are_validated() {
     let with = |kind: Kind, target: &str| object(kind, &format!("spec: {{targetRefs: [{target}]}}"));
     let route = |kind: &str| format!("{{group: gateway.networking.k8s.io, kind: {kind}, name: a}}");
     for target in [
@@ -525,7 +525,7 @@ fn targets_are_of_the_kinds_that_a_policy_is_for() {
 }
 
 #[test]
-fn targets_tell_the_sections_of_one_object_apart() {
+fn repeated_targets_need_distinct_sections() {
     const SPECIFIED: &str =
         "sectionName must be specified when targetRefs includes 2 or more references to the same target";
     const UNIQUE: &str = "sectionName must be unique when targetRefs includes 2 or more references to the same target";

@@ -1,4 +1,4 @@
-//! Objects survive being written and read, and defaults are filled in once and for all.
+//! Objects round-trip through JSON, and defaulting is idempotent.
 
 use std::collections::BTreeMap;
 
@@ -144,7 +144,7 @@ fn tls_policy() -> impl Strategy<Value = Value> {
     )
 }
 
-/// A span of time, in one of the ways to write it.
+/// An optional duration, in various notations.
 fn span() -> impl Strategy<Value = Option<String>> {
     let span = (1_u32..60, proptest::sample::select(vec!["s", "ms", "m", "m1s", "s0ms"]));
     proptest::option::of(span.prop_map(|(number, unit)| format!("{number}{unit}")))
@@ -190,7 +190,7 @@ fn backend_policy() -> impl Strategy<Value = Value> {
     )
 }
 
-/// `data` and what stands beside it in a Secret or a ConfigMap.
+/// The data fields of a Secret or a ConfigMap.
 fn data(kind: Kind) -> impl Strategy<Value = (Kind, Value)> {
     let bytes = proptest::collection::btree_map("[-._a-z0-9]{1,9}[a-z]", any::<Vec<u8>>(), 0..4);
     let text = proptest::collection::btree_map("[A-Z]{1,9}", any::<String>(), 0..4);
@@ -302,7 +302,7 @@ fn any_object() -> impl Strategy<Value = (Kind, Value)> {
 
 proptest! {
     #[test]
-    fn reading_what_was_written_changes_nothing((kind, json) in any_object()) {
+    fn objects_round_trip_through_json((kind, json) in any_object()) {
         let object = decode(kind, json).map_err(|causes| TestCaseError::fail(format!("{causes:?}")))?;
         let version = kind.info().version;
         let again = decode(kind, object.encode(version)).map_err(|causes| TestCaseError::fail(format!("{causes:?}")))?;
@@ -310,7 +310,7 @@ proptest! {
         prop_assert_eq!(again.encode(version), object.encode(version));
     }
 
-    /// Each older version that takes the object is a relabelling: what is stored is the same.
+    /// Every older API version that accepts the object stores the same value.
     #[test]
     fn older_versions_are_relabelled((kind, mut json) in any_object()) {
         let info = kind.info();
@@ -327,7 +327,7 @@ proptest! {
     }
 
     #[test]
-    fn the_log_carries_objects_exactly((kind, json) in any_object(), generation in 1_i64.., uid in name()) {
+    fn objects_round_trip_through_the_log((kind, json) in any_object(), generation in 1_i64.., uid in name()) {
         let mut object = decode(kind, json).map_err(|causes| TestCaseError::fail(format!("{causes:?}")))?;
         object.meta_mut().generation = generation;
         object.meta_mut().uid.0 = uid;

@@ -1,4 +1,4 @@
-//! TCPRoute, UDPRoute and TLSRoute: what holds for all of them, then host names.
+//! Validation shared by TCPRoute, UDPRoute and TLSRoute, and TLSRoute hostnames.
 
 use guideway_model::Kind;
 
@@ -7,7 +7,7 @@ use crate::{accept, decode, expect_causes, object, reject};
 const ROUTES: [Kind; 3] = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute];
 const RULES: &str = "rules: [{backendRefs: [{name: db, port: 5432}]}]";
 
-/// `spec` with these fields, and with what else the kind needs.
+/// A `spec` with these fields, plus the kind's required ones.
 fn spec(kind: Kind, fields: &str) -> String {
     match kind {
         Kind::TlsRoute => format!("spec: {{hostnames: [db.example.com], {fields}}}"),
@@ -68,7 +68,7 @@ fn rules_are_bounded_by_version() {
 }
 
 #[test]
-fn parents_that_are_accepted() {
+fn valid_parents_are_accepted() {
     for parents in [
         "[{name: a}, {name: b}]",
         "[{name: a, sectionName: x}, {name: a, sectionName: z}]",
@@ -83,7 +83,7 @@ fn parents_that_are_accepted() {
 }
 
 #[test]
-fn parents_that_are_refused() {
+fn invalid_parents_are_rejected() {
     const SPECIFIED: &str =
         "sectionName must be specified when parentRefs includes 2 or more references to the same parent";
     const UNIQUE: &str = "sectionName must be unique when parentRefs includes 2 or more references to the same parent";
@@ -122,7 +122,7 @@ fn parents_that_are_refused() {
 }
 
 #[test]
-fn backends_that_are_refused() {
+fn invalid_backends_are_rejected() {
     for (backends, expected) in [
         (
             "[]",
@@ -174,7 +174,7 @@ fn backends_that_are_refused() {
 }
 
 #[test]
-fn host_names_are_for_tls_alone() {
+fn only_tls_routes_have_hostnames() {
     for kind in [Kind::TcpRoute, Kind::UdpRoute] {
         reject(
             kind,
@@ -185,7 +185,7 @@ fn host_names_are_for_tls_alone() {
 }
 
 #[test]
-fn host_names_are_needed_but_in_v1alpha2() {
+fn hostnames_are_required_except_in_v1alpha2() {
     for hostnames in ["", "hostnames: [], ", "hostnames: null, "] {
         let body = format!("spec: {{{hostnames}{RULES}}}");
         let expected = [("spec.hostnames", "0 entries: must be at least 1")];

@@ -17,7 +17,7 @@ fn data(object: &Object) -> Vec<(&str, &[u8])> {
 }
 
 #[test]
-fn string_data_goes_over_to_data_and_is_never_shown() {
+fn string_data_is_merged_and_write_only() {
     let body = "data: {a: QQ==, b: Qg==}\nstringData: {b: text, c: ''}";
     let secret = accept(Kind::Secret, body);
     assert_eq!(data(&secret), [("a", &b"A"[..]), ("b", &b"text"[..]), ("c", &b""[..])]);
@@ -31,7 +31,7 @@ fn string_data_goes_over_to_data_and_is_never_shown() {
 }
 
 #[test]
-fn nothing_of_a_secret_is_printed() {
+fn secret_values_are_never_printed() {
     let mut json = object(Kind::Secret, "data: {key: aHVudGVyMg==}\nstringData: {other: hunter3}");
     let annotations = json!({ "kubectl.kubernetes.io/last-applied-configuration": "hunter4" });
     json["metadata"]["annotations"] = annotations;
@@ -41,7 +41,7 @@ fn nothing_of_a_secret_is_printed() {
         !shown.contains("hunter") && !shown.contains("aHVudGVy") && !shown.contains("104, 117"),
         "{shown}"
     );
-    // Nor in what is said of one that is refused.
+    // Validation errors must not contain them either.
     for body in [
         "data: {key: 'hunter2!'}",
         "data: {key: 1234}",
@@ -58,7 +58,7 @@ fn nothing_of_a_secret_is_printed() {
 }
 
 #[test]
-fn secrets_that_are_refused() {
+fn invalid_secrets_are_rejected() {
     let large = format!(
         "stringData: {{a: {}, b: {}}}",
         "x".repeat(1 << 19),
@@ -123,7 +123,7 @@ fn secrets_that_are_refused() {
 }
 
 #[test]
-fn config_maps_that_are_refused() {
+fn invalid_config_maps_are_rejected() {
     for (body, expected) in [
         (
             "data: {a: x}\nbinaryData: {a: QQ==}",
@@ -151,7 +151,7 @@ fn config_maps_that_are_refused() {
 }
 
 #[test]
-fn immutable_data_stay() {
+fn immutable_data_cannot_change() {
     const RULE: &str = "field is immutable when `immutable` is set";
     let fields = |old: &Object, new: &Object| -> Vec<(String, String)> {
         let causes = validate_update(old, new).into_iter();
@@ -185,7 +185,7 @@ fn immutable_data_stay() {
 }
 
 #[test]
-fn neither_has_a_status() {
+fn secret_and_config_map_have_no_status() {
     for kind in [Kind::Secret, Kind::ConfigMap, Kind::ReferenceGrant] {
         assert!(!kind.info().has_status);
     }

@@ -18,7 +18,7 @@ fn service(spec: &str) -> Service {
 }
 
 #[test]
-fn defaults_are_those_of_kubernetes() {
+fn defaults_match_kubernetes() {
     let plain =
         service("{ports: [{port: 5432, name: db}, {port: 53, protocol: UDP, name: dns, targetPort: dns}]}").spec;
     assert_eq!(plain.service_type, ServiceType::ClusterIP);
@@ -39,7 +39,7 @@ fn defaults_are_those_of_kubernetes() {
 }
 
 #[test]
-fn a_load_balancer_warns_of_settings_without_effect() {
+fn load_balancer_warns_of_settings_without_effect() {
     let warnings = |spec: &str| {
         let json = object(Kind::Service, &format!("spec: {spec}"));
         let decoded = Object::decode(Kind::Service, json, FieldValidation::Ignore).expect("accepted");
@@ -122,7 +122,7 @@ status:
 }
 
 #[test]
-fn defaults_of_a_type_go_with_it() {
+fn type_change_clears_old_defaults() {
     let mut json = accept(Kind::Service, "spec: {type: LoadBalancer, ports: [{port: 1}]}").encode("v1");
     for (kind, policy, ports) in [
         ("NodePort", "Cluster".into(), Value::Null),
@@ -143,7 +143,7 @@ fn defaults_of_a_type_go_with_it() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn services_that_are_refused() {
+fn invalid_services_are_rejected() {
     for (spec, expected) in [
         ("{}", vec![("spec.ports", "0 entries: must be at least 1")]),
         (
@@ -238,7 +238,7 @@ fn services_that_are_refused() {
 }
 
 #[test]
-fn a_namespace_carries_its_name_as_a_label() {
+fn namespace_carries_its_name_as_label() {
     let namespace = accept(Kind::Namespace, "");
     assert_eq!(namespace.meta().labels["kubernetes.io/metadata.name"], "it");
 }

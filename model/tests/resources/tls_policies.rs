@@ -10,7 +10,7 @@ fn tls(validation: &str) -> String {
 }
 
 #[test]
-fn tls_policies_that_are_accepted() {
+fn valid_tls_policies_are_accepted() {
     for validation in [
         "{hostname: a.example.com, wellKnownCACertificates: System}",
         "{hostname: a.example.com, wellKnownCACertificates: System, caCertificateRefs: []}",
@@ -26,7 +26,7 @@ fn tls_policies_that_are_accepted() {
 }
 
 #[test]
-fn tls_policies_that_are_refused() {
+fn invalid_tls_policies_are_rejected() {
     let names = |names: &str| format!("{{hostname: a, wellKnownCACertificates: System, subjectAltNames: [{names}]}}");
     let first = "spec.validation.subjectAltNames[0]";
     for (validation, field, message) in [

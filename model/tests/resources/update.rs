@@ -1,4 +1,4 @@
-//! What must not change, and what raises the generation.
+//! Tests immutable fields, and which changes raise the generation.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ fn immutable_fields_are_named() {
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn metadata_and_status_are_not_what_is_wanted() {
+fn spec_equal_ignores_metadata_and_status() {
     for (kind, one, other) in [
         (Kind::Namespace, "spec: {}", "spec: {finalizers: [kubernetes]}"),
         (

@@ -1,7 +1,7 @@
-//! Slow start: an endpoint that comes into a pool which has others takes its weight in steps.
+//! Slow start: an endpoint that joins a non-empty pool gains its weight in steps.
 //!
-//! Each step changes tables, through the two phases as everything does, and counts against the changes that a pool makes for
-//! health alone; [`STEP_TURNS`] leaves one of these to an endpoint that goes down or comes up.
+//! Each step is a two-phase table change, and counts toward the pool's rate limit on health changes. [`STEP_TURNS`]
+//! reserves one change for a health transition.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{PoolRecord, endpoints, names};
 
-/// Into how many parts the weight of an endpoint is cut: it starts with one, and each third of the window brings another.
+/// The number of weight steps. An endpoint starts at the first, and advances after each third of the window.
 const PARTS: u64 = 4;
 
-/// The endpoints of a pool that do not have their whole weight yet.
+/// A pool's endpoints in slow start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ramp {
@@ -28,7 +28,7 @@ pub struct Ramp {
 #[serde(deny_unknown_fields)]
 struct Start {
     since: UnixMillis,
-    /// Of [`PARTS`], from 1.
+    /// The current step, from 1 to [`PARTS`].
     parts: u64,
 }
 
@@ -38,7 +38,7 @@ impl Ramp {
         self.starting.is_empty()
     }
 
-    /// How many of [`PARTS`] of its weight an endpoint has.
+    /// An endpoint's current step, out of [`PARTS`].
     pub(crate) fn parts(&self, endpoint: SocketAddr) -> u64 {
         self.starting.get(&endpoint).map_or(PARTS, |start| start.parts)
     }
@@ -54,14 +54,14 @@ impl Ramp {
         parts(self) == parts(other)
     }
 
-    /// What a pool's endpoints have of their weight by now.
+    /// Computes a pool's slow-start state at the current time.
     pub fn at(now: UnixMillis, record: &PoolRecord, windows: BTreeMap<SocketAddr, u64>) -> Ramp {
         let mut ramp = Ramp::default();
         let wanted = record.wanted();
         let masked = &record.health.masked;
-        // What is masked is in the tables, and takes nothing.
+        // Masked endpoints are in the tables, but get no sessions.
         let takes = |endpoint: SocketAddr| names(wanted, endpoint) && masked.binary_search(&endpoint).is_err();
-        // Where all are new none has to be spared.
+        // Slow start is pointless if all endpoints are new.
         if !endpoints(wanted).any(takes) {
             return ramp;
         }

@@ -1,8 +1,8 @@
-//! What is said of a cause: the numbers, and what to do.
+//! Explanations and remedies for diagnosed causes.
 
 use super::{Basis, Cause, Finding};
 
-/// The numbers of a finding, as the end of a sentence about a node.
+/// Describes a finding and its counts, as the end of a sentence about a node.
 pub fn explain(finding: &Finding) -> String {
     let Finding { seen, of, seconds, .. } = finding;
     if finding.cause == Cause::ForwardingLoop {
@@ -109,7 +109,7 @@ fn what_happened(cause: Cause) -> &'static str {
     }
 }
 
-/// What to do about a cause.
+/// The remedy for a cause.
 #[expect(clippy::too_many_lines, reason = "one message per cause")]
 pub fn advice(cause: Cause) -> &'static str {
     match cause {

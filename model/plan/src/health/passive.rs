@@ -1,4 +1,4 @@
-//! What sessions themselves tell of the health of an endpoint.
+//! Passive health checks (outlier detection).
 
 use std::net::SocketAddr;
 
@@ -6,32 +6,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::PoolId;
 
-/// An endpoint that a node leaves out for what its sessions met there.
+/// An endpoint that one node's passive check has ejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ejection {
-    /// Whose sessions pass by.
+    /// The pool that it is ejected from.
     pub pool: PoolId,
-    /// Which endpoint.
+    /// The ejected endpoint.
     pub endpoint: SocketAddr,
-    /// What its sessions met.
+    /// The reason for the ejection.
     pub cause: EjectionCause,
-    /// For how much longer, in milliseconds.
+    /// Remaining ejection time in milliseconds.
     pub left_ms: u64,
 }
 
-/// What sessions met at an endpoint that is left out.
+/// Why an endpoint was ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EjectionCause {
-    /// It did not accept, several times in a row.
+    /// Consecutive connect failures.
     NotAccepting,
-    /// It accepted and reset before its first byte, several times in a row.
+    /// Consecutive resets before the first response byte.
     Resetting,
-    /// Too many attempts failed, among others that did not.
+    /// The failure percentage reached its threshold.
     OftenFailing,
 }
 
 impl EjectionCause {
-    /// The word in metrics and in the API.
+    /// The label in metrics and in the API.
     pub const fn word(self) -> &'static str {
         match self {
             EjectionCause::NotAccepting => "NotAccepting",

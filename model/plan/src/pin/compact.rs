@@ -1,12 +1,11 @@
 //! The binary form of pins in the log and in snapshots, written into JSON as base64.
 //!
-//! One byte for the form, the endpoints that are named, then a row for each pin. Numbers are LEB128, everything else is
-//! big-endian:
+//! A version byte, an endpoint table, then one row per pin. Numbers are LEB128, everything else is big-endian:
 //!
 //! ```text
 //! endpoints   count, then for each: 4 or 6, the address, the port
-//! change      pool, flow, 0 to release or the place of the endpoint plus 1
-//! hold        pool less that of the row before, flow, place of the endpoint, serial less the floor
+//! change      pool, flow, 0 to release or the endpoint index plus 1
+//! hold        pool minus the previous row's, flow, endpoint index, serial minus the floor
 //! flow        protocol number (bit 7: client-IP, bit 6: IPv4), listener port, address, client port (not for client-IP)
 //! ```
 //!
@@ -23,7 +22,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use super::{PinChange, PinKey, PoolNumber};
 use crate::flow::FlowKey;
 
-/// The form that is written, and the only one that is read.
+/// The only supported format version.
 const FORM: u8 = 1;
 const RELEASE: u64 = 0;
 
@@ -31,10 +30,10 @@ const V4: u8 = 4;
 const V6: u8 = 6;
 const CLIENT_IP: u8 = 0x80;
 const SHORT: u8 = 0x40;
-/// Where an IPv4 address stands in the 16 bytes that map it.
+/// The prefix of an IPv4-mapped IPv6 address.
 const MAPPED_PREFIX: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
 
-/// Pins in binary form that cannot be read.
+/// An error in decoding binary pins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompactError {
     /// The text is not Base64.
@@ -60,7 +59,7 @@ pub enum CompactError {
     NoEndpoint,
 }
 
-/// One hold as a snapshot has it: key, endpoint and serial.
+/// One hold in a snapshot: key, endpoint and serial.
 pub type Row = (PinKey, SocketAddr, u64);
 
 /// Changes of a batch, for serde.
@@ -80,7 +79,7 @@ pub(crate) mod changes {
     }
 }
 
-/// Changes in their order.
+/// Encodes changes, preserving their order.
 pub(crate) fn write_changes(changes: &[PinChange]) -> String {
     let mut places = Places::of(changes.iter().filter_map(|change| change.endpoint));
     let mut bytes = places.header();
@@ -113,7 +112,7 @@ pub(crate) fn read_changes(text: &str) -> Result<Vec<PinChange>, CompactError> {
     Ok(changes)
 }
 
-/// Holds in the order of their keys.
+/// Encodes holds, which must be in key order.
 pub fn write_rows(rows: &[Row]) -> String {
     let mut places = Places::of(rows.iter().map(|(_, endpoint, _)| *endpoint));
     let floor = rows.iter().map(|(.., serial)| *serial).min().unwrap_or(0);
@@ -152,12 +151,12 @@ pub fn read_rows(text: &str) -> Result<Vec<Row>, CompactError> {
     Ok(rows)
 }
 
-/// The address that is meant, as tables and flows have it: IPv4-mapped is IPv4, without scope.
+/// Normalizes an address as tables and flows do: unmaps IPv4-mapped addresses and drops the scope ID.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// The endpoints that are named, in their order, each with its place.
+/// The sorted endpoint table, with each endpoint's index.
 struct Places(BTreeMap<SocketAddr, u64>);
 
 impl Places {
@@ -222,11 +221,11 @@ fn endpoint_at(endpoints: &[SocketAddr], place: u64) -> Result<SocketAddr, Compa
     endpoints.get(place).copied().ok_or(CompactError::NoEndpoint)
 }
 
-/// What is left to read.
+/// A cursor over the remaining input.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
-    /// The endpoints. What is made room for is bounded by what is there.
+    /// Reads the endpoint table. Allocation is bounded by the input length.
     fn header(&mut self) -> Result<Vec<SocketAddr>, CompactError> {
         let [form] = self.array()?;
         if form != FORM {

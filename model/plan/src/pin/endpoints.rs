@@ -1,4 +1,4 @@
-//! The endpoints that pins name, each kept once: a hold has its number.
+//! Interns pinned endpoints, so that a hold stores only a number.
 
 use std::net::SocketAddr;
 use std::ops::Bound;
@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::PoolNumber;
 
-/// Stands for an endpoint of a pool while some hold names it. Differs from node to node; nothing shows it.
+/// The ID of an interned endpoint, valid while a hold references it. Node-local and never exposed.
 pub(super) type Number = u32;
 
 /// The endpoints in use.
@@ -15,7 +15,7 @@ pub(super) type Number = u32;
 pub(super) struct Endpoints {
     numbers: OrdMap<(PoolNumber, SocketAddr), Number>,
     used: OrdMap<Number, Used>,
-    /// Numbers that have been given up, below the greatest that was given.
+    /// Free IDs below the highest one in use.
     free: OrdSet<Number>,
 }
 
@@ -32,17 +32,17 @@ impl Endpoints {
         self.used.get(&number).map(|used| used.address)
     }
 
-    /// The number of an endpoint that some hold names.
+    /// The ID of an endpoint, if it is interned.
     pub(super) fn number(&self, pool: PoolNumber, address: SocketAddr) -> Option<Number> {
         self.numbers.get(&(pool, address)).copied()
     }
 
-    /// The endpoints of a pool that holds name.
+    /// The pinned endpoints of a pool.
     pub(super) fn of_pool(&self, pool: PoolNumber) -> impl Iterator<Item = SocketAddr> {
         self.entries_of(pool).map(|(address, _)| address)
     }
 
-    /// Counts one more hold to an endpoint.
+    /// Interns an endpoint and increments its reference count.
     pub(super) fn take(&mut self, pool: PoolNumber, address: SocketAddr) -> Number {
         if let Some(number) = self.number(pool, address) {
             if let Some(used) = self.used.get_mut(&number) {
@@ -55,7 +55,7 @@ impl Endpoints {
                 self.free.remove(&number);
                 number
             }
-            // Numbers have no gap but the free ones, and there are never as many holds as numbers.
+            // With no free ID, the IDs are contiguous. The hold limit prevents overflow.
             None => self
                 .used
                 .get_max()
@@ -67,7 +67,7 @@ impl Endpoints {
         number
     }
 
-    /// Counts `holds` fewer to an endpoint, and forgets it with the last.
+    /// Drops `holds` references to an endpoint, and removes it at zero.
     pub(super) fn give_back(&mut self, number: Number, holds: usize) {
         let Some(used) = self.used.get_mut(&number) else {
             return;
@@ -79,7 +79,7 @@ impl Endpoints {
         }
     }
 
-    /// Forgets every endpoint of a pool.
+    /// Removes every endpoint of a pool.
     pub(super) fn forget_pool(&mut self, pool: PoolNumber) {
         let entries: Vec<(SocketAddr, Number)> = self.entries_of(pool).collect();
         for (address, number) in entries {
@@ -91,7 +91,7 @@ impl Endpoints {
         self.numbers.remove(&key);
         self.used.remove(&number);
         self.free.insert(number);
-        // Those at the end are no gap.
+        // Trim free IDs above the highest one in use.
         let end = self
             .used
             .get_max()
@@ -116,12 +116,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_used_again() {
+    fn freed_numbers_are_reused() {
         let mut endpoints = Endpoints::default();
         let pool = PoolNumber(7);
         let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
         assert_eq!([1, 2, 3, 2].map(|port| endpoints.take(pool, at(port))), [0, 1, 2, 1]);
-        assert_eq!(endpoints.take(PoolNumber(8), at(1)), 3, "pools are apart");
+        assert_eq!(endpoints.take(PoolNumber(8), at(1)), 3, "each pool has its own entries");
         endpoints.give_back(1, 1);
         assert_eq!(endpoints.address(1), Some(at(2)));
         endpoints.give_back(1, 1);
@@ -133,6 +133,6 @@ mod tests {
         assert_eq!([4, 5, 6, 7].map(|port| endpoints.take(pool, at(port))), [0, 1, 2, 4]);
         endpoints.forget_pool(pool);
         endpoints.forget_pool(PoolNumber(8));
-        assert!(endpoints.free.is_empty(), "nothing is left of what is gone");
+        assert!(endpoints.free.is_empty(), "the free list is trimmed");
     }
 }

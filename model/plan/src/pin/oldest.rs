@@ -1,16 +1,16 @@
-//! Which holds go when there are too many: those with the lowest serials.
+//! Evicts the holds with the lowest serials when the table is full.
 //!
-//! An index by age would cost each hold as much again, in all the time in which there is room. So the oldest are sought
-//! only when there is none, many at once: a serial is given once and rises, so those found stay the oldest until all of
-//! them are gone. Whenever they are sought, the same are shed: a node that was restored from a snapshot agrees.
+//! A permanent age index would double the memory per hold. Instead, a full table is scanned for a batch of its oldest
+//! holds. Serials only increase, so the batch stays the oldest until it is used up. The eviction order does not depend
+//! on when the scan ran, so a node restored from a snapshot evicts the same holds.
 
 use super::{Holder, PinKey, Pins};
 
-/// The part of all holds that is found by one search.
+/// One scan collects one in this many holds.
 const SOUGHT_SHARE: usize = 16;
 
 impl Pins {
-    /// Sheds the oldest holds beyond `most`.
+    /// Evicts the oldest holds that exceed the limit.
     pub(super) fn shed_beyond(&mut self, most: usize) {
         while self.holds > most {
             if self.next_to_shed.is_empty() {

@@ -1,4 +1,4 @@
-//! How pins come and go. What they mean for pools and nodes is the state's.
+//! Mutations of the pin table. The state machine decides when to make them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,13 +12,13 @@ use super::{Held, Holder, PinKey, Pins, PoolNumber, Shelf, Tally};
 use crate::node::NodeId;
 
 impl Pins {
-    /// The sequence of the last batch of a node's current start; 0 before the first.
+    /// The last batch sequence number of a node's current incarnation; 0 before the first.
     #[doc(hidden)]
     pub fn sequence(&self, node: NodeId) -> u64 {
         self.sequences.get(&node).copied().unwrap_or(0)
     }
 
-    /// Notes the sequence of a batch; false if it has been seen.
+    /// Records a batch's sequence number. Returns false for a duplicate.
     #[doc(hidden)]
     pub fn see(&mut self, node: NodeId, sequence: u64) -> bool {
         let new = sequence > self.sequence(node);
@@ -28,7 +28,7 @@ impl Pins {
         new
     }
 
-    /// A node starts to count its batches anew, or is no more.
+    /// Resets the sequence number of a restarted or removed node.
     #[doc(hidden)]
     pub fn forget_sequence(&mut self, node: NodeId) {
         self.sequences.remove(&node);
@@ -40,7 +40,7 @@ impl Pins {
         self.hold_of(key, endpoint, holder, lost, Pins::MOST);
     }
 
-    /// As `hold`, with room for `most`.
+    /// Like `hold`, with an explicit capacity.
     pub(super) fn hold_of(
         &mut self,
         key: PinKey,
@@ -64,7 +64,7 @@ impl Pins {
         self.shed_beyond(most);
     }
 
-    /// Puts a hold where there is none.
+    /// Inserts a hold that does not exist yet.
     #[doc(hidden)]
     pub fn put(&mut self, key: PinKey, endpoint: SocketAddr, holder: Holder, serial: u64) {
         if !self.is_held_beside(&key, holder) {
@@ -78,7 +78,7 @@ impl Pins {
         self.holds += 1;
     }
 
-    /// Ends a hold, if there is one.
+    /// Removes a hold, if it exists.
     #[doc(hidden)]
     pub fn release(&mut self, key: &PinKey, holder: Holder) {
         let place = (key.pool, holder);
@@ -98,7 +98,7 @@ impl Pins {
         }
     }
 
-    /// A holder's node is lost: its holds are orphans from now on.
+    /// Marks the holds of a lost node as orphans.
     #[doc(hidden)]
     pub fn orphan(&mut self, holder: Holder, time: UnixMillis) {
         if let Some(tally) = self.holders.get_mut(&holder)
@@ -108,7 +108,7 @@ impl Pins {
         }
     }
 
-    /// A holder's node is there again: its holds are no orphans any more.
+    /// Clears the orphan mark when a holder's node is live again.
     #[doc(hidden)]
     pub fn adopt(&mut self, holder: Holder) {
         if let Some(tally) = self.holders.get_mut(&holder) {
@@ -124,7 +124,7 @@ impl Pins {
         shelves.filter_map(|(pool, holder)| Some((*pool, *holder, self.lost(*holder)?)))
     }
 
-    /// Ends all holds of a holder in a pool.
+    /// Removes all holds of a holder in a pool.
     #[doc(hidden)]
     pub fn end_shelf(&mut self, pool: PoolNumber, holder: Holder) {
         let Some(shelf) = self.shelves.remove(&(pool, holder)) else {
@@ -141,7 +141,7 @@ impl Pins {
         self.pins -= self.alone(pool, &shelf);
     }
 
-    /// Ends all pins of a pool.
+    /// Removes all pins of a pool.
     #[doc(hidden)]
     pub fn end_pool(&mut self, pool: PoolNumber) {
         let shelves: Vec<Holder> = self.shelves_of(pool).map(|(holder, _)| holder).collect();
@@ -155,13 +155,13 @@ impl Pins {
         }
     }
 
-    /// The endpoints of a pool that pins name.
+    /// The pinned endpoints of a pool.
     #[doc(hidden)]
     pub fn endpoints_of(&self, pool: PoolNumber) -> Vec<SocketAddr> {
         self.endpoints.of_pool(pool).collect()
     }
 
-    /// Ends all pins of a pool to some endpoints. Costs what the pool has, however many those are.
+    /// Removes a pool's pins to these endpoints, in one pass over the pool.
     #[doc(hidden)]
     pub fn end_endpoints(&mut self, pool: PoolNumber, addresses: &[SocketAddr]) {
         let numbers = addresses
@@ -181,7 +181,7 @@ impl Pins {
         }
     }
 
-    /// How many keys of a shelf, which is gone already, no other shelf of the pool has.
+    /// Counts the keys among already removed holds that no other holder in the pool has.
     fn alone(&self, pool: PoolNumber, shelf: &Shelf) -> usize {
         let others: Vec<&Shelf> = self.shelves_of(pool).map(|(_, shelf)| shelf).collect();
         if others.is_empty() {
@@ -197,7 +197,7 @@ impl Pins {
         others.any(|(_, shelf)| shelf.contains_key(&key.flow))
     }
 
-    /// Counts `holds` fewer for a holder, and forgets it with the last.
+    /// Reduces a holder's hold count, and removes the holder at zero.
     fn discount(&mut self, holder: Holder, holds: usize) {
         self.holds -= holds;
         if let Some(tally) = self.holders.get_mut(&holder) {
@@ -208,7 +208,7 @@ impl Pins {
         }
     }
 
-    /// The holders that have holds.
+    /// Holders with at least one hold.
     #[doc(hidden)]
     pub fn holders(&self) -> impl Iterator<Item = Holder> + '_ {
         self.holders.keys().copied()
@@ -224,7 +224,7 @@ impl Pins {
         self.serial
     }
 
-    /// Completes a table whose holds have been put in, as a snapshot says.
+    /// Restores the counters from a snapshot, after its holds have been inserted.
     #[doc(hidden)]
     pub fn restore(&mut self, serial: u64, shed: u64, sequences: Vec<(NodeId, u64)>) {
         self.serial = serial;
@@ -232,7 +232,7 @@ impl Pins {
         self.sequences = sequences.into_iter().collect();
     }
 
-    /// The holds of a holder behind `after` in the order of their keys, at most `most`.
+    /// One page of a holder's holds after the cursor `after`, in key order.
     #[doc(hidden)]
     pub fn rows(&self, holder: Holder, after: Option<PinKey>, most: usize) -> Vec<Row> {
         let pool = after.map_or(PoolNumber(0), |key| key.pool);

@@ -1,4 +1,4 @@
-//! The table of pins against a slow one, and the bytes it is written as.
+//! Tests the pin table against a reference implementation, and its binary encoding.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ const ONE: &str = "192.0.2.1:1000";
 const TWO: &str = "192.0.2.2:1000";
 
 #[test]
-fn the_first_of_two_that_disagree_wins() {
+fn oldest_conflicting_hold_wins() {
     let mut pins = Pins::default();
     let key = pin(1, ONE);
     pins.hold(key, at("10.0.0.2:53"), holder(2, 1), None);
@@ -46,12 +46,12 @@ fn the_first_of_two_that_disagree_wins() {
     assert_eq!(pins.held(&key, holder(1, 1)), Some(at("10.0.0.1:53")));
     let holders: Vec<NodeId> = pins.holds_of(&key).iter().map(|hold| hold.holder.node).collect();
     assert_eq!(holders, [NodeId(2), NodeId(1)]);
-    // Another endpoint is a new hold; the same one again is not.
+    // Changing the endpoint creates a new hold; repeating it does not.
     pins.hold(key, at("10.0.0.1:53"), holder(1, 1), None);
     assert_eq!(pins.last_serial(), 2);
     pins.hold(key, at("10.0.0.3:53"), holder(2, 1), None);
     assert_eq!(pins.get(&key), Some(at("10.0.0.1:53")));
-    // What lives counts before what is lost, and what was lost later before what was lost earlier.
+    // Live holders precede lost ones, and recent losses precede earlier ones.
     pins.orphan(holder(1, 1), UnixMillis(1_000));
     assert_eq!(pins.get(&key), Some(at("10.0.0.3:53")));
     pins.orphan(holder(2, 1), UnixMillis(2_000));
@@ -66,7 +66,7 @@ fn the_first_of_two_that_disagree_wins() {
 }
 
 #[test]
-fn a_flow_counts_once_and_for_the_node_that_had_it_last() {
+fn flow_counts_once_for_its_latest_node() {
     let (drained, other) = (at("10.0.0.1:53"), at("10.0.0.2:53"));
     let counts = |pins: &Pins| Vec::from_iter(pins.flows_to(&[drained].into()));
     let sticky = PinKey {
@@ -85,7 +85,7 @@ fn a_flow_counts_once_and_for_the_node_that_had_it_last() {
 }
 
 #[test]
-fn what_differs_is_found() {
+fn diff_finds_changed_keys() {
     let mut pins = Pins::default();
     for number in 0..1000 {
         let key = pin(number % 7, &format!("192.0.2.1:{}", number + 1));
@@ -104,7 +104,7 @@ fn what_differs_is_found() {
 }
 
 #[test]
-fn a_hold_takes_little_memory() {
+fn hold_size_is_bounded() {
     assert_eq!(size_of::<(FlowKey, Held)>(), 36);
 }
 
@@ -119,7 +119,7 @@ fn change(pool: u32, flow: FlowKey, endpoint: Option<&str>) -> PinChange {
 }
 
 #[test]
-fn bytes_of_changes_are_golden() {
+fn changes_match_golden_bytes() {
     let v6 = FlowKey::client_ip(Protocol::Tcp, 443, at("[2001:db8::7]:1").ip(), 64);
     let changes = [
         change(1, flow(ONE), Some("10.0.0.1:5353")),
@@ -127,7 +127,7 @@ fn bytes_of_changes_are_golden() {
         change(300, flow(TWO), None),
     ];
     let bytes = [
-        // The form, and two endpoints.
+        // The format version, and two endpoints.
         vec![1, 2],
         vec![4, 10, 0, 0, 1, 0x14, 0xe9],
         vec![6, 0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0x01, 0xbb],
@@ -144,7 +144,7 @@ fn bytes_of_changes_are_golden() {
 }
 
 #[test]
-fn bytes_of_holds_are_golden() {
+fn holds_match_golden_bytes() {
     let v6 = FlowKey::five_tuple(Protocol::Udp, 53, at("[2001:db8::7]:1000"));
     let key = |pool, flow| PinKey {
         pool: PoolNumber(pool),
@@ -171,11 +171,16 @@ fn bytes_of_holds_are_golden() {
     assert_eq!(read_rows(&golden), Ok(rows.to_vec()));
 }
 
-/// What a full batch and a full record cost at the worst that a cluster comes to: IPv6, ten thousand pools, as many
-/// endpoints as are chosen among by a large pool, serials as far apart as months make them.
+/// Worst-case size of a full batch and a full snapshot record: IPv6, ten thousand pools, a large pool's endpoints, and
+/// serials that are months apart.
 #[test]
-fn a_pin_takes_at_most_48_bytes() {
-    let client = |number: u32| SocketAddr::new(at("[2001:db8::7]:1").ip(), u16::try_from(number).expect("small"));
+fn pin_takes_at_most_48_bytes() {
+    let client = |number: u32| {
+        SocketAddr::new(
+            at("[2001:db8::7]:1").ip(),
+            u16::try_from(number).expect("value in range"),
+        )
+    };
     let row = |number: u32| {
         let key = PinKey {
             pool: PoolNumber(10_000 + number / 100),
@@ -196,7 +201,7 @@ fn a_pin_takes_at_most_48_bytes() {
 }
 
 #[test]
-fn what_is_damaged_is_refused() {
+fn corrupt_encoding_is_rejected() {
     let text = write_changes(&[
         change(1, flow(ONE), Some("10.0.0.1:5353")),
         change(2, flow(TWO), Some("[fd00::1]:53")),
@@ -207,11 +212,11 @@ fn what_is_damaged_is_refused() {
     let engine = base64::engine::general_purpose::STANDARD_NO_PAD;
     let whole = engine.decode(&text).expect("base64");
     for length in 1..whole.len() {
-        // The end of a row is an end too.
+        // Truncation at a row boundary leaves valid input.
         let read = read_changes(&engine.encode(&whole[..length]));
         assert!(matches!(read, Err(CompactError::CutShort)) || read.is_ok_and(|changes| changes.len() < 2));
     }
-    let read = |bytes: &[u8]| read_changes(&engine.encode(bytes)).expect_err("it was read");
+    let read = |bytes: &[u8]| read_changes(&engine.encode(bytes)).expect_err("corrupt input");
     assert_eq!(read(&[2, 0]), CompactError::UnknownForm(2));
     assert_eq!(read(&[1, 1, 5, 0, 0]), CompactError::NoAddress);
     assert_eq!(read(&[1, 0xff, 0xff, 0xff, 0xff, 0x7f]), CompactError::CutShort);
@@ -226,7 +231,7 @@ fn what_is_damaged_is_refused() {
     );
 }
 
-/// The table as one could write it without a care: every hold in one map, its serial beside it.
+/// A naive reference implementation: one map of all holds with their serials.
 #[derive(Default)]
 struct Slow {
     holds: BTreeMap<(PinKey, Holder), (u64, SocketAddr)>,
@@ -292,7 +297,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn it_holds_what_a_slow_table_holds(steps in prop::collection::vec(step(), 1..120), most in 5_usize..40) {
+    fn matches_reference_implementation(steps in prop::collection::vec(step(), 1..120), most in 5_usize..40) {
         let (mut pins, mut slow) = (Pins::default(), Slow::default());
         for step in steps {
             let before = pins.clone();
@@ -344,7 +349,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..80), form in any::<bool>()) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..80), form in any::<bool>()) {
 
         let mut bytes = bytes;
         if let Some(first) = bytes.first_mut().filter(|_| form) {

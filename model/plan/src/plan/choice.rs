@@ -1,5 +1,5 @@
-//! Which endpoint a flow key goes to: pin, then grace, then table. The same on every node, in the data plane and where the
-//! API explains it.
+//! Endpoint selection for a flow key: pin, then failover grace table, then active table. The data plane and the API's
+//! route review share this code, and every node gets the same result.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,56 +14,56 @@ use crate::flow::FlowKey;
 use crate::node::{Protocol, SocketKey};
 use crate::pin::PinKey;
 
-/// A table of another generation than the active one.
+/// A table of a prepared or past generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Phase {
     /// The generation.
     pub generation: u64,
     /// Its table.
     pub table: Arc<Table>,
-    /// For each of `table.targets()` its place in the pool's entries.
+    /// The index in the pool's entries of each of `table.targets()`.
     pub entries: Vec<u16>,
 }
 
-/// What sort of session a key stands for: what a change of tables, and the loss of a node, can do to it.
+/// The type of session behind a key, which determines how table changes and node failures affect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {
-    /// A relayed TCP session under 5-tuple affinity: its socket holds it, and it cannot come back elsewhere.
+    /// A proxied TCP session under 5-tuple affinity. It is tied to its socket, and cannot fail over.
     Relayed,
-    /// A UDP flow under 5-tuple affinity: it can go on through another node.
+    /// A UDP flow under 5-tuple affinity. It can fail over to another node.
     Flow,
     /// An entry of client-IP affinity: the client's next session may come through another node.
     Client,
 }
 
-/// Where a key goes.
+/// The endpoint selected for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Choice {
     /// Index into the pool's entries; always an endpoint.
     pub entry: u16,
-    /// Why there.
+    /// The reason for the selection.
     pub why: Why,
 }
 
-/// Why a key goes to its endpoint.
+/// Why an endpoint was selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Why {
-    /// The active table says so.
+    /// The active table selected it.
     Table,
-    /// The active table names an endpoint that takes nothing new: the prepared table says so, or it is the next along.
+    /// The active table's endpoint accepts no new sessions, so the prepared table or the next candidate was used.
     Leaving,
-    /// A pin says so.
+    /// A pin selected it.
     Pin,
     /// The client has an affinity entry on this node.
     Affinity,
-    /// A node was lost, and the table that it last had says so.
+    /// A lost node's last table selected it, during the failover grace period.
     Grace,
     /// The chosen endpoint could not be reached.
     Redispatch,
     /// It is a standby endpoint, and no primary endpoint answered or was up.
     Standby,
-    /// It was the endpoint's turn on this node.
+    /// This node's round robin selected it.
     RoundRobin,
     /// This node had the fewest sessions there, relative to the weight.
     LeastConnections,
@@ -71,10 +71,10 @@ pub enum Why {
     Datagram,
 }
 
-/// Why a key goes nowhere.
+/// Why no endpoint was selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoChoice {
-    /// Nothing in the pool takes new sessions.
+    /// No endpoint accepts new sessions.
     #[error("the pool has no endpoint that takes new sessions")]
     NoEndpoint,
     /// The share of an invalid backendRef was chosen.
@@ -93,7 +93,7 @@ impl KeyKind {
 }
 
 impl Pool {
-    /// What is hashed for a client that comes to a listener on `socket`.
+    /// The flow key of a client on the listener at `socket`.
     pub fn flow_key(&self, socket: SocketKey, client: SocketAddr) -> FlowKey {
         match self.affinity.kind {
             AffinityKind::FiveTuple => FlowKey::five_tuple(socket.protocol, socket.port, client),
@@ -114,7 +114,7 @@ impl Pool {
         }
     }
 
-    /// What sort of session the keys of this pool stand for.
+    /// The kind of this pool's keys for a protocol.
     pub fn key_kind(&self, protocol: Protocol) -> KeyKind {
         match (self.affinity.kind, protocol) {
             (AffinityKind::ClientIp { .. }, _) => KeyKind::Client,
@@ -123,7 +123,7 @@ impl Pool {
         }
     }
 
-    /// What a pin of this key is called.
+    /// The pin key of a flow in this pool.
     pub fn pin_key(&self, flow: FlowKey) -> PinKey {
         PinKey {
             pool: self.number,
@@ -131,10 +131,10 @@ impl Pool {
         }
     }
 
-    /// Where a new session goes whose key has this hash, and this pin.
+    /// Selects the endpoint for a new session, given its key's hash and pin.
     ///
     /// # Errors
-    /// It goes nowhere.
+    /// If no endpoint is available, or the hash falls in a rejected share.
     pub fn choose(&self, kind: KeyKind, hash: u64, pinned: Option<SocketAddr>) -> Result<Choice, NoChoice> {
         if kind.is_pinned() {
             if let Some(entry) = pinned.and_then(|address| self.entry(address))
@@ -154,10 +154,10 @@ impl Pool {
         self.by_tables(hash)
     }
 
-    /// Where a new session goes by the active table alone, endpoints excepted that take nothing new.
+    /// Selects by the active table, ignoring pins and skipping endpoints that accept no new sessions.
     ///
     /// # Errors
-    /// It goes nowhere.
+    /// If no endpoint is available, or the hash falls in a rejected share.
     pub fn by_tables(&self, hash: u64) -> Result<Choice, NoChoice> {
         let entry = self.table.choose(hash);
         if let Some(entry) = entry {
@@ -170,7 +170,7 @@ impl Pool {
         }
         let along = || self.table.candidates(hash).find(|entry| self.is_ready(*entry));
         let prepared = self.by_prepared(hash);
-        // It may have been made when there was nobody. Somebody may have come since.
+        // The prepared table may date from when the pool was empty, and endpoints may have been added since.
         let named = prepared.filter(|entry| !self.is_reject(*entry) || self.prepares_endpoints());
         let entry = named.or_else(along).or_else(|| self.by_address(hash));
         match entry.or(prepared) {
@@ -183,14 +183,14 @@ impl Pool {
         }
     }
 
-    /// Whether there is no table but the active one. Then what that one chose needs no pin.
+    /// Whether the active table is the only one, in which case its selections need no pin.
     pub fn has_one_table(&self) -> bool {
         self.prepared.is_none() && self.past.is_empty()
     }
 
-    /// Whether a session of this hash at `endpoint` must be pinned: a node that does not know it could send it elsewhere,
-    /// by the active table, by the prepared one once that is active, or by one of a lost node until its grace ends; or
-    /// every entry is replicated. Endpoints that are gone need no pin: their sessions are chosen anew.
+    /// Whether a session with this hash at `endpoint` needs a pin. It does if all entries are replicated, or if another
+    /// node could select a different endpoint by the active, the prepared or a failover grace table. Sessions of
+    /// removed endpoints need no pin, because they are rebalanced.
     pub fn needs_pin(&self, kind: KeyKind, hash: u64, endpoint: SocketAddr) -> bool {
         if !kind.is_pinned() {
             return false;
@@ -205,8 +205,8 @@ impl Pool {
         if kind == KeyKind::Client && self.affinity.replication == Replication::Always {
             return true;
         }
-        // What tables name counts, whether it takes new sessions or not: it may do so again, a later table say who stands in
-        // for it, or an older one end.
+        // Compare with each table's own endpoint, even if that accepts no new sessions: it may become ready again, a
+        // later table may change its substitute, or an older table may expire.
         let others = self.past.iter().chain(&self.prepared);
         let mut named = others
             .filter_map(|phase| phase.choose(hash))
@@ -215,7 +215,7 @@ impl Pool {
         now != Some(entry) || named.any(|named| named != entry)
     }
 
-    /// The place of an endpoint; `None` if the pool does not know it.
+    /// The entry index of an endpoint; `None` if it is not in the pool.
     pub fn entry(&self, endpoint: SocketAddr) -> Option<u16> {
         self.places.get(&endpoint).copied()
     }
@@ -225,7 +225,7 @@ impl Pool {
         self.standing(entry) == Some(Standing::Ready)
     }
 
-    /// Whether living sessions of an entry stay with it.
+    /// Whether an entry keeps its existing sessions.
     pub fn serves(&self, entry: u16) -> bool {
         match self.standing(entry) {
             Some(Standing::Ready | Standing::Draining | Standing::Closing) => true,
@@ -234,7 +234,7 @@ impl Pool {
         }
     }
 
-    /// The standing of an entry; `None` if it is no endpoint.
+    /// The state of an entry; `None` if it is not an endpoint.
     pub fn standing(&self, entry: u16) -> Option<Standing> {
         match self.entries.get(usize::from(entry))? {
             Entry::Endpoint { standing, .. } => Some(*standing),
@@ -242,8 +242,8 @@ impl Pool {
         }
     }
 
-    /// A flow that comes over follows its pin to an endpoint that is being drained; a new session never goes there. Nor does a
-    /// flow once sessions are closed there: one that was closed would be back with its next datagram.
+    /// A flow that fails over follows its pin to a draining endpoint, but a new session does not. Once the drain closes
+    /// sessions, flows stop following too, or a closed flow would reopen with its next datagram.
     fn takes_pinned(&self, kind: KeyKind, entry: u16) -> bool {
         match self.standing(entry) {
             Some(Standing::Ready) => true,
@@ -253,15 +253,15 @@ impl Pool {
         }
     }
 
-    /// Whether an endpoint had left, so that the prepared table is without it, and is wanted again. It takes new sessions again with
-    /// the table after that: what was chosen elsewhere meanwhile gets its pins first.
+    /// Whether an endpoint was re-added after the prepared table dropped it. It accepts new sessions only with the
+    /// following table, so that sessions placed elsewhere in the meantime are pinned first.
     fn is_coming_back(&self, entry: u16) -> bool {
         let prepared = self.prepared.as_ref();
         prepared.is_some_and(|prepared| !prepared.entries.contains(&entry))
     }
 
-    /// One of the endpoints that take new sessions, whichever table will have them: those that replace all there were may have to wait
-    /// for a generation of their own.
+    /// Selects any ready endpoint, even one in no table yet: endpoints that replace the whole pool may have to wait for
+    /// their generation.
     fn by_address(&self, hash: u64) -> Option<u16> {
         let count = u64::try_from(self.ready().count()).unwrap_or(u64::MAX);
         let place = hash.checked_rem(count)?;
@@ -283,13 +283,13 @@ impl Pool {
         matches!(self.entries.get(usize::from(entry)), Some(Entry::Reject { .. }))
     }
 
-    /// What the tables of lost nodes say, the oldest first; of endpoints that still take new sessions.
+    /// Selects a ready endpoint by the failover grace tables, oldest first.
     fn by_past(&self, hash: u64) -> Option<u16> {
         let mut past = self.past.iter().filter_map(|phase| phase.choose(hash));
         past.find(|entry| self.is_ready(*entry))
     }
 
-    /// What the prepared table says; of endpoints that have begun to leave since, the next along.
+    /// Selects by the prepared table, skipping endpoints that have since stopped accepting sessions.
     fn by_prepared(&self, hash: u64) -> Option<u16> {
         let phase = self.prepared.as_ref()?;
         let first = phase.choose(hash)?;

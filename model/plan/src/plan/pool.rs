@@ -29,20 +29,20 @@ pub struct PoolId {
 /// The weighted endpoints behind one route rule. See [`Pool::choose`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pool {
-    /// Identity.
+    /// The pool's stable ID.
     pub id: PoolId,
-    /// What pins call it.
+    /// The compact ID that pins use.
     pub number: PoolNumber,
-    /// What clients are kept to.
+    /// The session affinity.
     pub affinity: Affinity,
-    /// The table of the active generation: chooses among the first of `entries`.
+    /// The active generation's table. Its targets are a prefix of `entries`.
     pub table: Arc<Table>,
-    /// One for each of `table.targets()`, same order; then what only other tables name, and endpoints that are being
-    /// drained or are on their way in.
+    /// One entry for each of `table.targets()`, in order, followed by the targets of other tables and by draining and
+    /// pending endpoints.
     pub entries: Vec<Entry>,
-    /// The table that is on its way in, if it differs.
+    /// The prepared table, if it differs from the active one.
     pub prepared: Option<Phase>,
-    /// Tables that nodes had which were lost a short while ago, where they differ: the latest loss first.
+    /// Failover grace tables of recently lost nodes, where they differ; the oldest generation first.
     pub past: Vec<Phase>,
     /// Its algorithm.
     pub balancing: Balancing,
@@ -50,59 +50,59 @@ pub struct Pool {
     pub standby: Option<Box<Standby>>,
     /// Its affinity group, if it is in one.
     pub group: Option<Box<AffinityGroup>>,
-    /// The place of each endpoint in `entries`.
+    /// The index of each endpoint in `entries`.
     pub(super) places: BTreeMap<SocketAddr, u16>,
 }
 
-/// What an entry stands for.
+/// A target in a pool.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entry {
-    /// An address:port that serves.
+    /// An upstream endpoint.
     Endpoint {
         /// Its address.
         address: SocketAddr,
         /// The object it comes from, such as `Service/default/postgres`.
         origin: String,
-        /// What policies set for it; one for all endpoints with the same.
+        /// Its policy settings, shared among endpoints with equal settings.
         upstream: Arc<Upstream>,
-        /// Which sessions it takes.
+        /// The endpoint's state.
         standing: Standing,
     },
     /// The share of an invalid backendRef: the session is refused.
     Reject {
-        /// Which ref and why, for logs.
+        /// The invalid backendRef and its error, for logs.
         origin: String,
     },
 }
 
-/// Which sessions an endpoint takes.
+/// An endpoint's state, which determines the sessions that it accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
-    /// New ones.
+    /// Accepts new sessions.
     #[default]
     Ready,
-    /// Those it has, and UDP flows that come over from another node.
+    /// Keeps existing sessions, and accepts UDP flows that fail over from another node.
     Draining,
-    /// Those it has, until they are closed: the deadline of its drain has passed, or the drain is over.
+    /// Its remaining sessions are being closed, because its drain has reached the deadline or completed.
     Closing,
-    /// None: it was taken out without a drain, and is named until the table without it is active.
+    /// Removed without a drain. It accepts nothing, and stays listed until a table without it is active.
     Leaving,
-    /// None: it is agreed to be down. TCP sessions that it has live on.
+    /// DOWN by the cluster's vote. It accepts nothing, but existing TCP sessions continue.
     Down,
-    /// Those that no endpoint of the tables answers. Its [`Failback`](crate::resource::Failback) says whether they stay.
+    /// Accepts sessions when no endpoint in the tables responds. Its `Failback` setting decides whether they stay.
     Standby,
 }
 
-/// What policies set for sessions toward an endpoint.
+/// The policy settings for sessions to an endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Upstream {
     /// BackendTrafficPolicy.
     pub settings: BackendSettings,
     /// BackendTLSPolicy; applies to every TCP session that is not in Passthrough.
     pub tls: Option<BackendTls>,
-    /// How its endpoints are checked; `None` if they are not.
+    /// The health check, if any.
     pub check: Option<Arc<Check>>,
-    /// When they are left out for what sessions meet there; `None` if they are not.
+    /// The passive health check, if any.
     pub passive: Option<Arc<Passive>>,
 }
 
@@ -125,7 +125,7 @@ impl Pool {
         pool.indexed()
     }
 
-    /// With the places of its endpoints; to be called when `entries` have changed.
+    /// Rebuilds the endpoint index. Call this after changing `entries`.
     pub fn indexed(mut self) -> Pool {
         let entries = self.entries.iter().zip(0u16..);
         let endpoints = entries.filter_map(|(entry, place)| match entry {
@@ -136,7 +136,7 @@ impl Pool {
         self
     }
 
-    /// Its tables: the active one, the prepared one, those of lost nodes, that of its standby endpoints.
+    /// All its tables: active, prepared, failover grace and standby.
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         let others = self.prepared.iter().chain(&self.past);
         let standby = self.standby.iter().map(|standby| &standby.table);

@@ -1,4 +1,4 @@
-//! A port of protocol TLS: which listener and which route a ClientHello belongs to.
+//! SNI routing on a TLS port, and the TLS settings of a plan.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -17,47 +17,47 @@ pub struct TlsPort {
 /// A listener of protocol TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsListener {
-    /// Who asked for it.
+    /// The listener's qualified name.
     pub name: ListenerName,
-    /// Which names it serves.
+    /// The hostnames that it serves.
     pub hostname: HostPattern,
-    /// What a ClientTrafficPolicy sets.
+    /// The ClientTrafficPolicy settings.
     pub settings: Arc<ClientSettings>,
-    /// Where TLS ends.
+    /// Whether TLS is terminated or passed through.
     pub handling: TlsHandling,
     /// Routes by intersected host name, each name once (the oldest route has it), ordered as listeners are.
     pub routes: Vec<(HostPattern, Route)>,
 }
 
-/// Where TLS ends.
+/// Whether TLS is terminated or passed through.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TlsHandling {
-    /// At the endpoint: the bytes are passed on untouched.
+    /// The bytes are relayed unchanged, and the endpoint terminates TLS.
     Passthrough,
-    /// Here. The first certificate is the default; others are chosen by name.
+    /// The node terminates TLS. The first certificate is the default; SNI selects the others.
     Terminate {
-        /// At least one.
+        /// The server certificates; never empty.
         certificates: Arc<[Arc<Certificate>]>,
     },
 }
 
-/// Which names of a ClientHello are meant.
+/// A pattern that matches SNI values.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HostPattern {
     /// This name, lower case.
     Exact(String),
     /// One or more labels before this suffix, which has no `*.` and is lower case.
     Wildcard(String),
-    /// Every name, and none.
+    /// Any name, or no SNI.
     Any,
 }
 
-/// Why no route takes a ClientHello.
+/// Why a ClientHello matches no route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmatched {
-    /// No listener of the port has the name.
+    /// No listener on the port matches.
     Listener,
-    /// The listener with this place in `listeners` has it, and none of its routes has. Less specific listeners are not asked.
+    /// The listener at this index matches, but none of its routes does. Less specific listeners are not tried.
     Route(usize),
 }
 
@@ -68,28 +68,27 @@ pub struct BackendTls {
     pub hostname: String,
     /// DNS names and URIs of which the certificate must carry one.
     pub alternative_names: Vec<String>,
-    /// Who may have signed it.
+    /// The trusted CAs.
     pub roots: Roots,
 }
 
 /// Certificate authorities that are trusted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Roots {
-    /// Those of the machine.
+    /// The system trust store.
     System,
-    /// These, in DER.
+    /// These CA certificates, in DER.
     Given(Arc<[Vec<u8>]>),
 }
 
-/// Up to this many patterns are compared one by one, which is quicker than to search.
+/// Up to this many patterns, a linear search is faster than a binary one.
 const COMPARED: usize = 16;
 
 impl TlsPort {
-    /// The listener and route for a name, which may be in upper case; `None` for a ClientHello without one. Costs the
-    /// logarithm of the names of the port, for each label of the name.
+    /// The listener and route for a case-insensitive SNI value, or for none. Takes one binary search per label.
     ///
     /// # Errors
-    /// No listener of the port has the name, or the most specific one that has it has no route for it.
+    /// If no listener matches, or the most specific matching listener has no matching route.
     pub fn find(&self, name: Option<&str>) -> Result<(&TlsListener, &Route), Unmatched> {
         let name = name.map(str::to_ascii_lowercase);
         let name = name.as_deref();
@@ -101,7 +100,7 @@ impl TlsPort {
     }
 }
 
-/// Place of the most specific pattern that means `name`; `sorted` is ordered by specificity.
+/// The index of the most specific pattern that matches `name`; `sorted` is ordered by specificity.
 fn most_specific<T>(sorted: &[T], pattern: impl Fn(&T) -> &HostPattern, name: Option<&str>) -> Option<usize> {
     if sorted.len() <= COMPARED {
         return sorted.iter().position(|item| pattern(item).matches(name));
@@ -123,7 +122,7 @@ fn most_specific<T>(sorted: &[T], pattern: impl Fn(&T) -> &HostPattern, name: Op
     matches!(pattern(&sorted[last]), HostPattern::Any).then_some(last)
 }
 
-/// The order in which patterns take a name: exact names, then wildcards with most labels, then any.
+/// Pattern precedence: exact names, then wildcards by descending label count, then the catch-all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Specificity<'a> {
     class: u8,
@@ -150,7 +149,7 @@ impl<'a> Specificity<'a> {
 }
 
 impl HostPattern {
-    /// Ascending from the most specific.
+    /// The sort key; the most specific pattern sorts first.
     pub fn specificity(&self) -> Specificity<'_> {
         match self {
             HostPattern::Exact(name) => Specificity::exact(name),
@@ -163,7 +162,7 @@ impl HostPattern {
         }
     }
 
-    /// Whether a name, in lower case, is meant.
+    /// Whether the pattern matches a lower-case name.
     pub fn matches(&self, name: Option<&str>) -> bool {
         match (self, name) {
             (HostPattern::Any, _) => true,

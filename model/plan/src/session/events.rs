@@ -1,4 +1,4 @@
-//! Sessions that open and close: what nodes tell those who watch, and how far someone has seen it.
+//! Session open and close events, and the cursors for watching them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,73 +9,73 @@ use serde::{Deserialize, Serialize};
 use super::{SessionFilter, SessionRow};
 use crate::node::{Incarnation, NodeId};
 
-/// A place in what one start of a node tells.
+/// A cursor in the event stream of one node incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The start that tells it.
+    /// The incarnation that produces the stream.
     pub incarnation: Incarnation,
     /// The number of the first event that has not been seen.
     pub next: u64,
 }
 
-/// How far someone has seen what all nodes tell, node by node. As text it is the `resourceVersion` of sessions, such as
-/// `1-5be8a1c0-2a_2-5be8a1c4-0`: node, start and number of each.
+/// A watch cursor for each node. Its text form is the `resourceVersion` of sessions, such as
+/// `1-5be8a1c0-2a_2-5be8a1c4-0`: node, incarnation and event number for each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks(BTreeMap<NodeId, Mark>);
 
-/// Which events are asked for.
+/// A request for session events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEventQuery {
-    /// Of sessions that pass.
+    /// Selects the sessions.
     pub filter: SessionFilter,
-    /// From here on.
+    /// The cursor to resume from.
     pub after: Mark,
 }
 
-/// What has happened to a session.
+/// A session's open or close event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEvent {
-    /// Events of one start of a node are numbered without a gap.
+    /// The sequence number, contiguous within a node incarnation.
     pub number: u64,
     /// The session as it was then.
     pub row: SessionRow,
-    /// The reason if it was closed; without one it was opened: its endpoint accepted it, or a UDP flow began.
+    /// The close reason; `None` for an open event, when the endpoint accepted the connection or a UDP flow began.
     pub closed: Option<String>,
 }
 
-/// What one node tells.
+/// A node's response to an event query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionEvents {
-    /// Everything from the mark on, or the first of it.
+    /// A page of events from the cursor on.
     Told {
-        /// The oldest first; those that do not pass the filter are left out.
+        /// The matching events, oldest first.
         events: Vec<SessionEvent>,
-        /// The number of the first event that was not looked at.
+        /// The number of the first event after this page.
         next: u64,
-        /// Whether there are more already.
+        /// Whether more events are available.
         more: bool,
     },
-    /// Events after the mark are lost: there were too many, or nobody asked for too long, or that start of the node is over.
+    /// The cursor has expired: the buffer overflowed, was not polled for too long, or the node restarted.
     Lost,
 }
 
 impl Marks {
-    /// How far one node has been seen.
+    /// The cursor of one node.
     pub fn get(&self, node: NodeId) -> Option<Mark> {
         self.0.get(&node).copied()
     }
 
-    /// One node has been seen so far.
+    /// Sets the cursor of one node.
     pub fn set(&mut self, node: NodeId, mark: Mark) {
         self.0.insert(node, mark);
     }
 
-    /// The nodes of which something has been seen, in the order of their numbers.
+    /// All cursors, by node ID.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, Mark)> + '_ {
         self.0.iter().map(|(node, mark)| (*node, *mark))
     }
 
-    /// Takes over what others say of nodes that these do not know.
+    /// Adds the cursors from `others` for nodes that have none yet.
     pub fn add(&mut self, others: Marks) {
         for (node, mark) in others.0 {
             self.0.entry(node).or_insert(mark);
@@ -93,7 +93,7 @@ impl fmt::Display for Marks {
     }
 }
 
-/// Text that says nothing of what has been seen.
+/// A malformed watch cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it was not returned by a list or watch of sessions")]
 pub struct NoMarks;
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_come_back_from_their_text_and_nothing_else_does() {
+    fn cursors_round_trip_and_reject_invalid_text() {
         let mut marks = Marks::default();
         marks.set(NodeId(10), mark(0xfe, 0));
         marks.set(NodeId(2), mark(u64::MAX, 42));
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_a_node_stands() {
+    fn merging_keeps_existing_cursors() {
         let mut marks = Marks::default();
         marks.set(NodeId(1), mark(1, 5));
         let mut others = Marks::default();

@@ -1,4 +1,4 @@
-//! Which sessions are meant: field selectors, and bounds of what is measured.
+//! Session filters: field selectors and numeric comparisons.
 
 mod parse;
 
@@ -12,26 +12,25 @@ use super::{SessionQueryError, SessionRow, SessionState};
 use crate::node::{NodeId, Protocol};
 use crate::plan::Why;
 
-/// Which sessions are meant: those that pass every test. The default means all.
+/// Matches the sessions that satisfy every predicate. The default matches all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionFilter {
     tests: Vec<Test>,
 }
 
-/// One test of a session.
+/// One predicate on a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Test {
-    /// What is looked at, and what it is compared with.
     field: Field,
-    /// Whether those pass that are not like this.
+    /// Whether the match is inverted.
     negated: bool,
 }
 
-/// What is looked at, and what it is compared with.
+/// A session field and the value to compare it with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Field {
-    /// Number or name of the node.
+    /// ID or name of the node.
     Node(String),
     /// Name of the listener in its Gateway or ListenerSet.
     Listener(String),
@@ -50,27 +49,27 @@ enum Field {
     Why(Why),
     Age(Bound<Duration>),
     Idle(Bound<Duration>),
-    /// Both ways together.
+    /// Total of both directions.
     Bytes(Bound<u64>),
 }
 
-/// A name, perhaps with its namespace.
+/// A name with an optional namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Named {
     namespace: Option<String>,
     name: String,
 }
 
-/// Where a session comes from or goes to.
+/// Matches a client or endpoint address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Place {
     /// Address and port.
     Socket(SocketAddr),
-    /// Any port of some addresses.
+    /// A CIDR, with any port.
     Network(Network),
 }
 
-/// A bound of what is measured; the bound itself passes neither.
+/// An exclusive numeric bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Bound<T> {
     MoreThan(T),
@@ -78,18 +77,18 @@ enum Bound<T> {
 }
 
 impl SessionFilter {
-    /// Reads a field selector as kubectl sends it: tests such as `client=10.0.0.0/8`, `state!=Established`, `age>5m`
-    /// (where only `=` will do: `age=>5m`), parted by commas. Empty text means all sessions.
+    /// Parses a kubectl field selector: comma-separated terms such as `client=10.0.0.0/8`, `state!=Established` and
+    /// `age>5m` (or `age=>5m` where only `=` is allowed). An empty selector matches all sessions.
     ///
     /// # Errors
-    /// The first test that cannot be read, with its field, its value and the rule.
+    /// The first invalid term, with its field, value and rule.
     pub fn parse(selector: &str) -> Result<SessionFilter, SessionQueryError> {
         Ok(SessionFilter {
             tests: parse::tests(selector)?,
         })
     }
 
-    /// With the tests of another filter too.
+    /// The conjunction of both filters.
     #[must_use]
     pub fn and(mut self, other: SessionFilter) -> SessionFilter {
         self.tests.extend(other.tests);
@@ -120,7 +119,7 @@ impl SessionFilter {
         self
     }
 
-    /// Whether sessions of a node can pass: others need not be asked for theirs.
+    /// Whether a node's sessions can match. Other nodes need not be queried.
     pub fn wants_node(&self, node: NodeId, name: &str) -> bool {
         self.tests.iter().all(|test| match &test.field {
             Field::Node(wanted) => (wanted == name || wanted.parse() == Ok(node.0)) != test.negated,
@@ -128,8 +127,8 @@ impl SessionFilter {
         })
     }
 
-    /// The first field that is tested and changes while a session lives: whoever follows sessions cannot be told when one
-    /// begins or ceases to pass.
+    /// The first filtered field that changes during a session. A watch cannot report when such a filter starts or stops
+    /// matching.
     pub fn changing_field(&self) -> Option<&'static str> {
         self.tests.iter().find_map(|test| match &test.field {
             Field::State(_) => Some("state"),
@@ -149,10 +148,10 @@ impl SessionFilter {
         })
     }
 
-    /// Whether a session passes, on a node that does.
+    /// Whether a session matches, assuming that its node does.
     pub fn matches(&self, row: &SessionRow) -> bool {
         self.tests.iter().all(|test| match &test.field {
-            // The row does not say; see `wants_node`.
+            // Rows do not include the node; see `wants_node`.
             Field::Node(_) => true,
             field => field.matches(row) != test.negated,
         })

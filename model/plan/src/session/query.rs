@@ -1,4 +1,4 @@
-//! A page of sessions: filtered, sorted, cut, and put together from the pages of several nodes.
+//! Session pagination: filters, sorts and truncates each node's sessions, and merges the nodes' pages.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -8,49 +8,49 @@ use serde::{Deserialize, Serialize};
 use super::{Marks, SessionFilter, SessionId, SessionRow, SessionSort, SortValue};
 use crate::node::{Incarnation, NodeId};
 
-/// Which sessions are asked for.
+/// A request for one page of sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionQuery {
-    /// Those that pass.
+    /// Selects the sessions.
     pub filter: SessionFilter,
-    /// In this order.
+    /// The sort order.
     pub sort: SessionSort,
-    /// At most so many.
+    /// The maximum page size.
     pub limit: usize,
-    /// Those that come after this place.
+    /// The pagination cursor.
     pub after: Option<Position>,
-    /// Whether nodes are to keep what opens and closes from now on, for a watch that goes on from this page.
+    /// Whether nodes start recording session events, so that a watch can continue from this page.
     pub marked: bool,
 }
 
-/// The place of a session in an order.
+/// A session's position in a sort order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// What it is compared by.
+    /// The value of the sort key.
     pub value: SortValue,
-    /// Its name.
+    /// The session ID, which breaks ties.
     pub id: SessionId,
 }
 
-/// A session with its name in the cluster.
+/// A session with its cluster-wide ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedSession {
-    /// Its name.
+    /// The session ID.
     pub id: SessionId,
-    /// What lists show.
+    /// The fields that lists include.
     pub row: SessionRow,
 }
 
-/// What was found.
+/// One page of sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionPage {
-    /// In the order that was asked for.
+    /// The sessions, in the requested order.
     pub sessions: Vec<NamedSession>,
     /// Where the next page begins; `None` if this is the last.
     pub next: Option<Position>,
-    /// How many pass that come after this page.
+    /// The number of matching sessions after this page.
     pub left: u64,
-    /// Where each node was before it looked, if that was asked for.
+    /// Each node's event cursor from before its scan, if requested.
     pub marks: Marks,
 }
 
@@ -67,14 +67,13 @@ impl Default for SessionQuery {
 }
 
 impl SessionQuery {
-    /// Sessions on a page unless something else is asked for.
+    /// The default page size.
     pub const LIMIT: usize = 500;
 
-    /// Sessions on a page at most, whatever is asked for.
+    /// The maximum page size.
     pub const MOST: usize = 10_000;
 
-    /// The page of one start of a node that carries `rows`. Costs one look at each of them, and the sorting and copying of
-    /// what is shown.
+    /// One node's page of `rows`. Scans all rows once, but sorts and copies only the result.
     pub fn page(&self, node: NodeId, incarnation: Incarnation, rows: &[SessionRow]) -> SessionPage {
         let named = |row: &SessionRow| SessionId {
             node,
@@ -95,7 +94,7 @@ impl SessionQuery {
         self.finish(sessions.collect(), beyond)
     }
 
-    /// The page of all nodes, made of theirs.
+    /// Merges the nodes' pages into one.
     pub fn merge(&self, pages: impl IntoIterator<Item = SessionPage>) -> SessionPage {
         let (mut sessions, mut left, mut marks) = (Vec::new(), 0_u64, Marks::default());
         for page in pages {
@@ -116,8 +115,7 @@ impl SessionQuery {
         by_value.then_with(|| one.id.cmp(&other.id))
     }
 
-    /// The query for the page after one that was made some time ago: what a session is compared by may rise with time
-    /// alone.
+    /// Adjusts the cursor for the time since the previous page, because age and idle time keep growing.
     #[must_use]
     pub fn later(mut self, by: Duration) -> SessionQuery {
         if let Some(after) = &mut self.after {
@@ -133,7 +131,7 @@ impl SessionQuery {
         })
     }
 
-    /// The first of `found` in order, as many as are shown, and how many there are beyond.
+    /// The first page of `found` in sort order, and the number of remaining items.
     fn first<T>(&self, mut found: Vec<T>, compare: impl Fn(&T, &T) -> Ordering) -> (Vec<T>, u64) {
         let limit = self.limit.clamp(1, SessionQuery::MOST);
         let beyond = found.len().saturating_sub(limit);

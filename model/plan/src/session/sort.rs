@@ -1,4 +1,4 @@
-//! In which order sessions are shown.
+//! Sort orders for sessions.
 
 use std::cmp::Ordering;
 use std::net::SocketAddr;
@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{SessionQueryError, SessionRow};
 
-/// In which order sessions are shown; those that are alike stand in the order of their names.
+/// A sort order for sessions. The name breaks ties.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionSort {
-    /// What is compared.
+    /// The sort key.
     pub key: SortKey,
-    /// Whether the greatest stands first.
+    /// Whether the order is descending.
     pub descending: bool,
 }
 
-/// What is compared.
+/// The field to sort by.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortKey {
     /// Only the name.
@@ -25,11 +25,11 @@ pub enum SortKey {
     Name,
     /// Time since it was accepted.
     Age,
-    /// Time since something last passed.
+    /// Time since the last activity.
     Idle,
-    /// Bytes both ways together.
+    /// Total bytes in both directions.
     Bytes,
-    /// Bytes a second since it was accepted.
+    /// Mean bytes per second since accept.
     Rate,
     /// Address and port of the client.
     Client,
@@ -37,24 +37,24 @@ pub enum SortKey {
     Endpoint,
 }
 
-/// What a session is compared by. Values of one query are of one variant.
+/// The value of a sort key. All values in one query have the same variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SortValue {
-    /// Nothing but its name.
+    /// No value; sorts by name only.
     Name,
     /// Age or idle time.
     Time(Duration),
-    /// Bytes, or bytes a second.
+    /// Bytes, or bytes per second.
     Count(u64),
     /// Client or endpoint.
     Address(Option<SocketAddr>),
 }
 
 impl SessionSort {
-    /// Reads `age`, `idle`, `bytes`, `rate`, `client`, `endpoint` or `name`; with `-` before it the greatest stands first.
+    /// Parses `age`, `idle`, `bytes`, `rate`, `client`, `endpoint` or `name`. A leading `-` means descending.
     ///
     /// # Errors
-    /// Any other text.
+    /// If the key is unknown.
     pub fn parse(text: &str) -> Result<SessionSort, SessionQueryError> {
         let (name, descending) = match text.strip_prefix('-') {
             Some(name) => (name, true),
@@ -79,7 +79,7 @@ impl SessionSort {
         Ok(SessionSort { key, descending })
     }
 
-    /// What a session is compared by.
+    /// A session's value for this sort key.
     pub fn value(&self, row: &SessionRow) -> SortValue {
         match self.key {
             SortKey::Name => SortValue::Name,
@@ -92,7 +92,7 @@ impl SessionSort {
         }
     }
 
-    /// The order of two values, the name left aside.
+    /// Compares two values, without the tie-break by name.
     pub(super) fn order(&self, one: SortValue, other: SortValue) -> Ordering {
         if self.descending {
             other.cmp(&one)
@@ -103,7 +103,7 @@ impl SessionSort {
 }
 
 impl SortValue {
-    /// What the value of a session that does nothing is after some time.
+    /// The value that an idle session has after the time `by`.
     pub(super) fn later(self, key: SortKey, by: Duration) -> SortValue {
         match (self, key) {
             (SortValue::Time(time), SortKey::Age | SortKey::Idle) => SortValue::Time(time.saturating_add(by)),

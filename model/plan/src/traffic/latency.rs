@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_is_at_most_a_quarter_too_high() {
+    fn percentile_error_is_within_25_percent() {
         for micros in [16, 19, 20, 31, 32, 999, 1024, 250_000, 60_000_000] {
             let mut latencies = Latencies::default();
             latencies.add(Latencies::bucket(Duration::from_micros(micros)), 1);

@@ -1,12 +1,12 @@
-//! Who a client is, as its certificate says.
+//! Extracts a client's identity from its certificate.
 
 use serde::{Deserialize, Serialize};
 
 use super::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, Reader};
 
-/// Characters of a subject that are kept, and of one alternative name; what is over is cut off.
+/// Subjects and SANs are truncated to this many characters.
 const LONGEST: usize = 512;
-/// Alternative names that are kept.
+/// Maximum number of SANs kept.
 const NAMES_MOST: usize = 16;
 
 const VERSION: u8 = 0xa0;
@@ -35,10 +35,10 @@ const SHORT_NAMES: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 0x01, 0x01], "UID"),
 ];
 
-/// What a certificate says of whom it is for.
+/// The subject and SANs of a client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientIdentity {
-    /// The subject as text (RFC 4514), the most specific part first; empty if it is.
+    /// The subject DN (RFC 4514), most specific RDN first. May be empty.
     pub subject: String,
     /// The most specific common name in it.
     pub common_name: Option<String>,
@@ -47,7 +47,7 @@ pub struct ClientIdentity {
 }
 
 impl ClientIdentity {
-    /// Reads a certificate in DER; `None` if it is none.
+    /// Parses a DER certificate; `None` if it is malformed.
     pub fn read(certificate: &[u8]) -> Option<ClientIdentity> {
         let mut tbs = Reader::new(certificate).sequence()?.sequence()?;
         let first = tbs.element()?;
@@ -131,7 +131,7 @@ impl ClientIdentity {
     }
 }
 
-/// With a backslash before what has a meaning of its own (RFC 4514, section 2.4), and no control characters.
+/// Escapes special characters (RFC 4514, section 2.4). The result has no control characters.
 fn escaped(text: &str) -> String {
     let last = text.chars().count().saturating_sub(1);
     let mut escaped = String::with_capacity(text.len());
@@ -154,7 +154,7 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// An object identifier in numbers.
+/// Formats an OID in dotted-decimal notation.
 fn dotted(identifier: &[u8]) -> String {
     let mut numbers: Vec<u64> = Vec::new();
     let mut number = 0u64;

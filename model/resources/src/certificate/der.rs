@@ -1,13 +1,13 @@
 //! A cursor over the DER (X.690) elements of keys and certificates, on top of `asn1-rs`.
 //!
-//! What it accepts decides replicated status, so it must not change within a cluster level.
+//! Replicated status depends on which inputs it accepts, so that must not change within a cluster level.
 
 use asn1_rs::{FromBer, Header, ParseResult};
 
 /// One byte of tag and up to four of length, which allows 16 MiB: more than any object holds.
 const MAX_HEADER_BYTES: usize = 5;
 
-/// Reads elements one after the other. Nothing is ever read beyond the input.
+/// A bounds-checked sequential reader of DER elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
@@ -31,7 +31,7 @@ impl<'a> Reader<'a> {
         Reader { rest: input }
     }
 
-    /// The next element; `None` at the end, and where the input is no DER.
+    /// The next element; `None` at the end or on invalid DER.
     pub(super) fn element(&mut self) -> Option<Element<'a>> {
         // BER, because a length need not be in its shortest form.
         let parsed: ParseResult<'a, Header<'a>> = Header::from_ber(self.rest);
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn definite_lengths_of_up_to_three_bytes_are_accepted() {
+    fn accepts_lengths_up_to_three_bytes() {
         assert!(is_one_sequence(&[0x30, 1, 7]));
         assert!(is_one_sequence(&[0x30, 0x81, 1, 7]));
         assert!(is_one_sequence(&[0x30, 0x83, 0, 0, 1, 7]));

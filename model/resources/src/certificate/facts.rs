@@ -1,4 +1,4 @@
-//! What stands beside a sealed Secret: all that status and plans must know of it without opening it.
+//! Plaintext metadata of an encrypted Secret, so that status and plans need not decrypt it.
 
 use super::der::{INTEGER, Reader};
 use super::{authorities_of_secret, of_secret};
@@ -6,10 +6,10 @@ use crate::meta::Timestamp;
 use crate::resource::Secret;
 use crate::resource::sealed::{CertificateFacts, SecretFacts};
 
-/// What is known of the certificate in a Secret, sealed or not.
+/// The certificate metadata of a plaintext or encrypted Secret.
 ///
 /// # Errors
-/// Why it cannot be used, as a part of a sentence about the Secret.
+/// Why the certificate is invalid, as a sentence fragment.
 pub fn certificate_facts(secret: &Secret) -> Result<CertificateFacts, String> {
     match &secret.sealed {
         Some(sealed) => sealed.facts.certificate.clone(),
@@ -48,7 +48,7 @@ fn not_after(certificate: &[u8]) -> Option<Timestamp> {
 }
 
 impl SecretFacts {
-    /// Of a Secret that is not sealed.
+    /// Derives the metadata from a plaintext Secret.
     #[doc(hidden)]
     pub fn of(secret: &Secret) -> SecretFacts {
         let certificate = of_secret(secret).map(|read| CertificateFacts {

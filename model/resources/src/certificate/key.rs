@@ -1,4 +1,4 @@
-//! Private keys, and whether they belong to a public one.
+//! Parses private keys and matches them against public keys.
 
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
@@ -6,28 +6,28 @@ use rustls_pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
 use super::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, Reader, whole_bytes};
 use crate::pem::damage;
 
-/// Bits of an RSA key at least and at most; the TLS library signs with no others.
+/// The RSA key sizes that the TLS library can sign with.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// Why a private key cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFault {
-    /// There is no such key in the data.
+    /// The data key is missing.
     #[error("is not set")]
     Missing,
-    /// No PEM at all, or of something else.
+    /// There is no PEM block of the expected type.
     #[error(
         "has no PEM block BEGIN PRIVATE KEY, BEGIN EC PRIVATE KEY or BEGIN RSA PRIVATE KEY; a key with a passphrase cannot \
          be used"
     )]
     Empty,
-    /// The PEM block is damaged.
+    /// The PEM block is malformed.
     #[error("is damaged: {0}")]
     Damaged(&'static str),
-    /// The block is PEM, and no key is in it.
+    /// The PEM block does not contain a key.
     #[error("holds no private key of PKCS #8, PKCS #1 or SEC 1")]
     NotAKey,
-    /// A key that TLS is not served with.
+    /// The key type is not supported for TLS.
     #[error("holds a key of a kind that cannot be used; use ECDSA on P-256, P-384 or P-521, Ed25519, or RSA")]
     Unsupported,
     /// An RSA key that is too short or too long.
@@ -38,7 +38,7 @@ pub enum KeyFault {
     },
 }
 
-/// What a key signs with.
+/// A key's signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Algorithm {
     Rsa,
@@ -55,16 +55,16 @@ pub(super) struct PublicKey {
     parts: Vec<Vec<u8>>,
 }
 
-/// What a private key tells of its public half.
+/// The public components of a private key.
 pub(super) struct PrivateKey {
     /// `None` for an EC key that does not name its curve.
     algorithm: Option<Algorithm>,
-    /// `None` where the key has only the private half.
+    /// `None` if the encoding omits the public key.
     public: Option<Vec<Vec<u8>>>,
 }
 
 impl PrivateKey {
-    /// Whether nothing says that this is not the private half of `public`.
+    /// Whether the known components match `public`. Absent components count as matching.
     pub(super) fn belongs_to(&self, public: &PublicKey) -> bool {
         let same_algorithm = match self.algorithm {
             Some(algorithm) => public.algorithm == Some(algorithm),
@@ -91,7 +91,7 @@ pub(super) fn read_private(pem: &[u8]) -> Result<PrivateKey, KeyFault> {
     }
 }
 
-/// Reads the public key of a certificate. One of an algorithm that is not known belongs to no private key.
+/// Parses a certificate's public key. A key with an unknown algorithm matches no private key.
 pub(super) fn read_public(info: &SubjectPublicKeyInfoDer<'_>) -> Option<PublicKey> {
     let mut info = Reader::new(info.as_ref()).sequence()?;
     let algorithm = read_algorithm(&mut info)?;
@@ -125,8 +125,8 @@ fn read_pkcs1(der: &[u8]) -> Result<PrivateKey, KeyFault> {
     })
 }
 
-/// RFC 5915: version, private key, perhaps `[0]` the curve, perhaps `[1]` the point. `outer` is the curve that PKCS #8
-/// names around it.
+/// RFC 5915: version, private key, optional `[0]` curve, optional `[1]` point. `outer` is the curve from the PKCS #8
+/// wrapper.
 fn read_sec1(der: &[u8], outer: Option<Algorithm>) -> Result<PrivateKey, KeyFault> {
     const CURVE: u8 = 0xa0;
     const POINT: u8 = 0xa1;
@@ -153,8 +153,7 @@ fn read_sec1(der: &[u8], outer: Option<Algorithm>) -> Result<PrivateKey, KeyFaul
     Ok(PrivateKey { algorithm, public })
 }
 
-/// RFC 5958: version, algorithm, the key as its algorithm writes it, perhaps `[0]` attributes, perhaps `[1]` the public
-/// key.
+/// RFC 5958: version, algorithm, algorithm-specific key, optional `[0]` attributes, optional `[1]` public key.
 fn read_pkcs8(der: &[u8]) -> Result<PrivateKey, KeyFault> {
     const PUBLIC: u8 = 0x81;
     let mut key = Reader::new(der).sequence().ok_or(KeyFault::NotAKey)?;
@@ -183,7 +182,7 @@ fn read_pkcs8(der: &[u8]) -> Result<PrivateKey, KeyFault> {
     }
 }
 
-/// An AlgorithmIdentifier (RFC 5280, 4.1.1.2). `None` inside for one that is not known.
+/// Parses an AlgorithmIdentifier (RFC 5280, 4.1.1.2). Returns `Some(None)` for an unknown algorithm.
 fn read_algorithm(reader: &mut Reader<'_>) -> Option<Option<Algorithm>> {
     let mut algorithm = reader.sequence()?;
     let identifier = algorithm.expect(OBJECT_IDENTIFIER)?;

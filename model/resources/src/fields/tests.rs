@@ -1,4 +1,4 @@
-//! The table against the schemas.
+//! Checks the field table against the schemas.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::*;
 use crate::object::FieldValidation;
 
 #[test]
-fn the_table_has_every_field_of_every_kind_and_no_other() {
+fn table_lists_exactly_the_schema_fields() {
     let mut problems = Vec::new();
     for kind in Kind::all() {
         let mut table = BTreeMap::new();
@@ -16,7 +16,7 @@ fn the_table_has_every_field_of_every_kind_and_no_other() {
             let repeated = table.insert(join(&parent, name), effect).is_some();
             problems.extend(repeated.then(|| format!("{kind:?} {parent}.{name} is in the table twice")));
         }
-        // A field with fields of its own stands for them only if it warns and none of them has a row.
+        // A row covers nested fields only if it warns and none of them has its own row.
         let is_inside = |path: &str, outer: &str| {
             path.strip_prefix(outer)
                 .is_some_and(|rest| rest.starts_with(['.', '[']))
@@ -67,7 +67,7 @@ fn defaults_cause_no_warning() {
 }
 
 #[test]
-fn each_field_without_effect_is_named_once() {
+fn ineffective_fields_warn_once() {
     let ports = json!([{"name": "a", "port": 80, "targetPort": 8080}, {"name": "b", "port": 81, "targetPort": "b"}]);
     let service = json!({
         "metadata": {"finalizers": ["example.test/hold"]},

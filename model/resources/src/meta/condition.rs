@@ -1,4 +1,4 @@
-//! Conditions: what a controller says of an object.
+//! Status conditions.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

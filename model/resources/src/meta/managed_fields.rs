@@ -53,7 +53,7 @@ pub enum FieldsType {
     FieldsV1,
 }
 
-/// A set of fields as a trie of path elements, kept as JSON text: every object carries some, and few are looked into.
+/// A field set as a trie of path elements. Stored as JSON text, because every object has some and few are ever parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldsV1(Arc<str>);
 
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_read_as_they_were_written() {
+    fn entries_round_trip() {
         let json = json!({
             "manager": "kubectl",
             "operation": "Apply",

@@ -1,4 +1,4 @@
-//! Rules of `metadata` (Kubernetes ObjectMeta).
+//! Validation of `metadata` (Kubernetes ObjectMeta).
 
 use super::ObjectMeta;
 use crate::format::{self, is_label_value, is_qualified_name};
@@ -7,19 +7,19 @@ use crate::validation::{Faults, ShownText};
 
 /// Longest name of an object.
 const NAME_MOST: usize = 253;
-/// Longest DNS label: namespaces and Services, whose names stand in DNS names.
+/// Maximum length of a DNS label, and so of namespace and Service names.
 const LABEL_MOST: usize = 63;
-/// Most bytes of all annotation keys and values together.
+/// Maximum total size of annotation keys and values.
 const ANNOTATIONS_MOST_BYTES: usize = 256 * 1024;
 
-/// What the names of a kind are made of.
+/// The name format of a kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NameRule {
     /// One DNS label.
     Label,
     /// DNS labels joined by dots.
     Subdomain,
-    /// Whatever can stand in a path, such as `system:node`: roles and bindings.
+    /// Any path segment, such as `system:node`. Used by roles and bindings.
     PathSegment,
 }
 
@@ -80,7 +80,7 @@ fn check_name(meta: &ObjectMeta, names: NameRule, faults: &mut Faults) {
         faults.required("metadata.name", "name or generateName must be set");
     }
     if !meta.generate_name.is_empty() {
-        // The prefix may end as a name may not, since a suffix follows it.
+        // The prefix may end in `-` or `.`, because a suffix follows.
         let mut probe = meta.generate_name.clone();
         if probe.ends_with(['-', '.']) {
             probe.push('a');

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn each_operator_decides_by_presence_and_value() {
+    fn operators_match_presence_and_value() {
         let labelled = BTreeMap::from([("tier".to_owned(), "edge".to_owned())]);
         let bare = BTreeMap::new();
         for (operator, values, on_edge, on_bare) in [
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_requirements_are_named() {
+    fn invalid_requirements_are_reported() {
         for (operator, values, field) in [
             ("In", &[][..], "s.matchExpressions[0].values"),
             ("Exists", &["x"][..], "s.matchExpressions[0].values"),

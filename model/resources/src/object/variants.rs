@@ -1,6 +1,6 @@
-//! The lists of all kinds that code over any object needs, each once.
+//! Macros that dispatch over all object kinds.
 
-/// `$body` with the object inside as `$inner`, whatever its kind.
+/// Evaluates `$body` with the typed object bound to `$inner`.
 macro_rules! for_each_variant {
     ($object:expr, $inner:ident => $body:expr) => {
         match $object {
@@ -36,7 +36,7 @@ macro_rules! for_each_variant {
     };
 }
 
-/// `$body` with both objects inside if they are of one kind, else `$otherwise`.
+/// Evaluates `$body` with both typed objects if their kinds match, else `$otherwise`.
 macro_rules! for_each_pair {
     (($one:expr, $other:expr), ($first:ident, $second:ident) => $body:expr, else $otherwise:expr) => {
         match ($one, $other) {
@@ -88,7 +88,7 @@ macro_rules! for_each_pair {
     };
 }
 
-/// `$body` with the type of objects of a kind as `$inner`.
+/// Evaluates `$body` with `$inner` as the kind's Rust type.
 macro_rules! for_each_type {
     ($kind:expr, $inner:ident => $body:expr) => {
         match $kind {
@@ -208,7 +208,7 @@ macro_rules! for_each_type {
     };
 }
 
-/// Makes an object of each type.
+/// Implements `From` for each resource type.
 macro_rules! impl_from_each {
     ($($kind:ident)+) => {
         $(impl From<std::sync::Arc<$crate::resource::$kind>> for $crate::object::Object {

@@ -1,4 +1,4 @@
-//! What verdicts take out of a pool.
+//! Excludes unhealthy endpoints from a pool.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,20 +8,20 @@ use guideway_maglev::Target;
 
 use super::{Check, Watched};
 
-/// What the health of its endpoints may take out of one share of a pool.
+/// The health settings of one backendRef.
 #[derive(Clone, Debug)]
 pub struct Exclusion {
-    /// How they are checked.
+    /// The health check.
     pub check: Arc<Check>,
-    /// With fewer endpoints up than this, in percent, all are used. Of 0 none is used that is down; of `None` all are
-    /// used when none is up.
+    /// Panic threshold: below this percentage of healthy endpoints, all are used. 0 disables panic mode; with `None` it
+    /// starts when no endpoint is up.
     pub panic_percent: Option<u8>,
-    /// Whether TCP sessions are closed whose endpoint is left out.
+    /// Whether TCP sessions to an excluded endpoint are closed.
     pub closes: bool,
 }
 
 impl Exclusion {
-    /// One of the share's endpoints under its check.
+    /// The health-check target for an endpoint.
     pub fn watched(&self, endpoint: SocketAddr) -> Watched {
         Watched {
             endpoint,
@@ -29,7 +29,7 @@ impl Exclusion {
         }
     }
 
-    /// The endpoints of `targets` with weight that are to be left out, as `is_down` says of each.
+    /// The endpoints to exclude, among the `targets` with non-zero weight.
     pub fn excluded(&self, targets: &[(Target, u64)], is_down: impl Fn(&Watched) -> bool) -> BTreeSet<SocketAddr> {
         let weighted = targets.iter().filter(|(_, weight)| *weight > 0);
         let endpoints: BTreeSet<SocketAddr> = weighted.filter_map(|(target, _)| address(*target)).collect();
@@ -41,7 +41,7 @@ impl Exclusion {
         let up = endpoints.len().saturating_sub(down.len());
         let panics = match self.panic_percent {
             None => up == 0,
-            // In whole numbers: up / all < percent / 100.
+            // Integer form of up / all < percent / 100.
             Some(percent) => up.saturating_mul(100) < endpoints.len().saturating_mul(usize::from(percent)),
         };
         if panics { BTreeSet::new() } else { down }
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_down_is_left_out_until_too_little_is_left() {
+    fn excludes_down_endpoints_until_panic_threshold() {
         // Endpoint 0 has no weight: three count.
         for (percent, down, left_out) in [
             (None, &[][..], 0),

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_explained() {
+    fn parse_errors_are_explained() {
         for (text, rule) in [
             ("192.0.2.100/24", "write 192.0.2.100 for one address"),
             ("192.0.2.9-192.0.2.1", "from a lower to a higher"),

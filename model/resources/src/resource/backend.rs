@@ -110,7 +110,7 @@ pub struct BackendStatus {
 }
 
 impl Rules for Backend {
-    /// An address under `hostname` is an address.
+    /// Moves an IP address given as `hostname` to `ip`.
     fn fill_defaults(&mut self) {
         for endpoint in self.spec.endpoints.iter_mut().filter(|endpoint| endpoint.ip.is_none()) {
             endpoint.ip = endpoint.hostname.as_ref().and_then(|name| name.parse().ok());

@@ -90,7 +90,7 @@ pub enum SubjectAltNameType {
 }
 
 impl BackendTlsValidation {
-    /// Value of `wellKnownCACertificates` for the authorities that the machine trusts.
+    /// The value of `wellKnownCACertificates` that selects the system trust store.
     pub const SYSTEM: &'static str = "System";
 }
 

@@ -135,7 +135,7 @@ pub enum UdpMode {
 }
 
 impl BackendTrafficPolicySpec {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub fn settings(&self) -> BackendSettings {
         let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
         let tcp = &self.timeout.tcp;
@@ -161,7 +161,7 @@ impl BackendTrafficPolicySpec {
     }
 }
 
-/// What the policy can be for.
+/// The kinds that the policy can target.
 const TARGETS: [Kind; 5] = [
     Kind::TcpRoute,
     Kind::UdpRoute,

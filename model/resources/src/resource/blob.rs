@@ -8,12 +8,12 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Bytes; what they are is never printed, since they may be a secret.
+/// Bytes that are never printed, since they may be secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Blob(pub Vec<u8>);
 
 impl Blob {
-    /// The bytes that base64 text stands for; `None` if it is none. Line breaks in it are ignored.
+    /// Decodes base64, ignoring line breaks; `None` if it is invalid.
     pub(crate) fn from_base64(text: &str) -> Option<Blob> {
         let joined: Cow<'_, str> = if text.contains(['\r', '\n']) {
             text.chars()

@@ -1,4 +1,4 @@
-//! Networks as policies list them.
+//! CIDRs in policies.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::network::Network;
 
-/// An address, or a network in CIDR notation (RFC 4632). Kept as it was written, so that what is read is what was sent.
+/// An address or a CIDR (RFC 4632). The original text is kept, so that it round-trips.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Cidr {
@@ -16,7 +16,7 @@ pub struct Cidr {
     network: Network,
 }
 
-/// Text that is neither an address nor a network.
+/// Text that is neither an address nor a CIDR.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?}: must be an address such as 10.0.0.7, or a CIDR such as 10.0.0.0/8 or 2001:db8::/32")]
 pub struct NotACidr {
@@ -25,10 +25,10 @@ pub struct NotACidr {
 }
 
 impl Cidr {
-    /// The longest text that can be one: an IPv6 address that ends with an IPv4 address, and its prefix.
+    /// The maximum length: an IPv6 address with an embedded IPv4 address and a prefix length.
     const LONGEST: usize = 49;
 
-    /// The addresses.
+    /// The parsed CIDR.
     pub fn network(&self) -> Network {
         self.network
     }

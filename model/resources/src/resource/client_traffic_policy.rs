@@ -121,12 +121,12 @@ pub struct ClientTlsTimeout {
 }
 
 impl ClientTrafficPolicySpec {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub fn settings(&self) -> ClientSettings {
         self.settings_with(self.authorization.as_ref().map(Authorization::shared_filter))
     }
 
-    /// The same with the filter of its `authorization`, which is dear to make.
+    /// Like `settings`, with a prebuilt source filter, which is expensive to build.
     #[doc(hidden)]
     pub fn settings_with(&self, sources: Option<Arc<SourceFilter>>) -> ClientSettings {
         let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
@@ -139,7 +139,7 @@ impl ClientTrafficPolicySpec {
             max_flows: self.udp.max_flows,
             max_flows_per_client: self.udp.max_flows_per_client,
             proxy: self.proxy_protocol.as_ref().map(ClientProxyProtocol::settings),
-            // What its references lead to is not in the policy.
+            // The compiler resolves the certificate references.
             clients: None,
             gateway_clients: None,
             backend_certificate: None,

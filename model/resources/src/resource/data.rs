@@ -1,15 +1,15 @@
-//! What Secret and ConfigMap have in common: keys, size, and data that must not change any more.
+//! Validation shared by Secret and ConfigMap: keys, size and immutability.
 
 use crate::validation::Faults;
 
-/// Most bytes of all values of a Secret or a ConfigMap together, as in Kubernetes: 1 MiB.
+/// Maximum total size of the values in a Secret or ConfigMap, as in Kubernetes.
 const MOST_BYTES: usize = 1024 * 1024;
 /// Longest key.
 const KEY_MOST: usize = 253;
 /// Message for data that must not change.
 const IMMUTABLE: &str = "field is immutable when `immutable` is set";
 
-/// Checks the keys of a map; each can be the name of a file.
+/// Checks that each key is a valid file name.
 pub(super) fn check_keys<'a>(keys: impl Iterator<Item = &'a String>, field: &str, faults: &mut Faults) {
     for key in keys {
         let path = format!("{field}[{key}]");
@@ -35,8 +35,8 @@ pub(super) fn check_size(bytes: usize, faults: &mut Faults) {
     }
 }
 
-/// Checks a write to an object whose `immutable` was `before` and is to be `now`; each field comes with whether it is
-/// the same.
+/// Checks an update that changes `immutable` from `before` to `now`. `fields` says whether each data field is
+/// unchanged.
 pub(super) fn check_immutable(before: Option<bool>, now: Option<bool>, fields: &[(&str, bool)], faults: &mut Faults) {
     if before != Some(true) {
         return;

@@ -1,4 +1,4 @@
-//! guideway.dev/v1alpha1 Drain: the orderly emptying of an endpoint, a Backend or a node.
+//! guideway.dev/v1alpha1 Drain: gracefully drains an endpoint, a Backend or a node.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -188,7 +188,7 @@ pub struct DrainRemaining {
     pub sessions: u64,
 }
 
-/// What a Drain empties.
+/// The target of a Drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drained<'a> {
     /// One endpoint.
@@ -205,8 +205,8 @@ pub enum Drained<'a> {
 }
 
 impl Drain {
-    /// When the deadline passes. An object's creation is known to the second, so it counts from the end of that second:
-    /// a session is rather closed late than early.
+    /// The absolute deadline. Creation timestamps have one-second resolution, so it counts from the end of that second:
+    /// closing late is better than early.
     pub fn deadline(&self) -> Option<UnixMillis> {
         let span = self.spec.deadline.as_ref()?.length();
         let created = self.metadata.creation_timestamp.unwrap_or_default().unix_seconds;
@@ -215,7 +215,7 @@ impl Drain {
         Some(UnixMillis(created.saturating_add(999).saturating_add(span)))
     }
 
-    /// Sessions that are left in all of the cluster; `None` while no node has counted them.
+    /// Remaining sessions in the cluster; `None` before the first report.
     pub fn remaining(&self) -> Option<u64> {
         let remaining = self.status.remaining.iter().map(|node| node.sessions);
         remaining.reduce(u64::saturating_add)
@@ -223,7 +223,7 @@ impl Drain {
 }
 
 impl DrainTarget {
-    /// What is emptied; `None` if that is not said, which admission refuses.
+    /// The target; `None` if none is set, which admission refuses.
     pub fn drained(&self) -> Option<Drained<'_>> {
         if let Some(endpoint) = &self.endpoint {
             return Some(Drained::Endpoint(endpoint.address()));

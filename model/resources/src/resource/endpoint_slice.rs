@@ -1,4 +1,4 @@
-//! discovery.k8s.io/v1 EndpointSlice: where a Service's connections can go.
+//! discovery.k8s.io/v1 EndpointSlice: the endpoints of a Service.
 
 mod rules;
 
@@ -95,7 +95,7 @@ impl EndpointConditions {
         self.ready.unwrap_or(true)
     }
 
-    /// Whether it answers, perhaps while it shuts down.
+    /// Whether it serves traffic, possibly while terminating.
     pub fn is_serving(self) -> bool {
         self.serving.unwrap_or(true)
     }
@@ -157,8 +157,8 @@ impl EndpointSlice {
         self.metadata.labels.get(Self::SERVICE_NAME_LABEL).map(String::as_str)
     }
 
-    /// The first of the addresses of one of its endpoints, which are all alike; canonical. Names are not looked up: a
-    /// Backend is for that.
+    /// An endpoint's first address, in canonical form; its addresses are interchangeable. FQDNs are not resolved: use a
+    /// Backend for those.
     pub fn address(&self, endpoint: &SliceEndpoint) -> Option<IpAddr> {
         let ip: IpAddr = endpoint.addresses.first()?.parse().ok()?;
         match self.address_type {

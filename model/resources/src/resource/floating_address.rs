@@ -50,7 +50,7 @@ pub struct FloatingAddressStatus {
     /// The objects that use it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<AddressUser>,
-    /// Of a NAT source address: the only node that allocates its ports. The address returns there whenever it can.
+    /// For a NAT source address, the only node that allocates its ports. The address returns there whenever it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
     /// Layer2: the node that answers for it.
@@ -87,7 +87,7 @@ pub struct AddressUser {
     pub name: String,
 }
 
-/// What can use a floating address.
+/// The kinds of user of a floating address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum AddressUserKind {
     /// A Gateway.

@@ -1,4 +1,4 @@
-//! `healthCheck` of a Backend and a BackendTrafficPolicy, in the words of Envoy Gateway where it has them.
+//! `healthCheck` of a Backend and a BackendTrafficPolicy. Field names follow Envoy Gateway where possible.
 
 mod passive;
 mod preset;
@@ -25,11 +25,11 @@ pub use self::probe::{
     TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
 
-/// From one probe to the next, unless something else is asked for.
+/// The default probe interval.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Probes in a row that must fail, unless something else is asked for.
+/// The default number of consecutive failures.
 const UNHEALTHY_THRESHOLD: u32 = 3;
-/// Probes in a row that must pass, unless something else is asked for.
+/// The default number of consecutive successes.
 const HEALTHY_THRESHOLD: u32 = 2;
 
 /// Health checks of endpoints, and how unhealthy endpoints are handled.
@@ -131,12 +131,12 @@ pub struct HealthCheckOverrides {
 }
 
 impl HealthCheck {
-    /// What it can take out of a pool whose endpoints expect such PROXY headers; `None` if nothing is checked.
+    /// The health settings for endpoints that expect this PROXY version; `None` if nothing is checked.
     #[doc(hidden)]
     pub fn exclusion(&self, proxy: Option<ProxyVersion>) -> Option<Exclusion> {
         let passive = self.passive.as_ref().map(|_| Check::passive());
         let active = self.active.as_ref().map(|active| Check {
-            // Who answers elsewhere is another server, which expects none.
+            // An overridden address or port is a different server, which expects no PROXY header.
             proxy: proxy.filter(|_| active.overrides.is_none()),
             ..active.settings()
         });
@@ -147,13 +147,13 @@ impl HealthCheck {
         })
     }
 
-    /// When nodes leave endpoints out for what their sessions meet; `None` if they do not.
+    /// The passive health check settings, if any.
     #[doc(hidden)]
     pub fn passive(&self) -> Option<Passive> {
         Some(self.passive.as_ref()?.settings(self.panic_threshold))
     }
 
-    /// Over how long an endpoint takes its weight, in milliseconds; `None` for at once.
+    /// The slow-start window in milliseconds, if any.
     #[doc(hidden)]
     pub fn slow_start_ms(&self) -> Option<u64> {
         let window = self.slow_start.as_ref()?.window.length();
@@ -174,7 +174,7 @@ impl HealthCheck {
 }
 
 impl ActiveHealthCheck {
-    /// What nodes carry out.
+    /// The check that nodes run.
     pub fn settings(&self) -> Check {
         let interval = self.interval.as_ref().map_or(INTERVAL, TimeSpan::length);
         let timeout = self.timeout.as_ref().map_or(interval, TimeSpan::length);

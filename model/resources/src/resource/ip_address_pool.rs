@@ -94,7 +94,7 @@ fn enabled() -> bool {
 }
 
 impl IpAddressPool {
-    /// Most addresses in a pool with purpose Source, all of which are in use.
+    /// Maximum addresses in a pool with purpose Source, all of which are in use.
     pub const MAX_SOURCES: usize = 128;
 
     /// Whether the pool has this address.

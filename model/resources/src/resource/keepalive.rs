@@ -25,7 +25,7 @@ pub struct TcpKeepalive {
 }
 
 impl TcpKeepalive {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub fn settings(&self) -> Keepalive {
         Keepalive {
             idle: self.idle_time.as_ref().map(TimeSpan::length),

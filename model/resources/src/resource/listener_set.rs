@@ -1,4 +1,4 @@
-//! gateway.networking.k8s.io/v1 ListenerSet: more listeners for a Gateway, perhaps of another team.
+//! gateway.networking.k8s.io/v1 ListenerSet: additional listeners for a Gateway, possibly owned by another team.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! core/v1 Namespace: a room for names; its labels decide which routes a listener admits.
+//! core/v1 Namespace. Its labels decide which routes a listener admits.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -66,7 +66,7 @@ impl Rules for Namespace {
 
     fn fill_defaults(&mut self) {
         let meta = &mut self.metadata;
-        // A name that is no label is a fault of its own.
+        // A name that is not a valid label value is reported separately.
         if !meta.name.is_empty() && is_label_value(&meta.name) {
             meta.labels.insert(Self::NAME_LABEL.to_owned(), meta.name.clone());
         }

@@ -1,4 +1,4 @@
-//! What policies have in common (GEP-713): targets, and what became of them by ancestor.
+//! Types shared by all policies (GEP-713): target references and per-ancestor status.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -51,16 +51,16 @@ pub struct PolicyAncestorStatus {
     pub conditions: Vec<Condition>,
 }
 
-/// A policy of any kind, as far as the kinds are alike.
+/// A kind-independent view of a policy.
 #[derive(Clone, Copy, Debug)]
 pub struct AnyPolicy<'a> {
     /// BackendTLSPolicy, ClientTrafficPolicy or BackendTrafficPolicy.
     pub kind: Kind,
-    /// Name, labels, versions.
+    /// Standard object metadata.
     pub metadata: &'a ObjectMeta,
-    /// What it is for.
+    /// The target references.
     pub targets: &'a [PolicyTarget],
-    /// What is.
+    /// Observed state.
     pub status: &'a PolicyStatus,
 }
 
@@ -71,7 +71,7 @@ impl PolicyTarget {
     }
 }
 
-/// Several references to one target must tell its sections apart.
+/// Multiple references to one target must have distinct `sectionName`s.
 pub(super) fn check_targets(targets: &[PolicyTarget], faults: &mut Faults) {
     const PATH: &str = "spec.targetRefs";
     let same_target = |one: &PolicyTarget, other: &PolicyTarget| {
@@ -109,9 +109,9 @@ pub(super) fn check_targets(targets: &[PolicyTarget], faults: &mut Faults) {
     }
 }
 
-/// Checks that each target is of a kind that the policy is for.
+/// Checks that each target is of a supported kind.
 pub(super) fn check_kinds(targets: &[PolicyTarget], kinds: &[Kind], faults: &mut Faults) {
-    // As kubectl writes kinds with their groups.
+    // Format as `kind.group`, like kubectl.
     let full = |group: &str, kind: &str| {
         if group.is_empty() {
             kind.to_owned()

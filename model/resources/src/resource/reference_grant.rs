@@ -1,4 +1,4 @@
-//! gateway.networking.k8s.io/v1 ReferenceGrant: who in other namespaces may refer to objects of this one.
+//! gateway.networking.k8s.io/v1 ReferenceGrant: permits cross-namespace references.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

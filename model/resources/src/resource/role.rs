@@ -1,4 +1,4 @@
-//! rbac.authorization.k8s.io/v1 Role and ClusterRole: what those may do whom a binding names.
+//! rbac.authorization.k8s.io/v1 Role and ClusterRole: sets of permissions.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! rbac.authorization.k8s.io/v1 RoleBinding and ClusterRoleBinding: who may do what a role says.
+//! rbac.authorization.k8s.io/v1 RoleBinding and ClusterRoleBinding: grant a role to subjects.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! What TCPRoute, UDPRoute and TLSRoute have in common: parents, rules, status.
+//! Types shared by TCPRoute, UDPRoute and TLSRoute: parents, rules and status.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -58,23 +58,23 @@ pub struct RouteParentStatus {
     pub conditions: Vec<Condition>,
 }
 
-/// A route of any kind, as far as the kinds are alike.
+/// A kind-independent view of a route.
 #[derive(Clone, Copy, Debug)]
 pub struct AnyRoute<'a> {
     /// TCPRoute, UDPRoute or TLSRoute.
     pub kind: Kind,
-    /// Name, labels, versions.
+    /// Standard object metadata.
     pub metadata: &'a ObjectMeta,
     /// Parents and rules.
     pub spec: &'a RouteSpec,
-    /// Host names of a TLSRoute; empty means all of them, and for the other kinds that there are none.
+    /// The hostnames of a TLSRoute, where empty matches all. Always empty for other kinds.
     pub hostnames: &'a [String],
-    /// What is.
+    /// Observed state.
     pub status: &'a RouteStatus,
 }
 
 impl RouteSpec {
-    /// Rules of a route that is sent as any version but `v1alpha2`.
+    /// Maximum rules per route in every version except `v1alpha2`.
     pub const RULES_MOST: usize = 1;
 
     /// The backendRefs that carry traffic: those of the first rule.
@@ -82,7 +82,7 @@ impl RouteSpec {
         self.rules.first().map_or(&[], |rule| &rule.backend_refs)
     }
 
-    /// Rules that a route of this version can have at most.
+    /// Maximum rules per route in this API version.
     pub(crate) fn rules_most(version: &str) -> Option<usize> {
         (version != "v1alpha2").then_some(Self::RULES_MOST)
     }
@@ -100,7 +100,7 @@ impl RouteSpec {
     }
 }
 
-/// Several references to one parent must tell the listeners apart.
+/// Multiple references to one parent must select distinct listeners.
 fn check_parents(parents: &[ParentReference], faults: &mut Faults) {
     let same_parent = |one: &ParentReference, other: &ParentReference| {
         one.group == other.group && one.kind == other.kind && one.name == other.name && one.namespace == other.namespace

@@ -1,4 +1,4 @@
-//! Defaults and rules that need more than one field, kind by kind.
+//! Per-kind defaulting and cross-field validation.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -6,21 +6,21 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::meta::rules::NameRule;
 use crate::validation::Faults;
 
-/// Message for a field that must keep its value, as the standard words it.
+/// The Kubernetes error message for an immutable field.
 pub(crate) const IMMUTABLE: &str = "field is immutable";
 
-/// What a kind adds to the shape of its JSON.
+/// A kind's defaulting and validation beyond its schema.
 pub(crate) trait Rules {
-    /// What its names are made of.
+    /// The format of its object names.
     const NAMES: NameRule = NameRule::Subdomain;
 
-    /// Fills in the defaults that depend on other fields. Filling in twice changes nothing more.
+    /// Fills in defaults that depend on other fields. Idempotent.
     fn fill_defaults(&mut self) {}
 
     /// Checks an object that was sent as `version` of its group.
     fn check(&self, version: &str, faults: &mut Faults);
 
-    /// What is allowed but will surprise, each a sentence.
+    /// Warnings about valid but surprising settings.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }
@@ -28,7 +28,7 @@ pub(crate) trait Rules {
     /// Checks `status`.
     fn check_status(&self, _faults: &mut Faults) {}
 
-    /// Checks what must not change from `old` to this.
+    /// Checks that an update changes no immutable field.
     fn check_update(&self, _old: &Self, _faults: &mut Faults) {}
 
     /// Whether all but metadata and status are equal.
@@ -46,8 +46,7 @@ pub(super) fn check_endpoint_address(address: IpAddr, path: &str, faults: &mut F
     }
 }
 
-/// Whether an endpoint may have an address: connections can be made to it, and it is not of the machine's own link, where a cloud has
-/// its metadata.
+/// Whether an address is valid for an endpoint: connectable and not link-local, where cloud metadata services live.
 pub fn can_be_endpoint(address: IpAddr) -> bool {
     endpoint_fault(address).is_none()
 }
@@ -63,7 +62,7 @@ fn endpoint_fault(address: IpAddr) -> Option<&'static str> {
     }
 }
 
-/// The first index at which each repeated key stood, by the index of its repetition.
+/// Pairs the index of each duplicate key with the index of its first occurrence.
 pub(super) fn repeated<K: Ord>(keys: impl IntoIterator<Item = K>) -> Vec<(usize, usize)> {
     let mut seen = BTreeMap::new();
     let mut found = Vec::new();

@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use super::Blob;
 use crate::meta::Timestamp;
 
-/// What a Secret has instead of its data and annotations.
+/// The encrypted form of a Secret's data and annotations.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Sealed {
-    /// Data and annotations, sealed for this object alone.
+    /// The ciphertext, bound to this object.
     pub envelope: Blob,
-    /// Rises with each change of the data, so that two versions can be compared unopened.
+    /// Incremented when the data changes, so that versions can be compared without decrypting.
     pub data_version: u64,
-    /// What can be told of the data without telling them.
+    /// Non-secret metadata about the data.
     pub facts: SecretFacts,
 }
 
@@ -28,25 +28,24 @@ impl fmt::Debug for Sealed {
     }
 }
 
-/// Facts about the data of a Secret, found out when it was written. An error is a part of a sentence about the Secret, and
-/// shows nothing of the data.
+/// Metadata derived from a Secret's data at write time. Errors are sentence fragments and contain no secret data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SecretFacts {
     /// Keys of the data, ascending.
     pub keys: Vec<String>,
-    /// Of the certificate with its key, or why they cannot be used.
+    /// The certificate's metadata, or why the certificate or key is invalid.
     pub certificate: Result<CertificateFacts, String>,
-    /// How many authorities `ca.crt` holds, or why they cannot be used.
+    /// The number of CA certificates in `ca.crt`, or why the bundle is invalid.
     pub authorities: Result<usize, String>,
 }
 
-/// What a certificate tells everybody who sees it.
+/// Public metadata of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateFacts {
-    /// DNS names of the leaf, as it has them.
+    /// The leaf's DNS names, verbatim.
     pub dns_names: Vec<String>,
-    /// When the leaf ends; `None` where that cannot be read.
+    /// The leaf's expiry time; `None` if it cannot be parsed.
     pub not_after: Option<Timestamp>,
 }

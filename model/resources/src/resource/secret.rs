@@ -1,4 +1,4 @@
-//! core/v1 Secret: bytes that only those who must may see, such as a certificate with its key.
+//! core/v1 Secret: confidential data, such as a certificate and its key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,7 +40,7 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Type without meaning.
+    /// The type for arbitrary data.
     pub const OPAQUE: &'static str = "Opaque";
     /// Type of a certificate chain (`tls.crt`) with its private key (`tls.key`), both PEM.
     pub const TLS: &'static str = "kubernetes.io/tls";
@@ -49,15 +49,14 @@ impl Secret {
     /// Key of the private key.
     pub const TLS_PRIVATE_KEY: &'static str = "tls.key";
 
-    /// Whether two versions of one Secret have the same data, as far as that can be told without opening them: one that
-    /// is sealed and one that is not differ.
+    /// Compares the data of two versions without decrypting. An encrypted and a plaintext version always differ.
     fn has_data_of(&self, other: &Secret) -> bool {
         let version = |secret: &Secret| secret.sealed.as_ref().map(|sealed| sealed.data_version);
         version(self) == version(other) && self.data == other.data
     }
 }
 
-/// Without the data, and without annotations: kubectl keeps a copy of the data in one.
+/// Omits the data, and also the annotations, in which kubectl keeps a copy of the data.
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Secret")
@@ -115,7 +114,7 @@ impl Rules for Secret {
     }
 }
 
-/// Keys that Kubernetes demands, by type. Other types hold what they like.
+/// The keys that Kubernetes requires for each type. Other types are unconstrained.
 const NEEDED_KEYS: [(&str, &[&str]); 4] = [
     (Secret::TLS, &[Secret::TLS_CERTIFICATE, Secret::TLS_PRIVATE_KEY]),
     ("kubernetes.io/ssh-auth", &["ssh-privatekey"]),

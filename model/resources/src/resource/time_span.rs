@@ -1,4 +1,4 @@
-//! Spans of time as the Gateway API writes them (GEP-2257).
+//! Durations in the Gateway API's format (GEP-2257).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::format;
 use crate::validation::Faults;
 
-/// One to four numbers of one to five digits, each with its unit `h`, `m`, `s` or `ms`, such as `1h30m`. Kept as it was
-/// written, so that what is read is what was sent.
+/// A duration such as `1h30m`: one to four numbers of up to five digits, each with a unit `h`, `m`, `s` or `ms`. The
+/// original text is kept, so that it round-trips.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TimeSpan {
@@ -19,17 +19,17 @@ pub struct TimeSpan {
     length: Duration,
 }
 
-/// How long a span may be.
+/// The allowed range of a duration.
 pub(in crate::resource) struct SpanBounds {
     least: Duration,
     most: Duration,
     /// Whether only whole seconds can be used.
     whole_seconds: bool,
-    /// All of this in words.
+    /// The constraint, for error messages.
     rule: &'static str,
 }
 
-/// Text that is no span of time.
+/// Text that is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{text:?} is not a duration such as 1h30m or 500ms: up to four numbers of up to five digits with h, m, s or ms"
@@ -40,28 +40,28 @@ pub struct NotATimeSpan {
 }
 
 impl TimeSpan {
-    /// How long it is.
+    /// The parsed duration.
     pub fn length(&self) -> Duration {
         self.length
     }
 }
 
 impl SpanBounds {
-    /// For what should be over soon, such as a handshake.
+    /// For short timeouts, such as a handshake's.
     pub(in crate::resource) const WAIT: SpanBounds = SpanBounds {
         least: Duration::from_millis(1),
         most: Duration::from_secs(3600),
         whole_seconds: false,
         rule: "must be between 1ms and 1h; leave it out for the default",
     };
-    /// For what may last, up to a leap year.
+    /// For long timeouts, up to a leap year.
     pub(in crate::resource) const LAST: SpanBounds = SpanBounds {
         least: Duration::from_millis(1),
         most: Duration::from_secs(8784 * 3600),
         whole_seconds: false,
         rule: "must be between 1ms and 8784h; leave it out for the default",
     };
-    /// For checks of health: shorter ones would be a load of their own, longer ones find nothing in time.
+    /// For health checks: shorter intervals add too much load, and longer ones detect failures too late.
     pub(in crate::resource) const CHECK: SpanBounds = SpanBounds {
         least: Duration::from_millis(20),
         most: Duration::from_secs(3600),
@@ -90,7 +90,7 @@ impl SpanBounds {
         rule: "must be whole seconds between 1s and 32767s; leave it out for the kernel's default",
     };
 
-    /// Checks a span that may be absent.
+    /// Checks an optional duration.
     pub(in crate::resource) fn check(&self, span: Option<&TimeSpan>, path: &str, faults: &mut Faults) {
         let Some(span) = span else { return };
         let fits = (self.least..=self.most).contains(&span.length);
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read() {
+    fn valid_durations_parse() {
         for (text, millis) in [
             ("0s", 0),
             ("500ms", 500),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_refused() {
+    fn invalid_durations_are_rejected() {
         for text in [
             "",
             "1",

@@ -4,8 +4,8 @@ use schemars::Schema;
 use schemars::transform::{Transform, transform_subschemas};
 use serde_json::{Map, Value, json};
 
-/// Absent fields are left out and never `null`, enums are lists of words, integers are `int32` or `int64`, and a
-/// reference stands alone or in `allOf`.
+/// Absent fields are omitted and never `null`, enums are string lists, integers are `int32` or `int64`, and a reference
+/// stands alone or in `allOf`.
 #[derive(Clone, Debug)]
 pub(super) struct Dialect;
 
@@ -55,7 +55,7 @@ fn drop_null(fields: &mut Map<String, Value>) {
     }
 }
 
-/// A choice of constants, one for each documented variant, becomes one list of words.
+/// Collapses the per-variant constants of a documented enum into one `enum` list.
 fn gather_words(fields: &mut Map<String, Value>) {
     let words = fields.get("oneOf").and_then(Value::as_array).and_then(|choices| {
         let mut words = Vec::new();

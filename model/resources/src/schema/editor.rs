@@ -1,4 +1,4 @@
-//! JSON Schemas for editors: one that stands alone for each kind and version, in draft 7, which editors know best.
+//! Standalone JSON Schemas for editors, one per kind and version. They use draft 7, which editors support best.
 
 use serde_json::{Map, Value, json};
 
@@ -11,8 +11,7 @@ const DRAFT: &str = "http://json-schema.org/draft-07/schema#";
 /// Formats that draft 7 knows; others are left out.
 const FORMATS: [&str; 1] = ["date-time"];
 
-/// JSON Schema (draft 7) of manifests of `kind` at one of its served versions, without references to other documents.
-/// Fields that the kind does not have are faults, as they are for the server.
+/// The standalone JSON Schema (draft 7) of `kind` at a served version. Unknown fields are errors, as on the server.
 pub fn json_schema(kind: Kind, version: &str) -> Value {
     let info = kind.info();
     let prefix = component_prefix(info, version);
@@ -37,7 +36,7 @@ pub fn json_schema(kind: Kind, version: &str) -> Value {
     Value::Object(root)
 }
 
-/// Where the schema of a kind is kept, as schema catalogues name files: `GROUP/KIND_VERSION.json`, in lower case.
+/// A schema's file path, following schema catalogues: `GROUP/KIND_VERSION.json`, in lower case.
 pub fn json_schema_path(kind: Kind, version: &str) -> String {
     let info = kind.info();
     let group = if info.group.is_empty() { "core" } else { info.group };
@@ -61,11 +60,11 @@ fn label(root: &mut Map<String, Value>, info: &KindInfo, version: &str) {
     }
 }
 
-/// Takes out what only Kubernetes' tools understand, and closes objects.
+/// Removes Kubernetes extensions, and forbids additional properties.
 fn simplify(schema: &mut Value, prefix: &str) {
     match schema {
         Value::Object(fields) => {
-            // A property can have any of these names; its value is a schema, and no text.
+            // A property may be named like one of these keywords, but then its value is a schema, not a string.
             fields.retain(|key, value| match key.as_str() {
                 "format" => value.as_str().is_none_or(|format| FORMATS.contains(&format)),
                 other => !other.starts_with("x-kubernetes-"),

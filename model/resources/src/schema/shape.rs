@@ -1,4 +1,4 @@
-//! What JSON of a kind must look like: types, fields and the bounds of single values, compiled from its schema.
+//! A kind's schema, compiled for validation: types, fields and constraints on single values.
 
 mod check;
 
@@ -29,7 +29,7 @@ pub(crate) enum Shape {
     },
     Boolean,
     IntegerOrText,
-    /// Not looked into.
+    /// Not validated.
     Any,
 }
 
@@ -41,37 +41,37 @@ pub(crate) struct Field {
     default: Option<Value>,
 }
 
-/// A list of values that are alike.
+/// A homogeneous list.
 #[derive(Debug)]
 pub(crate) struct List {
     entries: Box<Shape>,
     least: usize,
     most: usize,
-    /// Fields that together name an entry; empty if entries may be equal.
+    /// The fields that form an entry's key; empty if duplicates are allowed.
     keys: Vec<String>,
 }
 
-/// A text.
+/// A string.
 #[derive(Debug)]
 pub(crate) struct Text {
     least: usize,
     most: usize,
     pattern: Option<&'static str>,
     format: Option<TextFormat>,
-    /// The words it may be; empty for free text.
+    /// The allowed values; empty for free text.
     words: Vec<String>,
 }
 
-/// What a text stands for.
+/// The format of a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TextFormat {
     /// RFC 3339.
     Time,
     /// Address without port.
     Ip,
-    /// Base64; never shown.
+    /// Base64; redacted in errors.
     Bytes,
-    /// Anything; never shown.
+    /// Any string; redacted in errors.
     Hidden,
 }
 
@@ -182,7 +182,7 @@ fn words(schema: &Value, key: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// Paths of what is not looked into, and of patterns that no rule in words exists for.
+    /// Collects the paths of unvalidated values, and of patterns without a description.
     fn gaps(shape: &Shape, schema: &Value, path: &str, found: &mut Vec<String>) {
         match shape {
             Shape::Object(fields) => {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_but_sets_of_fields_is_looked_into() {
+    fn everything_except_field_sets_is_validated() {
         for kind in Kind::all() {
             let mut found = Vec::new();
             gaps(Shape::of(kind), &inlined(kind), "", &mut found);

@@ -42,7 +42,7 @@ fn components_are_complete_and_name_their_kind() {
 }
 
 #[test]
-fn kinds_of_one_group_share_names_only_for_equal_schemas() {
+fn shared_component_names_have_equal_schemas() {
     let mut merged: Map<String, Value> = Map::new();
     for kind in Kind::all() {
         let Value::Object(components) = openapi(kind) else {
@@ -58,7 +58,7 @@ fn kinds_of_one_group_share_names_only_for_equal_schemas() {
 }
 
 #[test]
-fn published_words_are_those_of_kubernetes() {
+fn schemas_use_kubernetes_dialect() {
     let service = openapi(Kind::Service);
     let ports = &service["io.k8s.api.core.v1.ServiceSpec"]["properties"]["ports"];
     assert_eq!(ports["x-kubernetes-patch-merge-key"], "port");
@@ -82,7 +82,7 @@ fn published_words_are_those_of_kubernetes() {
 }
 
 #[test]
-fn schemas_for_editors_stand_alone() {
+fn editor_schemas_are_self_contained() {
     for kind in Kind::all() {
         let info = kind.info();
         for version in std::iter::once(info.version).chain(info.accepted_versions.iter().copied()) {
@@ -121,7 +121,7 @@ fn schemas_for_editors_stand_alone() {
 }
 
 #[test]
-fn rules_of_a_tcp_route_are_bounded_by_version() {
+fn route_rule_limit_depends_on_version() {
     for (version, most) in [("v1", 1), ("v1alpha2", 16)] {
         let components = openapi_as(Kind::TcpRoute, version);
         let spec = &components[format!("io.k8s.networking.gateway.{version}.RouteSpec")];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// How the endpoint of a session is selected that has neither a pin nor an affinity entry.
+/// The algorithm for sessions that have neither a pin nor an affinity entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Algorithm {
     /// By the pool's tables.
@@ -10,7 +10,7 @@ pub enum Algorithm {
     Maglev,
     /// By the fewest sessions on this node, relative to the weight.
     LeastConnections,
-    /// In turn.
+    /// Weighted round robin.
     RoundRobin,
 }
 
@@ -25,16 +25,16 @@ impl Algorithm {
     }
 }
 
-/// What a pool keeps clients to.
+/// A pool's session affinity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Affinity {
-    /// What is hashed.
+    /// The hash key.
     pub kind: AffinityKind,
     /// Which entries are replicated as pins.
     pub replication: Replication,
 }
 
-/// What is hashed to choose an endpoint.
+/// The hash key for endpoint selection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AffinityKind {
     /// Client address and port, protocol and listener port.
@@ -43,9 +43,9 @@ pub enum AffinityKind {
     /// The client's address under a prefix mask, protocol and listener port. A client stays with its endpoint while it
     /// has sessions, and for the timeout after the last.
     ClientIp {
-        /// Bits that count of an IPv4 address.
+        /// IPv4 prefix length.
         v4_prefix: u8,
-        /// Bits that count of an IPv6 address.
+        /// IPv6 prefix length.
         v6_prefix: u8,
         /// How long after its last session a client is remembered.
         timeout: Duration,
@@ -55,9 +55,9 @@ pub enum AffinityKind {
 /// Which affinity entries are replicated as pins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Replication {
-    /// Those that a table would not give, or would not give after a change that is prepared.
+    /// Only entries that disagree with the active or the prepared table.
     #[default]
     OnChange,
-    /// All.
+    /// Every entry.
     Always,
 }

@@ -1,80 +1,80 @@
-//! What a listener lets in, as the data plane takes it.
+//! A listener's admission control settings for the data plane.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::SourceFilter;
 
-/// Whom a listener serves, and how much of it. Every bound holds on each node by itself.
+/// A listener's ACL, connection limits and rate limits. All limits are per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuardSettings {
-    /// Who is served by source address; `None` is everyone.
+    /// The source address ACL; `None` allows all.
     pub sources: Option<Arc<SourceFilter>>,
-    /// How those who are refused learn of it.
+    /// How connections are rejected.
     pub refusal: Refusal,
-    /// What counts as one client.
+    /// The prefix lengths that identify a client.
     pub client: ClientPrefix,
-    /// TCP and TLS sessions at most of the listener.
+    /// Maximum TCP and TLS sessions on the listener.
     pub connections: Option<u32>,
-    /// Of one client with the listener.
+    /// Maximum sessions per client on the listener.
     pub connections_per_client: Option<u32>,
-    /// Of one route, through whichever listener.
+    /// Maximum sessions per route, across all listeners.
     pub connections_per_route: Option<u32>,
-    /// New sessions of the listener, UDP flows included.
+    /// The listener's rate limit for new sessions, including UDP flows.
     pub rate: Option<Rate>,
-    /// New sessions of one client with the listener, UDP flows included.
+    /// The per-client rate limit for new sessions, including UDP flows.
     pub rate_per_client: Option<Rate>,
-    /// What flows may bring.
+    /// Limits on UDP traffic.
     pub datagrams: DatagramBounds,
 }
 
-/// How clients that are refused learn of it.
+/// How a connection is rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Refusal {
-    /// By a reset at once.
+    /// Send a reset immediately.
     #[default]
     Reset,
-    /// Not at all, where the process may do that.
+    /// Drop silently, if the process has the privilege.
     Drop,
 }
 
-/// Bits of an address that are the client.
+/// The prefix lengths that identify a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientPrefix {
-    /// Of IPv4, 1 to 32.
+    /// IPv4 prefix length, 1 to 32.
     pub v4: u8,
-    /// Of IPv6, 1 to 128.
+    /// IPv6 prefix length, 1 to 128.
     pub v6: u8,
 }
 
-/// A bucket that holds `burst` and fills with `amount` in each `period`.
+/// A token bucket of size `burst` that gains `amount` tokens per `period`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// So many, at least one.
+    /// Tokens per period; at least 1.
     pub amount: u64,
-    /// In this time.
+    /// The refill period.
     pub period: Duration,
-    /// So many at once, at least one.
+    /// The bucket size; at least 1.
     pub burst: u64,
 }
 
-/// What the flows of one client with a listener may bring.
+/// Per-client limits on a listener's UDP traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DatagramBounds {
-    /// Datagrams from the client.
+    /// Rate limit for datagrams from the client.
     pub packets: Option<Rate>,
-    /// Bytes of their contents.
+    /// Rate limit for their payload bytes.
     pub bytes: Option<Rate>,
-    /// What is answered.
+    /// The limit on replies.
     pub amplification: Option<Amplification>,
 }
 
-/// How much is answered to a client that may not be who it says it is.
+/// Limits replies to a client whose source address may be spoofed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Amplification {
-    /// Bytes answered at most for each byte received.
+    /// Maximum reply bytes per received byte.
     pub ratio: u32,
-    /// Exchanges after which a flow is bounded no more; 0 is never.
+    /// The number of exchanges after which the limit is lifted; 0 means never.
     pub proved_after: u32,
 }
 

@@ -1,33 +1,32 @@
-//! Who may connect, by source address.
+//! Source address ACLs.
 
 use std::net::IpAddr;
 
 use crate::network::Network;
 
-/// Which source addresses are served. Of the networks that have an address the one with the longest prefix decides.
+/// A source address ACL with longest-prefix matching.
 ///
-/// Kept are the addresses at which the answer changes, in order, so that a look-up is one binary search and touches no other
-/// memory, however the networks lie in each other.
+/// It stores the sorted addresses at which the result flips, so a lookup is one binary search however the CIDRs nest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFilter {
-    /// For an address before every change.
+    /// The result for addresses below the first boundary.
     admits: bool,
     v4: Box<[u32]>,
     v6: Box<[u128]>,
 }
 
-/// A network as the addresses from one to another.
+/// A CIDR as an address range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Span {
     first: u128,
-    /// Bits of the prefix: of spans that begin alike, the one around the others comes first.
+    /// The prefix length. Among ranges with the same start, the outermost sorts first.
     prefix: u8,
     last: u128,
     admits: bool,
 }
 
 impl SourceFilter {
-    /// The filter of these networks, each with whether its clients are admitted; `default` is for addresses in none of them.
+    /// Builds a filter from CIDRs and their allow flags. `default` applies to addresses that match none.
     pub fn new(default: bool, networks: impl Iterator<Item = (Network, bool)>) -> SourceFilter {
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for (network, admits) in networks {
@@ -95,15 +94,14 @@ impl SourceFilter {
     }
 }
 
-/// The addresses at which the answer becomes another one, the lowest first. A change at an address beyond those of IPv4 is
-/// left to the caller to drop.
+/// The addresses at which the result flips, ascending. For IPv4, the caller drops any beyond the address space.
 fn changes(default: bool, mut spans: Vec<Span>) -> Vec<u128> {
     spans.sort_unstable();
     let mut answers = Answers {
         default,
         list: Vec::new(),
     };
-    // Spans that have the present address, the longest prefix last.
+    // The ranges that contain the current address, longest prefix last.
     let mut open: Vec<Span> = Vec::new();
     for span in spans {
         answers.close(&mut open, Some(span.first));
@@ -114,7 +112,7 @@ fn changes(default: bool, mut spans: Vec<Span>) -> Vec<u128> {
     answers.changes()
 }
 
-/// From which address on which answer holds.
+/// The result for each range, by start address.
 struct Answers {
     default: bool,
     list: Vec<(u128, bool)>,
@@ -128,7 +126,7 @@ impl Answers {
         }
     }
 
-    /// Ends the spans that end before `next`, or all: after each, the answer is that of the one around it.
+    /// Closes the ranges that end before `next`, or all. After each, the enclosing range's result applies.
     fn close(&mut self, open: &mut Vec<Span>, next: Option<u128>) {
         while let Some(span) = open.pop_if(|span| next.is_none_or(|next| span.last < next)) {
             let around = open.last().map_or(self.default, |span| span.admits);
@@ -161,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_prefix_decides() {
+    fn longest_prefix_wins() {
         let filter = filter(
             true,
             &[
@@ -203,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_and_nothing() {
+    fn allow_all_and_deny_all() {
         let closed = filter(false, &[("0.0.0.0/0", true), ("::/0", false)]);
         assert!(admitted(&closed, "0.0.0.0") && admitted(&closed, "255.255.255.255"));
         assert!(!admitted(&closed, "::") && !admitted(&closed, "ffff::"));
@@ -216,9 +214,9 @@ mod tests {
         assert!(admitted(&edges, "ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffe"));
     }
 
-    /// Networks that lie in each other every way, against a look at all of them.
+    /// Uses randomly nested CIDRs.
     #[test]
-    fn it_agrees_with_a_look_at_every_network() {
+    fn lookup_matches_linear_search() {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
         let mut next = |most: u64| {
             state ^= state << 13;
@@ -230,7 +228,7 @@ mod tests {
             let count = 1 + next(40);
             let mut networks: Vec<(Network, bool)> = Vec::new();
             for _ in 0..count {
-                // Few addresses and long prefixes, so that networks meet.
+                // Few addresses and long prefixes, so that CIDRs overlap.
                 let (low, prefix, admits) = (next(64), 24 + next(9), next(2) == 0);
                 let text = if next(2) == 0 {
                     format!("10.0.0.{low}/{prefix}")

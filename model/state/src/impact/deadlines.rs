@@ -1,4 +1,4 @@
-//! Sessions that are closed later: when the deadline of a Drain passes.
+//! Predicts which sessions are closed at a Drain's deadline.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use guideway_resources::resource::{AtDeadline, Drained};
 
 use crate::state::State;
 
-/// Whose sessions a change has closed at a deadline, and were not to be closed before it.
+/// The nodes and endpoints for which a change adds a session-closing deadline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deadlines {
     nodes: BTreeSet<NodeId>,
@@ -16,7 +16,7 @@ pub struct Deadlines {
 }
 
 impl Deadlines {
-    /// What the change from one state to another does.
+    /// The deadlines that `after` has and `before` lacks.
     pub fn new(before: &State, after: &State) -> Deadlines {
         let (before, after) = (Deadlines::of(before), Deadlines::of(after));
         Deadlines {
@@ -48,7 +48,7 @@ impl Deadlines {
         self.nodes.is_empty() && self.endpoints.is_empty()
     }
 
-    /// Whether a session of a node is closed that goes to `endpoint`. A node that is emptied closes connections alone.
+    /// Whether a session from `node` to `endpoint` is closed. A node drain closes only TCP connections.
     pub(super) fn close(&self, node: NodeId, protocol: Protocol, endpoint: Option<SocketAddr>) -> bool {
         (protocol == Protocol::Tcp && self.nodes.contains(&node))
             || endpoint.is_some_and(|endpoint| self.endpoints.contains(&endpoint))

@@ -1,4 +1,4 @@
-//! What changes mean, by the table of endpoints and sessions.
+//! Tests the effect of each kind of change on sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,10 +43,10 @@ fn terminating(address: &str) -> Value {
     json
 }
 
-/// A session of each client port, where the plan sends it.
+/// One session per client port, at the endpoint that the plan selects.
 fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
     let found = carriers(plan).find(|(_, name, _)| name.listener == listener);
-    let (socket, name, route) = found.expect("a carrier");
+    let (socket, name, route) = found.expect("listener has a route");
     let rows = (1_u16..400).map(|port| {
         let client = SocketAddr::new("192.0.2.7".parse().expect("an address"), port);
         let hash = route.pool.flow_key(socket, client).hash(plan.seed);
@@ -79,7 +79,7 @@ fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
     rows.collect()
 }
 
-/// The counts of TCP and UDP sessions when `json` is applied, and what it means for tables.
+/// The effect of applying `json` on TCP sessions, UDP sessions and tables.
 fn effects(world: &World, json: Value) -> ([EffectCounts; 2], Impact) {
     let before = compile_small(&world.state, None);
     let after = world.state.foresee_object(object(json)).expect("allowed");
@@ -100,11 +100,11 @@ const STAY: EffectCounts = EffectCounts {
 
 fn at(plan: &Plan, ip: &str) -> u64 {
     let there = |row: &&SessionRow| row.endpoint.is_some_and(|endpoint| endpoint.ip().to_string() == ip);
-    u64::try_from(sessions(plan, "udp").iter().filter(there).count()).expect("few")
+    u64::try_from(sessions(plan, "udp").iter().filter(there).count()).expect("count in range")
 }
 
 #[test]
-fn the_same_means_nothing() {
+fn identical_plan_has_no_impact() {
     let world = world();
     let (counts, impact) = effects(&world, endpoints(&["10.0.0.3", "10.0.0.2", "10.0.0.1"]));
     assert_eq!(counts, [STAY, STAY]);
@@ -112,7 +112,7 @@ fn the_same_means_nothing() {
 }
 
 #[test]
-fn an_endpoint_that_comes_pins_the_flows_it_would_take() {
+fn added_endpoint_pins_remapped_flows() {
     let world = world();
     let ([tcp, udp], impact) = effects(&world, endpoints(&["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"]));
     assert_eq!(tcp, STAY);
@@ -129,7 +129,7 @@ fn an_endpoint_that_comes_pins_the_flows_it_would_take() {
 }
 
 #[test]
-fn an_endpoint_that_goes_moves_its_flows_and_cuts_no_connection() {
+fn removed_endpoint_moves_only_flows() {
     let world = world();
     let before = compile_small(&world.state, None);
     let ([tcp, udp], impact) = effects(&world, endpoints(&["10.0.0.1", "10.0.0.2"]));
@@ -138,14 +138,14 @@ fn an_endpoint_that_goes_moves_its_flows_and_cuts_no_connection() {
     assert_eq!(udp.closed, 0);
     let gone: SocketAddr = "10.0.0.3:80".parse().expect("an address");
     assert_eq!(impact.pools[0].endpoints_gone, [gone]);
-    // The last ones go: connections live on, flows have nowhere to go.
+    // With no endpoint left, connections stay open and flows are closed.
     let ([tcp, udp], _) = effects(&world, endpoints(&[]));
     assert_eq!(tcp, STAY);
     assert_eq!(udp.closed, 399);
 }
 
 #[test]
-fn an_endpoint_that_drains_keeps_its_flows_by_pins() {
+fn draining_endpoint_pins_its_flows() {
     let world = world();
     let before = compile_small(&world.state, None);
     for json in [
@@ -171,7 +171,7 @@ fn an_endpoint_that_drains_keeps_its_flows_by_pins() {
 }
 
 #[test]
-fn what_is_left_at_the_deadline_of_a_drain_is_closed_then() {
+fn drain_deadline_closes_remaining_sessions() {
     let world = world();
     let before = compile_small(&world.state, None);
     let closed = |target: Value, at_deadline: &str, node: u64| {
@@ -190,14 +190,14 @@ fn what_is_left_at_the_deadline_of_a_drain_is_closed_then() {
     let endpoint = || json!({"endpoint": {"ip": "10.0.0.3", "port": 80}});
     assert_eq!(closed(endpoint(), "Close", 1), there);
     assert_eq!(closed(endpoint(), "Keep", 1), [0, 0]);
-    // A node that is emptied closes all connections of its own, and no other does. Closed flows would be back with the next datagram.
+    // A node drain closes only that node's connections. A closed flow would reopen with its next datagram.
     let node = || json!({"node": {"name": "a"}});
     assert_eq!(closed(node(), "Close", 1), [399, 0]);
     assert_eq!(closed(node(), "Close", 2), [0, 0]);
 }
 
 #[test]
-fn clients_are_remembered_from_their_next_session_on() {
+fn affinity_starts_with_the_next_session() {
     let target = |kind: &str, name: &str| json!({"group": "gateway.networking.k8s.io", "kind": kind, "name": name});
     let targets = [target("TCPRoute", "t"), target("UDPRoute", "u")];
     let affinity = json!({"type": "ClientIP", "replication": "Always"});
@@ -208,7 +208,7 @@ fn clients_are_remembered_from_their_next_session_on() {
 }
 
 #[test]
-fn what_is_deleted_closes_flows_alone() {
+fn deletion_closes_only_flows() {
     let world = world();
     let before = compile_small(&world.state, None);
     for kind in [Kind::TcpRoute, Kind::UdpRoute] {
@@ -230,7 +230,7 @@ fn what_is_deleted_closes_flows_alone() {
 }
 
 #[test]
-fn clients_that_are_all_replicated_are_not_pinned_anew() {
+fn always_replicated_clients_need_no_new_pins() {
     let mut world = world();
     world.create(service("other", 1));
     world.create(

@@ -47,7 +47,7 @@ mod tests {
     use guideway_plan::node::NodeId;
 
     #[test]
-    fn node_ids_have_the_form_that_is_replaced_by_names() {
+    fn displayed_node_ids_can_be_substituted() {
         let unknown = Refusal::UnknownNode(NodeId(2)).to_string();
         assert_eq!(unknown, "node 2 is not a member");
         let stale = Refusal::StaleIncarnation(NodeId(2)).to_string();

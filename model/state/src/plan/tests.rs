@@ -1,4 +1,4 @@
-//! Plans: what is served, and what is shared with the plan before.
+//! Tests the contents of plans, and their reuse of the previous plan.
 
 mod balancing;
 mod names;
@@ -35,7 +35,7 @@ fn pool(plan: &Plan) -> &Pool {
     &carrier(&plan.listeners[0]).expect("a route").pool
 }
 
-/// `address` or `reject`, with where it comes from, in the order of the table.
+/// Each entry as its address or `reject`, with its origin, in table order.
 fn entries(pool: &Pool) -> Vec<String> {
     pool.entries
         .iter()
@@ -63,7 +63,7 @@ fn to_s() -> Value {
 }
 
 #[test]
-fn listeners_name_who_asked_and_what_carries() {
+fn listeners_have_owner_name_and_route() {
     let mut world = World::new();
     let mut json = gateway(
         "g",
@@ -105,7 +105,7 @@ fn listeners_name_who_asked_and_what_carries() {
 }
 
 #[test]
-fn the_oldest_route_carries() {
+fn oldest_route_wins() {
     let mut world = world_with(to_s());
     world.create(route("a", "g", json!([{"name": "no", "port": 1}])));
     let oldest = |world: &World| {
@@ -118,7 +118,7 @@ fn the_oldest_route_carries() {
 }
 
 #[test]
-fn services_lead_to_their_ready_endpoints() {
+fn services_resolve_to_ready_endpoints() {
     let mut world = world_with(to_s());
     assert_eq!(
         entries_of(&world),
@@ -146,7 +146,7 @@ fn services_lead_to_their_ready_endpoints() {
         "10.0.0.6:8080 Service/default/s",
     ];
     assert_eq!(entries_of(&world), expected);
-    // The same endpoint in a second slice is the same endpoint; a slice of another Service is none of ours.
+    // A duplicate in a second slice counts once, and another Service's slice is ignored.
     world.create(slice("e2", "s", 8080, &["10.0.0.1"]));
     world.create(slice("e3", "other", 8080, &["10.0.0.9"]));
     assert_eq!(entries_of(&world), expected);
@@ -160,7 +160,7 @@ fn services_lead_to_their_ready_endpoints() {
 }
 
 #[test]
-fn endpoints_that_shut_down_keep_what_they_have_until_none_is_ready() {
+fn terminating_endpoints_drain_unless_none_is_ready() {
     let mut world = world_with(to_s());
     world.create(service("s", 80));
     let with = |conditions: [Value; 4]| {
@@ -187,13 +187,13 @@ fn endpoints_that_shut_down_keep_what_they_have_until_none_is_ready() {
     ]));
     let (ready, draining) = (Some(Standing::Ready), Some(Standing::Draining));
     assert_eq!(standings(&world), [ready, draining, None, draining]);
-    // Not ready is no drain: what it has is chosen anew.
+    // An unready endpoint is removed, not drained.
     world.replace(with([json!({}), json!({"ready": false}), gone(), gone()]));
     assert_eq!(standings(&world), [ready, None, None, None]);
-    // None is ready: rather one that will go than none.
+    // With no ready endpoint, terminating ones are used.
     world.replace(with([json!({"ready": false}), going(), gone(), going()]));
     assert_eq!(standings(&world), [None, ready, None, ready]);
-    // What another slice says is ready is ready.
+    // An endpoint is ready if any slice says so.
     world.create(slice("e2", "s", 80, &["10.0.0.2"]));
     assert_eq!(standings(&world), [None, ready, None, draining]);
 }
@@ -231,7 +231,7 @@ fn ports_are_matched_by_name() {
 }
 
 #[test]
-fn backends_lead_to_addresses_and_names() {
+fn backends_resolve_addresses_and_hostnames() {
     let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
     let mut world = world_with(refs);
     let endpoints = json!([
@@ -240,7 +240,7 @@ fn backends_lead_to_addresses_and_names() {
         {"hostname": "DB.example.com", "port": 2},
     ]);
     world.create(backend("b", endpoints));
-    // What has no weight keeps the sessions that it has, and comes last.
+    // An endpoint with weight 0 drains, and is listed last.
     let weightless = "10.0.0.1:1 Backend/default/b";
     assert_eq!(entries_of(&world), ["10.0.0.2:1 Backend/default/b", weightless]);
     world.resolve("db.example.com", &["10.0.0.8", "10.0.0.7"]);
@@ -264,7 +264,7 @@ fn backends_lead_to_addresses_and_names() {
 }
 
 #[test]
-fn an_address_that_no_message_shows_counts_too() {
+fn addresses_omitted_from_status_affect_plan() {
     let world = |last: &str| {
         let mut world = world_with(json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]));
         world.create(backend("b", json!([{"hostname": "many.test", "port": 1}])));
@@ -275,13 +275,13 @@ fn an_address_that_no_message_shows_counts_too() {
     };
     let (mut one, first) = world("10.0.0.100");
     let before = compile_small(&one.state, None);
-    // Another cluster that differs in nothing that an object shows.
+    // A second cluster with identical objects but a different resolved address.
     let (other, _) = world("10.0.0.101");
     assert_eq!(
         compile_small(&other.state, Some(&before)),
         compile_small(&other.state, None)
     );
-    // The same cluster later: the plan differs, so its generation has risen.
+    // The same change in the first cluster raises its generation.
     let addresses: Vec<&str> = first.iter().map(String::as_str).chain(["10.0.0.101"]).collect();
     one.resolve("many.test", &addresses);
     let after = compile_small(&one.state, Some(&before));
@@ -291,14 +291,14 @@ fn an_address_that_no_message_shows_counts_too() {
 }
 
 #[test]
-fn weight_zero_gets_nothing_and_all_zero_refuses_everything() {
+fn zero_weight_gets_no_new_sessions() {
     let mut world =
         world_with(json!([{"name": "s", "port": 80, "weight": 0}, {"name": "no", "port": 80, "weight": 0}]));
     world.create(service("s", 80));
     world.create(slice("e", "s", 80, &["10.0.0.1"]));
     let plan = compile_small(&world.state, None);
     assert_eq!(pool(&plan).table.choose(1), None);
-    // What has no weight keeps the sessions that it has.
+    // An endpoint with weight 0 drains.
     let endpoint = pool(&plan).entry("10.0.0.1:80".parse().expect("an address"));
     let standing = endpoint.and_then(|entry| pool(&plan).standing(entry));
     assert_eq!((pool(&plan).entries.len(), standing), (1, Some(Standing::Draining)));
@@ -308,13 +308,13 @@ fn weight_zero_gets_nothing_and_all_zero_refuses_everything() {
         json!([{"name": "s", "port": 80, "weight": 1}, {"name": "no", "port": 80, "weight": 0}]),
     ));
     assert_eq!(entries_of(&world), ["10.0.0.1:80 Service/default/s"]);
-    // No refs at all: nothing to choose either.
+    // A route without refs has an empty pool.
     world.replace(route("r", "g", json!([])));
     assert!(entries_of(&world).is_empty());
 }
 
 #[test]
-fn only_the_table_that_is_touched_is_built() {
+fn only_changed_tables_are_rebuilt() {
     let mut world = World::new();
     for number in 0_u16..4 {
         let name = format!("n{number}");
@@ -336,7 +336,7 @@ fn only_the_table_that_is_touched_is_built() {
     assert_eq!(second, compile_small(&world.state, None));
     assert!(second.generation > first.generation);
 
-    // What does not touch the endpoints builds nothing: order, labels, status, another slice for the same endpoints.
+    // These changes rebuild nothing: order, labels, status, and a second slice with the same endpoints.
     world.replace(slice("n2", "n2", 80, &["10.0.0.3", "10.0.0.1"]));
     world.create(slice("n2-b", "n2", 80, &["10.0.0.3"]));
     let mut labelled = service("n1", 80);
@@ -345,13 +345,13 @@ fn only_the_table_that_is_touched_is_built() {
     world.report(1, socket(100), Some(guideway_plan::node::BindResult::Bound));
     let third = compile_small(&world.state, Some(&second));
     assert_eq!(third.tables_built(Some(&second)), 0);
-    // Twice the weight of the only ref chooses alike; a second ref does not.
+    // Doubling the only ref's weight keeps the table; adding a second ref does not.
     let n0 = |weight: u32| json!({"name": "n0", "port": 80, "weight": weight});
     world.replace(route("n0", "n0", json!([n0(2)])));
     assert_eq!(compile_small(&world.state, Some(&third)).tables_built(Some(&third)), 0);
     world.replace(route("n0", "n0", json!([n0(2), {"name": "no", "port": 80}])));
     assert_eq!(compile_small(&world.state, Some(&third)).tables_built(Some(&third)), 1);
-    // Another cluster's plan, or one with tables of another size, is no help.
+    // Tables of another cluster or another size are not reused.
     let other_size = compile(&world.state, Some(&third));
     assert_eq!(other_size.tables_built(Some(&third)), 4);
     assert_eq!(other_size, compile(&world.state, None));
@@ -376,7 +376,7 @@ fn tables_survive_a_snapshot() {
     world.create(slice("e", "s", 80, &["10.0.0.1"]));
     let plan = compile_small(&world.state, None);
     let records: Vec<Vec<u8>> = world.state.snapshot_records().collect();
-    let restored = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("just written");
+    let restored = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("valid snapshot");
     let after = compile_small(&restored, Some(&plan));
     assert_eq!(after, plan);
     assert_eq!(after.tables_built(Some(&plan)), 0);
@@ -402,7 +402,7 @@ fn threads_and_pauses_make_no_difference() {
             compile_sized(&world.state, None, (means, None), TableSize::SMALLEST),
             alone
         );
-        assert!(pauses.into_inner() >= 12 * 10, "many for each table");
+        assert!(pauses.into_inner() >= 12 * 10, "each table pauses many times");
     }
 }
 
@@ -412,7 +412,7 @@ proptest! {
     /// Gateway API, TCPRoute: "if an invalid backend is requested to have 80% of connections, then 80% of connections
     /// must be rejected".
     #[test]
-    fn an_invalid_ref_keeps_its_share(good in 1_u32..1000, missing in 1_u32..1000, empty in 1_u32..1000) {
+    fn invalid_ref_keeps_its_share(good in 1_u32..1000, missing in 1_u32..1000, empty in 1_u32..1000) {
         let mut world = world_with(json!([
             {"name": "s", "port": 80, "weight": good},
             {"name": "missing", "port": 80, "weight": missing},
@@ -431,10 +431,10 @@ proptest! {
             .filter(|(entry, _)| matches!(entry, Entry::Reject { .. }))
             .map(|(_, rows)| rows)
             .sum();
-        let rows = u64::try_from(pool.table.rows().len()).expect("few");
+        let rows = u64::try_from(pool.table.rows().len()).expect("count in range");
         let total = u64::from(good + missing + empty);
         let wanted = rows * u64::from(missing + empty) / total;
-        let found = u64::try_from(rejected).expect("few");
+        let found = u64::try_from(rejected).expect("count in range");
         // Each of the five targets has its share rounded up or down, and one row at least.
         prop_assert!(found.abs_diff(wanted) <= 5, "{found} of {rows} rows, not {wanted}");
     }

@@ -1,5 +1,5 @@
-//! Nobody gives what they do not hold: a role may be written, and a binding made, only by those who hold each of its
-//! rules, unless they hold `escalate` on the role or `bind` on it.
+//! Privilege escalation prevention: writing a role or binding requires every permission in the role, or the verb
+//! `escalate` or `bind` on it.
 
 use guideway_resources::object::Object;
 use guideway_resources::resource::{PolicyRule, RBAC_GROUP, RoleKind, RoleRef};
@@ -8,7 +8,7 @@ use super::held::{held, rules_of};
 use super::{Attributes, ResourceAttributes, User, authorize};
 use crate::state::State;
 
-/// A role or binding that would give more than its writer holds.
+/// Why a role or binding would escalate its author's privileges.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GrantRefusal {
     /// The writer lacks some of the rules.
@@ -19,12 +19,12 @@ pub enum GrantRefusal {
     Lacks {
         /// The writer.
         user: String,
-        /// The rules that they lack, for people.
+        /// The missing rules, in human-readable form.
         lacking: String,
-        /// What would allow it all the same: `escalate` or `bind`.
+        /// The verb that would bypass the check: `escalate` or `bind`.
         verb: &'static str,
     },
-    /// The role of the binding is not there, so nobody can tell what would be granted.
+    /// The referenced role does not exist, so its permissions are unknown.
     #[error(
         "{kind} {name:?} does not exist, so the permissions that user {user:?} would grant are unknown; create the role \
          first, or ask for the verb \"bind\" on it"
@@ -42,7 +42,7 @@ pub enum GrantRefusal {
 /// Checks that `user` may write `role`, which is a Role or a ClusterRole; other objects pass.
 ///
 /// # Errors
-/// It has rules that the user does not hold.
+/// If the role has permissions that the user lacks.
 pub fn check_rules(state: &State, user: &User, role: &Object) -> Result<(), GrantRefusal> {
     let (resource, namespace, rules) = match role {
         Object::Role(role) => ("roles", role.metadata.namespace.as_str(), &role.rules),
@@ -59,7 +59,7 @@ pub fn check_rules(state: &State, user: &User, role: &Object) -> Result<(), Gran
 /// Checks that `user` may write `binding`, which is a RoleBinding or a ClusterRoleBinding; other objects pass.
 ///
 /// # Errors
-/// Its role has rules that the user does not hold where the binding counts, or is not there.
+/// If the role does not exist, or has permissions that the user lacks in the binding's scope.
 pub fn check_binding(state: &State, user: &User, binding: &Object) -> Result<(), GrantRefusal> {
     let (namespace, role): (&str, &RoleRef) = match binding {
         Object::RoleBinding(binding) => (&binding.metadata.namespace, &binding.role_ref),
@@ -70,7 +70,7 @@ pub fn check_binding(state: &State, user: &User, binding: &Object) -> Result<(),
         RoleKind::Role => ("roles", "Role", namespace),
         RoleKind::ClusterRole => ("clusterroles", "ClusterRole", ""),
     };
-    // Whoever may give a role in a namespace need not be able to give it everywhere.
+    // `bind` in the binding's namespace suffices, even for a ClusterRole.
     let asked_in = [namespace, place];
     if asked_in
         .iter()
@@ -135,8 +135,8 @@ fn check_held(
     })
 }
 
-/// Whether every single thing that `rule` allows is allowed by one of `own`. A rule is no bigger than its lists allow,
-/// and each combination is looked for among few rules.
+/// Whether `own` covers every permission in `rule`. Validation bounds the number of combinations, and each is checked
+/// against few rules.
 fn is_covered(rule: &PolicyRule, own: &[PolicyRule]) -> bool {
     let own: Vec<&PolicyRule> = own
         .iter()
@@ -183,7 +183,7 @@ fn covers_path(held: &PolicyRule, url: &str) -> bool {
         .any(|own| own == url || own.strip_suffix('*').is_some_and(|begin| url.starts_with(begin)))
 }
 
-/// A rule in one line, for people.
+/// A one-line description of a rule.
 fn describe(rule: &PolicyRule) -> String {
     let mut text = rule.verbs.join(",");
     if !rule.non_resource_urls.is_empty() {

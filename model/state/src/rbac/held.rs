@@ -1,4 +1,4 @@
-//! What a user holds: every rule of every binding that names them.
+//! Resolves a user's effective rules from all matching bindings.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -10,7 +10,7 @@ use guideway_resources::resource::{PolicyRule, RoleKind, RoleRef, Subject, Subje
 use super::{AUTHENTICATED, MASTERS, User};
 use crate::state::State;
 
-/// Rules that a user holds, and what gives them.
+/// Rules that apply to a user, and their source.
 #[derive(Clone, Debug)]
 pub struct Grant<'a> {
     /// The rules.
@@ -18,26 +18,26 @@ pub struct Grant<'a> {
     giver: Giver<'a>,
 }
 
-/// What gives rules.
+/// The source of a grant.
 #[derive(Clone, Debug)]
 enum Giver<'a> {
-    /// Being in [`MASTERS`].
+    /// Membership in [`MASTERS`].
     Masters,
-    /// Having signed in.
+    /// The implicit rules of authenticated users.
     Authenticated,
-    /// A binding, by kind, namespace and name, of a role.
+    /// A binding's kind and qualified name, and its role.
     Binding(&'static str, String, &'a RoleRef),
 }
 
-/// All that a user holds, in the order in which it is looked at.
+/// All of a user's grants, in evaluation order.
 pub type Held<'a> = Vec<Grant<'a>>;
 
-/// What those may do who are in [`MASTERS`].
+/// The rules of [`MASTERS`].
 static EVERYTHING: LazyLock<Vec<PolicyRule>> =
     LazyLock::new(|| crate::built_in_roles::rules_of("cluster-admin", State::LEVEL));
 
-/// What everyone may do who has signed in: read what the API consists of, ask what they may do, and send several objects
-/// at once, each of which they must be allowed to write. Revisions and rollbacks are also authorized object by object.
+/// The rules of every authenticated user: discovery, self access reviews, ChangeSets, revisions and rollbacks. The last
+/// three are authorized object by object.
 static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<String>>();
     vec![
@@ -79,7 +79,7 @@ static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
     ]
 });
 
-/// What `user` holds in `namespace`; in the empty one, what holds for the whole cluster.
+/// The grants of `user` in `namespace`, or cluster-wide if that is empty.
 pub fn held<'a>(state: &'a State, user: &User, namespace: &'a str) -> Held<'a> {
     let mut held = Vec::new();
     if user.is_in(MASTERS) {
@@ -119,7 +119,7 @@ pub fn held<'a>(state: &'a State, user: &User, namespace: &'a str) -> Held<'a> {
         {
             let name = format!("{namespace}/{}", binding.metadata.name);
             held.push(Grant {
-                // Paths are of no namespace.
+                // Non-resource URLs are not namespaced.
                 rules: rules
                     .iter()
                     .filter(|rule| rule.non_resource_urls.is_empty())
@@ -150,7 +150,8 @@ pub(super) fn rules_of<'a>(state: &'a State, namespace: &str, role: &RoleRef) ->
     }
 }
 
-/// Whether a subject of a binding in `home` names a user. A service account without a namespace is of that one.
+/// Whether a subject of a binding in the namespace `home` matches a user. A service account's namespace defaults to
+/// `home`.
 fn is_named(subject: &Subject, user: &User, home: &str) -> bool {
     match subject.kind {
         SubjectKind::User => subject.name == user.name,
@@ -171,7 +172,7 @@ fn is_named(subject: &Subject, user: &User, home: &str) -> bool {
 }
 
 impl Grant<'_> {
-    /// What gives the rules, in words.
+    /// Describes the source of the grant.
     pub fn reason(&self) -> String {
         match &self.giver {
             Giver::Masters => format!("the group {MASTERS:?} may do everything"),

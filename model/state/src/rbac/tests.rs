@@ -37,7 +37,7 @@ fn binding(kind: &str, namespace: &str, name: &str, role: (&str, &str), subject:
     in_rbac(kind, namespace, name, rest)
 }
 
-/// Two namespaces, and in `shop` what the tests are about.
+/// A cluster with two namespaces, and the objects under test in `shop`.
 fn world(objects: impl IntoIterator<Item = Value>) -> World {
     let mut world = World::new();
     for namespace in ["shop", "bank"] {
@@ -76,7 +76,7 @@ fn may(world: &World, user: &User, asked: &str) -> bool {
 }
 
 #[test]
-fn rules_match_what_they_name() {
+fn rules_match_verbs_resources_and_names() {
     let rules = json!([
         {"verbs": ["get", "list"], "apiGroups": [""], "resources": ["services", "secrets"]},
         {"verbs": ["*"], "apiGroups": [GATEWAYS], "resources": ["gateways/status", "*/scale"]},
@@ -108,7 +108,7 @@ fn rules_match_what_they_name() {
         assert_eq!(may(&world, &jane, asked), allowed, "{asked}");
         assert!(
             !may(&world, &user("joe", &["jane"]), asked),
-            "{asked}: a group is no user"
+            "{asked}: a group must not match a user subject"
         );
     }
 }
@@ -146,12 +146,12 @@ fn subjects_are_users_groups_and_service_accounts() {
     let world = self::world([neighbour]);
     for (home, allowed) in [("shop", true), ("bank", false)] {
         let who = user(&format!("system:serviceaccount:{home}:robot"), &[]);
-        assert_eq!(may(&world, &who, "get services shop"), allowed, "of {home}");
+        assert_eq!(may(&world, &who, "get services shop"), allowed, "namespace {home}");
     }
 }
 
 #[test]
-fn without_a_binding_there_is_only_discovery() {
+fn unbound_user_gets_only_discovery() {
     let world = world([]);
     let (jane, nobody) = (user("jane", &[]), User::anonymous());
     for asked in [
@@ -178,7 +178,7 @@ fn without_a_binding_there_is_only_discovery() {
 }
 
 #[test]
-fn who_has_signed_in_is_not_said_by_the_credential() {
+fn credential_cannot_set_authentication_groups() {
     let liar = user("jane", &[UNAUTHENTICATED, AUTHENTICATED, "team"]);
     assert_eq!(liar.groups, ["team", AUTHENTICATED]);
 }
@@ -186,7 +186,7 @@ fn who_has_signed_in_is_not_said_by_the_credential() {
 /// One row for each built-in role: what it allows and what it does not.
 #[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn built_in_roles_are_what_they_say() {
+fn built_in_roles_have_documented_permissions() {
     let table = [
         (
             "cluster-admin",
@@ -276,7 +276,7 @@ fn built_in_roles_are_what_they_say() {
 }
 
 #[test]
-fn a_role_binding_gives_no_paths_and_nothing_of_the_cluster() {
+fn role_binding_grants_only_namespaced_access() {
     let world = world([binding(
         "RoleBinding",
         "shop",
@@ -297,11 +297,11 @@ fn a_role_binding_gives_no_paths_and_nothing_of_the_cluster() {
 }
 
 #[test]
-fn built_in_roles_stay_as_they_are() {
+fn built_in_roles_are_immutable() {
     let mut world = world([]);
     let key = crate::fixture::key(Kind::ClusterRole, "", "view");
     let Some(Object::ClusterRole(view)) = world.state.get(&key).cloned() else {
-        panic!("it is there from the start");
+        panic!("the built-in role is missing");
     };
     assert!(matches!(
         refused(world.apply(Command::Delete {
@@ -329,7 +329,7 @@ fn built_in_roles_stay_as_they_are() {
 }
 
 #[test]
-fn a_new_cluster_has_the_built_in_roles() {
+fn new_cluster_has_built_in_roles() {
     let world = World::new();
     let names: Vec<String> = world
         .state
@@ -350,7 +350,7 @@ fn a_new_cluster_has_the_built_in_roles() {
 }
 
 #[test]
-fn nobody_grants_what_they_do_not_hold() {
+fn privilege_escalation_is_refused() {
     let secrets = |verbs: &[&str]| json!([{"verbs": verbs, "apiGroups": [""], "resources": ["secrets"]}]);
     let world = world([
         binding("RoleBinding", "shop", "b", ("ClusterRole", "admin"), ("User", "jane")),
@@ -405,7 +405,7 @@ fn nobody_grants_what_they_do_not_hold() {
 }
 
 #[test]
-fn bind_and_escalate_are_verbs_on_the_role() {
+fn bind_and_escalate_bypass_escalation_check() {
     let rules = json!([
         {"verbs": ["bind"], "apiGroups": [RBAC], "resources": ["clusterroles"], "resourceNames": ["edit"]},
         {"verbs": ["escalate"], "apiGroups": [RBAC], "resources": ["roles"]},

@@ -1,4 +1,4 @@
-//! Reviews say what the plan does, and why.
+//! Tests that reviews match the plan and explain it.
 
 use guideway_resources::kind::Kind;
 use serde_json::{Value, json};
@@ -47,7 +47,7 @@ fn world() -> World {
 }
 
 #[test]
-fn a_review_says_what_the_plan_does() {
+fn review_matches_plan_selection() {
     let world = world();
     let plan = compile_small(&world.state, None);
     let listener = plan
@@ -70,7 +70,7 @@ fn a_review_says_what_the_plan_does() {
 }
 
 #[test]
-fn the_chain_of_reasons_reads_well() {
+fn steps_have_expected_text() {
     let world = world();
     let plan = compile(&world.state, None);
     let found = review(&world.state, &plan, &ask(name("g", "pg"), "[::ffff:192.0.2.7]:50000"));
@@ -88,7 +88,7 @@ fn the_chain_of_reasons_reads_well() {
     assert!(found.steps[5].starts_with("if a node cannot connect there, it redispatches to 10.0.0."));
     assert_eq!(found.route.as_deref(), Some("default/r"));
 
-    // The same by port, and a flow.
+    // Select the listener by port, for a UDP flow.
     let port = ReviewListener::Port {
         protocol: Protocol::Udp,
         port: 53,
@@ -101,7 +101,7 @@ fn the_chain_of_reasons_reads_well() {
 }
 
 #[test]
-fn what_goes_nowhere_says_so() {
+fn refusals_are_explained() {
     let mut world = world();
     let plan = compile_small(&world.state, None);
     let last = |world: &World, plan: &Plan, listener: ReviewListener| {
@@ -131,7 +131,7 @@ fn what_goes_nowhere_says_so() {
 }
 
 #[test]
-fn names_of_a_tls_port_are_matched_as_the_plan_does() {
+fn sni_matching_follows_the_plan() {
     let mut world = World::new();
     world.create(gateway(
         "g",
@@ -168,7 +168,7 @@ fn names_of_a_tls_port_are_matched_as_the_plan_does() {
 }
 
 #[test]
-fn of_a_shared_port_one_learns_what_is_in_ones_own_namespace() {
+fn shared_port_hides_other_namespaces() {
     let mut world = World::new();
     for (namespace, hostname) in [("shop", "shop.test"), ("bank", "bank.test")] {
         world.create(fixture::namespace(namespace, json!({})));
@@ -214,7 +214,7 @@ fn of_a_shared_port_one_learns_what_is_in_ones_own_namespace() {
 }
 
 #[test]
-fn endpoints_are_taken_for_gone_or_drained() {
+fn review_simulates_removal_and_drain() {
     let mut world = world();
     let plan = compile_small(&world.state, None);
     let mut request = ask(name("g", "pg"), "192.0.2.7:1");
@@ -229,7 +229,7 @@ fn endpoints_are_taken_for_gone_or_drained() {
     request.without.extend(third.endpoint);
     assert_eq!(review(&world.state, &plan, &request).endpoint, None);
 
-    // With an object applied: the table without the endpoint, as it will be.
+    // A dry run of a Drain gives the future table without the endpoint.
     request.without.clear();
     let target = json!({"endpoint": {"ip": first.ip(), "port": first.port()}});
     let drain = json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": target}});
@@ -257,7 +257,7 @@ fn endpoints_are_taken_for_gone_or_drained() {
 }
 
 #[test]
-fn what_is_foretold_without_an_endpoint_is_what_its_removal_does() {
+fn predicted_removal_matches_actual_removal() {
     let world = world();
     let plan = compile_small(&world.state, None);
     let mut later = world.clone();

@@ -1,4 +1,4 @@
-//! How parts of a review are told.
+//! Text fragments for reviews.
 
 use std::net::SocketAddr;
 
@@ -30,7 +30,7 @@ pub(super) fn socket_words(socket: SocketKey) -> String {
     format!("{} port {}{at}", protocol_word(socket.protocol), socket.port)
 }
 
-/// The kind of routes of listeners that are carried without a look inside.
+/// The route kind of a TCP or UDP listener.
 pub(super) fn opaque_kind(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp => "TCPRoute",
@@ -46,7 +46,7 @@ pub(super) fn pattern(pattern: &HostPattern) -> String {
     }
 }
 
-/// What is hashed.
+/// Describes the hash key.
 pub(super) fn key(affinity: &AffinityKind, kind: KeyKind, client: SocketAddr) -> String {
     let client = SocketAddr::new(client.ip().to_canonical(), client.port());
     match affinity {

@@ -25,10 +25,11 @@ impl State {
     /// The cluster level that introduced IPAddressPools and Services of type LoadBalancer.
     pub const FLOATING_ADDRESSES: u32 = level::FLOATING_ADDRESSES;
 
-    /// Most floating addresses in a cluster; a user that needs another one waits with a condition. Heartbeats carry them all.
+    /// Maximum floating addresses in a cluster; a user that needs another waits with a condition. Heartbeats carry them
+    /// all.
     pub const FLOATING_ADDRESSES_KEPT: usize = 1024;
 
-    /// Most IPAddressPools; another one is refused.
+    /// Maximum number of IPAddressPools; more are refused.
     pub const ADDRESS_POOLS_KEPT: usize = 64;
 
     /// Every IPAddressPool, by name.

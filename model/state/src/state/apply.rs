@@ -21,26 +21,26 @@ use super::{Cluster, State, subresources};
 use crate::command::{Command, Part, Proposal};
 use crate::outcome::{Outcome, Refusal};
 
-/// Name of the namespace that is always there.
+/// Name of the built-in namespace.
 pub const DEFAULT_NAMESPACE: &str = "default";
-/// Name of the GatewayClass that is always there.
+/// Name of the built-in GatewayClass.
 pub const BUILT_IN_CLASS: &str = "guideway";
 /// Set on every Namespace, so that selectors can name one.
 const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
 
-/// What a command that was not refused has done.
+/// The result of an accepted command, before revisions are assigned.
 enum Effect {
     Nothing,
     Member(NodeId),
     /// One part of a command was refused, and the others were not.
     Refused(Refusal),
-    /// The object to answer with: stored, or deleted just now.
+    /// The stored or just deleted object to return.
     Object(ObjectKey),
     Together(Vec<Effect>),
 }
 
 impl Effect {
-    /// Adds the objects to answer with.
+    /// Collects the keys of the objects to return.
     fn wants(&self, wanted: &mut BTreeSet<ObjectKey>) {
         match self {
             Effect::Nothing | Effect::Refused(_) | Effect::Member(_) => {}
@@ -69,7 +69,7 @@ impl Effect {
 }
 
 impl State {
-    /// Applies one command at log order. Total: never fails, never panics; a refused command changes nothing but time.
+    /// Applies the next command in log order. Never fails or panics; a refused command changes only the time.
     pub fn apply(&mut self, proposal: Proposal) -> Outcome {
         self.time = self.time.max(proposal.time);
         let mut batch = Batch::default();
@@ -93,8 +93,7 @@ impl State {
         effect.outcome(&objects)
     }
 
-    /// Carries a command out and brings everything in step with it but generations and revisions, of which all that is done
-    /// at one moment has one.
+    /// Executes a command and reconciles derived state. Generations and revisions advance later, once per proposal.
     fn carry_out(&mut self, command: Command, batch: &mut Batch) -> Result<Effect, Refusal> {
         let mut events = Events::default();
         let effect = self.execute(command, batch, &mut events)?;
@@ -103,7 +102,7 @@ impl State {
         Ok(effect)
     }
 
-    /// Carries commands out one after the other; if one is refused, the state is what it was.
+    /// Executes commands in order, and rolls all back if one is refused.
     fn carry_out_together(&mut self, commands: Vec<Command>, batch: &mut Batch) -> Result<Effect, Refusal> {
         let before = self.clone();
         let mut effects = Vec::with_capacity(commands.len());
@@ -122,8 +121,8 @@ impl State {
         Ok(Effect::Together(effects))
     }
 
-    /// Carries the command out. Every check comes before the first write, or what was written is taken back: a refusal leaves
-    /// no trace.
+    /// Executes a command. A refusal must leave the state unchanged, so checks precede writes or the writes are rolled
+    /// back.
     #[expect(clippy::too_many_lines, reason = "one arm per command")]
     fn execute(&mut self, command: Command, batch: &mut Batch, events: &mut Events) -> Result<Effect, Refusal> {
         self.admit_local(&command)?;
@@ -374,7 +373,7 @@ impl State {
             }
             Part::Status => keep_ours(self, stored, subresources::with_status(stored, &object)),
         };
-        // Put even if nothing changed: the batch then answers with the object, and costs no revision.
+        // Store even an unchanged object, so that the batch returns it. It gets no new revision.
         self.put(batch, replaced);
         Ok(key)
     }
@@ -406,7 +405,7 @@ impl State {
             .collect()
     }
 
-    /// The stored object, if it is the one that the writer saw.
+    /// The stored object, if it meets the version and UID preconditions.
     pub(super) fn expect(&self, key: &ObjectKey, expected: Option<u64>, uid: Option<&Uid>) -> Result<&Object, Refusal> {
         let stored = self.objects.get(key).ok_or_else(|| Refusal::NotFound(key.clone()))?;
         let meta = stored.meta();

@@ -1,4 +1,4 @@
-//! What one command touches, and the revisions it costs.
+//! Tracks the objects that a command modifies, and assigns their revisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,31 +7,31 @@ use guideway_resources::object::{Object, ObjectKey};
 use super::roles::decides_access;
 use super::{Change, ChangeKind, State};
 
-/// The objects that a command has touched so far, each with what it was before the command.
+/// The objects that a command has modified so far, with their previous versions.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     /// Keys in the order in which they were first touched: the order of their revisions.
     order: Vec<ObjectKey>,
     before: BTreeMap<ObjectKey, Option<Object>>,
-    /// Objects whose version rises even if they read the same.
+    /// Objects that get a new version even if they are unchanged.
     forced: BTreeSet<ObjectKey>,
-    /// How many of `order` everything has been brought in step with.
+    /// The length of the prefix of `order` that has been reconciled.
     settled: usize,
 }
 
 impl Batch {
-    /// The objects touched so far with which nothing has been brought in step, each with what it was before the command.
+    /// The modified objects that are not reconciled yet, with their previous versions.
     pub(super) fn touched(&self) -> Vec<(ObjectKey, Option<Object>)> {
         let with_before = |key: &ObjectKey| (key.clone(), self.before.get(key).cloned().flatten());
         self.order.iter().skip(self.settled).map(with_before).collect()
     }
 
-    /// Every touched object with what it was before the command, in key order.
+    /// Every modified object with its previous version, in key order.
     pub(super) fn originals(&self) -> impl Iterator<Item = (&ObjectKey, Option<&Object>)> {
         self.before.iter().map(|(key, before)| (key, before.as_ref()))
     }
 
-    /// Adds what another command of the same moment has touched, everything being in step with it.
+    /// Merges the already reconciled batch of another command in the same proposal.
     pub(super) fn absorb(&mut self, mut other: Batch) {
         for key in other.order {
             let before = other.before.remove(&key).flatten();
@@ -50,7 +50,7 @@ impl Batch {
 }
 
 impl State {
-    /// Stores an object, remembering in `batch` what was there.
+    /// Stores an object, and records the previous version in `batch`.
     pub(super) fn put(&mut self, batch: &mut Batch, object: Object) {
         let key = object.key();
         batch.touch(&key, self.objects.get(&key));
@@ -63,7 +63,7 @@ impl State {
         self.objects.remove(key);
     }
 
-    /// Makes the version of an object rise even if it reads the same.
+    /// Gives an object a new version even if it is unchanged.
     pub(super) fn force(&mut self, batch: &mut Batch, key: &ObjectKey) {
         if let Some(object) = self.objects.get(key) {
             batch.touch(key, Some(object));
@@ -71,8 +71,8 @@ impl State {
         }
     }
 
-    /// Gives each object that differs from what it was one revision and one change, in the order of first touch.
-    /// Returns the objects of `wanted` as they now are, or as they last were if they are gone.
+    /// Assigns a revision and a watch event to each changed object, in order of first modification. Returns the
+    /// requested objects, using the last version of deleted ones.
     pub(super) fn commit(&mut self, mut batch: Batch, wanted: &BTreeSet<ObjectKey>) -> BTreeMap<ObjectKey, Object> {
         let mut answers = BTreeMap::new();
         for key in std::mem::take(&mut batch.order) {

@@ -8,12 +8,12 @@ use serde::Serialize;
 
 use super::State;
 
-/// One object that changed: what a watch delivers.
+/// A change to one object, as a watch delivers it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
     /// `resourceVersion` of the change; rises by one from change to change.
     pub revision: u64,
-    /// What happened.
+    /// The type of change.
     pub kind: ChangeKind,
     /// The object after the change; for a delete, as it last was, with `revision` as its version.
     pub object: Object,
@@ -21,7 +21,7 @@ pub struct Change {
     pub before: Option<Object>,
 }
 
-/// What happened to an object.
+/// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKind {
     /// It was created.
@@ -36,27 +36,27 @@ pub enum ChangeKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("resourceVersion {asked} is too old: changes are kept from {oldest} on")]
 pub struct ChangesExpired {
-    /// What was asked for.
+    /// The requested revision.
     pub asked: u64,
-    /// The oldest version from which changes can still be given.
+    /// The oldest revision that a watch can resume from.
     pub oldest: u64,
 }
 
-/// The last changes, revisions without a gap. When there are too many, or they are too large, the oldest is dropped and
-/// `floor` rises: watchers that stood before it get [`ChangesExpired`].
+/// The latest changes, with contiguous revisions. Beyond the count or size limit, the oldest is dropped and `floor`
+/// rises; watchers behind it get [`ChangesExpired`].
 ///
-/// Bytes count because one object can be large and change often: the status of a Gateway with many listeners is a
-/// hundred kilobytes, and each route that attaches to it makes another one.
+/// Size is limited because an object can be large and change often: a Gateway with many listeners has 100 kB of status,
+/// and each attached route creates another version.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ChangeRing {
     kept: Vector<Kept>,
-    /// Of all that is kept.
+    /// Total size of the retained changes.
     bytes: usize,
     /// Revision right before the oldest kept change.
     floor: u64,
 }
 
-/// A change, and what it keeps alive.
+/// A change and its size.
 #[derive(Clone, Debug)]
 struct Kept {
     change: Change,
@@ -74,7 +74,7 @@ impl ChangeRing {
 
     /// Appends the change with the next revision.
     pub(super) fn push(&mut self, change: Change) {
-        // What was before is the object of an earlier change, or is dropped with this one: it is not counted twice.
+        // Do not count `before`: it belongs to an earlier change, or is dropped with this one.
         let bytes = json_bytes(&change.object);
         self.bytes += bytes;
         self.kept.push_back(Kept { change, bytes });
@@ -104,7 +104,7 @@ impl ChangeRing {
 /// Length of an object as JSON: less than the memory it takes, by a factor of two or three.
 pub(super) fn json_bytes(object: &impl Serialize) -> usize {
     let mut counter = Counter(0);
-    // Counting cannot fail, and what cannot be written has no length.
+    // The counting writer cannot fail, and an unserializable value counts as 0.
     match serde_json::to_writer(&mut counter, object) {
         Ok(()) => counter.0,
         Err(_) => 0,
@@ -138,11 +138,14 @@ mod tests {
     }
 
     fn revisions(ring: &ChangeRing, since: u64) -> Vec<u64> {
-        ring.since(since).expect("kept").map(|change| change.revision).collect()
+        ring.since(since)
+            .expect("not expired")
+            .map(|change| change.revision)
+            .collect()
     }
 
     #[test]
-    fn gives_exactly_what_was_not_seen() {
+    fn returns_changes_after_revision() {
         let mut ring = ChangeRing::starting_after(7);
         for revision in 8..=10 {
             ring.push(change(revision));
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn large_objects_push_out_more() {
+    fn size_limit_evicts_changes() {
         let mut ring = ChangeRing::default();
         let large = |revision| {
             let mut change = change(revision);

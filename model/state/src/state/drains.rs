@@ -1,4 +1,4 @@
-//! Drains: which endpoints and nodes they empty, whether one may be created, and what is reported of them.
+//! Drains: their targets, admission checks and progress reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use super::batch::Batch;
 use crate::outcome::Refusal;
 
 impl State {
-    /// Endpoints that one Drain goes on emptying after they have left its Backend; of more, those that left last.
+    /// Maximum endpoints that stay drained after their removal from a Drain's Backend. The most recent are kept.
     pub const DEPARTED_OF_DRAIN: usize = 256;
 
     /// Every Drain, by name.
@@ -36,12 +36,12 @@ impl State {
         })
     }
 
-    /// The Drain that empties an endpoint; of several, the oldest.
+    /// The oldest Drain that covers an endpoint.
     pub fn is_draining(&self, endpoint: SocketAddr) -> Option<&Arc<Drain>> {
         self.drain(&self.drainer(endpoint)?.drain.key)
     }
 
-    /// Every endpoint that is being emptied, with the Drain that says so; of several, the oldest.
+    /// Every draining endpoint, with its oldest Drain.
     pub fn drained_endpoints(&self) -> BTreeMap<SocketAddr, Arc<Drain>> {
         let mut drained = BTreeMap::new();
         for (address, drainer) in self.index.drained.iter() {
@@ -52,7 +52,7 @@ impl State {
         drained
     }
 
-    /// Members that are being emptied, each with the Drain that says so; of several, the oldest.
+    /// Every draining member, with its oldest Drain.
     pub fn draining_nodes(&self) -> impl Iterator<Item = (NodeId, &Arc<Drain>)> {
         self.nodes().filter_map(|(id, record)| {
             let drain = self.index.drains_of_node.first(&record.facts.name)?;
@@ -60,14 +60,14 @@ impl State {
         })
     }
 
-    /// The addresses that one Drain empties, also those that have left its Backend meanwhile; none for one of a node.
+    /// The endpoints that a Drain covers, including those since removed from its Backend. Empty for a node drain.
     pub fn endpoints_of_drain(&self, name: &str) -> BTreeSet<SocketAddr> {
         let drained = self.index.drained_by.get(&drain_key(name));
         drained.map(|(_, addresses)| (**addresses).clone()).unwrap_or_default()
     }
 
-    /// UDP flows that would follow their pins to the endpoints of a Drain, by the node that had them last. It may be lost: then
-    /// nobody counts them as sessions, and they may still come over. Costs the pinned flows of the pools with these endpoints.
+    /// Counts the UDP flows pinned to a Drain's endpoints, by their last node. Flows of a lost node are in no session
+    /// count, but may still fail over. Linear in the pinned flows of the affected pools.
     pub fn flows_pinned_to_drain(&self, name: &str) -> BTreeMap<NodeId, u64> {
         let mut followed = self.endpoints_of_drain(name);
         followed.retain(|endpoint| {
@@ -82,7 +82,8 @@ impl State {
         !self.holders_of_endpoint(address).is_empty()
     }
 
-    /// Routes whose backendRefs name something that has this endpoint, or had it by a DNS name of late. Costs what names its IP address.
+    /// Routes whose backends have this endpoint, or recently resolved to it. Linear in the objects that list its IP
+    /// address.
     pub(crate) fn routes_of_endpoint(&self, address: SocketAddr) -> BTreeSet<ObjectKey> {
         let departed = self
             .backends_departed_from(address.ip())
@@ -92,13 +93,13 @@ impl State {
         routes.cloned().collect()
     }
 
-    /// Routes that may have an endpoint which a Drain empties.
+    /// Routes that a Drain may affect.
     pub(crate) fn routes_of_drain(&self, drain: &Drain) -> BTreeSet<ObjectKey> {
         let addresses = self.emptied_by(drain).into_iter();
         addresses.flat_map(|address| self.routes_of_endpoint(address)).collect()
     }
 
-    /// Endpoints of a Backend, each with its weight: those given by address, and those that its DNS names stand for.
+    /// A Backend's static and DNS-resolved endpoints, with their weights.
     pub(crate) fn endpoints_of_backend(&self, backend: &Backend) -> Vec<(SocketAddr, u32)> {
         let mut found = Vec::new();
         for endpoint in &backend.spec.endpoints {
@@ -117,12 +118,14 @@ impl State {
         due.map(|(_, drain)| drain.clone()).collect()
     }
 
-    /// The next deadline or estimated end of a Drain. It may have passed: a command that is refused moves the time and nothing else.
+    /// The next deadline or estimated end of a Drain. It may be in the past, because a refused command only advances
+    /// the time.
     pub(super) fn next_drain_due(&self) -> Option<UnixMillis> {
         self.index.drains_due.iter().next().map(|(due, _)| *due)
     }
 
-    /// Notes which endpoints have left the Backends of these Drains since [`State::redrain`]: their sessions are still there.
+    /// Records the endpoints removed from these Drains' Backends since [`State::redrain`], because they still have
+    /// sessions.
     pub(super) fn note_departed(&mut self, batch: &mut Batch, drains: &BTreeSet<ObjectKey>) {
         for key in drains {
             let Some((drain, (_, emptied))) = self.drain(key).zip(self.index.drained_by.get(key)) else {
@@ -143,7 +146,7 @@ impl State {
         }
     }
 
-    /// Notes again which endpoints these Drains empty, each as far as `phase` says.
+    /// Reindexes the endpoints of these Drains, each in the given phase.
     pub(super) fn redrain(&mut self, drains: BTreeSet<ObjectKey>, phase: impl Fn(&Drain) -> DrainPhase) {
         for key in drains {
             let drained = self.drain(&key).map(|drain| {
@@ -158,7 +161,7 @@ impl State {
         }
     }
 
-    /// Whether a Drain that is new, or no longer forced, leaves everyone an endpoint and the cluster a node.
+    /// Checks that a new or no longer forced Drain leaves each backendRef an endpoint and the cluster a node.
     pub(super) fn admit_drain(&self, object: &Object, stored: Option<&Object>) -> Result<(), Refusal> {
         let Object::Drain(drain) = object else { return Ok(()) };
         let was_forced = match stored {
@@ -180,7 +183,7 @@ impl State {
         }
     }
 
-    /// Takes up what the leader reports of a Drain.
+    /// Applies the leader's progress report for a Drain.
     pub(super) fn report_drain(
         &mut self,
         batch: &mut Batch,
@@ -216,7 +219,7 @@ impl State {
         Ok(())
     }
 
-    /// When no session will be left of a Drain that had `before` sessions at a time.
+    /// Estimates a Drain's completion time. `before` is the previous report's session count and time.
     fn estimate(&self, drain: &Drain, before: Option<(u64, Timestamp)>) -> Option<Timestamp> {
         let left = drain.remaining()?;
         let now = Timestamp::from(self.time);
@@ -234,7 +237,7 @@ impl State {
                 let falling = before.and_then(|(sessions, then)| {
                     let fallen = sessions.checked_sub(left).filter(|fallen| *fallen > 0)?;
                     let took = u64::try_from(now.unix_seconds.saturating_sub(then.unix_seconds)).ok()?;
-                    // A report in the same second is one of the second.
+                    // Reports in the same second count as one second apart.
                     Some(after(now, left.saturating_mul(took.max(1)).div_ceil(fallen)))
                 });
                 let closed = drain.deadline().filter(|_| drain.spec.at_deadline == AtDeadline::Close);
@@ -244,7 +247,7 @@ impl State {
         }
     }
 
-    /// Why a node may not be drained: no live one would be left that is not.
+    /// An error if this is the last live node that is not draining.
     fn last_node(&self, name: &str) -> Option<Cause> {
         let takes = |record: &guideway_plan::member::NodeRecord| {
             record.live && self.index.drains_of_node.first(&record.facts.name).is_none()
@@ -260,7 +263,7 @@ impl State {
         })
     }
 
-    /// Why endpoints may not be drained: for each backendRef that none would be left to, or none but such as are down.
+    /// An error for each backendRef that would be left without a healthy endpoint.
     fn last_endpoints(&self, drain: &Drain) -> Vec<Cause> {
         let own = Name::of(&drain.metadata).key(Kind::Drain);
         let addresses = self.addresses_of(drain);
@@ -276,7 +279,7 @@ impl State {
             for (origin, ready) in undrained(self, &route) {
                 let left = ready.into_iter().filter(|address| !drained_by_others(address));
                 let (down, up): (Vec<SocketAddr>, Vec<SocketAddr>) = left.partition(is_down);
-                // Where none is up, all are used.
+                // Panic mode: if none is up, all are in use.
                 let used = if up.is_empty() { &down } else { &up };
                 if used.is_empty() || !used.iter().all(|address| addresses.contains(address)) {
                     continue;
@@ -309,14 +312,14 @@ impl State {
         }
     }
 
-    /// The addresses that a Drain empties: those of its target, and those that have left it.
+    /// The current and former endpoints of a Drain's target.
     fn emptied_by(&self, drain: &Drain) -> BTreeSet<SocketAddr> {
         let mut addresses = self.addresses_of(drain);
         addresses.extend(drain.status.departed.iter().map(DrainEndpoint::address));
         addresses
     }
 
-    /// The addresses that the target of a Drain has.
+    /// The current endpoints of a Drain's target.
     fn addresses_of(&self, drain: &Drain) -> BTreeSet<SocketAddr> {
         match drain.spec.target.drained() {
             Some(Drained::Endpoint(address)) => BTreeSet::from([address]),
@@ -333,7 +336,7 @@ impl State {
         }
     }
 
-    /// Services and Backends that have an endpoint. Costs what names its IP address.
+    /// The Services and Backends that list an endpoint. Linear in the objects that list its IP address.
     fn holders_of_endpoint(&self, address: SocketAddr) -> BTreeSet<ObjectKey> {
         let (ip, port) = (address.ip(), address.port());
         let mut holders = BTreeSet::new();
@@ -342,7 +345,7 @@ impl State {
                 Some(Object::EndpointSlice(slice)) if slice.ports.iter().any(|found| found.port == Some(port)) => {
                     let service = slice.service_name();
                     let service = service.map(|service| Name::new(&key.namespace, service).key(Kind::Service));
-                    // A slice of no Service has endpoints too, though nothing leads there.
+                    // A slice without a Service counts too, although no route reaches it.
                     holders.insert(service.unwrap_or_else(|| key.clone()));
                 }
                 Some(Object::Endpoints(endpoints)) if endpoints.has(ip, port) => {
@@ -376,10 +379,10 @@ impl State {
     }
 }
 
-/// Causes of one refusal at most.
+/// Maximum causes in one refusal.
 const CAUSES: usize = 8;
 
-/// The latest end that is told, in seconds since the epoch: the year 9999 is what RFC 3339 can write.
+/// The cap on estimates, in Unix seconds: RFC 3339 ends with the year 9999.
 const LATEST: i64 = 253_402_300_799;
 
 fn cause(message: String) -> Cause {

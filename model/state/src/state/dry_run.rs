@@ -13,8 +13,8 @@ use crate::command::{Command, Part, Proposal};
 use crate::outcome::{Outcome, Refusal};
 
 impl State {
-    /// The state that a command leads to once every node has prepared it: no table is on its way any more. For plans to
-    /// compare; nodes count as down in it, since there is no one to wait for.
+    /// Dry run: the state after a command, with all resulting tables active. Use it only to compare plans, because its
+    /// nodes are marked down so that no generation waits for them.
     ///
     /// # Errors
     /// The command would be refused.
@@ -24,7 +24,7 @@ impl State {
             time: self.time,
             command,
         };
-        // Once as it is, for checks that look at live nodes.
+        // First apply with the nodes still live, since some checks depend on that.
         if let Outcome::Refused(refusal) = state.clone().apply(proposal.clone()) {
             return Err(refusal);
         }
@@ -35,7 +35,7 @@ impl State {
         }
     }
 
-    /// The same with an object created, or replaced if it is there.
+    /// Dry run of creating or replacing an object.
     ///
     /// # Errors
     /// The object would be refused.
@@ -56,8 +56,7 @@ impl State {
         self.foresee(command)
     }
 
-    /// The state once these endpoints are taken out of everything that names them, and every node has prepared that. The objects
-    /// are as they were.
+    /// Dry run of removing these endpoints from all pools, without changing any object.
     pub(crate) fn foresee_without(&self, endpoints: &[SocketAddr]) -> State {
         let mut state = self.clone();
         state.wait_for_nobody();
@@ -66,7 +65,8 @@ impl State {
             .iter()
             .flat_map(|endpoint| state.routes_of_endpoint(*endpoint))
             .collect();
-        // What is emptied and keeps nothing is as good as gone. No object has this key, and it goes before every Drain.
+        // A drain that keeps no sessions is equivalent to a removal. This key belongs to no object, and precedes every
+        // Drain.
         let drainer = Drainer {
             rechooses_flows: true,
             ..Drainer::default()
@@ -77,7 +77,7 @@ impl State {
         state
     }
 
-    /// Has what is prepared become active at once.
+    /// Makes prepared generations activate immediately.
     fn wait_for_nobody(&mut self) {
         let nodes: Vec<_> = self.nodes.keys().copied().collect();
         for node in nodes {

@@ -1,7 +1,7 @@
-//! What has happened in the cluster that is no state: a bounded ring, written by what is applied.
+//! A bounded ring of cluster events, which `apply` records.
 //!
-//! It is in no snapshot. Each node has the events of what it has applied since it started, or since it was last brought up by
-//! a snapshot; on nodes that have applied the same, they are the same.
+//! Snapshots omit it. A node has the events of the commands applied since its startup or last snapshot install. The
+//! same commands produce the same events.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,22 +17,22 @@ use imbl::Vector;
 use super::{State, Verdict};
 use crate::outcome::Refusal;
 
-/// The last events, oldest first. When there are too many the oldest goes: they are for people who look soon.
+/// Recent events, oldest first. The oldest is dropped when the ring is full.
 #[derive(Clone, Debug, Default)]
 pub(super) struct EventRing {
     kept: Vector<Event>,
 }
 
-/// Something that has happened.
+/// A cluster event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// When.
+    /// The time of the event.
     pub time: UnixMillis,
-    /// What.
+    /// The type and details of the event.
     pub what: Happening,
 }
 
-/// What has happened.
+/// The type and details of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Happening {
     /// A generation no longer waits for a node, whose sessions may lack their pins.
@@ -44,23 +44,23 @@ pub enum Happening {
         /// The generation.
         generation: u64,
     },
-    /// A node is live: it has started, or is heard again.
+    /// A node has started or is reachable again.
     NodeLive {
         /// The node.
         node: NodeId,
         /// Its name.
         name: String,
-        /// Whether it is another start than the one before.
+        /// Whether this is a new incarnation.
         started: bool,
     },
-    /// A node is not heard any more.
+    /// A node has become unreachable.
     NodeLost {
         /// The node.
         node: NodeId,
         /// Its name.
         name: String,
     },
-    /// A node was elected and leads.
+    /// A node was elected leader.
     Elected {
         /// The node.
         node: NodeId,
@@ -76,27 +76,27 @@ pub enum Happening {
         /// The routes whose tables it changes.
         routes: Vec<ObjectKey>,
     },
-    /// A node sees a likely cause of trouble in the traffic of a listener.
+    /// A node has diagnosed a problem in a listener's traffic.
     Found(Sighting),
-    /// It sees it no more.
+    /// A diagnosed problem has cleared.
     Over(Sighting),
     /// The nodes have agreed that an endpoint is down, or up again.
     Health {
-        /// Which, under which check.
+        /// The health-check target.
         watched: Watched,
         /// Whether it is down.
         down: bool,
         /// Why it is down.
         reason: String,
     },
-    /// A DNS name of endpoints stands for other addresses.
+    /// The addresses of an endpoint's DNS name have changed.
     Renamed(Renaming),
     /// A floating address has a new owner; its `status.lastMove` has the details.
     AddressMoved(Arc<FloatingAddress>),
 }
 
 impl Happening {
-    /// A verdict that has changed.
+    /// The event for a health transition.
     pub(super) fn health(watched: &Watched, verdict: &Verdict) -> Happening {
         Happening::Health {
             watched: watched.clone(),
@@ -106,33 +106,33 @@ impl Happening {
     }
 }
 
-/// What has become of a DNS name.
+/// A change in the addresses of a DNS name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Renaming {
     /// The name, in lower case.
     pub name: String,
-    /// Backends that have it; of more than [`State::EVENT_ROUTES`] the first.
+    /// The Backends that use the name, up to [`State::EVENT_ROUTES`].
     pub backends: Vec<ObjectKey>,
-    /// Addresses that it stands for now and did not before.
+    /// Added addresses.
     pub joined: Vec<IpAddr>,
-    /// Addresses that it no longer stands for.
+    /// Removed addresses.
     pub left: Vec<IpAddr>,
 }
 
-/// Who sees a cause, and where.
+/// A diagnosed problem, with the reporting node and the affected object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sighting {
     /// The node.
     pub node: NodeId,
     /// Its name.
     pub name: String,
-    /// The Gateway, ListenerSet or route whose traffic it is.
+    /// The affected Gateway, ListenerSet or route.
     pub about: ObjectKey,
     /// Its uid.
     pub uid: Uid,
     /// The listener.
     pub listener: String,
-    /// What was found, with its numbers of that time.
+    /// The cause, and its counts at the time.
     pub finding: Finding,
 }
 
@@ -148,7 +148,7 @@ impl State {
         self.events.kept.iter()
     }
 
-    /// Notes who leads. Said again, or late, it is no news.
+    /// Records a leader election, ignoring duplicate and stale announcements.
     pub(super) fn lead(&mut self, node: NodeId, term: u64) -> Result<(), Refusal> {
         let record = self.nodes.get(&node).ok_or(Refusal::UnknownNode(node))?;
         let name = record.facts.name.clone();
@@ -184,7 +184,7 @@ mod tests {
     use crate::outcome::Outcome;
 
     #[test]
-    fn a_node_that_is_passed_over_is_an_event_and_the_oldest_go() {
+    fn skipped_node_events_are_recorded_and_bounded() {
         let mut world = World::new();
         world.add_node("b");
         world.by_hand = true;
@@ -204,7 +204,7 @@ mod tests {
             world.replace(backend("b", endpoints(round % 2 + 2)));
             assert_eq!(world.prepared(1, 1), Outcome::Done);
             assert_eq!(world.pass_over(2), Outcome::Done);
-            // Said again, it is no news.
+            // A duplicate creates no event.
             assert_eq!(world.pass_over(2), Outcome::Done);
         }
         assert_eq!(world.state.events().count(), State::EVENTS_KEPT);
@@ -213,7 +213,7 @@ mod tests {
             name: "b".to_owned(),
             generation,
         };
-        // Each of these generations is passed over, and then active: half of the events are of the one sort.
+        // Each generation produces one `PassedOver` and one `Activated` event.
         let events = passed(&world);
         assert_eq!(events.len(), State::EVENTS_KEPT / 2);
         let (first, last) = (&events[0], &events[events.len() - 1]);
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_come_and_go_and_generations_become_active() {
+    fn liveness_and_activation_create_events() {
         let mut world = World::new();
         world.create(gateway("g", json!([tcp("pg", 5432)])));
         world.create(backend("b", json!([{"ip": "10.0.0.1", "port": 80}])));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_is_said_once_a_term() {
+    fn election_is_recorded_once_per_term() {
         let mut world = World::new();
         world.add_node("b");
         let mut lead = |node, term| {

@@ -13,7 +13,7 @@ use guideway_status::index::parent_key;
 use super::State;
 use crate::outcome::Refusal;
 
-/// Something that an object exposes.
+/// A port, address or hostname that an object exposes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Exposed {
     Port(u16),
@@ -50,7 +50,7 @@ impl State {
     }
 }
 
-/// What is not allowed, followed by what is.
+/// Describes a violation, and lists the allowed values.
 fn refusal(spec: &ExposurePolicySpec, what: &Exposed) -> Option<String> {
     fn only<T: ToString>(what: &str, allowed: &[T]) -> String {
         let allowed: Vec<String> = allowed.iter().map(|one| one.to_string().replace('"', "")).collect();
@@ -78,7 +78,7 @@ fn refusal(spec: &ExposurePolicySpec, what: &Exposed) -> Option<String> {
     }
 }
 
-/// What an object exposes, each with a field that says so.
+/// Everything that an object exposes, with the responsible field.
 fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
     let mut found = BTreeMap::new();
     let mut listeners: &[Listener] = &[];

@@ -1,4 +1,4 @@
-//! What nodes have found in the traffic of their listeners.
+//! Replicated diagnosis findings from each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,15 +22,15 @@ impl State {
     /// The cluster level from which on nodes report [`Cause::ForwardingLoop`].
     pub const FORWARDING_LOOPS: u32 = level::FORWARDING_LOOPS;
 
-    /// Subjects of which the findings of one node are kept at most; a report about one more is dropped, and the node makes
-    /// it again when another has ended.
+    /// Maximum listener-route pairs with findings per node. Excess reports are dropped, and the node repeats them when
+    /// there is room.
     pub const FINDINGS_KEPT: usize = 1024;
 
-    /// Subjects in one report of findings at most; a longer one is refused.
+    /// Maximum listener-route pairs per report; a larger report is refused.
     pub const FINDINGS_AT_ONCE: usize = 128;
 
-    /// What a node has to report so that the state knows `found`: differences only, and only what would be recorded. Empty when
-    /// there is nothing to say, or this start of the node cannot say it yet.
+    /// The recordable differences between `found` and a node's replicated findings. Empty if there are none, or if this
+    /// incarnation cannot report yet.
     pub fn findings_report(
         &self,
         node: NodeId,
@@ -68,8 +68,8 @@ impl State {
         gone.into_iter().chain(new).collect()
     }
 
-    /// What was found on a port that listeners of several Gateways or ListenerSets share, before anybody knew whose it was, is for each
-    /// of them.
+    /// Copies a shared port's findings, from sessions that matched no listener yet, to every Gateway and ListenerSet on
+    /// the port.
     fn told_to_owners(&self, found: &BTreeMap<Subject, Vec<Finding>>) -> BTreeMap<Subject, Vec<Finding>> {
         let mut told = BTreeMap::new();
         for (subject, findings) in found {
@@ -88,7 +88,7 @@ impl State {
         told
     }
 
-    /// The Gateways and ListenerSets that share a TLS port with others, whichever its address is.
+    /// The Gateways and ListenerSets that share a TLS port, on any address.
     fn sharing(&self, port: u16) -> BTreeSet<&ObjectKey> {
         let mut owners: BTreeMap<&SocketKey, BTreeSet<&ObjectKey>> = BTreeMap::new();
         for (socket, claim) in self.index.claims.iter() {
@@ -103,7 +103,7 @@ impl State {
             .collect()
     }
 
-    /// Records what a node has found. What is about no Gateway or ListenerSet of ours is not recorded.
+    /// Records a node's findings, ignoring those for Gateways and ListenerSets that this controller does not manage.
     pub(super) fn report_findings(
         &mut self,
         node: NodeId,
@@ -139,7 +139,7 @@ impl State {
         Ok(())
     }
 
-    /// Makes events of causes that have come and gone.
+    /// Records events for new and cleared causes.
     fn note_difference(&mut self, node: NodeId, subject: &Subject, before: &[Finding], now: &[Finding]) {
         let Some((about, uid)) = self.about(subject) else {
             return;
@@ -172,7 +172,7 @@ impl State {
         }
     }
 
-    /// The object that a subject is told of: its route if it has one, else the Gateway or ListenerSet.
+    /// The object that a finding's events refer to: the route, or else the Gateway or ListenerSet.
     fn about(&self, subject: &Subject) -> Option<(ObjectKey, Uid)> {
         let owner = subject.listener.owner();
         let mut routes = self.index.routes_of_parent.iter_of(&owner);
@@ -182,7 +182,7 @@ impl State {
         Some((key, uid))
     }
 
-    /// Notes whose condition a subject decides.
+    /// Queues status updates for the objects of a listener-route pair.
     pub(super) fn heed_subject(&self, subject: &Subject, work: &mut Work) {
         let owner = subject.listener.owner();
         let routes = self.index.routes_of_parent.iter_of(&owner);
@@ -204,7 +204,7 @@ impl State {
 }
 
 impl Events {
-    /// What a node has said counts from now on, or no more: of its failed binds and of its findings.
+    /// Marks a node's bind failures and findings for reconciliation, because they start or stop counting.
     pub(super) fn said_by(&mut self, record: &NodeRecord) {
         self.subjects.extend(record.findings.keys().cloned());
         self.locality.extend(record.nonlocal_addresses.iter());

@@ -16,35 +16,35 @@ use super::pools::Pools;
 use super::{Happening, State};
 use crate::outcome::Refusal;
 
-/// Where the tables of the cluster stand.
+/// The state of the two-phase table update.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Generations {
     pub(super) active: u64,
     pub(super) prepared: Option<Preparation>,
-    /// By generation; see [`super::graces`].
+    /// Failover grace periods by generation.
     pub(super) graces: OrdMap<u64, Grace>,
-    /// Graces that were dropped before their time.
+    /// The number of grace periods evicted early.
     pub(super) dropped: u64,
-    /// Nodes that were passed over and have not said since that they came up to the active generation.
+    /// Skipped nodes that have not yet caught up with the active generation.
     pub(super) behind: OrdMap<NodeId, Behind>,
 }
 
-/// Where a node stood when it was passed over.
+/// A node's progress when it was skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Behind {
     pub(super) incarnation: Incarnation,
-    /// The last generation that was active with its pins.
+    /// The last generation for which it had committed its pins.
     pub(super) generation: u64,
 }
 
-/// A generation on its way in.
+/// A generation that is prepared but not yet active.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Preparation {
     pub(super) generation: u64,
     pub(super) since: UnixMillis,
     /// Routes whose pools it changes.
     pub(super) pools: OrdSet<ObjectKey>,
-    /// Nodes that it need not wait for, each with the start that this is true of.
+    /// Node incarnations that have acknowledged it or were skipped.
     pub(super) ready: OrdMap<NodeId, Ready>,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct Preparation {
 #[serde(deny_unknown_fields)]
 pub(super) struct Ready {
     pub(super) incarnation: Incarnation,
-    /// Rather than prepared.
+    /// Whether the node was skipped instead of acknowledging.
     pub(super) passed_over: bool,
 }
 
@@ -82,7 +82,7 @@ impl State {
         self.generations.prepared.iter().flat_map(|prepared| &prepared.pools)
     }
 
-    /// Since when the prepared generation is being prepared.
+    /// When preparation of the pending generation began.
     pub fn preparing_since(&self) -> Option<UnixMillis> {
         self.generations.prepared.as_ref().map(|prepared| prepared.since)
     }
@@ -92,21 +92,20 @@ impl State {
         self.generations.preparing_nodes(&self.nodes)
     }
 
-    /// Whether a start of a node was passed over, and is yet to say that it came up to the active generation.
+    /// Whether an incarnation was skipped and has not yet caught up with the active generation.
     pub fn is_behind(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.generations.is_behind(node, incarnation)
     }
 
-    /// A start of a node has prepared; of the active generation: it was passed over, and every pin that its sessions need is
-    /// held now. Another generation is none that anything waits for.
+    /// Records a node's acknowledgement of the prepared generation. For the active generation, it means that a skipped
+    /// node has caught up and holds all its pins. Any other generation is ignored.
     pub(super) fn prepared(&mut self, node: NodeId, incarnation: Incarnation, generation: u64) -> Result<(), Refusal> {
         self.check_start(node, incarnation)?;
         self.update_generations(|generations, cx| generations.acknowledge(cx, node, incarnation, generation));
         Ok(())
     }
 
-    /// The prepared generation does not wait for a node any longer. Its sessions may not be pinned, so it counts as a
-    /// loss.
+    /// Stops waiting for a node's acknowledgement. Its sessions may lack pins, so this starts a failover grace period.
     pub(super) fn pass_over(&mut self, node: NodeId, generation: u64) -> Result<(), Refusal> {
         let record = self.nodes.get(&node).ok_or(Refusal::UnknownNode(node))?;
         let (incarnation, name) = (record.incarnation, record.facts.name.clone());
@@ -169,8 +168,8 @@ impl Generations {
         }
     }
 
-    /// Goes as far as it can: makes the prepared generation active that no live node holds up, and prepares the next of
-    /// the lists that wait.
+    /// Activates the prepared generation if no live node blocks it, then prepares the next from the queued lists, until
+    /// blocked.
     pub(super) fn advance(&mut self, cx: &mut Context<'_>) {
         loop {
             if self.prepared.is_some() {
@@ -236,7 +235,7 @@ impl Generations {
         );
     }
 
-    /// Notes which nodes a generation became active without; `before` was active until then.
+    /// Records the nodes that an activation skipped; `before` is the previous generation.
     fn note_behind(&mut self, cx: &mut Context<'_>, preparation: &Preparation, before: u64) {
         let mut has_come_up = false;
         for (node, ready) in &preparation.ready {

@@ -1,4 +1,4 @@
-//! Graces: after the loss of a node, keys that no one knows are chosen with the tables that it last had, for a while.
+//! Failover grace periods: for a while after a node is lost, unknown keys use that node's last tables.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::generations::{Context, Generations};
 use super::reconcile::Events;
 use crate::outcome::Refusal;
 
-/// The time after the loss of nodes that had one generation.
+/// The grace period of the lost nodes that had one generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Grace {
@@ -22,7 +22,7 @@ pub(super) struct Grace {
 }
 
 impl Grace {
-    /// A grace lasts at most this long, in milliseconds.
+    /// The maximum length of a grace period.
     const LONGEST_MS: u64 = 60_000;
 
     fn until(self) -> UnixMillis {
@@ -31,22 +31,21 @@ impl Grace {
 }
 
 impl State {
-    /// Graces at most, each of another generation; beyond it the oldest is dropped and counted.
+    /// Maximum concurrent grace periods, one per generation; beyond it the oldest is evicted and counted.
     pub const GRACES: usize = 4;
 
-    /// Graces that were dropped before their time because there were too many.
+    /// The number of grace periods evicted because of that limit.
     pub fn graces_dropped(&self) -> u64 {
         self.generations.dropped
     }
 
-    /// The generations that keys without session and pin are chosen with because nodes that had them were lost, the
-    /// latest loss first, each with when that ends.
+    /// The generation and expiry time of each failover grace period, latest loss first.
     pub fn graces(&self) -> impl Iterator<Item = (u64, UnixMillis)> {
         let graces = self.generations.graces_by_loss().into_iter();
         graces.map(|(generation, grace)| (generation, grace.until()))
     }
 
-    /// When [`Command::Expire`](crate::Command::Expire) next has something to do; `None` while nothing ends by time.
+    /// The next timer for [`Command::Expire`](crate::Command::Expire), if any.
     pub fn next_expiry(&self) -> Option<UnixMillis> {
         let graces = self.generations.graces.values().map(|grace| grace.until());
         let orphans = self
@@ -58,7 +57,7 @@ impl State {
         graces.chain(orphans).chain(others).min()
     }
 
-    /// Ends graces and orphans whose time is over at `before`, and does what else is due.
+    /// Removes grace periods and orphan pins that expired by `before`, and runs the other due timers.
     pub(super) fn expire(&mut self, before: UnixMillis, events: &mut Events) -> Result<(), Refusal> {
         let before = before.min(self.time);
         self.update_generations(|generations, cx| generations.expire_graces(cx, before));
@@ -73,17 +72,18 @@ impl State {
         Ok(())
     }
 
-    /// The lists of a pool that keys without session and pin are chosen with, each with its generation, the oldest first.
+    /// A pool's endpoint lists for failover grace tables, with their generations, oldest first.
     ///
-    /// The flows of a node agree with every list that is in force, or have a pin. So the oldest list serves the keys of all
-    /// nodes that were lost since it is in force: those that were lost later need none of their own before it.
+    /// Every unpinned flow agrees with every list in force. So the oldest list is also correct for nodes that were lost
+    /// later, and can be tried first.
     pub(crate) fn past_phases<'a>(&self, record: &'a PoolRecord) -> Vec<(u64, &'a WeightedList)> {
         self.generations.past_phases(record, self.time)
     }
 }
 
 impl Generations {
-    /// The latest loss first. A node that had fallen behind may be lost after others that had later tables.
+    /// Latest loss first. This is not generation order, because a lagging node may be lost after nodes with newer
+    /// tables.
     fn graces_by_loss(&self) -> Vec<(u64, Grace)> {
         let graces = self.graces.iter();
         let mut graces: Vec<(u64, Grace)> = graces.map(|(generation, grace)| (*generation, *grace)).collect();
@@ -100,7 +100,7 @@ impl Generations {
         }
     }
 
-    /// A node is lost that had the tables of `generation`.
+    /// Starts a grace period for a lost node that had the tables of `generation`.
     pub(super) fn open_grace(&mut self, cx: &mut Context<'_>, generation: u64) {
         let lost = cx.now;
         self.graces.insert(generation, Grace { lost });
@@ -142,8 +142,7 @@ impl Generations {
         phases
     }
 
-    /// Keeps the list that was active through generation `through`, if a grace names one in which it was, or a node is behind
-    /// with one.
+    /// Retains the list that was active through generation `through`, if a grace period or a lagging node refers to it.
     pub(super) fn keep_past(&self, record: &mut PoolRecord, through: u64) {
         let past = Past {
             since: record.since,
@@ -155,7 +154,7 @@ impl Generations {
         }
     }
 
-    /// Drops lists that no grace names any more, and that no node is behind with.
+    /// Drops the lists that no grace period or lagging node refers to.
     pub(super) fn forget_past(&mut self, cx: &mut Context<'_>) {
         let routes: Vec<ObjectKey> = cx.pools.past.iter().cloned().collect();
         for route in routes {

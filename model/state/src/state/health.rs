@@ -1,4 +1,4 @@
-//! What the nodes agree on about the health of endpoints.
+//! Derives the cluster's endpoint health status from the nodes' votes.
 //!
 //! ```text
 //!                 a strict majority of live nodes votes down
@@ -7,12 +7,12 @@
 //!         └── a strict majority votes up, and the wait is over ──┘
 //! ```
 //!
-//! Without a majority the verdict stands. Votes are those of starts of nodes that are live: a node that is lost takes its
-//! votes along, which changes no verdict by itself; what those that are left say is counted [`SETTLED_MS`] later, when it is
-//! plain that the loss was no flicker. A node that the cluster takes for dead may report; its votes count when it is live again.
+//! Without a majority the status is unchanged. Only live incarnations vote. Losing a node removes its votes but changes
+//! no status at once: the rest are recounted after [`SETTLED_MS`], in case the loss is transient. A node that is marked
+//! down may still report, and its votes count once it is live again.
 //!
-//! An endpoint that goes down soon after it came up has relapsed: with each relapse in a row it waits twice as long before it
-//! is up again. So one that flaps is down most of the time, and tables change rarely.
+//! Flap damping: each time an endpoint goes down soon after coming up, its hold-down time doubles. So a flapping
+//! endpoint is mostly down, and tables change rarely.
 
 mod verdict;
 
@@ -38,21 +38,21 @@ use crate::outcome::Refusal;
 
 pub use self::verdict::{Verdict, Vote};
 
-/// How long after a loss the votes of those that are left are counted again, in milliseconds.
+/// The delay between a node loss and the recount of votes.
 const SETTLED_MS: u64 = 5_000;
 
-/// What is known of the health of endpoints.
+/// The replicated health state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Health {
-    /// Of endpoints under checks, as far as there is something to say.
+    /// The status of each target that is not in the default state.
     pub(super) verdicts: OrdMap<Watched, Verdict>,
     /// When votes are counted again because nodes were lost.
     pub(super) recount: Option<UnixMillis>,
-    /// Which routes ask for which checks of which endpoints. Follows from the objects.
+    /// The routes that use each target. Derived from the objects.
     routes: Edges<Watched, ObjectKey>,
-    /// The same by route.
+    /// The targets of each route.
     watched: OrdMap<ObjectKey, Arc<BTreeSet<Watched>>>,
-    /// Endpoints that wait for their time to come up. Follows from the verdicts.
+    /// Targets in hold-down, by release time. Derived from `verdicts`.
     pub(super) rising: OrdSet<(UnixMillis, Watched)>,
 }
 
@@ -64,27 +64,27 @@ pub(super) struct Context<'a> {
 }
 
 impl State {
-    /// Changes in one report of health at most; a longer one is refused.
+    /// Maximum changes per health report; a larger report is refused.
     pub const HEALTH_CHANGES: usize = 512;
 
-    /// Every endpoint that is to be checked, with its check, each once; of several routes that ask for the same one.
+    /// All distinct health-check targets.
     pub fn watched(&self) -> impl Iterator<Item = &Watched> {
         let mut last = None;
         let all = self.health.routes.iter().map(|(watched, _)| watched);
         all.filter(move |watched| last.replace(*watched) != Some(*watched))
     }
 
-    /// Whether both states ask for the same checks. May say no although they do; costs nothing.
+    /// Whether both states have the same health-check targets. O(1), with possible false negatives.
     pub fn watches_same(&self, other: &State) -> bool {
         self.health.routes.is_same(&other.health.routes)
     }
 
-    /// Routes that have endpoints checked, each with what it has checked.
+    /// Each route that has health checks, with its targets.
     pub fn watching_routes(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<Watched>)> {
         self.health.watched.iter().map(|(route, watched)| (route, &**watched))
     }
 
-    /// Whether new sessions of a route go to an endpoint, by what is wanted: tables may be on their way there.
+    /// Whether an endpoint gets new sessions in a route's desired state. The active table may lag.
     pub fn takes_sessions(&self, route: &ObjectKey, endpoint: SocketAddr) -> bool {
         self.pool(route).is_some_and(|record| {
             let is_masked = record.health.masked.binary_search(&endpoint).is_ok();
@@ -92,39 +92,37 @@ impl State {
         })
     }
 
-    /// The routes for which an endpoint is checked so.
+    /// The routes that use a health-check target.
     pub fn routes_of_watched<'a>(&'a self, watched: &'a Watched) -> impl Iterator<Item = &'a ObjectKey> {
         self.health.routes.of(watched)
     }
 
-    /// What is agreed on about an endpoint; `None` where it is up and nobody has objected for as long as it is known.
+    /// The cluster's status of a target; `None` if it is up, with no votes or history.
     pub fn verdict(&self, watched: &Watched) -> Option<&Verdict> {
         self.health.verdict(watched)
     }
 
-    /// Everything that is agreed on, in the order of endpoints.
+    /// All recorded health statuses, ordered by endpoint.
     pub fn verdicts(&self) -> impl Iterator<Item = (&Watched, &Verdict)> {
         self.health.verdicts.iter()
     }
 
-    /// Whether it is agreed that an endpoint is down.
+    /// Whether the cluster has marked a target down.
     pub fn is_down(&self, watched: &Watched) -> bool {
         self.health.is_down(watched)
     }
 
-    /// Whether both states say the same of the health of endpoints, and ask for the same checks. May say no although they do;
-    /// costs nothing.
+    /// Whether both states have the same health statuses and targets. O(1), with possible false negatives.
     pub fn has_health_of(&self, other: &State) -> bool {
         self.watches_same(other) && self.health.verdicts.ptr_eq(&other.health.verdicts)
     }
 
-    /// Whether both states have the same pools. May say no although they do; costs nothing.
+    /// Whether both states have the same pools. O(1), with possible false negatives.
     pub fn has_pools_of(&self, other: &State) -> bool {
         self.pools.records.ptr_eq(&other.pools.records)
     }
 
-    /// Endpoints whose TCP sessions are to be closed because it is agreed that they are down, each with the `namespace/name`
-    /// of the route whose sessions are.
+    /// The DOWN endpoints whose TCP sessions must be closed, each with the route's `namespace/name`.
     pub fn closing_endpoints(&self) -> BTreeSet<(String, SocketAddr)> {
         let records = self.pools.records.iter();
         let records = records.filter(|(_, record)| !record.health.closing.is_empty());
@@ -136,10 +134,10 @@ impl State {
         closing.collect()
     }
 
-    /// What a start of a node has to report so that its votes say what it finds: differences only, at most
-    /// [`State::HEALTH_CHANGES`]. `down` is what it finds down; of others `is_up` says whether it finds them up.
+    /// The vote changes that an incarnation must report, at most [`State::HEALTH_CHANGES`]. `down` lists the targets
+    /// that are down locally, and `is_up` tests the others.
     ///
-    /// A node that finds up what is agreed to be up has nothing to say: without failures nothing is written to the log.
+    /// An up vote for a target that is already up is implicit, so a healthy cluster writes nothing to the log.
     pub fn health_report(
         &self,
         node: NodeId,
@@ -150,8 +148,7 @@ impl State {
         self.health.pending_votes(node, incarnation, down, is_up)
     }
 
-    /// Takes up what a node reports. What is said of endpoints that nobody asks about is not kept, so that what is kept is
-    /// bounded by what is configured.
+    /// Applies a node's votes. Unknown targets are ignored, so the configuration bounds the state's size.
     pub(super) fn report_health(
         &mut self,
         node: NodeId,
@@ -170,21 +167,21 @@ impl State {
         Ok(())
     }
 
-    /// When something about health next happens by time.
+    /// The next health timer.
     pub(super) fn next_health(&self) -> Option<UnixMillis> {
         let rises = self.health.rising.get_min().map(|(rises, _)| *rises);
         let damped = self.pools.damped.get_min().map(|(until, _)| *until);
         rises.into_iter().chain(self.health.recount).chain(damped).min()
     }
 
-    /// Does what is due by `before`, which has passed.
+    /// Runs the health timers that are due by `before`.
     pub(super) fn expire_health(&mut self, before: UnixMillis, events: &mut Events) {
         self.update_health(|health, cx| health.expire(cx, before, events));
         let damped = self.pools.damped.iter().take_while(|(until, _)| *until <= before);
         events.damped.extend(damped.map(|(_, route)| route.clone()));
     }
 
-    /// The checks that a route asks for.
+    /// The health-check targets of a route.
     pub fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<Watched>> {
         self.health.watched_by(route)
     }
@@ -254,7 +251,7 @@ impl Health {
             }
             let mut verdict = self.verdict(&watched).cloned().unwrap_or_default();
             match opinion {
-                // Who agrees that it is up has nothing to say.
+                // An up vote for a healthy target is implicit.
                 Some(opinion) if opinion.up && !verdict.down => verdict.votes.remove(&node),
                 Some(opinion) => verdict.votes.insert(
                     node,
@@ -270,7 +267,7 @@ impl Health {
         }
     }
 
-    /// Stores a verdict with its votes counted.
+    /// Counts a target's votes and stores the resulting status.
     fn judge(&mut self, cx: &mut Context<'_>, watched: &Watched, mut verdict: Verdict, events: &mut Events) {
         if let Some(before) = self.verdict(watched).and_then(|before| before.rises) {
             self.rising.remove(&(before, watched.clone()));
@@ -293,7 +290,7 @@ impl Health {
         self.keep(watched, verdict);
     }
 
-    /// Stores a verdict, if there is something to say.
+    /// Stores a status, or removes it if it is the default.
     fn keep(&mut self, watched: &Watched, verdict: Verdict) {
         if verdict == Verdict::default() {
             self.verdicts.remove(watched);
@@ -302,7 +299,7 @@ impl Health {
         }
     }
 
-    /// Drops the votes of a node that is lost, is no member any more, or has started anew.
+    /// Drops the votes of a lost, removed or restarted node.
     pub(super) fn forget_votes(&mut self, node: NodeId, now: UnixMillis) {
         let voted = self.verdicts.iter();
         let voted = voted.filter(|(_, verdict)| verdict.votes.contains_key(&node));
@@ -317,7 +314,7 @@ impl Health {
         self.recount_votes(now);
     }
 
-    /// Other nodes are live than before: votes are counted again when that has lasted.
+    /// Schedules a recount after the set of live nodes has changed.
     pub(super) fn recount_votes(&mut self, now: UnixMillis) {
         if !self.verdicts.is_empty() {
             self.recount = Some(after(now, SETTLED_MS));
@@ -339,7 +336,7 @@ impl Health {
         }
     }
 
-    /// Notes which checks a route asks for; what is known about those that nobody asks for any more is forgotten.
+    /// Sets a route's health-check targets, and removes the status of targets that are no longer used.
     pub(super) fn watch(&mut self, route: &ObjectKey, watched: BTreeSet<Watched>) {
         let before = self.watched.get(route).cloned().unwrap_or_default();
         if *before == watched {
@@ -348,7 +345,7 @@ impl Health {
         let down = self.down_before(before.difference(&watched));
         for new in watched.difference(&before) {
             let is_asked = self.routes.first(new).is_some();
-            // Nobody votes about what is not probed.
+            // A passive-only check gets no votes, so it could never come up again.
             let can_rise = new.check.probe != Probe::Sessions;
             if let Some(verdict) = down.get(&new.endpoint).filter(|_| can_rise && !is_asked) {
                 self.verdicts.insert(new.clone(), verdict.clone());
@@ -370,8 +367,8 @@ impl Health {
         }
     }
 
-    /// Of checks that a route does not ask for any more: which endpoints they found down. Another check of one begins with that,
-    /// without votes, so that it gets no session before it has passed.
+    /// The endpoints that were down under a route's removed checks. A replacement check inherits that status without
+    /// votes, so the endpoint gets no sessions until it passes.
     fn down_before<'a>(&self, old: impl Iterator<Item = &'a Watched>) -> BTreeMap<SocketAddr, Verdict> {
         let verdicts = old.filter_map(|old| Some((old.endpoint, self.verdict(old)?)));
         let down = verdicts.filter(|(_, verdict)| verdict.down);
@@ -387,8 +384,8 @@ impl Health {
         down.collect()
     }
 
-    /// The endpoints of a route that are agreed to be down, under every check that it asks for of them. Of those that are being
-    /// drained only what is `lost`: while no other is up, flows have nowhere better to go.
+    /// A route's endpoints that are down under all of its checks. A draining endpoint counts only if it is in `lost`,
+    /// since its flows stay while no other is up.
     pub(super) fn down_of(&self, route: &ObjectKey, wants: &Wants, lost: &BTreeSet<Watched>) -> Arc<[SocketAddr]> {
         let watched = self.watched_by(route);
         let is_spared =
@@ -400,7 +397,7 @@ impl Health {
         down.difference(&up).copied().collect()
     }
 
-    /// Puts verdicts of a snapshot in their place.
+    /// Restores the health state from a snapshot.
     pub(super) fn restore(&mut self, verdicts: OrdMap<Watched, Verdict>, recount: Option<UnixMillis>) {
         let rising = verdicts.iter();
         let rising = rising.filter_map(|(watched, verdict)| Some((verdict.rises?, watched.clone())));
@@ -409,7 +406,7 @@ impl Health {
         self.recount = recount;
     }
 
-    /// Notes which endpoints of a pool are down, while this is left out of what it should want.
+    /// Records a pool's DOWN endpoints, given its exclusions.
     pub(super) fn note_down(
         &self,
         route: &ObjectKey,
@@ -424,7 +421,7 @@ impl Health {
 }
 
 impl Context<'_> {
-    /// The reason that a voter gives, if a strict majority of live nodes votes against the verdict.
+    /// A voter's reason, if a strict majority of live nodes disagrees with the current status.
     fn majority(&self, verdict: &Verdict) -> Option<String> {
         let live = self.nodes.values().filter(|record| record.live).count();
         let against = verdict.votes.iter().filter(|(node, vote)| {

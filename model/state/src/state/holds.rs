@@ -1,4 +1,4 @@
-//! Pins in the state: what nodes say of them, and what becomes of those of lost nodes.
+//! Applies pin batches, and orphans the pins of lost nodes.
 
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_plan::pin::{Holder, PinBatch, PoolNumber, canonical};
@@ -8,7 +8,7 @@ use super::State;
 use crate::outcome::Refusal;
 
 impl State {
-    /// The sequence of the last pin batch of a node's current start; 0 before the first.
+    /// The last pin batch sequence number of a node's current incarnation; 0 before the first.
     pub fn pin_sequence(&self, node: NodeId) -> u64 {
         self.pins.sequence(node)
     }
@@ -18,13 +18,12 @@ impl State {
         self.pools.numbers.get(&pool).map(|route| (route.clone(), 0))
     }
 
-    /// The pool of a route: what pins call it.
+    /// The pool number of a route.
     pub fn pool_number(&self, route: &ObjectKey) -> Option<PoolNumber> {
         self.pool(route).map(|record| record.number)
     }
 
-    /// Takes what a node says of its pins. Pools and endpoints that are gone are passed over: the node will see that
-    /// they are.
+    /// Applies a pin batch. No hold is created for a removed pool or endpoint; the node will see the removal.
     pub(super) fn take_pins(&mut self, batch: PinBatch) -> Result<(), Refusal> {
         self.check_start(batch.node, batch.incarnation)?;
         if batch.changes.len() > PinBatch::CHANGES {
@@ -52,7 +51,7 @@ impl State {
         Ok(())
     }
 
-    /// The sessions of a start of a node are lost to it: its pins are orphans, and clients may come over.
+    /// Handles the loss of an incarnation: its pins become orphans, and its clients may fail over.
     pub(super) fn lose(&mut self, node: NodeId, incarnation: Option<Incarnation>) {
         self.health.forget_votes(node, self.time);
         if let Some(incarnation) = incarnation {

@@ -1,7 +1,8 @@
-//! Between Gateways, whoever serves an address, port and hostname keeps it.
+//! A Gateway that serves an address, port and hostname keeps it against other Gateways.
 //!
-//! Age cannot decide that, since an old Gateway can be edited. So a listener that newly wants what another Gateway has is held back: it
-//! claims nothing until that is given up. Who is held back depends on the order of writes, and is therefore stored.
+//! Age cannot decide this, since an old Gateway can be edited. So a new listener that conflicts with another Gateway is
+//! held back: it claims nothing until the conflict ends. The held-back set depends on write order, and is therefore
+//! stored.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -44,7 +45,7 @@ impl State {
         }
     }
 
-    /// Brings the index in step with the stored set.
+    /// Rebuilds the index from the stored set.
     pub(super) fn index_held_back(&mut self) {
         for waiting in &self.held_back {
             let of_owner = self.index.held_back_of.entry(waiting.owner.clone()).or_default();

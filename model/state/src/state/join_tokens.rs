@@ -10,13 +10,13 @@ use super::State;
 use super::reconcile::Events;
 use crate::outcome::{Refusal, TokenFault};
 
-/// A token with which a node joins, as the state knows it: not the secret itself.
+/// The replicated record of a join token. It omits the secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct JoinTokenRecord {
     /// SHA-256 of the secret.
     pub secret: Digest,
-    /// From then on it opens nothing.
+    /// The token's expiry time.
     pub expires: UnixMillis,
     /// The node that joined with it last.
     pub used_by: Option<NodeId>,
@@ -52,10 +52,10 @@ impl State {
     /// The level that introduced join tokens for several nodes.
     pub const MULTI_USE_JOIN_TOKENS: u32 = 7;
 
-    /// Tokens that are kept at most, those that have ended left out; one more is refused with `TooMany`.
+    /// Maximum number of unexpired tokens; more are refused with `TooMany`.
     pub const JOIN_TOKENS_KEPT: usize = 64;
 
-    /// Keys of one member that are welcome at most: the one it has, and while it takes a new one that, too.
+    /// Maximum keys per member: the current one and, during a rotation, the new one.
     pub const KEYS_PER_NODE: usize = 2;
 
     /// Tokens with which nodes can join or have joined, by id.
@@ -63,15 +63,15 @@ impl State {
         self.join_tokens.iter().map(|(id, record)| (id.as_str(), record))
     }
 
-    /// The highest number that a member has had. A lower one that is no member's now was removed.
+    /// The highest node ID ever assigned. A lower ID without a member belongs to a removed node.
     pub fn highest_node(&self) -> NodeId {
         NodeId(self.next_node)
     }
 
-    /// Whether a node that shows this token may ask for a place at `now`, for a node with this key.
+    /// Checks that a token is valid at `now` for a node with this key.
     ///
     /// # Errors
-    /// What is wrong with the token. One that does not exist and one with another secret are the same to who asks.
+    /// Why the token is invalid. An unknown ID and a wrong secret are indistinguishable to the caller.
     pub fn check_join_token(&self, id: &str, secret: &Digest, key: &Digest, now: UnixMillis) -> Result<(), TokenFault> {
         let token = self.join_tokens.get(id).filter(|token| token.secret == *secret);
         let token = token.ok_or(TokenFault::Unknown)?;
@@ -101,7 +101,7 @@ impl State {
         }
     }
 
-    /// Whether this member joined with this key and has not started yet: it may not have got the answer.
+    /// Whether this member joined with this key and has not started yet, so it may have missed the response.
     fn is_trying_again(&self, node: NodeId, key: &Digest) -> bool {
         let record = self.nodes.get(&node);
         record.is_some_and(|record| record.incarnation.is_none() && record.keys == [*key])
@@ -140,7 +140,7 @@ impl State {
         Ok(())
     }
 
-    /// Forgets a token; that of a member changes nothing for it.
+    /// Revokes a token. Members that joined with it are not affected.
     pub(super) fn revoke_join_token(&mut self, id: &str) -> Result<(), Refusal> {
         match self.join_tokens.remove(id) {
             Some(_) => Ok(()),
@@ -151,7 +151,7 @@ impl State {
         }
     }
 
-    /// Gives a place to the node that shows a token, and counts the use.
+    /// Adds the node that presents a token, and counts the use.
     pub(super) fn admit(
         &mut self,
         facts: NodeFacts,
@@ -175,7 +175,7 @@ impl State {
         Ok(node)
     }
 
-    /// Says by which keys a member is known from now on.
+    /// Sets the keys that authenticate a member.
     pub(super) fn set_node_keys(&mut self, node: NodeId, mut keys: Vec<Digest>) -> Result<(), Refusal> {
         let record = self.nodes.get_mut(&node).ok_or(Refusal::UnknownNode(node))?;
         keys.truncate(State::KEYS_PER_NODE);

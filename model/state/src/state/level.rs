@@ -62,8 +62,8 @@ impl State {
 
     /// Checks that a command may enter the log at the current level.
     ///
-    /// The leader calls this before it appends. A refusal by `apply` would come too late: an older binary stops at a log entry
-    /// that it cannot decode, so one such entry would end the way back.
+    /// The leader calls this before it appends. A refusal by `apply` would come too late: an older binary stops at a
+    /// log entry that it cannot decode, so one such entry would prevent a rollback.
     ///
     /// # Errors
     /// Some member's binary might not decode the command.

@@ -1,4 +1,4 @@
-//! Commands about nodes: joining, starting, falling silent, leaving, and what they report.
+//! Node commands: membership, liveness and reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::{Happening, State};
 use crate::outcome::Refusal;
 
 impl State {
-    /// Most addresses that are kept for one DNS name; of more, the lowest.
+    /// Maximum addresses per DNS name; the lowest are kept.
     pub const ADDRESSES_PER_NAME: usize = 64;
 
-    /// What a node has to report so that the state knows `actual`, the results of its socket groups: differences only,
-    /// and only about sockets that some listener wants. Empty when there is nothing to say.
+    /// The differences between `actual` and a node's replicated bind results, limited to sockets that a listener
+    /// claims.
     pub fn bind_report(
         &self,
         node: NodeId,
@@ -42,7 +42,7 @@ impl State {
         self.index.claims.first(socket).is_some()
     }
 
-    /// Adds a member. A node of the same name that never started is the same one trying again.
+    /// Adds a member. If a node of the same name never started, this is treated as its retry.
     pub(super) fn join_node(&mut self, facts: NodeFacts) -> Result<NodeId, Refusal> {
         self.check_binary(&facts)?;
         if let Some(id) = self.node_named(&facts.name) {
@@ -87,7 +87,7 @@ impl State {
         }
         let time = self.time;
         let record = self.nodes.get_mut(&id).ok_or(Refusal::UnknownNode(id))?;
-        // What it says is told with its name.
+        // Conditions include the node's name, so a rename changes them too.
         if record.incarnation != Some(incarnation) || !record.live || record.facts.name != facts.name {
             events.said_by(record);
         }
@@ -116,7 +116,7 @@ impl State {
             });
         }
         if is_restart {
-            // No one noticed that the start before is gone.
+            // The previous incarnation ended without being marked down.
             if before.live {
                 self.lose(id, before.incarnation);
             }
@@ -156,7 +156,7 @@ impl State {
         Ok(())
     }
 
-    /// Forgets a member; its number is never given again.
+    /// Removes a member. Its ID is never reused.
     pub(super) fn remove_node(&mut self, id: NodeId, events: &mut Events) -> Result<(), Refusal> {
         let record = self.nodes.remove(&id).ok_or(Refusal::UnknownNode(id))?;
         events.members = true;
@@ -170,8 +170,7 @@ impl State {
         Ok(())
     }
 
-    /// Records what became of socket groups. Those that no listener wants are not recorded, so that what is kept is
-    /// bounded by what is configured.
+    /// Records bind results. Unclaimed sockets are ignored, so the configuration bounds the state's size.
     pub(super) fn report_binds(
         &mut self,
         id: NodeId,
@@ -201,7 +200,7 @@ impl State {
         Ok(())
     }
 
-    /// Drops what nodes have reported about sockets that no listener wants any more.
+    /// Drops the bind results of sockets that are no longer claimed.
     pub(super) fn forget_binds(&mut self, freed: &BTreeSet<SocketKey>) {
         for socket in freed {
             let holders: Vec<NodeId> = self
@@ -218,7 +217,7 @@ impl State {
         }
     }
 
-    /// Whether this is the current start of a node.
+    /// Checks that this is a node's current incarnation.
     pub(super) fn check_start(&self, id: NodeId, incarnation: Incarnation) -> Result<(), Refusal> {
         let record = self.nodes.get(&id).ok_or(Refusal::UnknownNode(id))?;
         if record.incarnation == Some(incarnation) {

@@ -1,4 +1,4 @@
-//! The addresses that DNS names of endpoints stand for, by agreement.
+//! The replicated address sets of endpoint DNS names.
 //!
 //! ```text
 //!   a node finds it              every node with an answer has missed it              ten minutes later
@@ -7,8 +7,8 @@
 //!                        └───────────────── a node finds it again ─────────────┘
 //! ```
 //!
-//! Only what differs is written: a node that finds what is agreed says nothing. A node whose resolver fails has no say; while all
-//! fail, the set stays. So does the last address of a name. A node that has started has missed nothing yet.
+//! Nodes report only differences from the replicated set. A node whose resolver fails does not vote, and if all fail
+//! the set is unchanged. A name's last address is never removed. A restarted node begins without removal votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -31,25 +31,25 @@ use super::{Happening, Renaming, State};
 use crate::naming::{Answer, Departed, NameReport, Objection};
 use crate::outcome::Refusal;
 
-/// How long UDP flows stay with an address that has departed, in milliseconds; TCP sessions stay anyway.
+/// How long UDP flows stay with an address that has left DNS. TCP sessions always stay.
 const DEPARTED_MS: u64 = 600_000;
 
-/// What is known of names besides the addresses that they stand for.
+/// DNS state other than the resolved addresses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Names {
     /// The agreed addresses of each name, sorted.
     pub(super) resolved: OrdMap<String, Arc<[IpAddr]>>,
-    /// Names of which there is something to say.
+    /// The names with a non-empty record.
     pub(super) records: OrdMap<String, NameRecord>,
-    /// Names with departed addresses, by when the next is forgotten. Follows from the records.
+    /// Names with departed addresses, by next expiry. Derived from the records.
     forgetting: OrdSet<(UnixMillis, String)>,
 }
 
-/// What is known of one name.
+/// The removal votes, errors and departed addresses of one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NameRecord {
     pub(super) objections: OrdMap<NodeId, Objection>,
-    /// In the order in which they went; of more than [`State::ADDRESSES_PER_NAME`] the last.
+    /// In order of removal; the last [`State::ADDRESSES_PER_NAME`] are kept.
     pub(super) departed: Vec<Departed>,
 }
 
@@ -62,11 +62,10 @@ pub(super) struct Context<'a> {
 }
 
 impl State {
-    /// Names in one report at most; a longer one is refused.
+    /// Maximum names per report; a larger report is refused.
     pub const NAMES_AT_ONCE: usize = 128;
 
-    /// Whether both states say the same of DNS names: which there are, what they stand for, and what nodes object to. May say no
-    /// although they do; costs nothing.
+    /// Whether both states have the same DNS names, addresses and removal votes. O(1), with possible false negatives.
     pub fn has_names_of(&self, other: &State) -> bool {
         self.index
             .backends_of_hostname
@@ -76,7 +75,7 @@ impl State {
             && self.nodes.ptr_eq(&other.nodes)
     }
 
-    /// Nodes that have no answer for a name, each with the reason, by name of the node.
+    /// The name and error of each node that cannot resolve `name`.
     pub fn name_problems(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
         let objections = self.names.records.get(name).into_iter();
         let objections = objections.flat_map(|record| record.objections.iter());
@@ -86,8 +85,8 @@ impl State {
         })
     }
 
-    /// What a start of a node has to report so that the cluster knows what it has found: differences only, at most
-    /// [`State::NAMES_AT_ONCE`] names. Empty when there is nothing to say, or it cannot be said yet.
+    /// The DNS changes that an incarnation must report, for at most [`State::NAMES_AT_ONCE`] names. Empty if there are
+    /// none, or if it cannot report yet.
     pub fn names_report(
         &self,
         node: NodeId,
@@ -125,8 +124,8 @@ impl State {
         differing.take(State::NAMES_AT_ONCE).collect()
     }
 
-    /// Takes up what a node reports. Names that no Backend has are passed over, so that what is kept is bounded by what is
-    /// configured.
+    /// Applies a node's DNS report. Names that no Backend uses are ignored, so the configuration bounds the state's
+    /// size.
     pub(super) fn report_names(
         &mut self,
         node: NodeId,
@@ -145,12 +144,12 @@ impl State {
         Ok(())
     }
 
-    /// Endpoints that a Backend had by names which no longer stand for them: they keep the sessions they have.
+    /// A Backend's endpoints that have left DNS but keep their sessions.
     pub(crate) fn departed_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr> {
         self.names.departed_endpoints_of(backend)
     }
 
-    /// Backends that had an address by a name which no longer stands for it.
+    /// The Backends with a DNS name that recently resolved to `address`.
     pub(super) fn backends_departed_from(&self, address: IpAddr) -> impl Iterator<Item = &Name> {
         let left = move |record: &NameRecord| record.departed.iter().any(|departed| departed.address == address);
         let names = self.names.records.iter().filter(move |(_, record)| left(record));
@@ -169,7 +168,7 @@ impl State {
 }
 
 impl NameRecord {
-    /// After `left` has gone and the name stands for `now`: nobody objects any more to what has gone.
+    /// Marks `left` as departed and drops its removal votes. `now` is the new address set.
     fn without(mut self, left: &[IpAddr], now: &BTreeSet<IpAddr>, until: UnixMillis) -> NameRecord {
         let objections = self.objections.into_iter();
         let objections = objections.filter_map(|(node, mut said)| {
@@ -188,7 +187,7 @@ impl NameRecord {
         self
     }
 
-    /// When the next departed address is forgotten.
+    /// The next expiry of a departed address.
     fn forgets(&self) -> Option<UnixMillis> {
         self.departed.iter().map(|departed| departed.until).min()
     }
@@ -232,12 +231,12 @@ impl Names {
             }
             self.keep_name(&name, record);
             self.agree_on(cx, &name, addresses, events);
-            // Who fails is told in a status.
+            // Backend status lists the failing nodes.
             events.names.insert(name);
         }
     }
 
-    /// What nodes have said counts otherwise: one is live, or not, or has started anew.
+    /// Recounts removal votes after a node's liveness or incarnation has changed.
     pub(super) fn recount(&mut self, cx: &mut Context<'_>, node: NodeId, events: &mut Events) {
         let objecting = self.records.iter();
         let objecting = objecting.filter(|(_, record)| !record.objections.is_empty());
@@ -298,12 +297,12 @@ impl Names {
         }
     }
 
-    /// Lets go of those of `addresses` that nobody finds any more, and has the name stand for the others.
+    /// Stores `addresses` for a name, except those that every voting node wants removed.
     fn agree_on(&mut self, cx: &mut Context<'_>, name: &str, mut addresses: BTreeSet<IpAddr>, events: &mut Events) {
         let record = self.records.get(name).cloned().unwrap_or_default();
         let live = cx.nodes.iter().filter(|(_, node)| node.live);
         let said = live.map(|(id, _)| record.objections.get(id));
-        // A node without an answer has no say; one that objects to nothing finds everything.
+        // A node with a resolver error does not vote. A node without a record sees every address.
         let answering = said.filter(|said| said.is_none_or(|said| said.problem.is_none()));
         let missed: Option<BTreeSet<IpAddr>> = answering
             .map(|said| said.map_or_else(BTreeSet::new, |said| said.missed.iter().copied().collect()))
@@ -336,7 +335,7 @@ impl Names {
         self.stand_for(cx, &name, &addresses, events);
     }
 
-    /// Stores what is known of a name, if there is something to say.
+    /// Stores a name's record, or removes it if it is empty.
     fn keep_name(&mut self, name: &str, record: NameRecord) {
         if let Some(before) = self.records.get(name).and_then(NameRecord::forgets) {
             self.forgetting.remove(&(before, name.to_owned()));
@@ -351,17 +350,17 @@ impl Names {
         }
     }
 
-    /// No Backend has this name any more.
+    /// Removes a name that no Backend uses any more.
     fn forget_name(&mut self, name: &str) {
         self.keep_name(name, NameRecord::default());
     }
 
-    /// When the next departed address is forgotten.
+    /// The next expiry of a departed address.
     pub(super) fn next_departed(&self) -> Option<UnixMillis> {
         self.forgetting.get_min().map(|(until, _)| *until)
     }
 
-    /// Forgets departed addresses whose time is over at `before`.
+    /// Removes the departed addresses that expired by `before`.
     pub(super) fn expire(&mut self, before: UnixMillis, events: &mut Events) {
         let due = self.forgetting.iter().take_while(|(until, _)| *until <= before);
         let due: Vec<String> = due.map(|(_, name)| name.clone()).collect();
@@ -393,14 +392,14 @@ impl Names {
             .collect()
     }
 
-    /// Puts what a snapshot has of names in its place.
+    /// Restores the DNS records from a snapshot.
     pub(super) fn restore(&mut self, records: BTreeMap<String, NameRecord>) {
         for (name, record) in records {
             self.keep_name(&name, record);
         }
     }
 
-    /// Records what a name stands for.
+    /// Stores the addresses of a name.
     fn stand_for(&mut self, cx: &mut Context<'_>, name: &str, now: &BTreeSet<IpAddr>, events: &mut Events) {
         let addresses: Arc<[IpAddr]> = now.iter().copied().collect();
         if self.resolved.get(name) == Some(&addresses) {

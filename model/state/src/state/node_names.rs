@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ids_of_members_become_names() {
+    fn member_ids_are_replaced_by_names() {
         assert_eq!(
             named("node 2 has 5 entries; request to node 2 failed: the leader is node 2"),
             "node box-b has 5 entries; request to node box-b failed: the leader is node box-b"
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn other_numbers_stay() {
+    fn other_numbers_are_unchanged() {
         for message in [
             "node 3 is not a member",
             "node 22 is the only voter",

@@ -16,7 +16,8 @@ impl State {
     /// The cluster level from which on nodes report the listener addresses that they lack.
     pub const NONLOCAL_ADDRESSES: u32 = 7;
 
-    /// Most such addresses of one node; a longer report is refused. A node reports the lowest, and the others count as local.
+    /// Maximum non-local addresses per node; a longer report is refused. A node reports the lowest, and the others
+    /// count as local.
     pub const NONLOCAL_ADDRESSES_KEPT: usize = 4096;
 
     /// Replaces the addresses that a node lacks.

@@ -1,5 +1,4 @@
-//! What each pool chooses among: the weighted endpoints of the active generation, of the prepared one, and of those that
-//! lost nodes had.
+//! Each pool's weighted endpoint lists: active, prepared, queued, and those kept for failover grace periods.
 //!
 //! ```text
 //!                wanted differs             all live nodes have prepared
@@ -27,7 +26,7 @@ use imbl::{OrdMap, OrdSet};
 use super::State;
 use super::health::Health;
 
-/// Changes a minute for health alone after which no step is made.
+/// Steps pause after this many health changes per minute.
 const STEP_TURNS: usize = State::HEALTH_TURNS - 1;
 
 /// All pools.
@@ -36,13 +35,13 @@ pub(super) struct Pools {
     /// One for each route, attached or not.
     pub(super) records: OrdMap<ObjectKey, Arc<PoolRecord>>,
     pub(super) numbers: OrdMap<PoolNumber, ObjectKey>,
-    /// The number that was given last.
+    /// The last assigned pool number.
     pub(super) last: PoolNumber,
-    /// Those with a list that waits.
+    /// Pools with a queued list.
     pub(super) waiting: OrdSet<ObjectKey>,
-    /// Those with a past.
+    /// Pools with retained earlier lists.
     pub(super) past: OrdSet<ObjectKey>,
-    /// Those whose next change for health waits, or whose next step is due, by when that may be made.
+    /// Pools with a deferred health change or slow-start step, by due time.
     pub(super) damped: OrdSet<(UnixMillis, ObjectKey)>,
 }
 
@@ -65,9 +64,8 @@ impl Pools {
         self.store(route, record, cx.pins);
     }
 
-    /// What a pool is to want, of what the objects and the health of its endpoints say. A change that nothing but health
-    /// makes, and that comes too soon after others, is put off: what should be out takes no new session meanwhile, and what
-    /// should be back in waits.
+    /// The desired list after health exclusions. Health-only changes above the rate limit are deferred: DOWN endpoints
+    /// are masked, and recovered ones wait.
     fn heal(
         &mut self,
         cx: &mut Context<'_>,
@@ -114,7 +112,7 @@ impl Pools {
         wanted
     }
 
-    /// Completes a pool of a snapshot: what waits for the next generation, and which endpoints are down.
+    /// Recomputes a pool's queued list and DOWN endpoints after loading a snapshot.
     pub(super) fn restore_health(
         &mut self,
         cx: &mut Context<'_>,
@@ -135,7 +133,7 @@ impl Pools {
         }
     }
 
-    /// Turns a pool toward `wanted`: nothing to do, at once, or with the next generation.
+    /// Sets a pool's desired list, which takes effect at once or with the next generation.
     pub(super) fn turn(&mut self, route: &ObjectKey, record: &mut PoolRecord, wanted: WeightedList, generation: u64) {
         record.waiting = None;
         self.waiting.remove(route);
@@ -152,8 +150,8 @@ impl Pools {
         }
     }
 
-    /// Stores a pool, and ends pins to endpoints that it does not know any more. An endpoint that only a past list names has
-    /// no pins: they would come back to life with it, although the flow has moved meanwhile.
+    /// Stores a pool, and removes pins to endpoints that it no longer has. That includes endpoints that are only in a
+    /// past list: if one returned, its pins would pull back flows that have moved.
     pub(super) fn store(&mut self, route: &ObjectKey, record: Arc<PoolRecord>, pins: &mut Pins) {
         if record.past.is_empty() {
             self.past.remove(route);
@@ -213,7 +211,7 @@ impl Pools {
         record.is_some_and(|record| record.knows(endpoint))
     }
 
-    /// When orphans of a pool end that were lost at `lost`.
+    /// The expiry time of a pool's pins that were orphaned at `lost`.
     pub(super) fn orphan_until(&self, pool: PoolNumber, lost: UnixMillis) -> UnixMillis {
         let route = self.numbers.get(&pool);
         let record = route.and_then(|route| self.get(route));
@@ -221,7 +219,7 @@ impl Pools {
     }
 }
 
-/// Whether a list leads anywhere.
+/// Whether a list contains any endpoint.
 fn has_endpoint(list: &[Weighted]) -> bool {
     endpoints(list).next().is_some()
 }
@@ -235,9 +233,9 @@ pub(super) struct Context<'a> {
 }
 
 impl State {
-    /// How often a minute the tables of a pool change for nothing but the health of its endpoints; what comes beyond that is
-    /// put off: endpoints that are down take no new session meanwhile, and those that are up again wait. Not where all that is
-    /// up of a backendRef would wait: how long an endpoint that relapses stays down bounds these changes.
+    /// Maximum health-only table changes per pool and minute. Further changes are deferred: DOWN endpoints are masked,
+    /// and recovered ones wait. A change is not deferred if all healthy endpoints of a backendRef would wait; the
+    /// per-endpoint hold-down bounds those changes.
     pub const HEALTH_TURNS: usize = PoolHealth::MAX_TURNS;
 
     /// The pool of a route.
@@ -249,13 +247,13 @@ impl State {
         &self.pools.records
     }
 
-    /// Routes whose pools have a past.
+    /// Routes whose pools retain earlier lists.
     pub(crate) fn pools_with_past(&self) -> &OrdSet<ObjectKey> {
         &self.pools.past
     }
 
-    /// Brings the pools of `routes` in step with the objects. What tables they lead to is prepared, or waits for that;
-    /// a pool without a session that could be moved changes at once.
+    /// Reconciles the pools of `routes` with the objects. New lists are prepared or queued, except that a pool with no
+    /// sessions to move changes at once.
     pub(super) fn settle_pools<'a>(&mut self, routes: impl IntoIterator<Item = &'a ObjectKey>) {
         for route in routes {
             match self.wants_of(route) {
@@ -268,7 +266,7 @@ impl State {
         }
     }
 
-    /// What the objects say of a route's pool; `None` if there is no such route.
+    /// The desired state of a route's pool; `None` if the route does not exist.
     pub(super) fn wants_of(&self, route: &ObjectKey) -> Option<Wants> {
         let found = self.route(route)?;
         Some(wants(self, &found, originates_tls(self, route)))

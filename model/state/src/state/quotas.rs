@@ -16,10 +16,10 @@ use guideway_status::view::StateView;
 use super::{State, subresources};
 use crate::outcome::Refusal;
 
-/// What a route counts for in the plan size beside its endpoints: its table costs about as much memory as this many of them.
+/// A route's fixed contribution to the plan size: its table takes about as much memory as this many endpoints.
 const ROUTE_SIZE: u64 = 64;
 
-/// The limits of a namespace whose ResourceQuotas set no other, and of all namespaces together.
+/// Each measure's default limit per namespace, and its cluster-wide limit.
 const DEFAULTS: [(Measure, u64, u64); 4] = [
     (Measure::Objects, 50_000, State::OBJECTS_KEPT as u64),
     (Measure::Bytes, 64 << 20, 1 << 30),
@@ -72,7 +72,7 @@ impl State {
         Ok(())
     }
 
-    /// Says so if a namespace, or the cluster for the empty name, has no room for `growth`.
+    /// An error message if a namespace, or the cluster for the empty name, has no room for `growth`.
     fn excess(&self, namespace: &str, measure: Measure, growth: u64) -> Option<String> {
         let default = DEFAULTS.iter().find(|(limited, ..)| *limited == measure);
         let quotas = self.quotas(namespace).flat_map(|quota| {
@@ -109,7 +109,8 @@ impl State {
             })
     }
 
-    /// By how much a write raises the plan size of each namespace. Known before any pool is computed, which is what would cost.
+    /// How much a write raises each namespace's plan size. Computed without building pools, which is the expensive
+    /// part.
     fn plan_growth(&self, object: &Object, stored: Option<&Object>) -> BTreeMap<String, u64> {
         let mut growth = BTreeMap::new();
         if let Some(route) = object.as_route() {
@@ -151,7 +152,7 @@ impl State {
         ROUTE_SIZE + counts.map(|(_, count)| count).sum::<u64>()
     }
 
-    /// Records what an object counts for now, and notes the quotas whose status that changes.
+    /// Updates an object's usage, and queues status updates for the affected quotas.
     pub(super) fn measure(&mut self, key: &ObjectKey, now: Option<&Object>, restate: &mut BTreeSet<ObjectKey>) {
         if !key.kind.info().namespaced {
             return;
@@ -168,7 +169,7 @@ impl State {
         }
     }
 
-    /// The same for the plan size of routes.
+    /// Updates the plan size of routes, and queues status updates for the affected quotas.
     pub(super) fn measure_routes(&mut self, routes: &BTreeSet<ObjectKey>, restate: &mut BTreeSet<ObjectKey>) {
         for key in routes
             .iter()
@@ -219,9 +220,9 @@ fn contribution(object: &Object) -> Option<(ObjectKey, u64)> {
     Some((backend, count as u64))
 }
 
-/// What an object counts for by itself.
+/// An object's own usage.
 pub(crate) fn measures(object: &Object) -> [(Measure, u64); 5] {
-    // Without what the cluster changes by itself, so that an object measures the same before and after it is stored.
+    // Omit server-managed fields, so that the size is the same before and after the object is stored.
     let mut bare = subresources::with_fresh_status(object.clone());
     let meta = bare.meta_mut();
     (meta.resource_version, meta.generation, meta.creation_timestamp) = (0, 0, None);

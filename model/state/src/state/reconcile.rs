@@ -1,8 +1,8 @@
 //! Brings indexes and status up to date after a command.
 //!
-//! The work is proportional to what depends on the change. In order: edges of the objects that changed, sockets that
-//! Gateways and ListenerSets claim, names of their certificates, listeners that routes are attached to, which ListenerSets
-//! are accepted, then status, which reads all of them, and the pools of routes.
+//! The work is proportional to the change's dependents. The order is: edges of changed objects, socket claims,
+//! certificate names, route attachments, ListenerSet acceptance, then status, which reads all of these, and the routes'
+//! pools.
 
 mod addresses;
 mod certify;
@@ -34,12 +34,12 @@ use self::addresses::readdress;
 use super::State;
 use super::batch::Batch;
 
-/// What a command changed besides objects.
+/// A command's changes to state other than objects.
 #[derive(Debug, Default)]
 pub(super) struct Events {
     /// Socket groups that a node reported on.
     pub(super) sockets: BTreeSet<SocketKey>,
-    /// Those of them that a node could not bind, before or now.
+    /// The subset of `sockets` with a previous or current bind failure.
     pub(super) failing: BTreeSet<SocketKey>,
     /// Listener addresses that a node has gained or lost.
     pub(super) locality: BTreeSet<IpAddr>,
@@ -49,49 +49,49 @@ pub(super) struct Events {
     pub(super) readdressed: BTreeSet<ObjectKey>,
     /// Whether the cluster level has risen.
     pub(super) finalized: bool,
-    /// Subjects of which a node has said, or says no more, what it found.
+    /// Listener-route pairs whose findings have changed.
     pub(super) subjects: BTreeSet<Subject>,
-    /// Whether the set of live nodes, or what they said of themselves, has changed.
+    /// Whether the set of live nodes or their metadata has changed.
     pub(super) members: bool,
-    /// DNS names that have other addresses now.
+    /// DNS names whose addresses have changed.
     pub(super) names: BTreeSet<String>,
-    /// Addresses that a DNS name has won or lost.
+    /// Addresses that were added to or removed from a DNS name.
     pub(super) addresses: BTreeSet<IpAddr>,
-    /// Endpoints whose verdict has changed.
+    /// Targets whose health status has changed.
     pub(super) health: BTreeSet<Watched>,
-    /// Routes whose tables may change on account of health again.
+    /// Routes whose deferred health change is due.
     pub(super) damped: BTreeSet<ObjectKey>,
 }
 
-/// What is still to be looked at.
+/// The work queues of one reconciliation.
 #[derive(Debug, Default)]
 pub(super) struct Work {
     /// Gateways and ListenerSets whose spec, class, parent or existence has changed.
     reclaim: BTreeSet<ObjectKey>,
-    /// Gateways and ListenerSets whose listeners may show other certificates than before.
+    /// Gateways and ListenerSets whose certificates may have changed.
     recertify: BTreeSet<ObjectKey>,
-    /// Routes that may attach elsewhere than before.
+    /// Routes whose attachments may have changed.
     reattach: BTreeSet<ObjectKey>,
-    /// Whether other port ranges may be in force than before.
+    /// Whether port ranges must be re-evaluated.
     port_ranges: bool,
-    /// Drains that may empty other endpoints than before.
+    /// Drains whose endpoints may have changed.
     redrain: BTreeSet<ObjectKey>,
     /// Objects whose status may change, in the order in which their changes are published.
     pub(super) restate: BTreeSet<ObjectKey>,
-    /// What may be behind some routes now.
+    /// Routes whose pools may have changed.
     touched: Touched,
 }
 
-/// What has moved on a socket group.
+/// The changes to one socket group's claims.
 struct Moved {
-    /// Who had settled its use before.
+    /// The previous holder.
     before: Option<Holder>,
     /// Host names that were claimed or given up.
     names: BTreeSet<HostKey>,
 }
 
 impl State {
-    /// Brings index and status in step with the objects in `batch` and with `events`.
+    /// Updates index and status for the objects in `batch` and for `events`.
     pub(super) fn settle(&mut self, batch: &mut Batch, events: &Events) {
         let mut work = Work::default();
         let drained = self.index.drained.clone();
@@ -132,7 +132,7 @@ impl State {
             work.touched.routes.extend(self.routes_of_endpoint(*address));
         }
         self.measure_routes(&work.touched.routes, &mut work.restate);
-        // Whether there is an endpoint is said on the route.
+        // Route status reports whether there is a ready endpoint.
         work.restate.extend(work.touched.routes.iter().cloned());
         self.restate_addresses(events, &freed, &mut work);
         // Gateways and ListenerSets come before routes, whose health depends on the status of their listeners.
@@ -150,7 +150,7 @@ impl State {
         self.settle_pools(&work.touched.routes);
     }
 
-    /// A new cluster level may change what any object means.
+    /// Queues every object, because a new cluster level may change how any is interpreted.
     fn reconsider_all(&self, work: &mut Work) {
         for (key, object) in &self.objects {
             work.restate.insert(key.clone());
@@ -161,7 +161,7 @@ impl State {
         work.reclaim.extend(self.index.ours.iter().cloned());
     }
 
-    /// The listeners of a Gateway or ListenerSet that serve nobody, each with why.
+    /// The listeners of a Gateway or ListenerSet that refuse all traffic, each with the reason.
     fn listener_refusals(&self, key: &ObjectKey) -> Vec<(String, String)> {
         let statuses = Owner::of(self, key).filter(|_| self.enforces_settings());
         let statuses = statuses.map_or(&[][..], |owner| owner.statuses).iter();
@@ -169,7 +169,7 @@ impl State {
         refusals.collect()
     }
 
-    /// The index of the objects, from scratch.
+    /// Rebuilds the index from the objects.
     pub(super) fn rebuild_index(&mut self) {
         self.index = guideway_status::index::Index::default();
         for (name, addresses) in &self.names.resolved {
@@ -189,26 +189,27 @@ impl State {
         self.measure_routes(&routes, &mut work.restate);
         self.reattach(&mut work);
         self.judge_sets(&mut work);
-        // The time may be past a deadline that no command has settled yet.
+        // Use the stored phase: a deadline may have passed without a command having processed it.
         self.redrain(work.redrain, |drain| drain.status.phase);
     }
 
-    /// Computes again what each Gateway and ListenerSet in `work` claims, and notes who is touched by it. Returns those
-    /// that have ceased to be ours, and the socket groups that no one claims any more.
+    /// Recomputes the claims of the Gateways and ListenerSets in `work`, and queues their dependents. Returns the
+    /// owners that this controller no longer manages, and the socket groups that are no longer claimed.
     ///
-    /// Without `events` the index is being rebuilt, and who is held back stays as it was stored.
+    /// Without `events` the index is being rebuilt, and the stored held-back set is kept.
     fn reclaim(&mut self, work: &mut Work, events: Option<&Events>) -> (Vec<ObjectKey>, BTreeSet<SocketKey>) {
         let mut lost = Vec::new();
         let mut moved: BTreeMap<SocketKey, Moved> = BTreeMap::new();
         self.merge(work);
         let mut round: Vec<ObjectKey> = std::mem::take(&mut work.reclaim).into_iter().collect();
-        // A listener that waits inside a port range does not know the range's first port, so all of them look again.
+        // A listener that waits inside a port range does not know the range's first port, so retry all waiting
+        // listeners.
         let has_ranges = events.is_some() && self.index.port_ranges.is_used();
         let are_nodes_changed = events.is_some_and(|events| events.members || !events.locality.is_empty());
         if are_nodes_changed || (has_ranges && work.port_ranges) {
             round.extend(self.waiting_for(None));
         }
-        // Those who wait get what was given up, once all who give something up have.
+        // Process all releases first, then retry the listeners that wait for those ports.
         while !round.is_empty() {
             let mut ports = BTreeSet::new();
             for key in round {
@@ -233,7 +234,7 @@ impl State {
         (lost, freed.collect())
     }
 
-    /// Computes again what one Gateway or ListenerSet claims. Returns the ports on which that has changed.
+    /// Recomputes the claims of one Gateway or ListenerSet. Returns the ports whose claims changed.
     fn claim(&mut self, key: &ObjectKey, may_hold_back: bool, moved: &mut BTreeMap<SocketKey, Moved>) -> Vec<u16> {
         let wanted = Owner::of(self, key).map(|owner| claims(self, &owner));
         if wanted.is_some() {
@@ -273,7 +274,8 @@ impl State {
         }
     }
 
-    /// Attaches each route in `work` again, and notes whose count of routes or whose carrier has changed.
+    /// Recomputes the attachments of the routes in `work`, and queues the objects affected by a new route count or
+    /// winning route.
     fn reattach(&mut self, work: &mut Work) {
         let mut carriers = BTreeMap::new();
         for key in std::mem::take(&mut work.reattach) {
@@ -288,7 +290,7 @@ impl State {
             let seniority = object.as_ref().map(Seniority::of_object);
             self.index.set_attachments(&key, seniority, points);
             if key.kind == Kind::TlsRoute {
-                // Whether TLS ends at a listener of it may have changed.
+                // Whether one of its listeners terminates TLS may have changed.
                 work.touched.routes.insert(key.clone());
             }
             if let Some(route) = route.filter(|_| key.kind == Kind::TlsRoute || self.enforces_settings()) {
@@ -311,7 +313,7 @@ impl State {
         }
     }
 
-    /// Decides again which ListenerSets in `work` are accepted, and notes the Gateways whose count changes.
+    /// Re-evaluates the acceptance of the ListenerSets in `work`, and queues the Gateways whose count changes.
     fn judge_sets(&mut self, work: &mut Work) {
         let sets: Vec<ObjectKey> = work
             .restate
@@ -329,7 +331,7 @@ impl State {
         }
     }
 
-    /// Notes who depends on what is not an object.
+    /// Queues the dependents of changes other than object writes.
     fn heed(&mut self, batch: &mut Batch, events: &Events, work: &mut Work) {
         let relocated = self.sockets_with_changed_locality(events);
         for socket in events.sockets.union(&relocated) {
@@ -358,18 +360,18 @@ impl State {
             for backend in backends {
                 self.redrain_backend(&backend, work);
                 let key = backend.key(Kind::Backend);
-                // What a name stands for is part of the Backend: its version rises even if its status reads the same.
+                // Resolved addresses are part of the Backend, so it gets a new version even if its status is unchanged.
                 self.force(batch, &key);
                 work.restate.insert(key);
             }
         }
     }
 
-    /// Derives the status of one object and stores it if it differs. Objects whose status is not ours are left alone.
+    /// Derives an object's status and stores it if it differs. Skips objects of other controllers.
     fn restate(&mut self, batch: &mut Batch, key: &ObjectKey) {
         if let Some(stated) = self.objects.get(key).and_then(|object| self.stated(object)) {
             if key.kind == Kind::Drain {
-                // Whether its deadline is waited for is in its status.
+                // A Drain's timers depend on its status.
                 self.index.relink(self.objects.get(key), Some(&stated));
             }
             self.note_move(&stated);

@@ -54,7 +54,7 @@ impl State {
     }
 }
 
-/// Whether objects of this kind say who may do what, or who someone is.
+/// Whether this kind affects authentication or authorization.
 pub(super) fn decides_access(kind: Kind) -> bool {
     matches!(
         kind,
@@ -66,7 +66,7 @@ pub(super) fn is_built_in_role(name: &str) -> bool {
     BUILT_IN_ROLES.contains(&name)
 }
 
-/// What a built-in role allows is the same in every cluster, or its name would mean nothing.
+/// Refuses changes to a built-in role's rules, so that its name means the same in every cluster.
 pub(super) fn check_built_in_role(stored: &Object, written: &Object) -> Result<(), Refusal> {
     let key: ObjectKey = stored.key();
     match (stored, written) {

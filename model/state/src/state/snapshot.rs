@@ -1,9 +1,8 @@
-//! The state as records for a snapshot, and back.
+//! Encodes and decodes the state as snapshot records.
 //!
-//! Records come in this order: header, nodes, binds, tokens to join with, resolved names and what is said of them,
-//! objects in key order, those of them that get an address automatically, listeners that are held back, generations, pools, pins,
-//! verdicts about the health of endpoints, revisions.
-//! Each is JSON behind one byte that says whether the next record goes on with it, so that no record passes
+//! The record order is: header, nodes, binds, join tokens, resolved names and their votes, objects in key order,
+//! objects with automatic address assignment, held-back listeners, generations, pools, pins, health statuses,
+//! revisions. Each record is a continuation byte followed by JSON, which is split so that no record exceeds
 //! [`RECORD_BYTES`].
 
 mod health;
@@ -28,9 +27,9 @@ use crate::history::Revision;
 const VERSION: u32 = 4;
 /// The version that is written at cluster level 6.
 const LEVEL_6_VERSION: u32 = 3;
-/// Most bytes in one record; what is longer goes on in the next one.
+/// Maximum record size; longer JSON continues in the next record.
 const RECORD_BYTES: usize = 256 * 1024;
-/// Most bytes that continued records may add up to: far above any object that the API admits.
+/// Maximum size of a reassembled record: far above any object that the API admits.
 const JOINED_BYTES: usize = 64 * 1024 * 1024;
 /// Binds and names are grouped, so that a record is worth its overhead and stays small.
 const GROUPED: usize = 128;
@@ -76,7 +75,7 @@ struct Header {
     cluster: Option<Uid>,
     seed: Option<[u8; 16]>,
     next_node: u64,
-    /// How many of each follow: a snapshot that was cut short is noticed.
+    /// This and the following counts detect a truncated snapshot.
     nodes: usize,
     #[serde(default, skip_serializing_if = "is_none")]
     join_tokens: usize,
@@ -109,7 +108,7 @@ fn is_none(count: &usize) -> bool {
 pub struct SnapshotDecodeError {
     /// Number of the record, from 0.
     pub record: usize,
-    /// What is wrong with it.
+    /// A description of the error.
     pub problem: String,
 }
 
@@ -213,7 +212,7 @@ fn node_records(id: NodeId, mut record: NodeRecord) -> Vec<Record> {
 }
 
 fn encode(record: &Record) -> Vec<Vec<u8>> {
-    // No map in these types has a key that JSON cannot write; an empty record would be refused when read.
+    // Cannot fail: all map keys are valid in JSON. The reader would reject an empty record.
     let json = serde_json::to_vec(record).unwrap_or_default();
     let pieces = json.chunks(RECORD_BYTES);
     let last = pieces.len().saturating_sub(1);
@@ -228,7 +227,7 @@ fn encode(record: &Record) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Puts records together again.
+/// Reassembles records into a state.
 #[derive(Default)]
 struct Reader {
     pending: Vec<u8>,
@@ -374,7 +373,7 @@ fn check_level(header: &Header) -> Result<(), String> {
     ))
 }
 
-/// A newer header may have fields that this code does not know: then its version is the better complaint.
+/// Describes a decoding error. If the header is from a newer version, reports that instead of its unknown fields.
 fn describe(json: &[u8], error: &serde_json::Error) -> String {
     let version = serde_json::from_slice::<serde_json::Value>(json)
         .ok()

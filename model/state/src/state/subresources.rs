@@ -7,8 +7,8 @@ use guideway_resources::resource::GatewayClassStatus;
 use guideway_status::condition::{ACCEPTED, waiting};
 use guideway_status::{gateway, listener_set};
 
-/// `written` with what the server keeps of `stored`: identity, creation, version and status.
-/// The generation rises if the spec differs.
+/// `written` with the server-managed fields of `stored`: UID, creation time, version and status. The generation rises
+/// if the spec differs.
 pub(super) fn with_main(stored: &Object, mut written: Object) -> Object {
     copy_status(stored, &mut written);
     let kept = stored.meta();
@@ -27,7 +27,7 @@ pub(super) fn with_main(stored: &Object, mut written: Object) -> Object {
     written
 }
 
-/// A new object with the status that it has before anyone has looked at it.
+/// A new object with its initial status.
 pub(super) fn with_fresh_status(mut object: Object) -> Object {
     match &mut object {
         Object::Namespace(object) => Arc::make_mut(object).status = Default::default(),
@@ -67,7 +67,7 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
     object
 }
 
-/// `stored` with the status of `written`, and with what it says of who set which fields.
+/// `stored` with the status and managed fields of `written`.
 pub(super) fn with_status(stored: &Object, written: &Object) -> Object {
     let mut replaced = stored.clone();
     copy_status(written, &mut replaced);

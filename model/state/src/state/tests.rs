@@ -1,4 +1,4 @@
-//! The transition function from outside, and its properties.
+//! Scenario and property tests of `State::apply`.
 
 mod addresses;
 mod drains;

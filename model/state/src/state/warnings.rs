@@ -16,14 +16,14 @@ use super::{BUILT_IN_CLASS, State};
 
 const NOT_FINALIZED: &str = "is not enforced until the upgrade is finalized; run `guideway cluster finalize`";
 
-/// The state together with the objects that are written with the one in question.
+/// The state, plus the other objects in the same write.
 struct Context<'a> {
     state: &'a State,
     together: &'a [&'a Object],
 }
 
 impl State {
-    /// Warnings about writing `object`, `together` with other objects: what it refers to is missing, or it cannot take effect there.
+    /// Warnings about missing references and ineffective settings, for writing `object` `together` with other objects.
     pub fn warnings_for(&self, object: &Object, together: &[&Object]) -> Vec<String> {
         let context = Context { state: self, together };
         let mut warnings = Vec::new();
@@ -126,7 +126,7 @@ impl Context<'_> {
         ))
     }
 
-    /// A parent in another namespace is only said to be missing, as the absence of a status would say too.
+    /// For a parent in another namespace, reveals only that it is missing, which the lack of a status would show too.
     fn parent_fault(&self, parent: &ObjectKey, namespace: &str) -> Option<String> {
         let class_fault = match self.get(parent) {
             Some(Object::Gateway(gateway)) => Some(self.class_fault(gateway)?),

@@ -1,8 +1,7 @@
-//! The names on the certificates of listeners where TLS ends, by socket group: which listeners of a port show
-//! certificates for the same name.
+//! Indexes the certificate DNS names of Terminate listeners by socket group, to detect overlapping certificates.
 //!
-//! A listener's status tells of one other listener for each name, so what it says hangs on the first two claims of a name
-//! alone, however many listeners share a certificate.
+//! A listener's status mentions only one other listener per name, so it depends only on a name's first two claims,
+//! however many listeners share a certificate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,12 +22,12 @@ pub(crate) type CertifiedName = (SocketKey, HostKey);
 type Leading = [Option<Claim>; 2];
 
 impl Index {
-    /// The names of the certificates that a Gateway or ListenerSet shows.
+    /// The certificate DNS names of a Gateway or ListenerSet.
     pub(crate) fn certified_of(&self, owner: &ObjectKey) -> Arc<Certified> {
         self.certified_of.get(owner).cloned().unwrap_or_default()
     }
 
-    /// Replaces them. Returns the other claims that may have to tell of another listener now.
+    /// Replaces an owner's certificate names. Returns the other owners whose overlap status may change.
     pub fn set_certified(&mut self, owner: &ObjectKey, certified: Certified) -> BTreeSet<ObjectKey> {
         let pairs = |certified: &Certified| -> BTreeSet<(CertifiedName, Claim)> {
             let listeners = certified.iter();
@@ -64,13 +63,13 @@ impl Index {
         concerned
     }
 
-    /// Another listener that shows a certificate on the socket for the same name, or for one of which one covers the other.
+    /// Another listener on the socket whose certificate overlaps this name.
     pub(crate) fn certified_too(&self, name: &CertifiedName, claim: &Claim) -> Option<&Claim> {
         self.certified_alike(name).find(|other| *other != claim)
     }
 
-    /// Claims of a name, of the wildcard that covers it, and of the names that it covers. That of a certificate stands for
-    /// exactly one label (RFC 9525, section 6.3), unlike that of a listener.
+    /// The claims of a name, of its covering wildcard, and of the names that it covers. Unlike a listener's wildcard, a
+    /// certificate's matches exactly one label (RFC 9525, section 6.3).
     fn certified_alike(&self, name: &CertifiedName) -> impl Iterator<Item = &Claim> {
         let (socket, key) = name;
         let wider = key.beside().filter(|wider| wider != key);

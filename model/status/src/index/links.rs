@@ -1,4 +1,4 @@
-//! The edges that an object has by itself.
+//! Index edges that are derived from a single object.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ use guideway_resources::resource::{
 
 use super::{Index, Seniority};
 
-/// An edge that an object has by itself.
+/// An index edge that depends only on the object's own fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Edge {
     Class(String, Name),
@@ -34,8 +34,8 @@ enum Edge {
 }
 
 impl Index {
-    /// Replaces the edges that an object has by itself. Those that stay are not touched, so a change among a thousand
-    /// endpoints costs what has changed.
+    /// Updates an object's edges. Unchanged edges are left alone, so a small change among a thousand endpoints is
+    /// cheap.
     pub fn relink(&mut self, before: Option<&Object>, now: Option<&Object>) {
         let edges = |object: &Object| edges_of(object).into_iter().collect::<BTreeSet<Edge>>();
         let before = before.map(edges).unwrap_or_default();
@@ -239,7 +239,7 @@ fn secret_edges<'a>(references: impl IntoIterator<Item = &'a SecretReference>, o
     edges
 }
 
-/// The name that a reference from an object in `namespace` means.
+/// Resolves a Secret reference from an object in `namespace`.
 pub(crate) fn secret_name(reference: &SecretReference, namespace: &str) -> Name {
     Name::new(reference.namespace.as_deref().unwrap_or(namespace), &reference.name)
 }

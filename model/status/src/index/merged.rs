@@ -1,8 +1,8 @@
-//! The listeners that ListenerSets merge into a Gateway, and which of them have a place there.
+//! Allocates a Gateway's listener slots to its ListenerSets.
 //!
-//! A Gateway takes [`State::MERGED_LISTENERS`](crate::State::MERGED_LISTENERS): its own, then those of the ListenerSets
-//! that it lets in, the older set first, each in the order of its spec (GEP-1713). Every listener of such a set counts,
-//! also one that is not valid: whether it is hangs on other objects, and who has a place must not.
+//! A Gateway has `State::MERGED_LISTENERS` slots. Its own listeners come first, then those of allowed ListenerSets, by
+//! age and spec order (GEP-1713). Invalid listeners take a slot too, because validity depends on other objects and the
+//! allocation must not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,24 +21,24 @@ pub struct MergedSet {
     pub listeners: usize,
 }
 
-/// What ListenerSets have of one Gateway.
+/// The listener slots that ListenerSets use in one Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Places {
     /// Listeners of all sets together.
     wanted: usize,
-    /// How many of its first listeners each set has a place for; sets without any are left out.
+    /// The number of slots of each set; sets with none are omitted.
     taken: Arc<BTreeMap<ObjectKey, usize>>,
 }
 
 impl Index {
-    /// How many of its first listeners a ListenerSet has a place for; `None` for one that no Gateway lets in.
+    /// The number of a ListenerSet's leading listeners that have a slot; `None` if no Gateway allows the set.
     pub(crate) fn places_of(&self, set: &ObjectKey) -> Option<usize> {
         let (gateway, _) = self.merged_sets.get(set)?;
         let places = self.places.get(gateway);
         Some(places.and_then(|places| places.taken.get(set)).copied().unwrap_or(0))
     }
 
-    /// How many listeners have no place in their Gateway.
+    /// The number of listeners without a slot.
     pub fn listeners_beyond(&self) -> usize {
         let places = self.places.values();
         places
@@ -46,8 +46,8 @@ impl Index {
             .sum()
     }
 
-    /// Records which Gateway lets a ListenerSet in, if any does. Returns the Gateways that it leaves or joins, or where it
-    /// has changed: their places are to be [given out](Index::give_places) again.
+    /// Records which Gateway allows a ListenerSet, if any. Returns the Gateways whose slots must be
+    /// [reallocated](Index::give_places).
     pub fn set_merged(&mut self, set: &ObjectKey, merged: Option<(Name, MergedSet)>) -> Vec<Name> {
         let before = match &merged {
             Some(merged) => self.merged_sets.insert(set.clone(), merged.clone()),
@@ -72,8 +72,8 @@ impl Index {
         concerned
     }
 
-    /// Gives the `free` places of a Gateway to the listeners of its ListenerSets. Returns the sets that have more or fewer
-    /// than before. Costs the sets that have a place, however many have none.
+    /// Allocates a Gateway's `free` slots to its ListenerSets, and returns the sets whose count changed. Linear in the
+    /// sets that get a slot.
     pub fn give_places(&mut self, gateway: &Name, mut free: usize) -> Vec<ObjectKey> {
         let mut taken = BTreeMap::new();
         for set in self.merged_of_gateway.iter_of(gateway) {

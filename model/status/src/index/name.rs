@@ -1,4 +1,4 @@
-//! The names by which the index finds things, and their precedence.
+//! Index keys and precedence orders.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::ObjectMeta;
@@ -8,8 +8,7 @@ use guideway_resources::resource::Gateway;
 
 use crate::host::HostKey;
 
-/// Precedence of the Gateway API among objects of one kind: the older first, then by namespace and name. The least goes
-/// first.
+/// Gateway API precedence among objects of one kind: by age, then by namespace and name. The lowest wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seniority {
     created_seconds: u64,
@@ -32,12 +31,12 @@ impl Seniority {
     }
 }
 
-/// Precedence among Gateways and ListenerSets that want the same socket; the least goes first.
+/// Precedence among Gateways and ListenerSets that claim the same socket. The lowest wins.
 ///
-/// A Gateway goes before its ListenerSets, and those by age (GEP-1713). Between different Gateways it is age that counts:
-/// of a ListenerSet, the time since when both it and its Gateway have been there. So no one who may create a
-/// ListenerSet can take a port from another Gateway that is running. From cluster level 7 on, a claim that would take anything from
-/// another Gateway is held back before it is ranked; see `state::incumbents`.
+/// A Gateway precedes its ListenerSets, which are ordered by age (GEP-1713). Across Gateways the older wins, and a
+/// ListenerSet's age counts from when both it and its Gateway existed. So creating a ListenerSet cannot take a port
+/// from another running Gateway. From cluster level 7, a claim that conflicts with another Gateway is held back before
+/// it is ranked; see `state::incumbents`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
     since_seconds: u64,
@@ -87,7 +86,7 @@ pub struct AttachPoint {
     pub listener: String,
 }
 
-/// A listener that wants a socket group, or a host name on it.
+/// A listener's claim on a socket group, or on a hostname on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claim {
     /// The owner's precedence.
@@ -108,10 +107,10 @@ impl Claim {
     }
 }
 
-/// How much of a socket group a listener wants.
+/// The scope of a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Takes {
-    /// All of it: protocols TCP and UDP.
+    /// The whole port: protocols TCP and UDP.
     #[default]
     Port,
     /// The connections for a host name: protocol TLS.

@@ -24,7 +24,7 @@ pub struct Allocations {
     pub waiting: OrdSet<ObjectKey>,
 }
 
-/// A listener that waits for another Gateway to give something up. Ordered by port, which is what it waits for.
+/// A listener that waits for another Gateway to release a port or hostname. Ordered by port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HeldBack {
@@ -68,7 +68,7 @@ impl PortRanges {
         !self.policies.is_empty() || !self.verdicts.is_empty()
     }
 
-    /// Takes note of an object that has changed. Returns whether a verdict can depend on it.
+    /// Indexes a changed object. Returns whether it can affect a range.
     pub fn relink(&mut self, key: &ObjectKey, now: Option<&Object>) -> bool {
         if matches!(now, Some(Object::ClientTrafficPolicy(policy)) if policy.spec.port_range.is_some()) {
             self.policies.insert(key.clone());

@@ -1,12 +1,12 @@
-//! Who holds a socket group, and who loses it to whom.
+//! Resolves conflicting claims on a socket group.
 //!
-//! One object after the other, by rank, is looked at. The first whose listeners agree on how to use the socket settles
-//! that: one listener for all of it, or several that are told apart by host name. Later listeners that want another use
-//! lose, and so do those whose host name an earlier object has. Where the listeners of one object disagree and no
-//! earlier object has settled it, all of them lose: there is no telling which one its author meant.
+//! Objects are considered in rank order. The first whose listeners are compatible decides the socket's mode: one
+//! exclusive listener, or several that share it by hostname. Later listeners lose if they need another mode or a
+//! hostname that is taken. If an object's own listeners conflict and no earlier object has decided, all of them lose,
+//! because the author's intent is unknown.
 //!
-//! Claims are compared, not outcomes: a listener that loses one of its addresses still blocks the others, so a verdict
-//! on one socket never hangs on a chain of verdicts on others.
+//! Claims are compared, not outcomes: a listener that loses one address still blocks its others. So the result for one
+//! socket never depends on the results for other sockets.
 
 use guideway_plan::node::SocketKey;
 use guideway_resources::object::ObjectKey;
@@ -14,12 +14,12 @@ use guideway_resources::object::ObjectKey;
 use super::{Claim, Index, Rank, Takes};
 use crate::host::HostKey;
 
-/// What a socket group is used for, and who has settled that.
+/// A socket group's mode, and the object that decided it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The owner's precedence.
     pub rank: Rank,
-    /// One listener of the object that has settled it.
+    /// One listener of the deciding object.
     pub listener: String,
     /// Whether it is shared by host name.
     pub by_name: bool,
@@ -28,9 +28,9 @@ pub struct Holder {
 /// Why a claim is lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// Other listeners of the same object want the socket, and cannot be told apart from this one.
+    /// The claim conflicts with other listeners of the same object.
     Siblings(Vec<String>),
-    /// The socket is used otherwise, or as a whole.
+    /// The socket is used exclusively, or with another protocol.
     Protocol(Holder),
     /// An earlier object has the host name.
     Hostname {
@@ -52,7 +52,7 @@ impl Conflict {
 }
 
 impl Index {
-    /// Who has settled what a socket group is used for; `None` if no one holds it.
+    /// The holder of a socket group, if any.
     pub fn holder(&self, socket: &SocketKey) -> Option<Holder> {
         let mut claims = self.claims.of(socket).peekable();
         while let Some(first) = claims.next() {
@@ -72,7 +72,7 @@ impl Index {
         None
     }
 
-    /// Why `claim` does not hold `socket`, which `holder` has settled the use of; `None` if it does.
+    /// Why `claim` loses `socket`, given its `holder`; `None` if the claim wins.
     pub fn conflict(&self, socket: &SocketKey, claim: &Claim, holder: Option<&Holder>) -> Option<Conflict> {
         let Some(holder) = holder.filter(|holder| holder.rank <= claim.rank) else {
             return Some(Conflict::Siblings(self.siblings(socket, claim)));
@@ -104,7 +104,7 @@ impl Index {
         own.map(|other| other.listener.clone()).collect()
     }
 
-    /// Other claims on the socket whose host names overlap that of `claim`, the same name left out: that is a conflict.
+    /// Claims on the socket whose hostnames overlap `name`. Equal names are excluded, because they are conflicts.
     pub(crate) fn overlapping<'a>(&'a self, socket: &SocketKey, name: &HostKey) -> Vec<&'a Claim> {
         let mut found = Vec::new();
         for wider in name.wider() {

@@ -1,20 +1,20 @@
-//! What each namespace stores, in the measures that quotas limit.
+//! Per-namespace resource usage for quotas.
 
 use guideway_resources::object::ObjectKey;
 use guideway_resources::quota::Measure;
 use imbl::OrdMap;
 
-/// Amounts by object, by namespace and in all. Amounts of 0 have no entry.
+/// Usage per object, per namespace and in total. Zero amounts have no entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Usage {
-    /// By [`slot`].
+    /// Indexed by [`slot`].
     of_object: OrdMap<ObjectKey, [u64; 6]>,
     /// The empty name stands for all namespaces together.
     of_namespace: OrdMap<(String, Measure), u64>,
 }
 
 impl Usage {
-    /// What a namespace uses; all of them together for the empty name.
+    /// A namespace's usage, or the cluster's for the empty name.
     pub fn of_namespace(&self, namespace: &str, measure: Measure) -> u64 {
         self.of_namespace
             .get(&(namespace.to_owned(), measure))
@@ -27,7 +27,7 @@ impl Usage {
         self.of_object.get(key).map_or(0, |amounts| amounts[slot(measure)])
     }
 
-    /// Sets what an object counts for; returns whether that is a change.
+    /// Sets an object's usage, and returns whether it changed.
     pub fn set(&mut self, key: &ObjectKey, measure: Measure, amount: u64) -> bool {
         let mut amounts = self.of_object.get(key).copied().unwrap_or_default();
         let before = std::mem::replace(&mut amounts[slot(measure)], amount);

@@ -9,8 +9,7 @@ use crate::owner::Owner;
 use crate::view::StateView;
 use crate::wording;
 
-/// The condition of a listener; `None` where there is nothing to say. Of both reasons the standard prefers that of
-/// certificates.
+/// A listener's overlap condition, if any. If both reasons apply, the Gateway API prefers the one for certificates.
 pub(crate) fn overlapping(state: &dyn StateView, owner: &Owner<'_>, judged: &Judged<'_>) -> Option<Derived> {
     if !judged.accepted.is_true() {
         return None;
@@ -24,7 +23,7 @@ pub(crate) fn overlapping(state: &dyn StateView, owner: &Owner<'_>, judged: &Jud
     (!messages.is_empty()).then(|| Derived::holds(OVERLAPPING_TLS_CONFIG, reason, messages.join("; ")))
 }
 
-/// Says which other listeners of the port serve a part of its host names, or all of them.
+/// Describes the other listeners on the port with overlapping hostnames.
 fn host_names(state: &dyn StateView, judged: &Judged<'_>) -> Option<String> {
     let mut others = BTreeSet::new();
     for (socket, claim) in judged.claims() {
@@ -45,8 +44,8 @@ fn host_names(state: &dyn StateView, judged: &Judged<'_>) -> Option<String> {
     })
 }
 
-/// Says for each name of its certificates one other listener of the port that shows a certificate for it too. What names
-/// that one has is not told: it may be another team's.
+/// For each certificate name, describes one other listener on the port that overlaps it. That listener's own names are
+/// not revealed, since it may belong to another tenant.
 fn certificates(state: &dyn StateView, owner: &Owner<'_>, judged: &Judged<'_>) -> Option<String> {
     let index = state.index();
     let certified = index.certified_of(&owner.key);

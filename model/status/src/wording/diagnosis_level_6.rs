@@ -2,7 +2,7 @@
 
 use guideway_plan::diagnosis::{Basis, Cause, Finding};
 
-/// The numbers of a finding, as the end of a sentence about a node.
+/// Describes a finding and its counts, as the end of a sentence about a node.
 pub(super) fn explain(finding: &Finding) -> String {
     let Finding { seen, of, seconds, .. } = finding;
     if finding.cause == Cause::ForwardingLoop {
@@ -97,7 +97,7 @@ fn what_happened(cause: Cause) -> &'static str {
     }
 }
 
-/// What to do about a cause.
+/// The remedy for a cause.
 #[expect(clippy::too_many_lines, reason = "one message per cause")]
 pub(super) fn advice(cause: Cause) -> &'static str {
     match cause {

@@ -1,4 +1,4 @@
-//! Where keys go, for every sort of key and every standing of an endpoint.
+//! Tests endpoint selection for every key kind and endpoint state.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ impl Pool {
     }
 }
 
-/// A hash for which each table says the number beside it.
+/// Finds a hash for which each table selects the given endpoint.
 fn hash_where(wanted: &[(&[u8], u8)]) -> u64 {
     let tables: Vec<(Arc<Table>, Target)> = wanted
         .iter()
@@ -128,11 +128,11 @@ fn hash_where(wanted: &[(&[u8], u8)]) -> u64 {
         })
     };
     let mut hashes = (0..100_000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    hashes.find(|hash| says(*hash)).expect("a hash of one in a few")
+    hashes.find(|hash| says(*hash)).expect("a matching hash exists")
 }
 
 #[test]
-fn a_pin_is_followed_where_its_endpoint_allows() {
+fn pin_applies_depending_on_endpoint_state() {
     use Standing::{Closing, Down, Draining, Leaving, Ready, Standby};
     let hash = hash_where(&[(&[1, 2], 1)]);
     for kind in KINDS {
@@ -146,7 +146,7 @@ fn a_pin_is_followed_where_its_endpoint_allows() {
                 | (KeyKind::Client, Draining | Closing | Leaving | Down | Standby) => (1, Why::Table),
             };
             let chosen = pool.chosen(kind, hash, Some(2));
-            assert_eq!(chosen, Ok(expected), "{kind:?} pinned to one that is {standing:?}");
+            assert_eq!(chosen, Ok(expected), "{kind:?} pinned to a {standing:?} endpoint");
         }
         let unknown = pool(&[1, 2]).chosen(kind, hash, Some(9));
         assert_eq!(unknown, Ok((1, Why::Table)));
@@ -154,11 +154,11 @@ fn a_pin_is_followed_where_its_endpoint_allows() {
 }
 
 #[test]
-fn one_that_takes_nothing_new_is_passed_by() {
+fn unready_endpoint_is_skipped() {
     let hash = hash_where(&[(&[1, 2, 3], 1), (&[2, 3], 3)]);
     let along = {
         let table = table(&[1, 2, 3]);
-        let next = table.candidates(hash).nth(1).expect("a second");
+        let next = table.candidates(hash).nth(1).expect("a second candidate");
         if table.targets()[usize::from(next)] == Target::Endpoint(address(2)) {
             2
         } else {
@@ -169,10 +169,10 @@ fn one_that_takes_nothing_new_is_passed_by() {
         for standing in [Standing::Draining, Standing::Leaving, Standing::Down] {
             let active = pool(&[1, 2, 3]).standing_of(1, standing);
             assert_eq!(active.chosen(kind, hash, None), Ok((along, Why::Leaving)));
-            // The table that will be active knows better.
+            // The prepared table takes precedence over the next candidate.
             let preparing = active.clone().preparing(&[2, 3]);
             assert_eq!(preparing.chosen(kind, hash, None), Ok((3, Why::Leaving)));
-            // Unless what it says has begun to leave since.
+            // But not if its endpoint has become unready too.
             let preparing = preparing.standing_of(3, standing);
             assert_eq!(preparing.chosen(kind, hash, None), Ok((2, Why::Leaving)));
             let none = preparing.standing_of(2, standing);
@@ -183,23 +183,23 @@ fn one_that_takes_nothing_new_is_passed_by() {
 }
 
 #[test]
-fn an_invalid_ref_keeps_its_share_whatever_leaves() {
+fn invalid_ref_share_survives_endpoint_removal() {
     let pool = pool(&[0, 1]);
     let rejected = hash_where(&[(&[0, 1], 0)]);
     assert_eq!(pool.chosen(KeyKind::Relayed, rejected, None), Err(NoChoice::Rejected));
-    // What a pin says was decided before the ref was invalid.
+    // The pin predates the invalid ref, so it still applies.
     assert_eq!(pool.chosen(KeyKind::Flow, rejected, Some(1)), Ok((1, Why::Pin)));
     let hash = hash_where(&[(&[0, 1], 1), (&[0, 2], 0)]);
     let preparing = pool.preparing(&[0, 2]).standing_of(1, Standing::Leaving);
     assert_eq!(preparing.chosen(KeyKind::Flow, hash, None), Err(NoChoice::Rejected));
-    // Without a prepared table the next endpoint along takes it: that share was never the invalid ref's.
+    // Without a prepared table the next endpoint is used, because this row never belonged to the invalid ref.
     let leaving = self::pool(&[0, 1, 2]).standing_of(1, Standing::Leaving);
     let hash = hash_where(&[(&[0, 1, 2], 1)]);
     assert_eq!(leaving.chosen(KeyKind::Flow, hash, None), Ok((2, Why::Leaving)));
 }
 
 #[test]
-fn unknown_keys_are_chosen_as_a_lost_node_would() {
+fn unknown_keys_use_lost_node_tables() {
     let (active, lost): (&[u8], &[u8]) = (&[1, 2], &[1, 3]);
     let moved = hash_where(&[(active, 2), (lost, 3)]);
     let same = hash_where(&[(active, 1), (lost, 1)]);
@@ -213,7 +213,7 @@ fn unknown_keys_are_chosen_as_a_lost_node_would() {
             let gone = pool.clone().standing_of(3, standing);
             assert_eq!(gone.chosen(kind, moved, None), Ok((2, Why::Table)));
         }
-        // The oldest table is asked first, a later one only where that one leads nowhere.
+        // The oldest table is tried first, and later ones only if it yields no endpoint.
         let twice = self::pool(active).in_grace(&[2, 4]).in_grace(lost);
         let hash = hash_where(&[(active, 2), (&[2, 4], 4), (lost, 3)]);
         assert_eq!(twice.chosen(kind, hash, None), Ok((4, Why::Grace)));
@@ -223,10 +223,10 @@ fn unknown_keys_are_chosen_as_a_lost_node_would() {
 }
 
 #[test]
-fn pins_are_needed_for_what_another_node_would_choose_otherwise() {
+fn pin_is_needed_when_tables_disagree() {
     let needs = |pool: &Pool, hash, number| {
         let [relayed, flow, client] = KINDS.map(|kind| pool.needs_pin(kind, hash, address(number)));
-        assert!(!relayed, "its socket holds it");
+        assert!(!relayed, "proxied TCP needs no pin");
         assert_eq!(flow, client);
         flow
     };
@@ -236,51 +236,45 @@ fn pins_are_needed_for_what_another_node_would_choose_otherwise() {
     let steady = pool(active);
     assert!(!needs(&steady, moved, 2));
     assert!(needs(&steady, moved, 1), "it was redispatched");
-    assert!(!needs(&steady, moved, 9), "no one knows the endpoint");
+    assert!(!needs(&steady, moved, 9), "unknown endpoint");
     let preparing = pool(active).preparing(more);
     assert!(!needs(&preparing, stays, 1));
     assert!(needs(&preparing, moved, 2), "it would move");
-    assert!(
-        needs(&preparing, moved, 3),
-        "it has moved already, and others do not know"
-    );
+    assert!(needs(&preparing, moved, 3), "the active table disagrees");
     let preparing = pool(active).preparing(next);
-    assert!(
-        needs(&preparing, moved, 3),
-        "2 had left and comes back: with the table after this one"
-    );
-    assert!(needs(&preparing, moved, 2), "until then it is chosen otherwise");
+    assert!(needs(&preparing, moved, 3), "endpoint 2 returns with the next table");
+    assert!(needs(&preparing, moved, 2), "the prepared table disagrees");
     let leaving = preparing.clone().standing_of(2, Standing::Leaving);
-    assert!(!needs(&leaving, moved, 2), "it is chosen anew");
+    assert!(!needs(&leaving, moved, 2), "the session is rebalanced");
     assert!(needs(&leaving, moved, 3), "2 may come back");
     let draining = preparing.standing_of(2, Standing::Draining);
-    assert!(needs(&draining, moved, 2), "it may stay");
+    assert!(needs(&draining, moved, 2), "a draining endpoint keeps its sessions");
     let emptied = pool(&[]).in_grace(&[2]).standing_of(2, Standing::Draining);
     assert!(needs(&emptied, moved, 2));
     let grace = pool(next).in_grace(active);
-    assert!(needs(&grace, moved, 2), "the active table says otherwise");
-    assert!(
-        needs(&grace, moved, 3),
-        "for a while, others choose as the lost node did"
-    );
+    assert!(needs(&grace, moved, 2), "the active table disagrees");
+    assert!(needs(&grace, moved, 3), "the grace table disagrees");
     assert!(!needs(&grace, stays, 1));
     let refused = hash_where(&[(&[0, 1], 0)]);
     assert!(needs(&pool(&[0, 1]), refused, 1));
 }
 
 #[test]
-fn every_entry_is_replicated_if_asked_for() {
+fn always_replication_pins_every_entry() {
     let mut pool = pool(&[1, 2]);
     let hash = hash_where(&[(&[1, 2], 1)]);
     pool.affinity.replication = Replication::Always;
     assert!(pool.needs_pin(KeyKind::Client, hash, address(1)));
-    assert!(!pool.needs_pin(KeyKind::Flow, hash, address(1)), "it is no entry");
+    assert!(
+        !pool.needs_pin(KeyKind::Flow, hash, address(1)),
+        "a flow is not an affinity entry"
+    );
     let pool = pool.standing_of(1, Standing::Leaving);
     assert!(!pool.needs_pin(KeyKind::Client, hash, address(1)));
 }
 
 #[test]
-fn keys_are_what_the_affinity_says() {
+fn flow_key_follows_affinity() {
     let mut pool = pool(&[1]);
     let socket = |protocol| SocketKey {
         protocol,

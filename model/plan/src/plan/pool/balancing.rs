@@ -1,4 +1,4 @@
-//! What a pool has besides its Maglev tables: another algorithm, standby endpoints, and an affinity group.
+//! Balancing features beyond Maglev tables: other algorithms, standby endpoints and affinity groups.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +31,8 @@ pub struct Balancing {
 pub struct Standby {
     /// Selects among those that would replace the primary endpoints.
     pub table: Arc<Table>,
-    /// Places in the pool's entries: one for each of `table.targets()`, then the other standby endpoints in the order of their turn.
+    /// Indices into the pool's entries: one for each of `table.targets()`, then the other standby endpoints in priority
+    /// order.
     pub entries: Vec<u16>,
     /// The setting of each of `entries`.
     pub failback: BTreeMap<u16, Failback>,
@@ -50,7 +51,7 @@ pub struct AffinityGroup {
 }
 
 impl Balancing {
-    /// The reason of sessions that the algorithm places; `None` where the tables do.
+    /// The selection reason for this algorithm; `None` for Maglev.
     pub fn why(&self) -> Option<Why> {
         match self.algorithm {
             Algorithm::Maglev => None,
@@ -62,12 +63,12 @@ impl Balancing {
 }
 
 impl Pool {
-    /// Whether its own pins and tables are all that selects an endpoint.
+    /// Whether selection uses only the pool's own pins and tables.
     pub fn is_plain(&self) -> bool {
         self.balancing.algorithm == Algorithm::Maglev && self.standby.is_none() && self.group.is_none()
     }
 
-    /// The address of an entry; `None` if it is no endpoint.
+    /// The address of an entry; `None` if it is not an endpoint.
     pub fn address(&self, entry: u16) -> Option<SocketAddr> {
         match self.entries.get(usize::from(entry))? {
             Entry::Endpoint { address, .. } => Some(*address),
@@ -112,7 +113,7 @@ impl Pool {
         }
     }
 
-    /// The entry on a server that keeps clients. Of several ports there, the first along the table counts.
+    /// The entry on `server` that accepts sticky clients. Of several ports, the first table candidate wins.
     pub fn entry_on(&self, server: IpAddr, hash: u64) -> Option<u16> {
         let ports = SocketAddr::new(server, 0)..=SocketAddr::new(server, u16::MAX);
         let entries = self.places.range(ports).map(|(_, entry)| *entry);

@@ -1,4 +1,4 @@
-//! How field selectors are read.
+//! Parses field selectors.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::node::Protocol;
 use crate::plan::Why;
 use crate::session::{SessionQueryError, SessionState};
 
-/// Most tests in one selector.
+/// Maximum terms in one selector.
 const TESTS: usize = 32;
 
-/// The fields that can be tested, for the message about any other.
+/// The error message for an unknown field.
 const FIELDS: &str = "must be one of node, listener, gateway, route, namespace, endpoint, client, protocol, state, sni, \
                       why, age, idle, bytes";
 
@@ -27,7 +27,7 @@ pub(super) fn tests(selector: &str) -> Result<Vec<Test>, SessionQueryError> {
     Ok(tests)
 }
 
-/// How a test compares.
+/// A comparison operator.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operator {
     Equal,
@@ -36,7 +36,7 @@ enum Operator {
     Less,
 }
 
-/// The tests of a selector, without the backslashes with which `,`, `=` and `\` are escaped in values.
+/// Splits a selector into terms, and unescapes `,`, `=` and `\` in values.
 fn terms(selector: &str) -> Vec<String> {
     let mut terms = vec![String::new()];
     let mut letters = selector.chars();
@@ -72,7 +72,7 @@ fn test(term: &str) -> Result<Test, SessionQueryError> {
         return Err(fault("fieldSelector", term, rule));
     };
     let (name, value) = (name.trim(), value.trim());
-    // As the fields stand in a Session, or for short.
+    // Accept both a Session's full field paths and their short forms.
     let short = ["metadata.", "spec.", "status."]
         .iter()
         .find_map(|prefix| name.strip_prefix(prefix));
@@ -84,7 +84,7 @@ fn test(term: &str) -> Result<Test, SessionQueryError> {
         .map_err(|rule| fault(name, value, rule))
 }
 
-/// What a test looks at; an error is the rule that is broken.
+/// Parses a term's field and value, or returns the broken rule.
 fn field(name: &str, operator: Operator, value: &str) -> Result<Field, &'static str> {
     let measured = matches!(operator, Operator::More | Operator::Less);
     match name {

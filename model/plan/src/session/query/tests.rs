@@ -1,4 +1,4 @@
-//! Pages against a full sort, and what filters mean.
+//! Tests filters, and checks pagination against a full sort.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,14 +43,14 @@ fn passes(selector: &str) -> bool {
     let filter = SessionFilter::parse(selector).unwrap_or_else(|error| panic!("{error}"));
     let json = serde_json::to_string(&filter).expect("JSON");
     assert_eq!(
-        serde_json::from_str::<SessionFilter>(&json).expect("read again"),
+        serde_json::from_str::<SessionFilter>(&json).expect("JSON round trip"),
         filter
     );
     filter.matches(&row(1))
 }
 
 #[test]
-fn filters_say_what_they_mean() {
+fn filters_match_expected_sessions() {
     for (yes, no) in [
         ("", "listener=other"),
         ("listener=pg", "listener!=pg"),
@@ -92,7 +92,7 @@ fn filters_say_what_they_mean() {
 }
 
 #[test]
-fn nodes_are_asked_by_number_or_name() {
+fn node_filter_accepts_id_or_name() {
     let filter = |selector: &str| SessionFilter::parse(selector).expect(selector);
     for (selector, wanted) in [
         ("node=a", true),
@@ -107,7 +107,7 @@ fn nodes_are_asked_by_number_or_name() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named() {
+fn parse_errors_name_the_field() {
     let many = vec!["why=pin"; 33].join(",");
     for (selector, message) in [
         ("colour=red", "colour: \"red\": must be one of node, listener, gateway,"),
@@ -140,7 +140,7 @@ fn what_cannot_be_read_is_named() {
         let error = SessionFilter::parse(selector).expect_err(selector).to_string();
         assert!(error.contains(message), "{selector}: {error}");
     }
-    let error = SessionSort::parse("colour").expect_err("no key").to_string();
+    let error = SessionSort::parse("colour").expect_err("unknown sort key").to_string();
     assert!(
         error.starts_with("sort: \"colour\": must be one of name, age,"),
         "{error}"
@@ -150,7 +150,7 @@ fn what_cannot_be_read_is_named() {
 }
 
 #[test]
-fn a_page_goes_on_where_sessions_have_aged() {
+fn cursor_accounts_for_elapsed_time() {
     let aged = |index: u32, seconds: u64| SessionRow {
         age: Duration::from_secs(seconds),
         ..row(index)
@@ -200,9 +200,9 @@ fn any_row() -> impl Strategy<Value = SessionRow> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
-    /// However sessions lie on nodes and however long pages are, pages one after another are all of it in order.
+    /// For any distribution over nodes and any page size, the concatenated pages equal the sorted list.
     #[test]
-    fn pages_are_what_a_full_sort_gives(
+    fn pages_match_full_sort(
         nodes in prop::collection::vec(prop::collection::btree_map(0_u32..1000, any_row(), 0..40), 1..4),
         sort in select(vec!["name", "age", "-age", "-idle", "bytes", "-rate", "client", "-client", "endpoint"]),
         limit in 1_usize..30,
@@ -234,7 +234,7 @@ proptest! {
             let page = page_of(&query);
             prop_assert!(page.sessions.len() <= limit);
             found.extend(page.sessions);
-            prop_assert_eq!(usize::try_from(page.left).expect("few"), rows - found.len());
+            prop_assert_eq!(usize::try_from(page.left).expect("count in range"), rows - found.len());
             query.after = page.next;
             if query.after.is_none() {
                 break;

@@ -12,8 +12,7 @@ use crate::resource::time_span::SpanBounds;
 use crate::settings::{Affinity, AffinityKind, Replication};
 use crate::validation::Faults;
 
-/// How long a client is remembered after its last session unless something else is asked for: three hours, as a Service of
-/// Kubernetes has it.
+/// The default affinity timeout: three hours, as for a Kubernetes Service.
 const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 
 /// Session affinity: which sessions go to the same endpoint.
@@ -83,7 +82,7 @@ impl Default for ClientIpAffinity {
 }
 
 impl BackendAffinity {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub fn settings(&self) -> Affinity {
         let kind = match self.affinity_type {
             AffinityType::FiveTuple => AffinityKind::FiveTuple,

@@ -1,11 +1,11 @@
-//! `circuitBreaker` of a BackendTrafficPolicy: how much an endpoint gets at a time. The names are Envoy Gateway's.
+//! `circuitBreaker` of a BackendTrafficPolicy: per-endpoint connection limits. The field names are Envoy Gateway's.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::validation::Faults;
 
-/// How many sessions wait for one endpoint unless something else is asked for: as many as in Envoy Gateway.
+/// The default queue length per endpoint, as in Envoy Gateway.
 const PENDING: u32 = 1024;
 
 /// Connection limits of an endpoint, counted per route and per node.
@@ -32,7 +32,7 @@ pub struct PerEndpointCircuitBreaker {
 }
 
 impl CircuitBreaker {
-    /// Sessions at most with one endpoint, if that is limited, and those that may wait for it.
+    /// The per-endpoint connection limit, if any, and the queue length.
     pub(super) fn settings(&self) -> (Option<u32>, u32) {
         let most = self.per_endpoint.as_ref().and_then(|each| each.max_connections);
         (most, self.max_pending_requests.unwrap_or(PENDING))

@@ -30,7 +30,7 @@ pub enum LoadBalancerType {
     RoundRobin,
 }
 
-/// What an endpoint is selected for.
+/// The unit of UDP load balancing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum UdpBalancing {
     /// A flow: all datagrams from one client address and port go to one endpoint.

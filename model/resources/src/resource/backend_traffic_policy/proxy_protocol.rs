@@ -40,7 +40,7 @@ pub enum BackendProxyUdp {
 }
 
 impl BackendProxyProtocol {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub fn settings(&self) -> ProxyOut {
         ProxyOut {
             version: match self.version {

@@ -1,5 +1,6 @@
-//! `authorization` of a ClientTrafficPolicy: who may connect. The names are those of Envoy Gateway's SecurityPolicy; the rule
-//! is not, since of a list of 100 000 networks nobody can tell which comes first: the longest prefix decides.
+//! `authorization` of a ClientTrafficPolicy: the source address ACL. The field names are those of Envoy Gateway's
+//! SecurityPolicy, but the longest prefix wins instead of the first match, because order is unmanageable with 100 000
+//! CIDRs.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::resource::Cidr;
 use crate::settings::SourceFilter;
 use crate::validation::Faults;
 
-/// Networks at most in all rules of one policy. A body of at most 3 MiB holds as many of any usual length.
+/// Maximum CIDRs in all rules of a policy. About this many fit in the 3 MiB body limit.
 const NETWORKS: usize = 100_000;
 
 /// Source address ACL.
@@ -58,7 +59,7 @@ pub struct AuthorizationPrincipal {
 }
 
 impl Authorization {
-    /// What the data plane asks.
+    /// Compiles the ACL for the data plane.
     pub fn filter(&self) -> SourceFilter {
         let networks = self.rules.iter().flat_map(|rule| {
             let allowed = rule.action == AuthorizationAction::Allow;
@@ -68,7 +69,7 @@ impl Authorization {
         SourceFilter::new(self.default_action == AuthorizationAction::Allow, networks)
     }
 
-    /// The same, to be shared.
+    /// The compiled ACL in an `Arc`.
     #[doc(hidden)]
     pub fn shared_filter(&self) -> Arc<SourceFilter> {
         Arc::new(self.filter())
@@ -90,7 +91,7 @@ impl Authorization {
         self.check_contradictions(path, faults);
     }
 
-    /// One network cannot be both allowed and denied: neither has the longer prefix.
+    /// A CIDR cannot be both allowed and denied, since neither rule has the longer prefix.
     fn check_contradictions(&self, path: &str, faults: &mut Faults) {
         let mut all: Vec<_> = self
             .rules

@@ -1,4 +1,4 @@
-//! Certificates that clients show where their TLS ends.
+//! Client certificate authentication (mTLS).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// Every reference.
+    /// All CA and CRL references.
     pub fn references(&self) -> impl Iterator<Item = &ReferentReference> {
         self.ca_certificate_refs.iter().chain(&self.crl_refs)
     }

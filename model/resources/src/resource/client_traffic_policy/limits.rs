@@ -1,4 +1,4 @@
-//! `connection` of a ClientTrafficPolicy: how many sessions, and how many new ones in a time.
+//! `connection` of a ClientTrafficPolicy: connection limits and rate limits.
 
 use std::time::Duration;
 
@@ -85,7 +85,7 @@ pub enum RateUnit {
     Hour,
 }
 
-/// What counts as one client.
+/// The prefix lengths that identify a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientIdentity {
@@ -118,7 +118,7 @@ impl Default for ClientIdentity {
 }
 
 impl ClientIdentity {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub(super) fn prefix(&self) -> ClientPrefix {
         ClientPrefix {
             v4: self.ipv4_prefix_length,
@@ -128,7 +128,6 @@ impl ClientIdentity {
 }
 
 impl RateUnit {
-    /// How long it is.
     fn length(self) -> Duration {
         match self {
             RateUnit::Second => Duration::from_secs(1),
@@ -139,7 +138,7 @@ impl RateUnit {
 }
 
 impl ConnectionRate {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub(super) fn settings(&self) -> Rate {
         Rate {
             amount: u64::from(self.connections),

@@ -13,9 +13,9 @@ use crate::resource::time_span::SpanBounds;
 use crate::settings::ProxyIn;
 use crate::validation::Faults;
 
-/// How long a header may take to be whole, from accept, where a policy does not say.
+/// The default timeout for a complete header, from accept.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a header may be, where a policy does not say.
+/// The default maximum header size.
 const MAX_HEADER_BYTES: u32 = 1024;
 
 /// PROXY protocol, versions 1 and 2, from load balancers in front of a TCP or TLS listener.
@@ -43,7 +43,7 @@ pub struct ClientProxyProtocol {
 }
 
 impl ClientProxyProtocol {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub fn settings(&self) -> Arc<ProxyIn> {
         let trusted = self.trusted_cidrs.iter();
         let most = self.max_header_bytes.unwrap_or(MAX_HEADER_BYTES);

@@ -1,4 +1,4 @@
-//! `udp` of a ClientTrafficPolicy: what flows and their datagrams may be.
+//! `udp` of a ClientTrafficPolicy: limits on flows and datagrams.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl Default for AmplificationGuard {
 }
 
 impl AmplificationGuard {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub fn bound(&self) -> Amplification {
         Amplification {
             ratio: self.ratio,
@@ -79,7 +79,7 @@ impl AmplificationGuard {
 }
 
 impl ClientUdp {
-    /// What the data plane takes, less the numbers of flows.
+    /// The datagram limits for the data plane. Flow limits are separate.
     pub(super) fn bounds(&self) -> DatagramBounds {
         let each_second = |amount: Option<u64>| {
             amount.map(|amount| Rate {

@@ -1,4 +1,4 @@
-//! Rules of an EndpointSlice.
+//! EndpointSlice validation.
 
 use std::net::IpAddr;
 

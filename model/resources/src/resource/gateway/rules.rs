@@ -1,4 +1,4 @@
-//! Rules of a Gateway, in the words of the standard's CEL messages.
+//! Gateway validation, with the messages of the Gateway API's CEL rules.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! `healthCheck.passive`, in the words of Envoy Gateway where it has them.
+//! `healthCheck.passive`. Field names follow Envoy Gateway where possible.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use crate::resource::TimeSpan;
 use crate::resource::time_span::SpanBounds;
 use crate::validation::Faults;
 
-/// Failures in a row that are enough, unless something else is asked for.
+/// The default number of consecutive failures.
 const CONSECUTIVE: u32 = 5;
-/// How long attempts are added up, unless something else is asked for.
+/// The default measurement window.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// How long the first ejection lasts, unless something else is asked for.
+/// The default base ejection time.
 const EJECTION_TIME: Duration = Duration::from_secs(30);
-/// How long one lasts at most, unless something else is asked for.
+/// The default maximum ejection time.
 const LONGEST_EJECTION_TIME: Duration = Duration::from_secs(300);
-/// Endpoints that may be out at once, in percent, unless something else is asked for.
+/// The default maximum percentage of ejected endpoints.
 const MAX_EJECTION_PERCENT: u8 = 50;
 
 /// Passive health checks (outlier detection): a node ejects an endpoint that refuses connections, times out, resets before its
@@ -52,7 +52,7 @@ pub struct PassiveHealthCheck {
 }
 
 impl PassiveHealthCheck {
-    /// What the data plane takes.
+    /// Converts to the data plane's settings.
     pub(super) fn settings(&self, panic_threshold: Option<u8>) -> Passive {
         let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
         let ejection = length(&self.base_ejection_time).unwrap_or(EJECTION_TIME);

@@ -1,4 +1,4 @@
-//! What an active check asks, type by type.
+//! The probe types of active health checks.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -141,11 +141,11 @@ pub enum HealthCheckPayloadType {
     Binary,
 }
 
-/// Bytes of a payload at most.
+/// Maximum payload size.
 const PAYLOAD_BYTES: usize = 1024;
 
 impl ActiveHealthCheck {
-    /// What a probe does.
+    /// The probe that nodes run.
     pub(super) fn probe(&self) -> Probe {
         match self.check_type {
             ActiveHealthCheckType::TCP => Probe::Tcp(self.tcp.iter().map(TcpActiveHealthCheck::exchange).collect()),
@@ -175,7 +175,7 @@ impl ActiveHealthCheck {
         }
     }
 
-    /// Checks what belongs to the type, and that nothing else is there.
+    /// Validates the settings of the probe's type, and rejects those of other types.
     pub(super) fn check_probe(&self, path: &str, faults: &mut Faults) {
         for (field, present, needed) in [
             ("http", self.http.is_some(), ActiveHealthCheckType::HTTP),
@@ -230,7 +230,7 @@ impl ActiveHealthCheck {
 impl TlsActiveHealthCheck {
     fn probe(self) -> TlsProbe {
         let pem = self.ca_certificates.as_ref();
-        // Validation has read it.
+        // Validation has already parsed this PEM.
         let authorities = pem.map(|pem| pem::authorities_of_pem(pem.as_bytes()).unwrap_or_default());
         let trust = match authorities {
             Some(authorities) => Trust::Authorities(authorities),
@@ -297,7 +297,7 @@ impl HttpActiveHealthCheck {
         }
     }
 
-    /// Nothing of it may break out of its place in the request.
+    /// Rejects values that could inject text into other parts of the HTTP request.
     fn check(&self, path: &str, faults: &mut Faults) {
         let visible = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
         if let Some(asked) = self.path.as_deref()

@@ -1,10 +1,10 @@
-//! Rules of listeners, in the words of the standard's CEL messages.
+//! Listener validation, with the messages of the Gateway API's CEL rules.
 
 use crate::resource::rules::repeated;
 use crate::resource::{Listener, TlsMode};
 use crate::validation::Faults;
 
-/// Checks `spec.listeners` of a Gateway or a ListenerSet; the words of the standard are the same for both.
+/// Checks `spec.listeners` of a Gateway or a ListenerSet, which have the same rules and messages.
 pub(in crate::resource) fn check_listeners(listeners: &[Listener], faults: &mut Faults) {
     const PATH: &str = "spec.listeners";
     for (index, listener) in listeners.iter().enumerate() {

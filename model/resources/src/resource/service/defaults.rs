@@ -5,7 +5,7 @@ use crate::resource::{
     SessionAffinityConfig,
 };
 
-/// How long client-IP affinity lasts unless something else is asked for: three hours.
+/// The default client-IP affinity timeout: three hours.
 pub(super) const AFFINITY_TIMEOUT_SECONDS: u32 = 10_800;
 
 impl Service {
@@ -31,7 +31,7 @@ impl Service {
                     .get_or_insert(AFFINITY_TIMEOUT_SECONDS);
             }
         }
-        // A default that the type has no use for was filled in for the type before, and goes with it.
+        // After a change of type, clear the defaults that only the old type used.
         let exposed = matches!(spec.service_type, ServiceType::NodePort | ServiceType::LoadBalancer);
         let exposed = exposed || !spec.external_ips.is_empty();
         fill(
@@ -50,7 +50,7 @@ impl Service {
     }
 }
 
-/// Fills in a default where the field is wanted, and takes it out again where it is not.
+/// Sets a field's default if the field applies, and clears the default if it does not.
 fn fill<T: PartialEq>(field: &mut Option<T>, is_wanted: bool, default: T) {
     if is_wanted {
         field.get_or_insert(default);

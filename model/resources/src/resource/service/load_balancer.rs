@@ -17,7 +17,7 @@ impl Service {
     /// The annotation that names the IPAddressPool to take addresses from.
     pub const ADDRESS_POOL: &'static str = "guideway.dev/address-pool";
 
-    /// The networks whose clients may connect; empty for all.
+    /// The CIDRs whose clients may connect; empty for all.
     ///
     /// # Errors
     /// An entry is not a CIDR.
@@ -47,7 +47,7 @@ impl Service {
         Some(SourceFilter::new(false, ranges.into_iter().map(|range| (range, true))))
     }
 
-    /// What `sessionAffinity: ClientIP` asks for. Kubernetes tells clients apart by their whole address.
+    /// The affinity for `sessionAffinity: ClientIP`. Kubernetes uses the client's full address.
     #[doc(hidden)]
     pub fn affinity(&self) -> Option<AffinityKind> {
         let config = self.spec.session_affinity_config.as_ref();

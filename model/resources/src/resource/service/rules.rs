@@ -1,4 +1,4 @@
-//! Rules of a Service.
+//! Service validation.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use crate::resource::rules::{Rules, check_endpoint_address, repeated};
 use crate::resource::{ExternalTrafficPolicy, IntOrString, Service, ServicePort, ServiceSpec, ServiceType};
 use crate::validation::{Faults, ShownVariant};
 
-/// Cluster address of a Service that has none.
+/// The `clusterIP` of a headless Service.
 const HEADLESS: &str = "None";
 
 impl Rules for Service {

@@ -1,4 +1,4 @@
-//! What became of a Service.
+//! Service status.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

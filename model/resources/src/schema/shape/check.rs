@@ -1,4 +1,4 @@
-//! Checks JSON against its shape. Every fault is reported, not only the first.
+//! Validates JSON against its shape, reporting every error.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,7 +14,7 @@ use crate::{duration, format};
 /// Paths of fields that the type does not have; those beyond [`UNKNOWN_MOST`] are not listed.
 pub(crate) type Unknown = Vec<String>;
 
-/// Unknown fields that are listed; each becomes a cause or a `Warning:` header.
+/// Maximum unknown fields to report; each becomes a cause or a `Warning:` header.
 const UNKNOWN_MOST: usize = 100;
 
 impl Shape {
@@ -60,7 +60,7 @@ impl Shape {
         }
     }
 
-    /// Whether what is found in its place must not be shown: hidden text, or what should hold some.
+    /// Whether errors must redact the value, because it is or should contain a sensitive string.
     fn is_hidden(&self) -> bool {
         match self {
             Shape::Text(text) => text.is_hidden(),
@@ -122,7 +122,7 @@ fn check_list(list: &List, entries: &mut [Value], path: &mut String, faults: &mu
         );
     }
     if entries.len() > list.most {
-        // What is beyond the bound is not looked at, so that a hostile list costs no more than a full one.
+        // Entries beyond the limit are skipped, so an oversized list costs no more than a full one.
         faults.too_many(path.as_str(), entries.len(), list.most);
     }
     for (index, entry) in entries.iter_mut().take(list.most).enumerate() {
@@ -203,7 +203,7 @@ impl Text {
         if length > self.most {
             faults.too_long(path, length, self.most, "characters");
         } else if length < self.least {
-            // An empty text breaks most patterns too; once is enough.
+            // An empty string also fails most patterns, so report only this error.
             faults.invalid_text(
                 path,
                 found,
@@ -240,7 +240,7 @@ impl Text {
     }
 }
 
-/// An address without the brackets, or the prefix length of a single host, that it may be typed with.
+/// Strips optional brackets or a single-host prefix length from an address.
 fn single_address(text: &str) -> Option<&str> {
     let text = text.trim();
     let text = text
@@ -253,7 +253,7 @@ fn single_address(text: &str) -> Option<&str> {
     text.parse::<IpAddr>().is_ok().then_some(text)
 }
 
-/// Runs `step`, then takes off the path what it added.
+/// Runs `step`, then restores the path.
 fn within(path: &mut String, step: impl FnOnce(&mut String)) {
     let length = path.len();
     step(path);

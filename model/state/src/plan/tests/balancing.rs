@@ -76,7 +76,7 @@ fn vote(world: &mut World, last: u8, up: bool) {
     assert_eq!(outcome, Outcome::Done);
 }
 
-/// The standing of the endpoints 1, 2 and 3.
+/// The states of endpoints 1, 2 and 3.
 fn standings(world: &World) -> [Standing; 3] {
     let pool = pool_at(&compile_small(&world.state, None), 53);
     [1, 2, 3].map(|last| {
@@ -86,7 +86,7 @@ fn standings(world: &World) -> [Standing; 3] {
 }
 
 #[test]
-fn standby_endpoints_replace_the_primary_one_in_their_order() {
+fn standby_endpoints_take_over_in_order() {
     use Standing::{Down, Ready};
     let waits = Standing::Standby;
     let mut world = world_with(with_standby(json!({"mode": "First"})));
@@ -110,7 +110,7 @@ fn standby_endpoints_replace_the_primary_one_in_their_order() {
 }
 
 #[test]
-fn failback_decides_whether_sessions_stay_on_a_standby_endpoint() {
+fn failback_controls_standby_sessions() {
     for (failback, stays) in [("Keep", true), ("Close", false)] {
         let mut world = world_with(with_standby(json!({"failback": failback})));
         let pool = pool_at(&compile_small(&world.state, None), 53);
@@ -125,7 +125,7 @@ fn failback_decides_whether_sessions_stay_on_a_standby_endpoint() {
 }
 
 #[test]
-fn round_robin_pins_every_flow_and_a_review_lists_the_candidates() {
+fn round_robin_pins_flows_and_lists_candidates() {
     let endpoints = json!([{"ip": "10.0.0.1", "port": 80}, {"ip": "10.0.0.2", "port": 80, "weight": 3}]);
     let mut world = world_with(backend("b", endpoints));
     world.create(policy(json!({"loadBalancer": {"type": "RoundRobin"}})));
@@ -141,7 +141,7 @@ fn round_robin_pins_every_flow_and_a_review_lists_the_candidates() {
 }
 
 #[test]
-fn routes_of_a_group_agree_and_know_of_each_other() {
+fn affinity_group_routes_select_same_server() {
     let endpoints = (1..=5).flat_map(|last| [80, 81].map(|port| json!({"ip": server(last).ip(), "port": port})));
     let mut world = world_with(backend("b", endpoints.collect()));
     world.create(policy(
@@ -169,7 +169,7 @@ fn routes_of_a_group_agree_and_know_of_each_other() {
 }
 
 #[test]
-fn per_datagram_balancing_refuses_what_contradicts_it() {
+fn per_datagram_rejects_conflicting_settings() {
     let one_way = json!({"mode": "OneWay", "balancing": "PerDatagram"});
     for (spec, is_valid) in [
         (json!({"udp": one_way}), true),
@@ -188,7 +188,7 @@ fn per_datagram_balancing_refuses_what_contradicts_it() {
 }
 
 #[test]
-fn the_fields_need_level_7() {
+fn balancing_fields_need_level_7() {
     let mut world = World::at_level(6);
     for json in [
         with_standby(json!({})),

@@ -24,7 +24,7 @@ fn found<'a>(port: &'a TlsPort, name: &str) -> Result<&'a str, Unmatched> {
 
 /// The conformance suite's TLSRouteHostnameIntersection, in one Gateway each.
 #[test]
-fn names_are_matched_on_the_intersection() {
+fn sni_matches_hostname_intersection() {
     for (served, routes, answers) in [
         (
             "*.example.com",
@@ -96,7 +96,7 @@ fn listeners_are_isolated() {
 }
 
 #[test]
-fn many_names_are_found_as_few_are() {
+fn binary_search_matches_linear_hostname_lookup() {
     let mut world = World::new();
     let listeners: Vec<Value> = (0..40)
         .map(|number| tls(&format!("l{number}"), 443, &format!("*.n{number}.test")))
@@ -128,7 +128,7 @@ fn many_names_are_found_as_few_are() {
 }
 
 #[test]
-fn one_port_has_listeners_of_many_owners_and_modes() {
+fn port_is_shared_across_owners_and_modes() {
     let mut world = World::new();
     world.create(secret("cert"));
     let mut json = gateway(
@@ -150,7 +150,7 @@ fn one_port_has_listeners_of_many_owners_and_modes() {
     assert_eq!(names, ["g", "g", "h", "ListenerSet:x"]);
     assert_eq!(listeners[1].handling, TlsHandling::Passthrough);
     let TlsHandling::Terminate { certificates } = &listeners[0].handling else {
-        panic!("TLS ends at it");
+        panic!("expected mode Terminate");
     };
     assert_eq!(certificates[0].origin, "default/cert");
     assert!(certificates[0].key.starts_with(b"-----BEGIN"));
@@ -158,7 +158,7 @@ fn one_port_has_listeners_of_many_owners_and_modes() {
 }
 
 #[test]
-fn a_listener_without_certificate_keeps_its_names_and_serves_none() {
+fn listener_without_certificate_reserves_its_hostnames() {
     let mut world = World::new();
     let mut end = terminate("end", 443, "a.test", "cert");
     world.create(gateway("g", json!([end.clone(), tls("wild", 443, "*.test")])));
@@ -177,7 +177,7 @@ fn a_listener_without_certificate_keeps_its_names_and_serves_none() {
     assert_ne!(renewed, served);
     assert_eq!(renewed, compile_small(&world.state, None));
     assert_eq!(renewed.tables_built(Some(&served)), 0);
-    // Another certificate beside it leaves the first where it was.
+    // Adding a second certificate reuses the first.
     world.create(secret("other"));
     end["tls"]["certificateRefs"] = json!([{"name": "missing"}, {"name": "cert"}, {"name": "other"}]);
     world.replace(gateway("g", json!([end, tls("wild", 443, "*.test")])));
@@ -192,7 +192,7 @@ fn a_listener_without_certificate_keeps_its_names_and_serves_none() {
 }
 
 #[test]
-fn a_port_that_says_the_same_is_the_same() {
+fn unchanged_tls_port_is_reused() {
     let mut world = World::new();
     world.create(gateway("g", json!([tls("one", 443, "")])));
     world.create(tls_route("r", "g", &["a.test"], to_s()));
@@ -210,7 +210,7 @@ fn a_port_that_says_the_same_is_the_same() {
 }
 
 #[test]
-fn udp_takes_udp_ports_alone() {
+fn udp_route_uses_only_udp_ports() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("tcp", 53), udp("udp", 53)])));
     world.create(udp_route("u", "g", json!([{"name": "dns", "port": 53}])));
@@ -237,7 +237,7 @@ fn udp_takes_udp_ports_alone() {
         by(Protocol::Udp),
         ("u".to_owned(), vec!["10.0.0.1:2 Service/default/dns".to_owned()])
     );
-    // An endpoint that changes is followed on both.
+    // An endpoint change updates both protocols.
     world.create(slice("e2", "dns", 9, &["10.0.0.9"]));
     let next = compile_small(&world.state, Some(&plan));
     assert_eq!(next, compile_small(&world.state, None));

@@ -1,5 +1,5 @@
-//! Plans against a slow reading of the specification, straight from the objects: every listener is compared with every
-//! other one, every name with every pattern.
+//! Checks plans against a naive reference implementation of the specification, which compares every pair of listeners
+//! and every name with every pattern.
 
 mod candidates;
 mod names;
@@ -21,7 +21,7 @@ use crate::fixture::preparations;
 use crate::state::State;
 use crate::state::tests::universe::{Step, fitting_steps, steps};
 
-/// Names that clients ask for.
+/// SNI values to look up.
 const ASKED: [Option<&str>; 8] = [
     None,
     Some("a.test"),
@@ -105,7 +105,7 @@ fn check_all(steps: Vec<Step>) {
     check(&state, &compile_small(&state, plan.as_ref()));
 }
 
-/// What becomes of a state when all nodes prepare what is wanted.
+/// The state after all nodes have acknowledged every pending generation.
 fn activated(state: &State) -> State {
     let mut state = state.clone();
     while state.prepared_generation().is_some() {
@@ -121,12 +121,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 192, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn plans_say_what_a_slow_reading_of_the_objects_says(steps in steps(30, 100)) {
+    fn plans_match_reference_implementation(steps in steps(30, 100)) {
         check_all(steps);
     }
 
     #[test]
-    fn so_they_do_where_most_objects_fit_together(steps in fitting_steps(30, 90)) {
+    fn plans_match_reference_with_mostly_valid_objects(steps in fitting_steps(30, 90)) {
         check_all(steps);
     }
 }

@@ -32,7 +32,7 @@ fn next(world: &World, plan: &mut Plan) -> usize {
     assert_eq!(
         next,
         compile_small(&world.state, None),
-        "what was there before leaves no trace"
+        "incremental and full compilation must agree"
     );
     let built = next.tables_built(Some(plan));
     *plan = next;
@@ -51,7 +51,7 @@ fn hashes() -> impl Iterator<Item = u64> {
     (0..2000_u64).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// Every reason why keys of this kind go where they go, and how many go to `address`.
+/// The distinct selection reasons for keys of this kind, and the number of keys that select `address`.
 fn whys(pool: &Pool, kind: KeyKind, address: &str) -> (Vec<Why>, usize) {
     let choices = hashes().map(|hash| pool.choose(kind, hash, None).expect("an endpoint"));
     let choices: Vec<Choice> = choices.collect();
@@ -69,7 +69,7 @@ const OLD: &str = "10.0.0.2:80";
 const NEW: &str = "10.0.0.3:80";
 
 #[test]
-fn a_change_builds_one_table_and_activation_none() {
+fn table_is_built_at_prepare_not_activation() {
     let mut world = world(&["10.0.0.1", "10.0.0.2"]);
     let mut plan = compile_small(&world.state, None);
     assert_eq!((plan.generation, plan.prepared, plan.tables_built(None)), (0, None, 1));
@@ -90,7 +90,7 @@ fn a_change_builds_one_table_and_activation_none() {
     assert_eq!(phase.entries, [0, 2]);
     assert_eq!(standing(&preparing, OLD), Some(Standing::Leaving));
     assert_eq!(standing(&preparing, NEW), Some(Standing::Ready));
-    // What comes meanwhile waits, and builds nothing yet.
+    // A further change is queued, and builds nothing yet.
     lead_to(&mut world, &["10.0.0.1", "10.0.0.3", "10.0.0.4"]);
     assert_eq!(next(&world, &mut plan), 0);
     assert_eq!(standing(pool(&plan), "10.0.0.4:80"), Some(Standing::Ready));
@@ -109,7 +109,7 @@ fn a_change_builds_one_table_and_activation_none() {
 }
 
 #[test]
-fn one_that_leaves_gets_nothing_new_from_the_commit_on() {
+fn removed_endpoint_is_skipped_from_commit() {
     let mut world = world(&["10.0.0.1", "10.0.0.2"]);
     let steady = compile_small(&world.state, None);
     assert_eq!(whys(pool(&steady), KeyKind::Flow, OLD).0, [Why::Table]);
@@ -122,27 +122,27 @@ fn one_that_leaves_gets_nothing_new_from_the_commit_on() {
     for hash in hashes() {
         let was = pool(&steady).by_tables(hash).expect("an endpoint").entry;
         let now = pool_now.by_tables(hash).expect("an endpoint");
-        // Those that need not move stay, the others go where the next table has them.
+        // Unaffected keys keep their endpoint, and the others follow the prepared table.
         if now.why == Why::Table {
             assert_eq!(now.entry, was);
         }
         let address = match &pool_now.entries[usize::from(now.entry)] {
             guideway_plan::plan::Entry::Endpoint { address, .. } => *address,
-            guideway_plan::plan::Entry::Reject { .. } => panic!("a reject"),
+            guideway_plan::plan::Entry::Reject { .. } => panic!("unexpected rejected share"),
         };
         let is_settled = now.why == Why::Leaving || !pool_now.needs_pin(KeyKind::Flow, hash, address);
         assert!(is_settled || Some(now.entry) == pool_now.entry(at("10.0.0.1:80")));
     }
-    // Nothing is left to choose.
+    // The pool becomes empty.
     lead_to(&mut world, &[]);
     let emptied = compile_small(&world.state, Some(&preparing));
     let chosen = pool(&emptied).choose(KeyKind::Relayed, 1, None);
     assert_eq!(chosen, Err(NoChoice::NoEndpoint));
 }
 
-/// As when a database has another primary while a node that has just died is still waited for.
+/// For example, a database fails over while a generation still waits for a dead node.
 #[test]
-fn what_replaces_all_there_was_takes_sessions_before_its_turn_has_come() {
+fn full_replacement_serves_before_its_generation() {
     let mut world = world(&["10.0.0.1"]);
     lead_to(&mut world, &["10.0.0.1", "10.0.0.2"]);
     lead_to(&mut world, &["10.0.0.3", "10.0.0.4"]);
@@ -150,7 +150,7 @@ fn what_replaces_all_there_was_takes_sessions_before_its_turn_has_come() {
     assert_eq!(
         (plan.generation, plan.prepared),
         (0, Some(1)),
-        "another is being prepared"
+        "an earlier generation is still prepared"
     );
     let (whys, there) = whys(pool(&plan), KeyKind::Relayed, NEW);
     assert_eq!(whys, [Why::Leaving]);
@@ -158,7 +158,7 @@ fn what_replaces_all_there_was_takes_sessions_before_its_turn_has_come() {
 }
 
 #[test]
-fn a_grace_begins_with_the_change_after_a_loss_and_ends_with_time() {
+fn grace_table_appears_on_change_and_expires() {
     let mut world = world(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     let mut plan = compile_small(&world.state, None);
     let pins = pool(&plan).key_kind(Protocol::Udp);
@@ -170,8 +170,8 @@ fn a_grace_begins_with_the_change_after_a_loss_and_ends_with_time() {
     assert_eq!(next(&world, &mut plan), 1);
     lead_to(&mut world, &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     world.prepare();
-    // It is as it was when the node was lost.
-    assert_eq!(next(&world, &mut plan), 0, "its table is there still");
+    // The endpoints revert to those at the time of the loss.
+    assert_eq!(next(&world, &mut plan), 0, "the grace table is reused");
     assert!(pool(&plan).past.is_empty());
     lead_to(&mut world, &["10.0.0.2", "10.0.0.3", "10.0.0.4"]);
     world.prepare();
@@ -181,7 +181,10 @@ fn a_grace_begins_with_the_change_after_a_loss_and_ends_with_time() {
     assert_eq!(standing(pool(&plan), "10.0.0.1:80"), Some(Standing::Leaving));
     let (reasons, old) = whys(pool(&plan), pins, OLD);
     assert_eq!(reasons, [Why::Table, Why::Grace]);
-    assert!(old > whys(pool(&plan), KeyKind::Relayed, OLD).1, "as they were");
+    assert!(
+        old > whys(pool(&plan), KeyKind::Relayed, OLD).1,
+        "flows use the grace table"
+    );
     assert_eq!(whys(pool(&plan), KeyKind::Relayed, OLD).0, [Why::Table]);
     let mut twice = world.clone();
     twice.wait(100);
@@ -189,9 +192,9 @@ fn a_grace_begins_with_the_change_after_a_loss_and_ends_with_time() {
         node: crate::fixture::facts("c"),
     });
     let mut other = compile_small(&twice.state, Some(&plan));
-    assert!(pool(&other).past.is_empty(), "time has gone by, with whatever command");
+    assert!(pool(&other).past.is_empty(), "any command expires the grace table");
     assert_eq!(next(&twice, &mut other), 0);
-    // A node that is lost with the table of now needs no grace, and ends none.
+    // Losing a node that has the current table neither adds nor removes a grace table.
     world.node_down(1, 1);
     assert_eq!(next(&world, &mut plan), 0);
     let generations: Vec<u64> = pool(&plan).past.iter().map(|phase| phase.generation).collect();
@@ -203,7 +206,7 @@ fn a_grace_begins_with_the_change_after_a_loss_and_ends_with_time() {
 }
 
 #[test]
-fn a_pass_over_counts_as_a_loss_of_the_table_before() {
+fn skipped_node_starts_grace_for_previous_table() {
     let mut world = world(&["10.0.0.1", "10.0.0.2"]);
     let mut plan = compile_small(&world.state, None);
     lead_to(&mut world, &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
@@ -217,13 +220,13 @@ fn a_pass_over_counts_as_a_loss_of_the_table_before() {
     assert_eq!(reasons, [Why::Table, Why::Grace]);
     let pinned = hashes()
         .find(|hash| pool(&plan).table.choose(*hash) == Some(2))
-        .expect("a third");
+        .expect("a matching hash");
     let chosen = pool(&plan).choose(KeyKind::Flow, pinned, Some(at(NEW)));
     assert_eq!(chosen.map(|choice| choice.why), Ok(Why::Pin));
 }
 
 #[test]
-fn an_invalid_ref_keeps_its_share_until_it_is_active() {
+fn rejected_share_remains_until_activation() {
     let mut world = world(&["10.0.0.1"]);
     let refs = json!([{"name": "s", "port": 80}, {"name": "t", "port": 80}]);
     world.replace(route("r", "g", refs));

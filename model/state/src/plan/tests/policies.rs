@@ -1,4 +1,4 @@
-//! What policies set in plans.
+//! Tests policy settings in plans.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn client_policy(name: &str, kind: &str, target: &str, section: Option<&str>, id
 }
 
 #[test]
-fn the_most_specific_client_policy_sets_all() {
+fn most_specific_client_policy_wins() {
     let mut world = World::new();
     let mut json = gateway("g", json!([tcp("a", 1), tcp("b", 2)]));
     json["spec"]["allowedListeners"] = json!({"namespaces": {"from": "Same"}});
@@ -59,7 +59,7 @@ fn the_most_specific_client_policy_sets_all() {
 }
 
 #[test]
-fn a_filter_is_made_once_for_all_listeners_and_again_only_when_its_policy_says_another() {
+fn source_filter_is_cached_until_spec_changes() {
     let filters = |plan: &Plan| -> Vec<Arc<SourceFilter>> {
         let settings = plan.listeners.iter().map(|listener| match &listener.service {
             ListenerService::Opaque(opaque) => Arc::clone(&opaque.settings),
@@ -82,14 +82,14 @@ fn a_filter_is_made_once_for_all_listeners_and_again_only_when_its_policy_says_a
     let first = compile_small(&world.state, None);
     let made = filters(&first);
     assert!(made.len() == 2 && Arc::ptr_eq(&made[0], &made[1]));
-    // Another listener, another label, another policy: the plan is put together again, the filter is not.
+    // A new listener, label or policy rebuilds the listeners but reuses the filter.
     world.replace(gateway("g", json!([tcp("a", 1), tcp("b", 2), tcp("c", 3)])));
     world.replace(policy("10.0.0.0/8", "y"));
     world.create(client_policy("late", "Gateway", "g", None, "9s"));
     let second = compile_small(&world.state, Some(&first));
     let kept = filters(&second);
     assert!(kept.len() == 3 && kept.iter().all(|filter| Arc::ptr_eq(filter, &made[0])));
-    // And through a plan that does not put listeners together.
+    // The cache also survives a compilation that only patches pools.
     world.create(service("s", 80));
     let third = compile_small(&world.state, Some(&second));
     world.replace(policy("11.0.0.0/8", "y"));
@@ -99,7 +99,7 @@ fn a_filter_is_made_once_for_all_listeners_and_again_only_when_its_policy_says_a
 }
 
 #[test]
-fn the_most_specific_backend_policy_sets_all() {
+fn most_specific_backend_policy_wins() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 1)])));
     let mut json = route("r", "g", to_s());
@@ -130,7 +130,7 @@ fn the_most_specific_backend_policy_sets_all() {
         world.create(policy);
         let next = compile_small(&world.state, Some(&plan));
         assert_eq!(next.tables_built(Some(&plan)), 0, "settings move no flow");
-        let seconds = u64::try_from(number).expect("few") + 1;
+        let seconds = u64::try_from(number).expect("count in range") + 1;
         assert_eq!(
             upstream(&next).settings.connect_timeout,
             Some(Duration::from_secs(seconds))
@@ -146,7 +146,7 @@ fn the_most_specific_backend_policy_sets_all() {
 }
 
 #[test]
-fn affinity_is_one_thing_for_all_of_a_rule() {
+fn affinity_applies_to_whole_rule() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 1)])));
     let mut json = route(
@@ -180,22 +180,18 @@ fn affinity_is_one_thing_for_all_of_a_rule() {
     world.create(policy("t", "", "Service", "t", None, client(3)));
     assert_eq!(prefix(&world, &mut plan), Some(3));
     world.create(policy("s", "", "Service", "s", None, client(2)));
-    assert_eq!(
-        prefix(&world, &mut plan),
-        Some(2),
-        "of the refs, the first that has one"
-    );
+    assert_eq!(prefix(&world, &mut plan), Some(2), "the first ref with affinity wins");
     world.delete(Kind::Service, "default", "s");
-    assert_eq!(prefix(&world, &mut plan), Some(3), "a ref that leads nowhere has none");
+    assert_eq!(prefix(&world, &mut plan), Some(3), "an invalid ref is ignored");
     let api = "gateway.networking.k8s.io";
     world.create(policy("route", api, "TCPRoute", "r", None, client(4)));
     assert_eq!(prefix(&world, &mut plan), Some(4));
     world.create(policy("rule", api, "TCPRoute", "r", Some("main"), json!({})));
-    assert_eq!(prefix(&world, &mut plan), None, "a policy is taken as a whole");
+    assert_eq!(prefix(&world, &mut plan), None, "policies are not merged");
 }
 
 #[test]
-fn a_tls_policy_is_followed_or_its_share_is_refused() {
+fn invalid_tls_policy_rejects_its_share() {
     let mut world = World::new();
     world.create(secret("cert"));
     world.create(authorities("ca"));
@@ -233,7 +229,7 @@ fn a_tls_policy_is_followed_or_its_share_is_refused() {
         "{:?}",
         reasons(&refused)
     );
-    // Where TLS is passed through, it is none of the policy's business.
+    // The policy does not apply to passthrough.
     world.apply(replacement(gateway("g", json!([tls("end", 443, "a.test")]))));
     let passed = compile_small(&world.state, Some(&refused));
     assert_eq!(upstream(&passed).tls, None);
@@ -241,7 +237,7 @@ fn a_tls_policy_is_followed_or_its_share_is_refused() {
 }
 
 #[test]
-fn a_policy_says_how_a_service_is_checked_and_replaces_what_a_backend_says() {
+fn policy_health_check_overrides_backend() {
     let policy = |name: &str, group: &str, kind: &str, target: &str, spec: Value| {
         let mut json = json!({"kind": "BackendTrafficPolicy", "metadata": {"name": name}, "spec": spec});
         json["spec"]["targetRefs"] = json!([{"group": group, "kind": kind, "name": target}]);
@@ -269,8 +265,8 @@ fn a_policy_says_how_a_service_is_checked_and_replaces_what_a_backend_says() {
         "g",
         json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]),
     ));
-    assert_eq!(asks(&world), ["TCP"], "Redis is asked by TCP");
-    let before = world.state.watched().next().expect("it is checked").clone();
+    assert_eq!(asks(&world), ["TCP"], "the Redis preset is a TCP probe");
+    let before = world.state.watched().next().expect("a health-check target").clone();
     let other = json!({"timeout": {"tcp": {"connectTimeout": "1s"}}});
     world.create(policy("backend", "guideway.dev", "Backend", "b", other));
     assert_eq!(world.state.watched().next(), Some(&before));

@@ -139,7 +139,7 @@ impl State {
         Ok(())
     }
 
-    /// The Gateways and Services that use the selected addresses, in words.
+    /// Describes the Gateways and Services that use the selected addresses.
     fn uses_of(&self, selected: impl Fn(IpAddr) -> bool) -> Option<String> {
         let uses = self.index.allocations.of_user.iter();
         let uses = uses.filter(|(user, address)| user.kind != Kind::IpAddressPool && selected(*address));

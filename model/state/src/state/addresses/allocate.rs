@@ -34,7 +34,7 @@ impl State {
         }
         let mut users: Vec<ObjectKey> = users.into_iter().collect();
         users.sort_by_cached_key(|user| self.get(user).map(Seniority::of_object));
-        // Named addresses first, so that none of them is handed to someone who would take any.
+        // Allocate requested addresses first, so that automatic assignment cannot take them.
         for exact in [true, false] {
             for user in &users {
                 self.meet_requests(batch, user, exact, events);
@@ -51,7 +51,7 @@ impl State {
         }
     }
 
-    /// The users whose requests may have changed, and whether waiting users have a new chance.
+    /// The users whose requests may have changed, and whether to retry waiting users.
     fn affected_users(&mut self, batch: &Batch, events: &mut Events) -> (BTreeSet<ObjectKey>, bool) {
         let (mut users, mut retry, mut everyone) = (BTreeSet::new(), events.members, events.finalized);
         for (key, before) in batch.touched() {
@@ -185,7 +185,7 @@ impl State {
             .extend(pool.map(|pool| Name::of(&pool.metadata).key(Kind::IpAddressPool)));
     }
 
-    /// Adds a user to the waiting ones if it lacks something; returns whether it does.
+    /// Marks a user as waiting if it lacks an address or a generated object, and returns whether it does.
     fn note_waiting(&mut self, user: &ObjectKey) -> bool {
         let waits = !self.match_requests(user).unmet.is_empty() || self.missing_generated(user).is_some();
         if waits {

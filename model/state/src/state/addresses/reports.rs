@@ -1,4 +1,4 @@
-//! What nodes report about floating addresses, and what follows: owners, successors and assignments.
+//! Node reports about floating addresses, and the owners, successors and assignments derived from them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -73,7 +73,7 @@ impl State {
         })
     }
 
-    /// What the live nodes report about an address.
+    /// The live nodes' reports on an address.
     pub(crate) fn address_reports(&self, address: IpAddr) -> impl Iterator<Item = (NodeId, &AddressReport)> {
         let live = self.nodes().filter(|(_, record)| record.live);
         live.filter_map(move |(node, record)| Some((node, record.addresses.get(&address)?)))

@@ -22,7 +22,7 @@ impl State {
     /// The cluster level that introduced KubernetesSources.
     pub const KUBERNETES_SOURCES: u32 = level::KUBERNETES_SOURCES;
 
-    /// Most KubernetesSources; another one is refused.
+    /// Maximum number of KubernetesSources; more are refused.
     pub const KUBERNETES_SOURCES_KEPT: usize = 16;
 
     pub(super) fn mirror(&mut self, batch: &mut Batch, mirror: Mirror) -> Result<Effect, Refusal> {

@@ -5,43 +5,42 @@ use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::meta::{UnixMillis, after};
 use serde::{Deserialize, Serialize};
 
-/// What the cluster has agreed on about one endpoint under one check, as far as there is something to say. Without a
-/// record the endpoint is up.
+/// The cluster's health status of one target. A target without a record is up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// Whether the endpoint is down.
     pub down: bool,
-    /// When that became so; 0 if it was never otherwise.
+    /// Time of the last transition; 0 if there was none.
     pub since: UnixMillis,
-    /// Why, in the words of a node that said so.
+    /// The reason from one of the deciding votes.
     pub reason: String,
-    /// How often in a row the endpoint went down soon after it had come up.
+    /// Flap count: consecutive times that the endpoint went down soon after coming up.
     pub relapses: u32,
-    /// When it comes up, if it is only for its relapses that it has not yet.
+    /// When the endpoint comes up, if only flap damping keeps it down.
     pub rises: Option<UnixMillis>,
-    /// What live nodes have reported; who has reported nothing has no objection.
+    /// The votes of live nodes. A missing vote counts as up.
     pub votes: imbl::OrdMap<NodeId, Vote>,
 }
 
-/// An opinion that a node has reported.
+/// A local health status that a node has reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Vote {
-    /// The start of the node that reported it.
+    /// The reporting node's incarnation.
     pub incarnation: Incarnation,
-    /// What it found.
+    /// The reported status.
     pub opinion: Opinion,
     /// When it was reported.
     pub since: UnixMillis,
 }
 
-/// Who goes down within this time after it came up has relapsed, in milliseconds.
+/// Going down within this time of coming up counts as a flap.
 const CALM_MS: u64 = 60_000;
 
-/// How long an endpoint waits to come up after its first relapse; it doubles with each one, up to [`LONGEST_WAIT_MS`].
+/// The hold-down time after the first flap. It doubles with each flap, up to [`LONGEST_WAIT_MS`].
 const FIRST_WAIT_MS: u64 = 1_000;
 
-/// The longest such wait, in milliseconds.
+/// The maximum hold-down time.
 const LONGEST_WAIT_MS: u64 = 60_000;
 
 impl Verdict {
@@ -53,7 +52,7 @@ impl Verdict {
         self.reason = reason;
     }
 
-    /// Votes that it is up have done what they were for.
+    /// Marks the target up, and drops the up votes, which are now implicit.
     pub(super) fn rise(&mut self, now: UnixMillis) {
         self.down = false;
         self.since = now;
@@ -62,7 +61,7 @@ impl Verdict {
         self.votes = objections.map(|(node, vote)| (*node, vote.clone())).collect();
     }
 
-    /// When it may come up, if it is down.
+    /// The end of the hold-down time.
     pub(super) fn may_rise(&self) -> UnixMillis {
         let wait = match self.relapses.checked_sub(1) {
             None => 0,

@@ -40,7 +40,7 @@ fn changes(world: &World) -> Vec<Vec<(Kind, Action)>> {
 }
 
 #[test]
-fn only_changes_of_configuration_are_revisions() {
+fn only_configuration_changes_create_revisions() {
     let mut world = World::new();
     let endpoints = json!([{"ip": "10.0.0.1", "port": 80}]);
     create(&mut world, gateway("g", json!([tcp("pg", 5432)])));
@@ -84,7 +84,7 @@ fn generated_objects_and_floating_addresses_are_not_recorded() {
 }
 
 #[test]
-fn the_count_is_bounded_and_a_snapshot_keeps_the_history() {
+fn history_is_bounded_and_survives_snapshot() {
     let mut world = World::new();
     create(&mut world, config_map("default", "c", "first"));
     for round in 0..History::REVISIONS_KEPT + 4 {
@@ -102,7 +102,7 @@ fn the_count_is_bounded_and_a_snapshot_keeps_the_history() {
 }
 
 #[test]
-fn the_bytes_are_bounded_and_an_oversized_revision_is_truncated() {
+fn oversized_revision_is_truncated() {
     let mut world = World::new();
     let large = |round: usize| format!("{round}{}", "x".repeat(900_000));
     create(&mut world, namespace("shop", json!({})));
@@ -125,7 +125,7 @@ fn the_bytes_are_bounded_and_an_oversized_revision_is_truncated() {
 }
 
 #[test]
-fn an_author_needs_the_cluster_level() {
+fn authored_command_needs_level_7() {
     let command = by_jane(deletion(Kind::Service, "default", "s"));
     let refusal = Refusal::LevelTooLow { needed: 7, level: 6 };
     assert_eq!(World::at_level(6).state.check_level(&command), Err(refusal));

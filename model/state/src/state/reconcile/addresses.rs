@@ -1,4 +1,4 @@
-//! Whose status depends on floating addresses.
+//! Reconciles the objects that depend on floating addresses.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::{Events, Work};
 use crate::state::addresses::address_key;
 use crate::state::{Happening, State};
 
-/// Gateways with other addresses claim other sockets.
+/// Queues new claims for Gateways whose addresses have changed.
 pub(super) fn readdress(events: &Events, work: &mut Work) {
     for user in &events.readdressed {
         if user.kind == Kind::Gateway {
@@ -47,7 +47,7 @@ impl State {
         work.restate.extend(services.collect::<Vec<ObjectKey>>());
     }
 
-    /// Records an event if `stated` is a FloatingAddress with another owner than the stored one.
+    /// Records an event if the object is a FloatingAddress whose owner has changed.
     pub(super) fn note_move(&mut self, stated: &Object) {
         if let (Object::FloatingAddress(new), Some(Object::FloatingAddress(old))) = (stated, self.get(&stated.key()))
             && new.status.last_move != old.status.last_move

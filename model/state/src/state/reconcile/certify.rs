@@ -1,4 +1,4 @@
-//! Which names listeners show certificates for.
+//! Reconciles the index of listeners' certificate names.
 
 use guideway_resources::object::ObjectKey;
 use guideway_status::certificates::names;
@@ -10,7 +10,7 @@ use super::Work;
 use crate::state::State;
 
 impl State {
-    /// Finds it out again for the Gateways and ListenerSets in `work`, and notes whose listeners show the same names.
+    /// Reindexes the Gateways and ListenerSets in `work`, and queues those with overlapping certificates.
     pub(super) fn certify(&mut self, work: &mut Work) {
         for key in std::mem::take(&mut work.recertify) {
             let certified = self.certified(&key);

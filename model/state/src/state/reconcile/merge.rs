@@ -1,4 +1,4 @@
-//! Which listeners of ListenerSets have a place in their Gateway.
+//! Reconciles the listener slots of ListenerSets.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use super::Work;
 use crate::state::State;
 
 impl State {
-    /// Decides it again for the Gateways and ListenerSets in `work`, and adds the sets for which it has changed: they
-    /// claim other sockets now.
+    /// Reallocates slots for the Gateways and ListenerSets in `work`, and queues new claims for the sets whose slots
+    /// changed.
     pub(super) fn merge(&mut self, work: &mut Work) {
         let keys = |work: &Work, kind| -> Vec<ObjectKey> {
             let keys = work.reclaim.iter().filter(|key| key.kind == kind);
@@ -38,7 +38,7 @@ impl State {
         }
     }
 
-    /// The Gateway that lets a ListenerSet in, and what the set brings.
+    /// The Gateway that allows a ListenerSet, and the set's index entry.
     fn merged(&self, set: &ObjectKey) -> Option<(Name, MergedSet)> {
         let owner = Owner::of(self, set).filter(|owner| owner.fault(self).is_none())?;
         let merged = MergedSet {

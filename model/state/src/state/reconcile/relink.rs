@@ -1,4 +1,4 @@
-//! Who depends on an object that has changed.
+//! Finds the dependents of a changed object.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use super::Work;
 use crate::state::State;
 
 impl State {
-    /// Moves the edges of one object, and notes who depends on it.
+    /// Updates an object's index edges, and queues its dependents.
     #[expect(clippy::too_many_lines, reason = "one arm per kind")]
     pub(super) fn relink(&mut self, key: &ObjectKey, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
         self.index.relink(before, now);
@@ -43,7 +43,7 @@ impl State {
             Kind::Endpoints => {
                 work.restate.insert(Name::of_key(key).key(Kind::Service));
             }
-            // Also for what was reported: whether sessions are closed depends on how far it is.
+            // Status changes count too, because the phase decides whether sessions are closed.
             Kind::Drain => {
                 work.redrain.insert(key.clone());
             }
@@ -89,7 +89,7 @@ impl State {
             }
             // Allocation has already dealt with them.
             Kind::IpAddressPool | Kind::FloatingAddress => {}
-            // They say who may do what, and nothing of traffic.
+            // RBAC objects and tokens do not affect traffic.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
             // Its objects are written by commands of their own.
             Kind::KubernetesSource => {}
@@ -98,7 +98,7 @@ impl State {
         }
     }
 
-    /// Drains of a Backend that may have other endpoints, or that has come or gone.
+    /// Queues the Drains of a created, changed or deleted Backend.
     pub(super) fn redrain_backend(&self, backend: &Name, work: &mut Work) {
         for drain in self.index.drains_of_backend.of(backend) {
             work.redrain.insert(drain.key.clone());
@@ -106,7 +106,7 @@ impl State {
         }
     }
 
-    /// Drains of an endpoint that something has or had: they say whether it is there.
+    /// Queues the Drains of an object's old and new endpoints, whose status says whether the target exists.
     fn restate_drains(&self, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
         if self.index.drains_of_ip.iter().next().is_none() {
             return;
@@ -131,7 +131,7 @@ impl State {
         }
     }
 
-    /// A namespace has other labels: whom selectors let in may change.
+    /// Queues the objects that namespace selectors may treat differently after a label change.
     fn regroup(&self, namespace: &str, work: &mut Work) {
         let keys = |kind| self.list(kind, Some(namespace), None).map(Object::key);
         for kind in [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute] {
@@ -140,13 +140,13 @@ impl State {
         work.reclaim.extend(keys(Kind::ListenerSet));
     }
 
-    /// Policies that are for `target`.
+    /// Queues the policies of `target`.
     pub(super) fn restate_policies(&self, target: &ObjectKey, work: &mut Work) {
         let policies = self.index.policies_of_target.iter_of(target);
         work.restate.extend(policies.map(|policy| policy.key.clone()));
     }
 
-    /// Policies that are for the backends of a route: they name the Gateways that use them.
+    /// Queues the policies of a route's backends, whose status lists the Gateways that use them.
     pub(super) fn restate_backend_policies(&self, route: &AnyRoute<'_>, work: &mut Work) {
         for backend in route.spec.backend_refs() {
             if let Some(backend) = backend_key(backend, &route.metadata.namespace) {
@@ -155,7 +155,7 @@ impl State {
         }
     }
 
-    /// Objects whose certificates may be others than before, or permitted no longer.
+    /// Queues objects whose certificates or certificate grants may have changed.
     fn depend_on_certificate<'a>(&self, users: impl Iterator<Item = &'a ObjectKey>, work: &mut Work) {
         for user in users {
             if matches!(user.kind, Kind::Gateway | Kind::ListenerSet) {
@@ -175,7 +175,7 @@ impl State {
         }
     }
 
-    /// What fails closed when a policy of `kind` for `target` cannot be enforced.
+    /// Queues the objects that fail closed if a policy of `kind` on `target` cannot be enforced.
     fn restate_target(&self, kind: Kind, target: ObjectKey, work: &mut Work) {
         match kind {
             _ if !self.enforces_settings() => {}
@@ -188,7 +188,7 @@ impl State {
         }
     }
 
-    /// The ListenerSets of a Gateway, to whose listeners its `spec.tls` and its policies apply.
+    /// Queues a Gateway's ListenerSets, which inherit its `spec.tls` and its policies.
     pub(super) fn restate_sets(&self, gateway: &ObjectKey, work: &mut Work) {
         if self.enforces_settings() && gateway.kind == Kind::Gateway {
             let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(gateway));

@@ -1,4 +1,4 @@
-//! The status that an object should have.
+//! Dispatches status derivation by kind.
 
 use std::sync::Arc;
 
@@ -105,7 +105,7 @@ impl State {
         Some(stated)
     }
 
-    /// A Gateway or ListenerSet that has left our hands is as if no controller had seen it.
+    /// Resets the status of a Gateway or ListenerSet that this controller no longer manages.
     pub(super) fn reset_status(&mut self, batch: &mut Batch, key: &ObjectKey) {
         let reset = match self.objects().get(key) {
             Some(Object::Gateway(gateway)) => {

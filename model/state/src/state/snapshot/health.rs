@@ -1,4 +1,4 @@
-//! Verdicts and votes in snapshots. What follows from the objects is not in them: which endpoints are checked, and for whom.
+//! Snapshot records for health statuses and votes. Health-check targets are derived from the objects, and omitted.
 
 use guideway_plan::node::NodeId;
 use guideway_resources::meta::UnixMillis;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Record;
 use crate::state::{State, Verdict, Vote};
 
-/// How many there are, and what there is once.
+/// The record count and the global health state.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HealthHeader {
@@ -18,7 +18,7 @@ pub(super) struct HealthHeader {
     recount: Option<UnixMillis>,
 }
 
-/// What is agreed on about one endpoint under one check.
+/// The status and votes of one health-check target.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct VerdictRecord {
@@ -40,7 +40,7 @@ pub(super) fn header(state: &State) -> HealthHeader {
     }
 }
 
-/// The records of `state`, made as they are taken.
+/// Lazily encodes the records of `state`.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
     let verdicts = state.health.verdicts.clone().into_iter();
     verdicts.map(|(watched, verdict)| {
@@ -56,7 +56,7 @@ pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + us
     })
 }
 
-/// Puts the records together again.
+/// Collects this section's records while a snapshot is read.
 #[derive(Default)]
 pub(super) struct HealthReader {
     verdicts: OrdMap<Watched, Verdict>,
@@ -75,7 +75,7 @@ impl HealthReader {
         self.verdicts.insert(record.watched, verdict);
     }
 
-    /// Completes a state whose pools are not there yet: they leave out what is down.
+    /// Restores the health state. Must run before pools are restored, because they exclude DOWN endpoints.
     pub(super) fn finish(self, state: &mut State, header: HealthHeader) -> Result<(), String> {
         let (announced, found) = (header.verdicts, self.verdicts.len());
         if announced != found {

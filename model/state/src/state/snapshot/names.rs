@@ -1,4 +1,4 @@
-//! What nodes object to about DNS names, and addresses that have departed, in snapshots.
+//! Snapshot records for DNS removal votes and departed addresses.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::naming::{Departed, Objection};
 use crate::state::State;
 use crate::state::names::NameRecord;
 
-/// What is known of one name besides its addresses.
+/// The state of one DNS name, apart from its addresses.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NameEntry {
@@ -19,7 +19,7 @@ pub(super) struct NameEntry {
     departed: Vec<Departed>,
 }
 
-/// The records of `state`, made as they are taken.
+/// Lazily encodes the records of `state`.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
     let records = state.names.records.clone().into_iter();
     records.map(|(name, record)| {
@@ -31,7 +31,7 @@ pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + us
     })
 }
 
-/// Puts the records together again.
+/// Collects this section's records while a snapshot is read.
 #[derive(Default)]
 pub(super) struct NamesReader {
     records: BTreeMap<String, NameRecord>,

@@ -1,5 +1,5 @@
-//! Generations, pools and pins in snapshots. What follows from the objects is not in them: which lists wait, which
-//! endpoints are being drained, how long pins last.
+//! Snapshot records for generations, pools and pins. Queued lists, draining endpoints and pin timeouts are derived from
+//! the objects, and omitted.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::state::generations::{Behind, Generations, Preparation, Ready};
 use crate::state::graces::Grace;
 use crate::state::pools::Pools;
 
-/// Holds in one record.
+/// Maximum holds per record.
 const GROUPED_HOLDS: usize = 4096;
 
-/// How many of each there are.
+/// Record counts, to detect truncation.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Counts {
@@ -32,7 +32,7 @@ pub(super) struct Counts {
     holds: usize,
 }
 
-/// Generations, and what there is once of pools and pins.
+/// The generations, and the global state of pools and pins.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PhasesRecord {
@@ -46,7 +46,7 @@ pub(super) struct PhasesRecord {
     sequences: Vec<(NodeId, u64)>,
     /// Holders whose pins are orphans, and since when.
     lost: Vec<(NodeId, Incarnation, UnixMillis)>,
-    /// Nodes that were passed over, with the last generation that was active with their pins.
+    /// Skipped nodes, each with the last generation for which it had committed its pins.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     behind: Vec<(NodeId, Incarnation, u64)>,
 }
@@ -71,7 +71,7 @@ pub(super) struct PoolRecordV2 {
     prepared: Option<Vec<(TargetRecord, u64)>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     past: Vec<PastRecord>,
-    /// What health leaves out, when it last changed that, and what is put off: by when, and what takes no session until then.
+    /// This and the following fields are the pool's health exclusions and flap damping state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     out: Vec<Watched>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -107,7 +107,6 @@ pub(super) struct HoldsRecord {
     holds: String,
 }
 
-/// How many there are in `state`.
 pub(super) fn counts(state: &State) -> Counts {
     Counts {
         pools: state.pools.records.len(),
@@ -115,7 +114,7 @@ pub(super) fn counts(state: &State) -> Counts {
     }
 }
 
-/// The records of `state`, made as they are taken.
+/// Lazily encodes the records of `state`.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
     let phases = Record::Phases(phases(state));
     let pools = state.pools.records.clone().into_iter();
@@ -222,7 +221,7 @@ fn read_list(list: Vec<(TargetRecord, u64)>) -> Result<WeightedList, String> {
     }
 }
 
-/// Puts the records together again.
+/// Collects this section's records while a snapshot is read.
 #[derive(Default)]
 pub(super) struct PhasesReader {
     phases: Option<PhasesRecord>,
@@ -246,7 +245,7 @@ impl PhasesReader {
         self.holds.push(record);
     }
 
-    /// Completes a state that has everything else, its index too.
+    /// Restores generations, pools and pins. The rest of the state and its index must be complete.
     pub(super) fn finish(self, state: &mut State, counts: Counts) -> Result<(), String> {
         let phases = self.phases.ok_or("there are no generations")?;
         let routes = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute];

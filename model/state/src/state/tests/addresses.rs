@@ -59,7 +59,7 @@ fn seen_owner(by: u64, address: &str, owner: Option<(u64, u32)>) -> Command {
 }
 
 #[test]
-fn a_new_pool_leaves_older_gateways_alone_and_adopts_named_addresses() {
+fn new_pool_adopts_only_named_addresses() {
     let mut world = World::new();
     world.create(gateway_at("plain", json!([])));
     world.create(gateway_at("open", json!([{"type": "IPAddress"}])));
@@ -82,7 +82,7 @@ fn a_new_pool_leaves_older_gateways_alone_and_adopts_named_addresses() {
 }
 
 #[test]
-fn a_selector_keeps_newcomers_out_and_takes_nothing_away() {
+fn namespace_selector_affects_only_new_users() {
     let mut world = World::new();
     let closed = json!({"addresses": ["203.0.113.0/30"], "namespaceSelector": {"matchLabels": {"edge": "yes"}}});
     world.create(gateway_at("old", json!([{"value": "203.0.113.1"}])));
@@ -110,7 +110,7 @@ fn a_selector_keeps_newcomers_out_and_takes_nothing_away() {
 }
 
 #[test]
-fn an_upgrade_exposes_only_services_that_name_the_class() {
+fn upgrade_exposes_only_services_with_class() {
     let mut world = World::at_level(State::OLDEST_LEVEL);
     world.create(balanced("older", json!({})));
     world.create(balanced(
@@ -132,7 +132,7 @@ fn an_upgrade_exposes_only_services_that_name_the_class() {
 }
 
 #[test]
-fn a_service_that_prefers_both_families_takes_one_address_of_each_that_there_is() {
+fn prefer_dual_stack_takes_each_available_family() {
     let mut world = World::new();
     world.create(pool("p", json!({"addresses": ["2001:db8::/126"]})));
     world.create(balanced("db", json!({"ipFamilyPolicy": "PreferDualStack"})));
@@ -143,7 +143,7 @@ fn a_service_that_prefers_both_families_takes_one_address_of_each_that_there_is(
 }
 
 #[test]
-fn a_service_waits_for_a_name_that_a_user_s_gateway_has() {
+fn service_waits_on_gateway_name_collision() {
     let mut world = World::new();
     let own = world.create(gateway_at("service-db", json!([{"value": "198.51.100.1"}])));
     world.create(pool("p", json!({"addresses": ["203.0.113.1"]})));
@@ -161,7 +161,7 @@ fn a_service_waits_for_a_name_that_a_user_s_gateway_has() {
 }
 
 #[test]
-fn the_highest_epoch_is_the_owner_and_a_move_request_is_used_once() {
+fn highest_epoch_wins_and_move_is_one_shot() {
     let mut world = World::new();
     world.add_node("b");
     world.create(pool(
@@ -241,7 +241,8 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
-    /// Status, index and plan are what follows from the objects; a restored snapshot goes on alike; nobody waits for a free address.
+    /// Status, index and plan match a full recomputation, also after a snapshot, and no user waits while an address is
+    /// free.
     #[test]
     fn any_sequence_keeps_allocations_consistent(steps in prop::collection::vec(step(), 10..40)) {
         let mut world = World::new();

@@ -1,4 +1,4 @@
-//! Drains: what they empty, which are refused, and how far they are.
+//! Tests Drain targets, admission and progress.
 
 mod deadlines;
 
@@ -61,7 +61,7 @@ fn conditions(world: &World, name: &str) -> Vec<String> {
     summary(&get(world, name).status.conditions)
 }
 
-/// Endpoints that have left what a Drain empties, in the order in which they went.
+/// The endpoints removed from a Drain's Backend, in order of removal.
 fn departed(world: &World, name: &str) -> Vec<SocketAddr> {
     get(world, name)
         .status
@@ -116,7 +116,7 @@ fn world() -> World {
     world
 }
 
-/// What each pool makes of an endpoint, and the plan, which does not depend on the one before.
+/// An endpoint's state in each pool. Also checks that incremental and full compilation agree.
 fn standings(world: &World, endpoint: &str, plan: &mut Plan) -> Vec<Option<Standing>> {
     let next = compile_small(&world.state, Some(plan));
     assert_eq!(next, compile_small(&world.state, None));
@@ -132,7 +132,7 @@ const DRAINING: Option<Standing> = Some(Standing::Draining);
 const CLOSING: Option<Standing> = Some(Standing::Closing);
 
 #[test]
-fn an_endpoint_is_emptied_wherever_it_is_named() {
+fn endpoint_is_drained_in_every_pool() {
     let mut world = world();
     let mut plan = compile_small(&world.state, None);
     assert_eq!(standings(&world, "10.0.0.1:80", &mut plan), [READY, READY, READY]);
@@ -149,7 +149,7 @@ fn an_endpoint_is_emptied_wherever_it_is_named() {
     json["spec"]["udp"] = json!("Rechoose");
     world.replace(json);
     assert_eq!(standings(&world, "10.0.0.1:80", &mut plan), [DRAINING, DRAINING, None]);
-    // A second one takes over where the first is taken back.
+    // A second Drain stays in force when the first is deleted.
     world.create(of_endpoint("later", "10.0.0.1", 80));
     world.delete(Kind::Drain, "", "d");
     assert_eq!(
@@ -161,7 +161,7 @@ fn an_endpoint_is_emptied_wherever_it_is_named() {
 }
 
 #[test]
-fn a_backend_is_emptied_as_it_changes() {
+fn backend_drain_follows_endpoint_changes() {
     let mut world = world();
     let mut plan = compile_small(&world.state, None);
     world.create(of_backend("d", "b"));
@@ -177,7 +177,7 @@ fn a_backend_is_emptied_as_it_changes() {
         world.state.endpoints_of_drain("d").into_iter().collect::<Vec<_>>(),
         expected
     );
-    // A name that stands for something else, and an endpoint that leaves the Backend and stays in the Service.
+    // A DNS name changes its address, and an endpoint leaves the Backend but stays in the Service.
     world.resolve("db.test", &["10.0.0.5"]);
     assert_eq!(standings(&world, "10.0.0.5:81", &mut plan), [None, DRAINING, DRAINING]);
     assert_eq!(departed(&world, "d"), ["10.0.0.4:81"].map(address));
@@ -190,7 +190,7 @@ fn a_backend_is_emptied_as_it_changes() {
     let all = ["10.0.0.1:80", "10.0.0.3:80", "10.0.0.4:81", "10.0.0.5:81"].map(address);
     assert_eq!(world.state.endpoints_of_drain("d"), BTreeSet::from(all));
     assert_eq!(departed(&world, "d").len(), all.len());
-    // What comes back has not left.
+    // A re-added endpoint is no longer listed as departed.
     world.create(backend("b", json!([{"ip": "10.0.0.1", "port": 80}])));
     assert!(!departed(&world, "d").contains(&address("10.0.0.1:80")));
     assert_eq!(world.state.endpoints_of_drain("d"), BTreeSet::from(all));
@@ -200,7 +200,7 @@ fn a_backend_is_emptied_as_it_changes() {
 }
 
 #[test]
-fn of_endpoints_that_have_left_the_last_are_kept() {
+fn departed_list_keeps_most_recent_endpoints() {
     let mut world = World::new();
     let most = u8::try_from(State::DEPARTED_OF_DRAIN - 1).expect("256");
     let endpoints = (0..=most).map(|last| json!({"ip": format!("10.0.1.{last}"), "port": 80}));
@@ -219,16 +219,16 @@ fn of_endpoints_that_have_left_the_last_are_kept() {
 }
 
 #[test]
-fn an_endpoint_that_leaves_every_slice_is_gone_and_its_drain_goes_on() {
+fn drain_continues_after_endpoint_removal() {
     let mut world = world();
     let mut plan = compile_small(&world.state, None);
     world.create(of_endpoint("d", "10.0.0.2", 80));
     assert_eq!(report(&mut world, "d", &[(1, 5)]), Outcome::Done);
     assert_eq!(standings(&world, "10.0.0.2:80", &mut plan), [DRAINING, None, None]);
     world.replace(slice("e", "s", 80, &["10.0.0.1"]));
-    // As in Kubernetes: UDP flows are chosen anew, pins end, and nothing new goes there.
+    // As in Kubernetes: UDP flows move, pins are removed, and it gets no new sessions.
     assert_eq!(standings(&world, "10.0.0.2:80", &mut plan), [None, None, None]);
-    // TCP sessions live, are counted, and are closed at the deadline.
+    // TCP sessions stay open, are counted, and are closed at the deadline.
     let left = address("10.0.0.2:80");
     assert_eq!(
         world.state.endpoints_of_drain("d").into_iter().collect::<Vec<_>>(),
@@ -246,7 +246,7 @@ fn an_endpoint_that_leaves_every_slice_is_gone_and_its_drain_goes_on() {
 }
 
 #[test]
-fn a_target_may_come_and_go() {
+fn drain_tracks_target_existence() {
     let mut world = world();
     for (name, target) in [
         ("slice", json!({"endpoint": {"ip": "10.0.0.9", "port": 80}})),
@@ -276,7 +276,7 @@ fn a_target_may_come_and_go() {
 }
 
 #[test]
-fn the_last_endpoint_stays_unless_forced() {
+fn draining_last_endpoint_needs_force() {
     let mut world = world();
     world.create(of_endpoint("first", "10.0.0.1", 80));
     let second = || of_endpoint("second", "10.0.0.2", 80);
@@ -294,7 +294,7 @@ fn the_last_endpoint_stays_unless_forced() {
     assert_eq!(standings(&world, "10.0.0.2:80", &mut plan), [DRAINING, None, None]);
     let pool = &plan.listeners[0].service.routes()[0].pool;
     assert!(pool.by_tables(1).is_err(), "its share is refused");
-    // No longer forced it would be refused too; anything else may change.
+    // Clearing `force` is refused too; other fields may change.
     assert!(matches!(
         refused(world.apply(replacement(second()))),
         Refusal::Invalid { .. }
@@ -302,10 +302,10 @@ fn the_last_endpoint_stays_unless_forced() {
     let mut json = forced(second());
     json["spec"]["deadline"] = json!("1m");
     world.replace(json);
-    // What is empty already is not made worse, and what has no ready endpoint by itself is none of its business.
+    // A backendRef that already has no ready endpoint does not block a Drain.
     world.replace(slice("e", "s", 80, &[]));
     world.create(of_endpoint("third", "10.0.0.2", 80));
-    // A Backend as a whole: both its routes are named.
+    // Draining a whole Backend reports both of its routes.
     world.delete(Kind::Drain, "", "first");
     let mut json = of_backend("all", "b");
     json["spec"]["force"] = json!(false);
@@ -320,7 +320,12 @@ fn the_last_endpoint_stays_unless_forced() {
 /// The only node finds an endpoint down.
 fn fail(world: &mut World, endpoint: &str) {
     let is_meant = |watched: &&Watched| watched.endpoint == address(endpoint);
-    let watched = world.state.watched().find(is_meant).expect("it is checked").clone();
+    let watched = world
+        .state
+        .watched()
+        .find(is_meant)
+        .expect("a health-check target")
+        .clone();
     let (up, reason) = (false, "connection refused".to_owned());
     let command = Command::ReportHealth {
         node: NodeId(1),
@@ -331,7 +336,7 @@ fn fail(world: &mut World, endpoint: &str) {
 }
 
 #[test]
-fn the_last_healthy_endpoint_stays_unless_forced() {
+fn draining_last_healthy_endpoint_needs_force() {
     let mut world = world();
     let endpoints = json!([{"ip": "10.0.0.1", "port": 80}, {"ip": "10.0.0.3", "port": 80}]);
     let mut checked = backend("b", endpoints);
@@ -345,7 +350,7 @@ fn the_last_healthy_endpoint_stays_unless_forced() {
     assert!(found[0].1.starts_with(expected), "{found:?}");
     world.create(forced(healthy()));
     world.delete(Kind::Drain, "", "healthy");
-    // One that is down is not missed, and where both are, either may go.
+    // A DOWN endpoint may be drained, and if both are DOWN, either may.
     world.create(of_endpoint("down", "10.0.0.3", 80));
     world.delete(Kind::Drain, "", "down");
     fail(&mut world, "10.0.0.3:80");
@@ -355,7 +360,7 @@ fn the_last_healthy_endpoint_stays_unless_forced() {
 }
 
 #[test]
-fn the_last_node_stays_unless_forced() {
+fn draining_last_node_needs_force() {
     let mut world = World::new();
     let of = |name: &str, node: &str| drain(name, json!({"target": {"node": {"name": node}}}));
     assert!(
@@ -377,7 +382,7 @@ fn the_last_node_stays_unless_forced() {
     assert_eq!(nodes(&world).len(), 2);
     world.delete(Kind::Drain, "", "d");
     assert_eq!(nodes(&world), [(2, "e".to_owned())]);
-    // One that is down carries nothing that could be missed.
+    // A node that is down serves no traffic, so it may be drained.
     let down = Command::NodeDown {
         node: NodeId(1),
         incarnation: Incarnation(1),
@@ -387,7 +392,7 @@ fn the_last_node_stays_unless_forced() {
 }
 
 #[test]
-fn reports_tell_how_far_it_is() {
+fn reports_update_drain_progress() {
     let mut world = world();
     world.add_node("b");
     world.create(of_endpoint("d", "10.0.0.1", 80));
@@ -408,8 +413,8 @@ fn reports_tell_how_far_it_is() {
         .iter()
         .map(|left| (left.node.as_str(), left.sessions))
         .collect();
-    assert_eq!(remaining, [("a", 7), ("b", 13)], "a node that is no member has none");
-    assert_eq!(status.estimated_end, None, "nothing to compare with");
+    assert_eq!(remaining, [("a", 7), ("b", 13)], "non-members are ignored");
+    assert_eq!(status.estimated_end, None, "an estimate needs two reports");
     assert_eq!(conditions(&world, "d")[1], "Drained=False/Draining");
     assert_eq!(status.conditions[1].message, "20 sessions are left: 7 on a, 13 on b");
     // Four fewer in one second: the other sixteen take four.
@@ -421,16 +426,16 @@ fn reports_tell_how_far_it_is() {
             unix_seconds: world.seconds() + 4
         })
     );
-    // The same again changes nothing.
+    // A repeated report changes nothing.
     let revision = world.state.revision();
     report(&mut world, "d", &[(1, 6), (2, 10)]);
     assert_eq!(world.state.revision(), revision);
     report(&mut world, "d", &[(1, 6), (2, 12)]);
-    assert_eq!(get(&world, "d").status.estimated_end, None, "it does not fall");
+    assert_eq!(get(&world, "d").status.estimated_end, None, "the count is not falling");
     report(&mut world, "d", &[(1, 0), (2, 0)]);
     assert_eq!(get(&world, "d").status.phase, DrainPhase::Drained);
     assert_eq!(conditions(&world, "d")[1], "Drained=True/Drained");
-    // Flows that come over with their pins are sessions again.
+    // Pinned flows that fail over count as sessions again.
     report(&mut world, "d", &[(1, 1), (2, 0)]);
     assert_eq!(get(&world, "d").status.phase, DrainPhase::Draining);
 
@@ -450,7 +455,7 @@ fn reports_tell_how_far_it_is() {
 }
 
 #[test]
-fn of_a_node_that_is_not_there_or_not_live_nothing_is_known() {
+fn missing_or_dead_node_has_unknown_progress() {
     let mut world = World::new();
     world.add_node("b");
     let of = |name: &str, node: &str| drain(name, json!({"target": {"node": {"name": node}}}));
@@ -466,13 +471,13 @@ fn of_a_node_that_is_not_there_or_not_live_nothing_is_known() {
     assert_eq!(conditions(&world, "d")[1], "Drained=Unknown/NodeNotLive");
     world.node_up(2, 2, "b");
     report(&mut world, "d", &[(2, 0)]);
-    // It was empty when it was stopped.
+    // A drain that completed before the node stopped stays complete.
     world.node_down(2, 2);
     assert_eq!(conditions(&world, "d")[1], "Drained=True/Drained");
 }
 
 #[test]
-fn no_one_else_writes_its_status() {
+fn status_writes_cannot_change_drain_progress() {
     let mut world = world();
     world.create(of_endpoint("d", "10.0.0.1", 80));
     report(&mut world, "d", &[(1, 9)]);
@@ -491,15 +496,15 @@ fn no_one_else_writes_its_status() {
     assert_eq!(written.status.conditions[2].reason, "Seen");
 }
 
-/// A node that starts from a snapshot has the pools that the others have.
+/// Checks that the pools survive a snapshot.
 fn check_snapshot(state: &State) {
     let records: Vec<Vec<u8>> = state.snapshot_records().collect();
-    let read = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("it is read");
+    let read = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("valid snapshot");
     assert!(read.pools == state.pools, "{:?}\n{:?}", read.pools, state.pools);
 }
 
 #[test]
-fn an_address_that_has_left_its_name_is_emptied_too() {
+fn departed_dns_address_is_drained_too() {
     let mut world = world();
     let mut plan = compile_small(&world.state, None);
     let found = |found: &[&str], missed: &[&str]| NameReport {

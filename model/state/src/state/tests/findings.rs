@@ -1,4 +1,4 @@
-//! What nodes find, from the report to the condition.
+//! Tests how reported findings become conditions.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +71,7 @@ fn gateway_reason(world: &World) -> String {
 }
 
 #[test]
-fn a_finding_is_told_by_its_route_and_gateway_until_it_is_over() {
+fn finding_sets_and_clears_healthy_condition() {
     let mut world = world();
     assert_eq!(
         (reason(&world, "r"), gateway_reason(&world)),
@@ -91,9 +91,13 @@ fn a_finding_is_told_by_its_route_and_gateway_until_it_is_over() {
         assert!(told.message.contains(word), "no {word:?} in {}", told.message);
     }
     assert_eq!(gateway_reason(&world), "ConnectTimeout");
-    assert_eq!(reason(&world, "other"), "Healthy", "it is another listener's");
+    assert_eq!(
+        reason(&world, "other"),
+        "Healthy",
+        "the finding is for another listener"
+    );
 
-    // What is more important is the reason; what another node sees is told, too.
+    // The highest-priority cause is the reason, and the message includes other nodes' findings.
     report(
         &mut world,
         1,
@@ -117,7 +121,7 @@ fn a_finding_is_told_by_its_route_and_gateway_until_it_is_over() {
         Happening::Found(sighting) => Some((sighting.finding.cause, "found", sighting.about.clone())),
         Happening::Over(sighting) => Some((sighting.finding.cause, "over", sighting.about.clone())),
         Happening::NodeLive { .. } | Happening::NodeLost { .. } | Happening::Activated { .. } => None,
-        other => panic!("nothing else happens: {other:?}"),
+        other => panic!("unexpected event: {other:?}"),
     });
     let about = key(Kind::TcpRoute, "default", "r");
     let expected = [
@@ -136,7 +140,7 @@ fn a_finding_is_told_by_its_route_and_gateway_until_it_is_over() {
 }
 
 #[test]
-fn sessions_that_no_route_took_are_told_by_every_route_of_the_port() {
+fn unrouted_findings_appear_on_all_port_routes() {
     let mut world = world();
     report(&mut world, 1, subject("*:80", ""), &[Cause::NoServerName]);
     assert_eq!(
@@ -147,7 +151,7 @@ fn sessions_that_no_route_took_are_told_by_every_route_of_the_port() {
 }
 
 #[test]
-fn only_live_nodes_in_their_present_start_are_heard() {
+fn only_live_incarnations_findings_count() {
     let mut world = world();
     let own = || subject("pg", "default/r");
     report(&mut world, 2, own(), &[Cause::ConnectTimeout]);
@@ -157,9 +161,9 @@ fn only_live_nodes_in_their_present_start_are_heard() {
         ("Healthy", "Healthy")
     );
     world.node_up(2, 1, "b");
-    assert_eq!(reason(&world, "r"), "ConnectTimeout", "it was only cut off");
+    assert_eq!(reason(&world, "r"), "ConnectTimeout", "findings survive a partition");
     world.node_up(2, 2, "b");
-    assert_eq!(reason(&world, "r"), "Healthy", "a new start has seen nothing yet");
+    assert_eq!(reason(&world, "r"), "Healthy", "a restart clears findings");
     let refusal = refused(report(&mut world, 2, own(), &[Cause::ConnectTimeout]));
     assert_eq!(refusal, Refusal::StaleIncarnation(NodeId(2)));
 
@@ -169,7 +173,7 @@ fn only_live_nodes_in_their_present_start_are_heard() {
 }
 
 #[test]
-fn a_report_holds_what_differs_and_what_would_be_recorded() {
+fn report_contains_only_recordable_changes() {
     let mut world = world();
     let (own, strange) = (
         subject("pg", "default/r"),
@@ -201,7 +205,7 @@ fn a_report_holds_what_differs_and_what_would_be_recorded() {
 }
 
 #[test]
-fn what_is_found_on_a_port_of_several_gateways_is_told_to_each() {
+fn shared_port_findings_reach_every_gateway() {
     let mut world = world();
     for (name, host) in [("h", "h.test"), ("i", "i.test"), ("elsewhere", "h.test")] {
         let mut gateway = gateway(name, json!([tls("tls", 443, host)]));
@@ -260,7 +264,7 @@ fn findings_are_bounded() {
 }
 
 #[test]
-fn what_cannot_flow_is_told_without_traffic() {
+fn configuration_problems_show_without_traffic() {
     let mut world = world();
     world.report(2, socket(5432), Some(busy("192.0.2.1:5432")));
     assert_eq!(
@@ -294,11 +298,11 @@ fn what_cannot_flow_is_told_without_traffic() {
 }
 
 #[test]
-fn a_snapshot_keeps_what_was_found() {
+fn findings_survive_snapshot() {
     let mut world = world();
     report(&mut world, 2, subject("pg", "default/r"), &[Cause::ConnectTimeout]);
     let records: Vec<Vec<u8>> = world.state.snapshot_records().collect();
-    let read = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("it is read");
+    let read = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("valid snapshot");
     let findings = |state: &State| state.node(NodeId(2)).map(|record| record.findings.clone());
     assert_eq!(findings(&read), findings(&world.state));
     assert_eq!(findings(&read).map(|findings| findings.len()), Some(1));
@@ -308,7 +312,7 @@ fn a_snapshot_keeps_what_was_found() {
 }
 
 #[test]
-fn a_forwarding_loop_goes_before_other_causes_and_stays_out_of_the_log_of_level_6() {
+fn forwarding_loop_has_priority_and_needs_level_7() {
     let mut world = world();
     let causes = [Cause::NoEndpoints, Cause::ForwardingLoop];
     report(&mut world, 1, subject("pg", "default/r"), &causes);

@@ -1,4 +1,4 @@
-//! Health by agreement: who may change a verdict, what a verdict changes, and how often.
+//! Tests health voting, its effect on pools, and flap damping.
 
 use guideway_maglev::Target;
 use guideway_plan::health::Opinion;
@@ -14,7 +14,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::plan::tests::compile_small;
 use crate::state::{Happening, State};
 
-/// `r` leads to `count` endpoints that are checked; nodes 1, 2 and 3 are live.
+/// Route `r` has `count` health-checked endpoints; nodes 1, 2 and 3 are live.
 fn world(count: u8, check: Value) -> World {
     let mut world = World::new();
     world.add_node("b");
@@ -36,10 +36,10 @@ fn checked(count: u8, check: Value) -> Value {
 fn endpoint(world: &World, last: u8) -> Watched {
     let mut watched = world.state.watched();
     let wanted = |watched: &&Watched| watched.endpoint == ([10, 0, 0, last], 80).into();
-    watched.find(wanted).expect("it is checked").clone()
+    watched.find(wanted).expect("a health-check target").clone()
 }
 
-/// A node says what it finds of an endpoint, a tenth of a second after the last command.
+/// Reports a node's vote in the same second as the last command.
 fn vote(world: &mut World, node: u64, last: u8, up: bool) -> Outcome {
     let reason = if up { "" } else { "connection refused" }.to_owned();
     let changes = vec![(endpoint(world, last), Some(Opinion { up, reason }))];
@@ -81,7 +81,7 @@ fn standing(world: &World, wanted: Standing) -> Vec<u8> {
 }
 
 #[test]
-fn a_majority_of_live_nodes_changes_the_tables_and_nothing_less_does() {
+fn health_change_needs_live_majority() {
     let mut world = world(3, json!({"active": {}}));
     let before = world.state.active_generation();
     assert_eq!(vote(&mut world, 1, 2, false), Outcome::Done);
@@ -89,7 +89,7 @@ fn a_majority_of_live_nodes_changes_the_tables_and_nothing_less_does() {
         (ready(&world), world.state.active_generation()),
         (vec![1, 2, 3], before)
     );
-    // The same node again is no other one.
+    // A repeated vote counts once.
     assert_eq!(vote(&mut world, 1, 2, false), Outcome::Done);
     assert_eq!(ready(&world), [1, 2, 3]);
     assert_eq!(vote(&mut world, 3, 2, false), Outcome::Done);
@@ -123,19 +123,19 @@ fn a_majority_of_live_nodes_changes_the_tables_and_nothing_less_does() {
 }
 
 #[test]
-fn a_loss_of_nodes_flips_nothing_until_it_is_settled() {
+fn node_loss_delays_the_recount() {
     let mut world = world(2, json!({"active": {}}));
     assert_eq!(vote(&mut world, 1, 2, false), Outcome::Done);
     world.node_down(2, 1);
     world.node_down(3, 1);
-    // One of one live node says down, but the loss alone does not count.
+    // The only live node votes down, but a node loss alone changes no status.
     assert_eq!(ready(&world), [1, 2]);
     let next = world.state.next_expiry().expect("the recount");
     assert_eq!(next.0 - world.state.time().0, 5000);
     world.wait(4);
     world.expire();
     assert_eq!(ready(&world), [1]);
-    // Votes of a start that is over are gone.
+    // A restart drops the previous incarnation's votes.
     world.node_up(2, 1, "b");
     world.node_up(1, 2, "a");
     let down = endpoint(&world, 2);
@@ -148,7 +148,7 @@ fn a_loss_of_nodes_flips_nothing_until_it_is_settled() {
 }
 
 #[test]
-fn with_none_up_all_are_used_unless_the_policy_says_otherwise() {
+fn panic_mode_follows_threshold() {
     let mut world = world(2, json!({"active": {}}));
     all_vote(&mut world, 1, false);
     assert_eq!(ready(&world), [2]);
@@ -164,7 +164,7 @@ fn with_none_up_all_are_used_unless_the_policy_says_otherwise() {
 }
 
 #[test]
-fn an_endpoint_that_relapses_waits_longer_each_time() {
+fn hold_down_grows_with_each_flap() {
     let mut world = world(2, json!({"active": {}}));
     let mut waits = Vec::new();
     for _ in 0..9 {
@@ -182,7 +182,7 @@ fn an_endpoint_that_relapses_waits_longer_each_time() {
         assert!(!world.state.is_down(&down));
     }
     assert_eq!(waits, [0, 1, 2, 4, 8, 16, 32, 60, 60]);
-    // After a quiet minute it is forgiven.
+    // A stable minute resets the flap count.
     world.wait(61);
     all_vote(&mut world, 2, false);
     all_vote(&mut world, 2, true);
@@ -190,32 +190,32 @@ fn an_endpoint_that_relapses_waits_longer_each_time() {
 }
 
 #[test]
-fn too_many_changes_in_a_minute_mask_what_is_down_and_let_what_is_up_wait() {
+fn rate_limit_masks_failures_and_defers_recoveries() {
     let mut world = world(20, json!({"active": {}}));
     let before = world.state.active_generation();
-    let turns = u8::try_from(State::HEALTH_TURNS).expect("few");
+    let turns = u8::try_from(State::HEALTH_TURNS).expect("count in range");
     for last in 1..=turns {
         all_vote(&mut world, last, false);
     }
     let generations = u64::from(turns);
     assert_eq!(world.state.active_generation(), before + generations);
-    // One more: no new session, and no new tables.
+    // The next failure is masked, without a table change.
     all_vote(&mut world, 10, false);
     assert_eq!(world.state.active_generation(), before + generations);
     assert!(!ready(&world).contains(&10));
     assert!(standing(&world, Standing::Down).contains(&10));
-    // One comes back, and waits.
+    // A recovery is deferred.
     all_vote(&mut world, 1, true);
     assert!(!ready(&world).contains(&1));
     // Masked and up again: it takes sessions at once, since the tables have it.
     all_vote(&mut world, 10, true);
     assert!(ready(&world).contains(&10));
-    // A change of the objects brings everything in, and does not count.
+    // A configuration change applies all deferred changes, and is not rate-limited.
     let mut other = world.clone();
     other.replace(checked(19, json!({"active": {}})));
     assert!(ready(&other).contains(&1));
-    // When the first change is a minute ago there is room again.
-    let next = world.state.next_expiry().expect("there is something to do");
+    // The limit frees a slot one minute after the first change.
+    let next = world.state.next_expiry().expect("a pending timer");
     assert!(next.0 <= world.state.time().0 + 60_000);
     world.wait(60);
     world.expire();
@@ -224,7 +224,7 @@ fn too_many_changes_in_a_minute_mask_what_is_down_and_let_what_is_up_wait() {
 }
 
 #[test]
-fn what_is_up_does_not_wait_while_nothing_else_takes_sessions() {
+fn only_healthy_endpoint_bypasses_rate_limit() {
     let mut world = world(8, json!({"active": {}}));
     for last in 1..=8 {
         all_vote(&mut world, last, false);
@@ -234,7 +234,7 @@ fn what_is_up_does_not_wait_while_nothing_else_takes_sessions() {
         [1, 2, 3, 4, 5, 6, 7, 8],
         "all are down, and all are used"
     );
-    // One is back, gone, and another is back, after more changes than a minute has.
+    // With the rate limit exhausted, one endpoint recovers and fails, then another recovers.
     all_vote(&mut world, 1, true);
     assert_eq!(ready(&world), [1]);
     all_vote(&mut world, 1, false);
@@ -243,7 +243,7 @@ fn what_is_up_does_not_wait_while_nothing_else_takes_sessions() {
 }
 
 #[test]
-fn a_primary_may_change_more_often_than_tables_do_for_health() {
+fn primary_failover_bypasses_rate_limit() {
     let mut world = world(2, json!({"active": {}, "panicThreshold": 0}));
     let route = key(Kind::TcpRoute, "default", "r");
     all_vote(&mut world, 2, false);
@@ -262,12 +262,15 @@ fn a_primary_may_change_more_often_than_tables_do_for_health() {
         assert_eq!(ready(&world), [new]);
     }
     let health = &world.state.pool(&route).expect("a pool").health;
-    let first = health.turns.first().expect("there were some");
-    assert!(world.state.time().0 - first.0 < 60_000, "all of them count");
-    assert_eq!(health.turns.len(), State::HEALTH_TURNS, "no more than count are kept");
+    let first = health.turns.first().expect("recorded changes");
+    assert!(
+        world.state.time().0 - first.0 < 60_000,
+        "all changes are within the window"
+    );
+    assert_eq!(health.turns.len(), State::HEALTH_TURNS, "the history is bounded");
 }
 
-/// As many changes as a minute has, of an endpoint that nobody needs.
+/// Exhausts the rate limit by flapping a spare endpoint.
 fn use_up_turns(world: &mut World, last: u8) {
     let route = key(Kind::TcpRoute, "default", "r");
     let turns = |world: &World| world.state.pool(&route).expect("a pool").health.turns.len();
@@ -287,7 +290,7 @@ fn use_up_turns(world: &mut World, last: u8) {
 }
 
 #[test]
-fn no_backend_ref_waits_for_the_turns_that_another_has_used() {
+fn backend_ref_is_not_starved_by_another() {
     // `b` has one endpoint at a time, and `canary` is always up.
     let mut world = world(4, json!({"active": {}, "panicThreshold": 0}));
     let mut canary = backend("canary", json!([{"ip": "10.0.0.9", "port": 80}]));
@@ -311,7 +314,7 @@ fn no_backend_ref_waits_for_the_turns_that_another_has_used() {
     let refused: usize = refused.map(|(_, rows)| rows).sum();
     assert!(
         refused * 2 > table.rows().len(),
-        "what is for `b` does not go to `canary`"
+        "the share of `b` must not go to `canary`"
     );
     all_vote(&mut world, 2, true);
     if let Some(rises) = world
@@ -326,7 +329,7 @@ fn no_backend_ref_waits_for_the_turns_that_another_has_used() {
 }
 
 #[test]
-fn what_is_drained_no_more_is_back_at_once() {
+fn undrained_endpoint_returns_immediately() {
     let mut world = world(3, json!({"active": {}}));
     let target = json!({"endpoint": {"ip": "10.0.0.1", "port": 80}});
     world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": target}}));
@@ -335,11 +338,11 @@ fn what_is_drained_no_more_is_back_at_once() {
     all_vote(&mut world, 1, true);
     assert!(!ready(&world).contains(&1));
     world.delete(Kind::Drain, "", "d");
-    assert!(ready(&world).contains(&1), "this is no change for health");
+    assert!(ready(&world).contains(&1), "ending a drain is not rate-limited");
 }
 
 #[test]
-fn a_report_says_only_what_differs_from_the_votes() {
+fn report_contains_only_changed_votes() {
     let mut world = world(3, json!({"active": {}}));
     let report = |world: &World, node: u64, down: &[u8]| {
         let found = |last: &u8| {
@@ -349,7 +352,7 @@ fn a_report_says_only_what_differs_from_the_votes() {
         let down = down.iter().map(found).collect();
         world.state.health_report(NodeId(node), Incarnation(1), &down, |_| true)
     };
-    assert!(report(&world, 1, &[]).is_empty(), "all is well, and nothing is written");
+    assert!(report(&world, 1, &[]).is_empty(), "a healthy cluster reports nothing");
     for node in 1..=3 {
         let changes = report(&world, node, &[2]);
         assert_eq!(changes.len(), 1);
@@ -366,14 +369,14 @@ fn a_report_says_only_what_differs_from_the_votes() {
         matches!(changes.as_slice(), [(_, Some(Opinion { up: true, .. }))]),
         "{changes:?}"
     );
-    // A node that finds up what all agree is up takes its objection back.
+    // A node withdraws its down vote when the endpoint recovers.
     vote(&mut world, 1, 3, false);
     let changes = report(&world, 1, &[2]);
     assert!(matches!(changes.as_slice(), [(_, None)]), "{changes:?}");
 }
 
 #[test]
-fn sessions_are_closed_only_where_a_policy_says_so_and_there_is_another_endpoint() {
+fn closing_sessions_needs_policy_and_alternative() {
     let mut world = world(2, json!({"active": {}}));
     all_vote(&mut world, 1, false);
     assert_eq!(world.state.closing_endpoints().len(), 0);
@@ -382,11 +385,11 @@ fn sessions_are_closed_only_where_a_policy_says_so_and_there_is_another_endpoint
     let expected = ("default/r".to_owned(), ([10, 0, 0, 1], 80).into());
     assert_eq!(closing.into_iter().collect::<Vec<_>>(), [expected]);
     all_vote(&mut world, 2, false);
-    assert_eq!(world.state.closing_endpoints().len(), 0, "all are used");
+    assert_eq!(world.state.closing_endpoints().len(), 0, "panic mode");
 }
 
 #[test]
-fn an_endpoint_that_dies_while_it_is_drained_is_found_down() {
+fn draining_endpoint_is_health_checked() {
     let mut world = world(3, json!({"active": {}, "sessionsOnDown": "Close"}));
     let target = json!({"endpoint": {"ip": "10.0.0.3", "port": 80}});
     world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": target}}));
@@ -400,7 +403,7 @@ fn an_endpoint_that_dies_while_it_is_drained_is_found_down() {
     );
     all_vote(&mut world, 3, false);
     assert_eq!((standing(&world, Standing::Down), closing(&world)), (vec![3], vec![80]));
-    // While no other is up its sessions would fare no better elsewhere.
+    // Without a healthy alternative, it keeps its sessions.
     all_vote(&mut world, 1, false);
     all_vote(&mut world, 2, false);
     assert_eq!(
@@ -417,7 +420,7 @@ fn an_endpoint_that_dies_while_it_is_drained_is_found_down() {
 }
 
 #[test]
-fn routes_that_ask_the_same_share_question_and_verdict() {
+fn identical_checks_share_one_target() {
     let mut world = world(2, json!({"active": {}}));
     world.create(gateway("h", json!([tcp("pg", 5433)])));
     let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
@@ -433,7 +436,7 @@ fn routes_that_ask_the_same_share_question_and_verdict() {
 }
 
 #[test]
-fn another_check_of_an_endpoint_begins_with_what_the_one_before_found() {
+fn replacement_check_inherits_down_status() {
     let mut world = world(3, json!({"active": {}, "panicThreshold": 0}));
     all_vote(&mut world, 2, false);
     all_vote(&mut world, 3, false);
@@ -441,22 +444,22 @@ fn another_check_of_an_endpoint_begins_with_what_the_one_before_found() {
     let verdict = world.state.verdict(&endpoint(&world, 2)).expect("a verdict");
     assert!(
         verdict.down && verdict.votes.is_empty(),
-        "nobody has asked so yet: {verdict:?}"
+        "the new check has no votes yet: {verdict:?}"
     );
     assert_eq!(ready(&world), [1]);
     all_vote(&mut world, 2, true);
     assert_eq!(ready(&world), [1, 2]);
-    // Where nothing is probed nobody could say that it is up again.
+    // A passive-only check does not inherit DOWN, since no vote could clear it.
     world.replace(checked(3, json!({"passive": {}})));
     assert_eq!(ready(&world), [1, 2, 3]);
 }
 
 #[test]
-fn what_nobody_asks_about_is_forgotten() {
+fn unused_targets_are_removed() {
     let mut world = world(2, json!({"active": {}}));
     all_vote(&mut world, 2, false);
     let gone = endpoint(&world, 2);
-    // Another check is another question.
+    // A changed check is a new target.
     world.replace(checked(2, json!({"active": {"interval": "1s"}})));
     assert_eq!(world.state.verdict(&gone), None);
     world.replace(checked(1, json!({"active": {"interval": "1s"}})));

@@ -1,4 +1,4 @@
-//! Pins in the state: who may hold what, and how holds end.
+//! Tests the creation and removal of pins in the state.
 
 use guideway_plan::flow::FlowKey;
 use guideway_plan::node::{Incarnation, NodeId, Protocol};
@@ -75,7 +75,7 @@ const ONE: Option<&str> = Some("10.0.0.1:53");
 const TWO: Option<&str> = Some("10.0.0.2:53");
 
 #[test]
-fn a_batch_counts_once_and_only_of_the_current_start() {
+fn duplicate_and_stale_batches_are_ignored() {
     let mut world = world();
     let (one, two) = (pin(&world, 1), pin(&world, 2));
     assert_eq!(world.pins(1, 1, 1, &[(one, ONE), (two, TWO)]), Outcome::Done);
@@ -87,7 +87,7 @@ fn a_batch_counts_once_and_only_of_the_current_start() {
     let stale = refused(world.pins(1, 7, 3, &[(two, TWO)]));
     assert_eq!(stale, Refusal::StaleIncarnation(NodeId(1)));
     assert_eq!(refused(world.pins(9, 1, 1, &[])), Refusal::UnknownNode(NodeId(9)));
-    // A new start counts from 1 again.
+    // A new incarnation restarts its sequence at 1.
     world.node_up(1, 2, "a");
     assert_eq!(world.state.pin_sequence(NodeId(1)), 0);
     assert_eq!(world.pins(1, 2, 1, &[(two, TWO)]), Outcome::Done);
@@ -98,11 +98,11 @@ fn a_batch_counts_once_and_only_of_the_current_start() {
 }
 
 #[test]
-fn what_is_not_there_cannot_be_held() {
+fn unknown_pools_and_endpoints_cannot_be_pinned() {
     let mut world = world();
     let one = pin(&world, 1);
     world.pins(1, 1, 1, &[(one, ONE)]);
-    // A holder that needs another endpoint does not need the one before, even if it may not have the other.
+    // Repinning releases the old hold, even if the new endpoint is unknown.
     world.pins(1, 1, 2, &[(one, Some("10.0.0.9:53"))]);
     assert_eq!(world.pinned(1), None);
     let mut nowhere = one;
@@ -113,14 +113,18 @@ fn what_is_not_there_cannot_be_held() {
 }
 
 #[test]
-fn pins_go_with_their_endpoint_and_their_pool() {
+fn pins_are_removed_with_endpoint_or_pool() {
     let mut world = world();
     world.by_hand = true;
     let (one, two) = (pin(&world, 1), pin(&world, 2));
     world.pins(1, 1, 1, &[(one, ONE), (two, TWO)]);
     world.replace(endpoints(&["10.0.0.2", "10.0.0.3"]));
-    assert_eq!(world.pinned(1).as_deref(), ONE, "the table names it still");
-    // One that is on its way in can be held already.
+    assert_eq!(
+        world.pinned(1).as_deref(),
+        ONE,
+        "the endpoint is still in the active table"
+    );
+    // An endpoint can be pinned before its table is active.
     let three = pin(&world, 3);
     world.pins(2, 1, 1, &[(three, Some("10.0.0.3:53"))]);
     world.prepare();
@@ -131,7 +135,7 @@ fn pins_go_with_their_endpoint_and_their_pool() {
 }
 
 #[test]
-fn an_endpoint_that_comes_back_in_time_keeps_its_pins() {
+fn quickly_readded_endpoint_keeps_its_pins() {
     let mut world = world();
     world.by_hand = true;
     let one = pin(&world, 1);
@@ -146,7 +150,7 @@ fn an_endpoint_that_comes_back_in_time_keeps_its_pins() {
 }
 
 #[test]
-fn pins_end_with_the_leaving_of_their_endpoint_whatever_a_grace_remembers() {
+fn grace_table_does_not_keep_pins_alive() {
     let mut world = world();
     let one = pin(&world, 1);
     world.pins(1, 1, 1, &[(one, ONE)]);
@@ -154,13 +158,13 @@ fn pins_end_with_the_leaving_of_their_endpoint_whatever_a_grace_remembers() {
     world.replace(endpoints(&["10.0.0.2"]));
     assert_eq!(world.state.graces().count(), 1);
     assert_eq!(world.pinned(1), None);
-    // It would be followed again, against where the flow has gone meanwhile.
+    // A revived pin would pull back a flow that has moved.
     world.replace(endpoints(&["10.0.0.1", "10.0.0.2"]));
     assert_eq!(world.pinned(1), None);
 }
 
 #[test]
-fn orphans_end_when_no_one_can_come_back_for_them() {
+fn orphans_expire_after_idle_timeout() {
     let mut world = world();
     let holder = |incarnation| Holder {
         node: NodeId(2),
@@ -176,7 +180,7 @@ fn orphans_end_when_no_one_can_come_back_for_them() {
     let lost = world.state.time();
     assert_eq!(world.state.pins().lost(holder(1)), Some(lost));
     assert_eq!(world.state.next_expiry().map(|next| next.0 - lost.0), Some(5000));
-    // It was not dead, only silent.
+    // The same incarnation returns after a partition.
     world.node_up(2, 1, "b");
     assert_eq!(world.state.pins().lost(holder(1)), None);
     world.node_down(2, 1);
@@ -184,10 +188,10 @@ fn orphans_end_when_no_one_can_come_back_for_them() {
     world.wait(2);
     world.expire();
     assert_eq!(world.pinned(1).as_deref(), ONE);
-    // A new start does not make them live again, nor their loss later.
+    // A restart neither revives the orphans nor resets their loss time.
     world.node_up(2, 2, "b");
     assert_eq!(world.state.pins().lost(holder(1)), Some(lost));
-    // Who takes the session over holds it too.
+    // The node that takes over the session adds its own hold.
     world.pins(1, 1, 1, &[(one, ONE)]);
     world.wait(2);
     world.expire();
@@ -204,7 +208,7 @@ fn orphans_end_when_no_one_can_come_back_for_them() {
 }
 
 #[test]
-fn how_long_orphans_last_is_what_the_policy_says_now() {
+fn orphan_expiry_follows_current_policy() {
     let mut world = world();
     let one = pin(&world, 1);
     world.pins(2, 1, 1, &[(one, ONE)]);

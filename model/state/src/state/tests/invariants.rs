@@ -1,4 +1,4 @@
-//! What is true of generations, pools and pins after any command.
+//! Invariants of generations, pools and pins that hold after every command.
 
 use std::collections::BTreeSet;
 
@@ -25,27 +25,33 @@ fn check_generations(state: &State) {
     let active = state.active_generation();
     if let Some(preparation) = &state.generations.prepared {
         assert_eq!(preparation.generation, active + 1);
-        assert!(!state.preparing_nodes().is_empty(), "nothing is waited for");
+        assert!(
+            !state.preparing_nodes().is_empty(),
+            "the prepared generation waits for no node"
+        );
         for route in &preparation.pools {
-            let record = state.pool(route).expect("a pool that is there");
+            let record = state.pool(route).expect("an existing pool");
             assert!(record.prepared.is_some(), "{route}");
         }
     } else {
-        assert!(state.pools.waiting.is_empty(), "what waits could be prepared");
+        assert!(state.pools.waiting.is_empty(), "a queued list was not prepared");
     }
     assert!(state.generations.graces.len() <= State::GRACES);
     assert!(state.generations.graces.keys().all(|generation| *generation <= active));
     let losses = state.generations.graces.values().map(|grace| grace.lost);
     assert!(
         losses.max().is_none_or(|last| last <= state.time),
-        "a loss is yet to come"
+        "a loss time is in the future"
     );
     for (node, behind) in &state.generations.behind {
-        assert!(behind.generation < active, "node {node} is behind nothing");
+        assert!(
+            behind.generation < active,
+            "node {node} is marked as lagging but is current"
+        );
         let record = state.node(*node).expect("a member");
         assert!(
             record.live && record.incarnation == Some(behind.incarnation),
-            "node {node} is not there"
+            "lagging node {node} is not live"
         );
     }
 }
@@ -62,7 +68,7 @@ fn check_pools(state: &State) {
         assert_eq!(
             *record.wanted(),
             wants.weighted(&record.health.out, &record.health.ramp),
-            "{route} is behind the objects"
+            "the pool of {route} is stale"
         );
         check_health_of(state, route, &wants);
         assert_eq!((&record.draining, record.idle_ms), (&wants.draining, wants.idle_ms));
@@ -71,7 +77,11 @@ fn check_pools(state: &State) {
         let preparation = state.generations.prepared.as_ref();
         let is_preparing = preparation.is_some_and(|preparation| preparation.pools.contains(route));
         assert_eq!(record.prepared.is_some(), is_preparing);
-        assert_ne!(record.prepared.as_ref(), Some(&record.active), "nothing would change");
+        assert_ne!(
+            record.prepared.as_ref(),
+            Some(&record.active),
+            "the prepared list equals the active one"
+        );
         assert_ne!(
             record.waiting.as_ref(),
             Some(record.prepared.as_ref().unwrap_or(&record.active))
@@ -90,7 +100,7 @@ fn check_pools(state: &State) {
     }
 }
 
-/// What health does to a pool follows from verdicts and from when it last did something.
+/// A pool's health state is consistent with the health statuses and its rate limit.
 fn check_health_of(state: &State, route: &ObjectKey, wants: &Wants) {
     let health = &state.pool(route).expect("a pool").health;
     let excluded = wants.excluded(|watched| state.is_down(watched));
@@ -98,7 +108,7 @@ fn check_health_of(state: &State, route: &ObjectKey, wants: &Wants) {
     assert_eq!(
         now != due,
         health.damped.is_some(),
-        "{route}: only what is damped is behind"
+        "{route}: exclusions are stale without damping"
     );
     let lost = wants.lost(&excluded, |watched| state.is_down(watched));
     assert_eq!(health.down, state.health.down_of(route, wants, &lost));
@@ -109,14 +119,14 @@ fn check_health_of(state: &State, route: &ObjectKey, wants: &Wants) {
     let serves = |address| names(&due, address) && health.down.binary_search(&address).is_err();
     assert!(
         now == due || endpoints(&now).any(serves) || endpoints(&due).next().is_none(),
-        "{route}: all that is up waits"
+        "{route}: all healthy endpoints are deferred"
     );
     let next = health.next().map(|next| (next, route.clone()));
     assert!(next.is_none_or(|next| state.pools.damped.contains(&next)));
     assert_eq!(*state.watched_by(route), wants.watched());
 }
 
-/// Verdicts are about what is watched, and votes are those of present starts of members.
+/// Every status has a target, and every vote is from a member's current incarnation.
 fn check_health(state: &State) {
     let watched: BTreeSet<&Watched> = state.watched().collect();
     let mut rising = 0;
@@ -127,7 +137,7 @@ fn check_health(state: &State) {
         for (node, vote) in &verdict.votes {
             let record = state.node(*node).expect("a member");
             assert_eq!(record.incarnation, Some(vote.incarnation));
-            assert!(verdict.down || !vote.opinion.up, "who agrees says nothing");
+            assert!(verdict.down || !vote.opinion.up, "an implicit up vote is stored");
         }
     }
     let damped = state.pool_records().values();
@@ -145,7 +155,7 @@ fn check_pins(state: &State) {
         for hold in &holds {
             assert!(
                 record.knows(hold.endpoint),
-                "a pin to {} which no one knows",
+                "a pin to the unknown endpoint {}",
                 hold.endpoint
             );
             holders.insert(hold.holder);
@@ -161,7 +171,7 @@ fn check_pins(state: &State) {
     }
 }
 
-/// What is true of one step.
+/// Invariants of a single transition.
 pub(super) fn check_step(before: &State, command: &Command, outcome: &Outcome, after: &State) {
     let (was, is) = (before.active_generation(), after.active_generation());
     assert!(was <= is);
@@ -178,7 +188,7 @@ pub(super) fn check_step(before: &State, command: &Command, outcome: &Outcome, a
         };
         let mut live = after.nodes().filter(|(_, record)| record.live).peekable();
         if live.peek().is_some() {
-            assert_eq!(is, was + 1, "one generation after another");
+            assert_eq!(is, was + 1, "generations must be consecutive");
         }
         for (id, _) in live {
             assert!(ready(id) || says_so(id), "node {id} has not prepared generation {is}");

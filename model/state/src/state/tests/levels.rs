@@ -40,12 +40,12 @@ fn snapshot_header(world: &World) -> String {
 }
 
 #[test]
-fn a_new_cluster_starts_at_the_newest_level() {
+fn new_cluster_starts_at_newest_level() {
     assert_eq!(World::new().state.level(), State::LEVEL);
 }
 
 #[test]
-fn no_cluster_starts_at_a_level_that_was_never_released() {
+fn init_refuses_unreleased_levels() {
     let mut state = State::default();
     let outcome = state.apply(crate::command::Proposal {
         time: UnixMillis(1),
@@ -56,7 +56,7 @@ fn no_cluster_starts_at_a_level_that_was_never_released() {
 }
 
 #[test]
-fn upgrading_or_removing_nodes_does_not_raise_it() {
+fn node_changes_do_not_raise_level() {
     let mut world = released();
     for (node, name, level) in [(1, "a", 7), (2, "b", 7), (2, "b", 6)] {
         assert_eq!(restart(&mut world, node, name, level), Outcome::Done);
@@ -68,7 +68,7 @@ fn upgrading_or_removing_nodes_does_not_raise_it() {
 }
 
 #[test]
-fn finalizing_needs_every_member_live_on_the_new_binary() {
+fn finalize_needs_all_members_upgraded() {
     let mut world = released();
     restart(&mut world, 1, "a", 7);
     assert_eq!(world.state.check_level(&FINALIZE), Err(too_old("b", 7)));
@@ -94,7 +94,7 @@ fn finalizing_needs_every_member_live_on_the_new_binary() {
 }
 
 #[test]
-fn a_command_of_the_new_level_stays_out_of_the_log_until_finalizing() {
+fn new_commands_are_refused_before_finalize() {
     let report = Command::ReportNonlocal {
         node: NodeId(1),
         incarnation: Incarnation(1),
@@ -110,7 +110,7 @@ fn a_command_of_the_new_level_stays_out_of_the_log_until_finalizing() {
 }
 
 #[test]
-fn finalizing_turns_on_settings_that_the_release_ignored() {
+fn finalize_enables_previously_ignored_settings() {
     let mut world = World::at_level(6);
     world.create(secret("key"));
     world.create(gateway("edge", json!([terminate("mqtt", 8883, "a.test", "key")])));
@@ -124,14 +124,14 @@ fn finalizing_turns_on_settings_that_the_release_ignored() {
 }
 
 #[test]
-fn it_never_falls() {
+fn level_never_decreases() {
     let mut world = World::new();
     assert_eq!(world.apply(Command::Finalize { level: 6 }), Outcome::Done);
     assert_eq!(world.state.level(), 7);
 }
 
 #[test]
-fn an_older_binary_neither_starts_nor_joins_after_finalizing() {
+fn old_binary_is_refused_after_finalize() {
     let mut world = World::new();
     assert_eq!(refused(restart(&mut world, 1, "a", 6)), too_old("a", 7));
     let node = facts_at(6, "b");
@@ -140,7 +140,7 @@ fn an_older_binary_neither_starts_nor_joins_after_finalizing() {
 }
 
 #[test]
-fn the_newest_level_names_this_version() {
+fn newest_level_names_this_version() {
     let (first, this) = (State::first_version_of(State::LEVEL), env!("CARGO_PKG_VERSION"));
     let numbers =
         |version: &str| -> Vec<u32> { version.split('.').map(|part| part.parse().expect("a number")).collect() };

@@ -1,4 +1,4 @@
-//! Nodes.
+//! Tests membership, liveness and join tokens.
 
 use guideway_plan::digest::Digest;
 use guideway_plan::node::{Incarnation, NodeId};
@@ -14,7 +14,7 @@ fn join(world: &mut World, name: &str) -> Outcome {
 }
 
 #[test]
-fn numbers_are_given_once() {
+fn node_ids_are_never_reused() {
     let mut world = World::new();
     assert_eq!(join(&mut world, "b"), Outcome::NodeId(NodeId(2)));
     assert_eq!(join(&mut world, "b"), Outcome::NodeId(NodeId(2)), "it never started");
@@ -34,7 +34,7 @@ fn numbers_are_given_once() {
 }
 
 #[test]
-fn life_and_death() {
+fn liveness_follows_up_and_down_commands() {
     let mut world = World::new();
     let down = |incarnation| Command::NodeDown {
         node: NodeId(1),
@@ -68,7 +68,7 @@ fn life_and_death() {
 }
 
 #[test]
-fn a_start_under_the_name_of_another_is_refused() {
+fn node_up_with_taken_name_is_refused() {
     let mut world = World::new();
     join(&mut world, "b");
     let impostor = Command::NodeUp {
@@ -122,7 +122,7 @@ fn fault(outcome: Outcome) -> TokenFault {
 }
 
 #[test]
-fn a_token_opens_once_and_to_whom_has_its_secret() {
+fn token_is_single_use_and_needs_secret() {
     let mut world = World::new();
     assert_eq!(token(&mut world, "t", 3600), Outcome::Done);
     assert_eq!(
@@ -140,7 +140,7 @@ fn a_token_opens_once_and_to_whom_has_its_secret() {
     assert_eq!(
         admit(&mut world, "b", KEY, "t", SECRET),
         Outcome::NodeId(NodeId(2)),
-        "the answer was lost"
+        "a retry after a lost response"
     );
     assert_eq!(
         fault(admit(&mut world, "c", SECRET, "t", SECRET)),
@@ -163,7 +163,7 @@ fn a_token_opens_once_and_to_whom_has_its_secret() {
 }
 
 #[test]
-fn a_multi_use_token_admits_its_number_of_nodes() {
+fn multi_use_token_enforces_node_limit() {
     let mut world = World::new();
     let create = Command::CreateJoinToken {
         id: "t".to_owned(),
@@ -193,9 +193,9 @@ fn a_multi_use_token_admits_its_number_of_nodes() {
 }
 
 #[test]
-fn a_token_ends_and_makes_room() {
+fn expired_token_is_refused_and_evicted() {
     let mut world = World::new();
-    // Each command of a world is a second after the one before.
+    // The fixture advances one second per command.
     assert_eq!(token(&mut world, "short", 2), Outcome::Done);
     assert_eq!(
         admit(&mut world, "b", KEY, "none", SECRET),
@@ -209,7 +209,7 @@ fn a_token_ends_and_makes_room() {
     assert_eq!(
         fault(world.apply(revoke)),
         TokenFault::Unknown,
-        "the one that had ended made room"
+        "the expired token was evicted"
     );
     assert!(matches!(
         refused(token(&mut world, "more", 3600)),
@@ -222,7 +222,7 @@ fn a_token_ends_and_makes_room() {
 }
 
 #[test]
-fn a_member_is_known_by_the_keys_it_has_and_will_have() {
+fn member_keeps_current_and_next_key() {
     let mut world = World::new();
     let set = |node, keys: &[Digest]| Command::SetNodeKeys {
         node: NodeId(node),
@@ -235,6 +235,6 @@ fn a_member_is_known_by_the_keys_it_has_and_will_have() {
     assert_eq!(
         world.state.node(NodeId(1)).expect("a member").keys,
         [KEY, SECRET],
-        "a start changes no key"
+        "a restart keeps the keys"
     );
 }

@@ -1,5 +1,4 @@
-//! Places of listeners in the merged list of a Gateway (GEP-1713): the oldest ListenerSets have them, whatever happened
-//! before and in whatever order.
+//! The oldest ListenerSets get a Gateway's listener slots (GEP-1713), regardless of write history.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +16,7 @@ use crate::state::State;
 
 /// Listeners of the Gateway itself.
 const OWN: usize = 30;
-/// Sets, of which not all have a place when most of them are large.
+/// Enough sets to exceed the listener limit when most are large.
 const SETS: usize = 22;
 
 fn open_gateway() -> Value {
@@ -38,7 +37,7 @@ fn set(number: usize, size: usize) -> Value {
 
 /// No two listeners want the same port.
 fn port(set: usize, place: usize) -> u16 {
-    u16::try_from(1 + set * 64 + place).expect("small")
+    u16::try_from(1 + set * 64 + place).expect("value in range")
 }
 
 fn any_size() -> impl Strategy<Value = usize> {
@@ -67,7 +66,7 @@ fn accepted(state: &State) -> BTreeMap<String, Vec<String>> {
     .collect()
 }
 
-/// The same by the words of the specification.
+/// The accepted listeners according to the specification.
 fn expected(state: &State) -> BTreeMap<String, Vec<String>> {
     let mut sets: Vec<_> = state
         .list(Kind::ListenerSet, None, None)
@@ -115,7 +114,7 @@ fn check(state: &State) {
     );
 }
 
-/// What is done to a set, or to the Gateway.
+/// A change to a ListenerSet or the Gateway.
 #[derive(Clone, Debug)]
 enum Change {
     Put { number: usize, size: usize },
@@ -175,7 +174,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_oldest_have_the_places(
+    fn oldest_sets_get_listener_slots(
         sizes in prop::collection::vec(any_size(), SETS),
         changes in prop::collection::vec((any_change(), any::<bool>()), 1..24),
     ) {
@@ -193,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn the_order_of_writes_in_one_second_does_not_matter(
+    fn same_second_write_order_is_irrelevant(
         sizes in prop::collection::vec(any_size(), SETS),
         order in Just((0..=SETS).collect::<Vec<_>>()).prop_shuffle(),
     ) {

@@ -48,7 +48,7 @@ fn put(world: &mut World, source: &str, manifests: &[Value]) -> Vec<Outcome> {
 }
 
 #[test]
-fn a_local_write_is_refused_and_names_the_source() {
+fn local_write_is_refused_and_names_source() {
     let mut world = world();
     put(&mut world, "east", &[service("db", 80)]);
     for command in [replacement(service("db", 81)), deletion(Kind::Service, "default", "db")] {
@@ -65,7 +65,7 @@ fn a_local_write_is_refused_and_names_the_source() {
 }
 
 #[test]
-fn a_collision_overwrites_and_deletes_nothing() {
+fn collision_overwrites_and_deletes_nothing() {
     let mut world = world();
     let local = world.create(service("db", 80));
     let outcomes = put(&mut world, "east", &[service("db", 81), service("cache", 81)]);
@@ -82,7 +82,7 @@ fn a_collision_overwrites_and_deletes_nothing() {
 }
 
 #[test]
-fn an_earlier_term_is_refused_except_after_a_restore() {
+fn earlier_term_is_refused_except_after_restore() {
     let mut world = world();
     put(&mut world, "east", &[]);
     let mut stale = mirror(&world, "east", &[service("db", 80)]);

@@ -1,4 +1,4 @@
-//! What DNS names stand for by agreement: who may add to it, when something goes, and what stays with what has gone.
+//! Tests how DNS reports add, remove and drain addresses.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ use crate::state::{Happening, State};
 
 const NAME: &str = "db.test";
 
-/// `r` leads to what `db.test` stands for; nodes 1, 2 and 3 are live.
+/// Route `r` targets the DNS name `db.test`; nodes 1, 2 and 3 are live.
 fn world() -> World {
     let mut world = World::new();
     world.add_node("b");
@@ -49,7 +49,7 @@ fn failing() -> Answer {
     }
 }
 
-/// A node reports until it has nothing more to say; how many reports that took.
+/// Reports a node's results until they converge, and returns the number of reports.
 fn find(world: &mut World, node: u64, answer: &Answer) -> usize {
     let answers = BTreeMap::from([(NAME.to_owned(), answer.clone())]);
     let (node, incarnation) = (NodeId(node), Incarnation(1));
@@ -65,7 +65,7 @@ fn find(world: &mut World, node: u64, answer: &Answer) -> usize {
         };
         assert_eq!(world.apply(command), Outcome::Done);
     }
-    panic!("the node never falls silent");
+    panic!("the reports do not converge");
 }
 
 fn known(world: &World) -> Vec<IpAddr> {
@@ -98,11 +98,11 @@ fn told(world: &World) -> String {
 }
 
 #[test]
-fn one_node_adds_and_only_all_let_go() {
+fn one_node_adds_but_removal_is_unanimous() {
     let mut world = world();
     assert_eq!(find(&mut world, 1, &answer(&[1, 2], &[])), 1);
     assert_eq!(known(&world), addresses(&[1, 2]));
-    // Who finds the same, or a part of it, has nothing to say.
+    // A node that sees the same addresses, or a subset, reports nothing.
     assert_eq!(find(&mut world, 2, &answer(&[1, 2], &[])), 0);
     assert_eq!(find(&mut world, 3, &answer(&[1], &[])), 0);
     assert_eq!(find(&mut world, 3, &answer(&[1, 3], &[])), 1);
@@ -115,7 +115,7 @@ fn one_node_adds_and_only_all_let_go() {
     assert_eq!(known(&world), addresses(&[1, 3]));
     assert_eq!(standing(&world, Standing::Ready), addresses(&[1, 3]));
     assert_eq!(standing(&world, Standing::Draining), addresses(&[2]));
-    // The answers still say that it is missed, which is no news.
+    // An address that is already removed needs no further report.
     for node in 1..=3 {
         assert_eq!(find(&mut world, node, &answer(&[1, 3], &[2])), 0);
     }
@@ -133,13 +133,13 @@ fn one_node_adds_and_only_all_let_go() {
 }
 
 #[test]
-fn departed_addresses_are_forgotten_after_a_while() {
+fn departed_addresses_expire() {
     let mut world = world();
     find(&mut world, 1, &answer(&[1, 2], &[]));
     for node in 1..=3 {
         find(&mut world, node, &answer(&[1], &[2]));
     }
-    let next = world.state.next_expiry().expect("an end");
+    let next = world.state.next_expiry().expect("an expiry timer");
     assert_eq!(next.0 - world.state.time().0, 600_000);
     world.wait(599);
     world.expire();
@@ -148,7 +148,7 @@ fn departed_addresses_are_forgotten_after_a_while() {
 }
 
 #[test]
-fn a_resolver_that_fails_has_no_say_and_all_that_fail_change_nothing() {
+fn failing_resolvers_do_not_vote() {
     let mut world = world();
     assert_eq!(find(&mut world, 1, &failing()), 1);
     assert_eq!(
@@ -161,7 +161,7 @@ fn a_resolver_that_fails_has_no_say_and_all_that_fail_change_nothing() {
         "db.test is 10.0.0.1, 10.0.0.2 (node a: no answer in time)"
     );
     find(&mut world, 2, &answer(&[1], &[2]));
-    assert_eq!(known(&world), addresses(&[1, 2]), "node c has not answered otherwise");
+    assert_eq!(known(&world), addresses(&[1, 2]), "node c has not voted for removal");
     find(&mut world, 3, &answer(&[1], &[2]));
     assert_eq!(known(&world), addresses(&[1]));
     for node in 2..=3 {
@@ -176,7 +176,7 @@ fn a_resolver_that_fails_has_no_say_and_all_that_fail_change_nothing() {
 }
 
 #[test]
-fn what_a_lost_node_found_goes_with_it_and_the_last_address_stays() {
+fn node_loss_recounts_but_keeps_last_address() {
     let mut world = world();
     find(&mut world, 1, &answer(&[1, 2], &[]));
     for node in 1..=2 {
@@ -185,7 +185,7 @@ fn what_a_lost_node_found_goes_with_it_and_the_last_address_stays() {
     assert_eq!(known(&world), addresses(&[1, 2]));
     world.node_down(3, 1);
     assert_eq!(known(&world), addresses(&[1]));
-    // A start that is over has no say, and the next has missed nothing yet.
+    // A restart drops the node's removal votes.
     world.node_up(1, 2, "a");
     for node in 1..=3 {
         let changes = vec![(
@@ -211,7 +211,7 @@ fn what_a_lost_node_found_goes_with_it_and_the_last_address_stays() {
 }
 
 #[test]
-fn a_name_has_so_many_addresses_and_a_report_so_many_names() {
+fn addresses_and_reports_are_bounded() {
     let mut world = world();
     let many: Vec<u8> = (1..=100).collect();
     assert_eq!(find(&mut world, 1, &answer(&many, &[])), 1);

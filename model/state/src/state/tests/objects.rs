@@ -14,7 +14,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::state::{ChangeKind, State};
 
 #[test]
-fn init_happens_once_and_builds_in() {
+fn init_runs_once_and_creates_built_ins() {
     let mut world = World::new();
     assert!(world.state.is_initialised());
     assert_eq!(world.state.level(), State::LEVEL);
@@ -38,7 +38,7 @@ fn init_happens_once_and_builds_in() {
 }
 
 #[test]
-fn a_create_sets_what_the_server_sets() {
+fn create_sets_server_managed_metadata() {
     let mut world = World::new();
     let mut json = service("s", 80);
     json["metadata"]["uid"] = json!("forged");
@@ -70,7 +70,7 @@ fn a_create_sets_what_the_server_sets() {
 }
 
 #[test]
-fn a_replace_raises_the_version_and_with_the_spec_the_generation() {
+fn replace_bumps_version_and_spec_bumps_generation() {
     let mut world = World::new();
     let created = world.create(service("s", 80));
     assert_eq!(world.replace(service("s", 80)), created, "nothing has changed");
@@ -92,7 +92,7 @@ fn a_replace_raises_the_version_and_with_the_spec_the_generation() {
 }
 
 #[test]
-fn a_writer_that_saw_another_version_is_refused() {
+fn stale_version_is_refused() {
     let mut world = World::new();
     let seen = world.create(service("s", 80));
     let (key, version) = (seen.key(), seen.meta().resource_version);
@@ -133,19 +133,19 @@ fn a_writer_that_saw_another_version_is_refused() {
 }
 
 #[test]
-fn what_may_not_change_does_not() {
+fn immutable_field_change_is_refused() {
     let mut world = World::new();
     world.create(class("c", "example.com/one"));
     let outcome = world.apply(replacement(class("c", "example.com/two")));
     let Refusal::Invalid { causes, .. } = refused(outcome) else {
-        panic!("not invalid");
+        panic!("expected Refusal::Invalid");
     };
     assert_eq!(causes[0].field, "spec.controllerName");
     assert_eq!(causes[0].reason, CauseReason::FieldValueInvalid);
 }
 
 #[test]
-fn a_namespace_takes_its_contents_with_it() {
+fn namespace_deletion_cascades() {
     let mut world = World::new();
     world.create(namespace("apps", json!({})));
     let inside = |mut json: Value| {
@@ -164,25 +164,34 @@ fn a_namespace_takes_its_contents_with_it() {
     let before = world.state.revision();
     let gone = world.delete(Kind::Namespace, "", "apps");
     assert_eq!(gone.key(), key(Kind::Namespace, "", "apps"));
-    let changes: Vec<_> = world.state.changes_since(before).expect("kept").collect();
+    let changes: Vec<_> = world
+        .state
+        .changes_since(before)
+        .expect("changes not expired")
+        .collect();
     assert_eq!(changes.len(), 5);
     assert!(changes.iter().all(|change| change.kind == ChangeKind::Deleted));
     assert_eq!(changes[4].object, gone, "the namespace goes last");
     assert_eq!(world.state.list(Kind::Service, None, None).count(), 1);
     assert_eq!(world.state.list(Kind::TcpRoute, None, None).count(), 0);
-    // Nothing of it is left to depend on.
+    // The index keeps no entries for deleted objects.
     world.delete(Kind::Service, "default", "outside");
     let fresh = World::new();
     assert_eq!(world.state.index(), fresh.state.index());
 }
 
 #[test]
-fn one_command_is_one_change_for_each_object() {
+fn command_emits_one_change_per_object() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 80)])));
     let before = world.state.revision();
     let created = world.create(route("r", "g", json!([])));
-    let changes: Vec<_> = world.state.changes_since(before).expect("kept").cloned().collect();
+    let changes: Vec<_> = world
+        .state
+        .changes_since(before)
+        .expect("changes not expired")
+        .cloned()
+        .collect();
     let seen: Vec<_> = changes
         .iter()
         .map(|change| (change.revision - before, change.kind, change.object.kind()))
@@ -200,11 +209,18 @@ fn one_command_is_one_change_for_each_object() {
         assert_eq!(change.object.meta().resource_version, change.revision);
         assert_eq!(world.state.get(&change.object.key()), Some(&change.object));
     }
-    assert_eq!(world.state.changes_since(before + 1).expect("kept").count(), 1);
+    assert_eq!(
+        world
+            .state
+            .changes_since(before + 1)
+            .expect("changes not expired")
+            .count(),
+        1
+    );
 }
 
 #[test]
-fn a_change_of_endpoints_changes_nothing_else() {
+fn endpoint_update_changes_no_other_object() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 80)])));
     world.create(service("s", 80));
@@ -216,7 +232,7 @@ fn a_change_of_endpoints_changes_nothing_else() {
 }
 
 #[test]
-fn lists_are_ranges() {
+fn list_honours_namespace_and_cursor() {
     let mut world = World::new();
     world.create(namespace("apps", json!({})));
     for name in ["b", "a", "c"] {
@@ -243,7 +259,7 @@ fn lists_are_ranges() {
         ["default/a", "default/b", "default/c"]
     );
     assert_eq!(names(None, Some(("default", "aa"))), ["default/b", "default/c"]);
-    // A position before the namespace, or behind it.
+    // A cursor before or after the namespace.
     assert_eq!(names(Some("default"), Some(("apps", "x"))).len(), 3);
     assert_eq!(names(Some("apps"), Some(("default", "a"))).len(), 0);
     assert_eq!(names(Some("nowhere"), None).len(), 0);
@@ -262,7 +278,7 @@ fn objects_are_bounded() {
     world.create(service("last", 80));
     let beyond = world.creation(service("beyond", 80));
     let Refusal::TooMany { limit, .. } = refused(world.apply(beyond)) else {
-        panic!("not bounded");
+        panic!("expected Refusal::TooMany");
     };
     assert_eq!(limit, State::OBJECTS_KEPT as u64);
     world.delete(Kind::Service, "default", "last");

@@ -1,6 +1,6 @@
 //! Properties of any sequence of commands.
 //!
-//! The oracle for what `apply` keeps in step incrementally is to compute it from the objects, from scratch.
+//! State that `apply` maintains incrementally is compared with a full recomputation from the objects.
 
 use guideway_plan::plan::Plan;
 use guideway_resources::kind::Kind;
@@ -26,11 +26,11 @@ fn records(state: &State) -> Vec<Vec<u8>> {
 
 fn restored(state: &State) -> State {
     let records = records(state);
-    State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("what was written can be read")
+    State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("round trip")
 }
 
-/// Index and status are those that follow from the objects. `settled` is when a command was last not refused: one that is
-/// refused moves time, and nothing that follows from time.
+/// Checks index and status against a full recomputation at the time of the last accepted command. A refused command
+/// advances the clock but runs no timers.
 pub(super) fn check_derived(state: &State, settled: UnixMillis) {
     let mut scratch = state.clone();
     scratch.time = settled;
@@ -40,11 +40,7 @@ pub(super) fn check_derived(state: &State, settled: UnixMillis) {
         "the index differs from the one built from scratch"
     );
     for object in state.objects.values() {
-        assert_eq!(
-            scratch.stated(object),
-            None,
-            "its status is not what follows from the state: {object:?}"
-        );
+        assert_eq!(scratch.stated(object), None, "stale status: {object:?}");
         check_status_from_nothing(&scratch, object);
     }
     for (_, node) in state.nodes() {
@@ -65,7 +61,7 @@ pub(super) fn check_derived(state: &State, settled: UnixMillis) {
     );
 }
 
-/// Deriving the status of an object that has none gives the same conditions of ours, times aside.
+/// Deriving status from scratch gives the same conditions, apart from timestamps.
 fn check_status_from_nothing(state: &State, object: &Object) {
     let bare = subresources::with_fresh_status(object.clone());
     let derived = state.stated(&bare).unwrap_or(bare);
@@ -101,7 +97,7 @@ fn check_status_from_nothing(state: &State, object: &Object) {
         (Object::Backend(derived), Object::Backend(object)) => {
             check_conditions(&derived.status.conditions, &object.status.conditions);
         }
-        // What was reported cannot be derived again; whether the target is there can.
+        // Reported progress cannot be derived, so compare only `Accepted`.
         (Object::Drain(derived), Object::Drain(object)) => {
             check_conditions(&derived.status.conditions[..1], &object.status.conditions);
         }
@@ -135,11 +131,11 @@ fn check_sets(state: &State, gateway: &Gateway) {
         }
         _ => false,
     });
-    let count = i32::try_from(accepted.count()).expect("few");
+    let count = i32::try_from(accepted.count()).expect("count in range");
     assert_eq!(gateway.status.attached_listener_sets, count);
 }
 
-/// Each derived condition is stored, but for when it last flipped.
+/// Each derived condition is stored, ignoring its transition time.
 fn check_conditions(derived: &[Condition], stored: &[Condition]) {
     for condition in derived {
         let same = stored
@@ -161,11 +157,11 @@ fn check_unchanged(before: &State, after: &State) {
     assert_eq!(after.index, before.index);
 }
 
-/// Each change has the next revision, and they tell how the objects came to be what they are.
+/// Changes have consecutive revisions, and replaying them reproduces the objects.
 fn check_changes(before: &State, after: &State) {
     let changes: Vec<_> = after
         .changes_since(before.revision)
-        .expect("few enough to be kept")
+        .expect("changes not expired")
         .collect();
     let revisions: Vec<u64> = changes.iter().map(|change| change.revision).collect();
     let expected: Vec<u64> = (before.revision + 1..=after.revision).collect();
@@ -182,8 +178,7 @@ fn check_changes(before: &State, after: &State) {
     }
 }
 
-/// Also what is in no record is the same, or what is applied next would not be: the snapshot that one of them has been through
-/// lost nothing.
+/// Also compares the derived state that snapshots omit, since later commands depend on it.
 fn check_same(one: &State, other: &State) {
     assert_eq!(one.pools, other.pools);
     assert_eq!(one.health, other.health);
@@ -193,7 +188,7 @@ fn check_same(one: &State, other: &State) {
     assert_eq!(one.index, other.index);
 }
 
-/// `previous` leaves no trace in a plan, whatever cluster it is from.
+/// A plan does not depend on the previous plan, even one from another cluster.
 fn check_plan(state: &State, plan: &Plan, stranger: Option<&Plan>) {
     assert_eq!(plan, &compile_small(state, None));
     assert_eq!(plan, &compile_small(state, stranger));
@@ -207,7 +202,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, max_shrink_iters: 2_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_kept_in_step_is_what_follows_from_the_objects(steps in any_steps()) {
+    fn incremental_state_matches_full_recomputation(steps in any_steps()) {
         let mut state = State::default();
         let mut time = START;
         let mut settled = state.time;
@@ -228,7 +223,7 @@ proptest! {
     }
 
     #[test]
-    fn nodes_agree_through_snapshots_and_on_plans(steps in any_steps(), restart in 0_usize..80) {
+    fn restored_replica_has_same_state_and_plans(steps in any_steps(), restart in 0_usize..80) {
         let (mut one, mut other) = (State::default(), State::default());
         let mut time = START;
         for (number, step) in steps.into_iter().enumerate() {
@@ -238,7 +233,7 @@ proptest! {
             let proposal = step.propose(&one, &mut time);
             let bytes = crate::wire::encode_proposal(&proposal);
             let outcome = one.apply(proposal);
-            let read = crate::wire::decode_proposal(&bytes).expect("what was written can be read");
+            let read = crate::wire::decode_proposal(&bytes).expect("round trip");
             prop_assert_eq!(outcome, other.apply(read));
             prop_assert_eq!(records(&one), records(&other));
             check_same(&one, &other);
@@ -247,7 +242,7 @@ proptest! {
     }
 
     #[test]
-    fn plans_do_not_depend_on_the_plan_before(steps in any_steps(), strange in moving_steps(20, 40)) {
+    fn incremental_plan_matches_full_compilation(steps in any_steps(), strange in moving_steps(20, 40)) {
         let mut time = START;
         let mut stranger = State::default();
         for step in strange {

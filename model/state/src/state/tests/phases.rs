@@ -1,4 +1,4 @@
-//! A generation on its way in: every state that its preparation can be in, and everything that can happen to it.
+//! Tests the two-phase table update, with every event in every state.
 
 use guideway_plan::node::{BindResult, Incarnation, NodeId};
 use guideway_resources::kind::Kind;
@@ -11,7 +11,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::plan::tests::compile_small;
 use crate::state::State;
 
-/// Nodes 1 and 2 are live; `r` leads to `.1` and `.2`, and so does `q`.
+/// Nodes 1 and 2 are live; routes `r` and `q` have the endpoints `.1` and `.2`.
 fn idle() -> World {
     let mut world = World::new();
     world.add_node("b");
@@ -25,7 +25,7 @@ fn idle() -> World {
     world
 }
 
-/// `r` is to lead to `.1` and `.3`; node 1 has prepared that, node 2 has not.
+/// `r` changes to `.1` and `.3`; node 1 has acknowledged that, node 2 has not.
 fn preparing() -> World {
     let mut world = idle();
     world.replace(slice("s", "s", 80, &["10.0.0.1", "10.0.0.3"]));
@@ -33,7 +33,7 @@ fn preparing() -> World {
     world
 }
 
-/// Meanwhile it is to lead to `.4` too, and so is `q`.
+/// Like `preparing`, with the addition of `.4` to `r` and `q` queued.
 fn waiting() -> World {
     let mut world = preparing();
     world.replace(slice("s", "s", 80, &["10.0.0.1", "10.0.0.3", "10.0.0.4"]));
@@ -41,7 +41,7 @@ fn waiting() -> World {
     world
 }
 
-/// Where the generations stand: active, prepared and for whom it waits, pools that wait for the next one, graces.
+/// Summarizes the active and prepared generations, pending nodes, queued pools and grace periods.
 fn stand(state: &State) -> String {
     let mut stand = format!("{} active", state.active_generation());
     if let Some(prepared) = state.prepared_generation() {
@@ -57,10 +57,10 @@ fn stand(state: &State) -> String {
     stand
 }
 
-/// A listener is in no table, so what is being prepared for routes says nothing of it: a Gateway is programmed as soon as the
-/// nodes listen, and stays so while the endpoints behind it change.
+/// Listeners are not in tables, so a Gateway is programmed as soon as the nodes listen, and stays so while its
+/// endpoints change.
 #[test]
-fn a_gateway_is_programmed_whatever_is_being_prepared() {
+fn programmed_does_not_wait_for_generations() {
     let mut world = idle();
     let programmed = |world: &World| {
         let status = &world.gateway("g").status;
@@ -84,7 +84,7 @@ fn a_gateway_is_programmed_whatever_is_being_prepared() {
     assert_eq!(programmed(&world), is(1));
     changed(&mut world);
     assert!(world.state.prepared_generation().is_some());
-    assert_eq!(programmed(&world), is(1), "no node has ceased to listen");
+    assert_eq!(programmed(&world), is(1), "all nodes still listen");
     world.replace(gateway("g", json!([tcp("pg", 5432), tcp("other", 5433)])));
     assert_eq!(programmed(&world).1, "Pending", "no node listens on the new port yet");
     bind(&mut world);
@@ -183,7 +183,7 @@ fn expired(world: &mut World) {
     assert_eq!(world.expire(), Outcome::Done);
 }
 
-/// An event, and where the generations stand after it from `idle`, `preparing` and `waiting`.
+/// An event, and the expected summary when it is applied to `idle`, `preparing` and `waiting`.
 type Row = (&'static str, fn(&mut World), [&'static str; 3]);
 
 const IDLE: &str = "0 active";
@@ -323,7 +323,7 @@ fn every_event_in_every_state() {
 }
 
 #[test]
-fn a_node_that_was_passed_over_prepares_when_it_starts_again() {
+fn skipped_node_must_prepare_after_restart() {
     let mut world = preparing();
     world.add_node("c");
     passed_over(&mut world);
@@ -336,7 +336,7 @@ fn a_node_that_was_passed_over_prepares_when_it_starts_again() {
 }
 
 #[test]
-fn a_pool_without_endpoints_changes_at_once() {
+fn pool_without_endpoints_changes_at_once() {
     let mut world = idle();
     world.replace(slice("s", "s", 80, &[]));
     assert_eq!(stand(&world.state), "0 active, 1 prepared but for [1, 2]");
@@ -349,7 +349,7 @@ fn a_pool_without_endpoints_changes_at_once() {
 }
 
 #[test]
-fn numbers_of_pools_are_given_once() {
+fn pool_numbers_are_never_reused() {
     let mut world = idle();
     let number = |world: &World, name| world.state.pool_number(&key(Kind::TcpRoute, "default", name));
     let first = number(&world, "r").expect("a number");
@@ -364,13 +364,13 @@ fn numbers_of_pools_are_given_once() {
     assert_eq!((world.state.pool_route(first), number(&world, "r")), (None, None));
     world.create(route("r", "g", json!([{"name": "s", "port": 80}])));
     assert!(number(&world, "r") > Some(first));
-    // The one of that name that was being prepared is gone with what was prepared of it.
+    // The deleted route's prepared list was removed with it.
     world.prepare();
     assert_eq!(stand(&world.state), "1 active");
 }
 
 #[test]
-fn graces_are_few_and_the_oldest_goes_first() {
+fn oldest_grace_period_is_evicted() {
     let mut world = idle();
     world.by_hand = false;
     for number in 0..6_u8 {
@@ -387,7 +387,7 @@ fn graces_are_few_and_the_oldest_goes_first() {
         record.past.iter().map(|past| past.since).collect::<Vec<_>>()
     };
     assert_eq!(past(&world), [2, 3, 4, 5]);
-    // Another loss at the active generation, and then the time of the others is over.
+    // Another node is lost at the active generation, and then the older grace periods expire.
     world.wait(50);
     world.node_up(2, 9, "b");
     assert_eq!(past(&world), [3, 4, 5], "the oldest of five was dropped");
@@ -402,7 +402,7 @@ fn graces_are_few_and_the_oldest_goes_first() {
 }
 
 #[test]
-fn a_node_that_is_passed_over_and_then_lost_had_the_tables_before() {
+fn lost_lagging_node_uses_its_old_tables() {
     let mut world = preparing();
     assert_eq!(world.pass_over(2), Outcome::Done);
     assert_eq!(stand(&world.state), "1 active, grace of 0");
@@ -411,19 +411,19 @@ fn a_node_that_is_passed_over_and_then_lost_had_the_tables_before() {
     assert_eq!(stand(&world.state), "1 active, grace of 0");
     assert!(
         !world.state.is_behind(NodeId(2), Incarnation(1)),
-        "what is lost is behind nothing"
+        "a lost node is no longer lagging"
     );
 }
 
 #[test]
-fn what_a_node_is_behind_with_is_kept_until_it_has_come_up() {
+fn lagging_node_tables_are_retained() {
     let lists = |world: &World| {
         let route = key(Kind::TcpRoute, "default", "r");
         world.state.pool(&route).map(|record| record.past.len())
     };
     let mut world = preparing();
     world.pass_over(2);
-    // Its grace is over, and nobody has heard of it since.
+    // Its grace period expires before it has caught up.
     world.wait(120);
     world.expire();
     assert_eq!((stand(&world.state), lists(&world)), ("1 active".to_owned(), Some(1)));
@@ -433,11 +433,7 @@ fn what_a_node_is_behind_with_is_kept_until_it_has_come_up() {
     world.node_down(2, 1);
     assert_eq!(stand(&world.state), "1 active, grace of 0");
     let record = world.state.pool(&key(Kind::TcpRoute, "default", "r")).expect("a pool");
-    assert_eq!(
-        world.state.past_phases(record).len(),
-        1,
-        "its flows are chosen as it chose them"
-    );
+    assert_eq!(world.state.past_phases(record).len(), 1, "its flows use its old table");
     other.apply(Command::Prepared {
         node: NodeId(2),
         incarnation: Incarnation(1),
@@ -447,7 +443,7 @@ fn what_a_node_is_behind_with_is_kept_until_it_has_come_up() {
 }
 
 #[test]
-fn a_node_that_has_come_up_again_is_lost_with_the_active_tables() {
+fn caught_up_node_uses_active_tables() {
     let mut world = preparing();
     world.pass_over(2);
     let (node, incarnation) = (NodeId(2), Incarnation(1));
@@ -459,7 +455,7 @@ fn a_node_that_has_come_up_again_is_lost_with_the_active_tables() {
     world.apply(prepared(0));
     assert!(
         world.state.is_behind(node, incarnation),
-        "of what was before it says nothing new"
+        "an old acknowledgement is not a catch-up"
     );
     world.apply(prepared(1));
     assert!(!world.state.is_behind(node, incarnation));
@@ -468,7 +464,7 @@ fn a_node_that_has_come_up_again_is_lost_with_the_active_tables() {
 }
 
 #[test]
-fn what_a_node_was_behind_with_goes_though_another_falls_behind() {
+fn old_tables_are_released_per_node() {
     let mut world = preparing();
     world.pass_over(2);
     world.wait(120);
@@ -482,7 +478,7 @@ fn what_a_node_was_behind_with_goes_though_another_falls_behind() {
 }
 
 #[test]
-fn a_node_that_prepares_the_next_generation_has_come_up() {
+fn preparing_next_generation_counts_as_catch_up() {
     let mut world = preparing();
     world.pass_over(2);
     world.replace(slice("s", "s", 80, &["10.0.0.1", "10.0.0.4"]));

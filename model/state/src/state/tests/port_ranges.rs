@@ -43,7 +43,7 @@ fn assert_accepted(world: &World, reason: &str, part: &str) {
 }
 
 #[test]
-fn a_listener_waits_for_a_port_inside_a_range() {
+fn listener_waits_for_port_inside_range() {
     let mut world = with_range(100, 200);
     world.create(gateway(
         "late",
@@ -59,7 +59,7 @@ fn a_listener_waits_for_a_port_inside_a_range() {
 }
 
 #[test]
-fn deleting_the_gateway_or_the_policy_frees_the_ports() {
+fn deleting_gateway_or_policy_frees_ports() {
     for (kind, left) in [
         (Kind::Gateway, vec![(150, 150)]),
         (Kind::ClientTrafficPolicy, vec![(100, 100), (150, 150)]),
@@ -72,7 +72,7 @@ fn deleting_the_gateway_or_the_policy_frees_the_ports() {
 }
 
 #[test]
-fn a_range_waits_for_a_port_that_is_served() {
+fn range_waits_for_served_port() {
     let mut world = with_range(100, 120);
     world.create(gateway("other", json!([tcp("main", 150)])));
     world.replace(policy("range", 100, 200));
@@ -85,7 +85,7 @@ fn a_range_waits_for_a_port_that_is_served() {
 }
 
 #[test]
-fn a_range_must_fit_its_listener() {
+fn range_must_fit_its_listener() {
     let mut world = with_range(100, 200);
     world.replace(gateway("range", json!([tcp("main", 99)])));
     assert_accepted(&world, "Invalid", "has port 99");
@@ -95,7 +95,7 @@ fn a_range_must_fit_its_listener() {
 }
 
 #[test]
-fn only_a_forwarded_range_has_more_than_a_thousand_ports() {
+fn large_ranges_need_kernel_forwarding() {
     let mut world = with_range(1000, 1999);
     world.create(backend("servers", json!([{"ip": "10.0.0.1", "port": 1000}])));
     let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "servers"}]);

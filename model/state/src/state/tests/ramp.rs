@@ -1,4 +1,4 @@
-//! Slow start: what share of the table an endpoint has that comes up or is added, and how often tables change for it.
+//! Tests slow start: the table share of a new or recovered endpoint, and the rate of table changes.
 
 use guideway_plan::health::Opinion;
 use guideway_plan::node::{Incarnation, NodeId};
@@ -15,7 +15,7 @@ use crate::outcome::Outcome;
 use crate::plan::tests::compile_small;
 use crate::state::State;
 
-/// `r` leads to `count` endpoints that are checked and start slowly.
+/// Route `r` has `count` endpoints with health checks and slow start.
 fn world(count: u8) -> World {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 5432)])));
@@ -32,10 +32,15 @@ fn starting(count: u8, window: &str) -> Value {
     json
 }
 
-/// The only node says what it finds of an endpoint.
+/// Reports the only node's vote.
 fn vote(world: &mut World, last: u8, up: bool) {
     let wanted = |watched: &&Watched| watched.endpoint == ([10, 0, 0, last], 80).into();
-    let watched = world.state.watched().find(wanted).expect("it is checked").clone();
+    let watched = world
+        .state
+        .watched()
+        .find(wanted)
+        .expect("a health-check target")
+        .clone();
     let reason = String::new();
     let command = Command::ReportHealth {
         node: NodeId(1),
@@ -45,7 +50,7 @@ fn vote(world: &mut World, last: u8, up: bool) {
     assert_eq!(world.apply_in_same_second(command), Outcome::Done);
 }
 
-/// The rows of an endpoint, and all.
+/// An endpoint's rows, and the table size.
 fn rows(world: &World, last: u8) -> (usize, usize) {
     let plan = compile_small(&world.state, None);
     let pool = plan.listeners[0].service.routes()[0].pool.clone();
@@ -58,15 +63,15 @@ fn rows(world: &World, last: u8) -> (usize, usize) {
     (own, shares.iter().sum())
 }
 
-/// Whether an endpoint has `parts` of `of` of the rows, to within one.
+/// Whether an endpoint has this fraction of the rows, to within one row.
 fn has(world: &World, last: u8, (parts, of): (usize, usize)) -> bool {
     let (own, all) = rows(world, last);
     own.abs_diff(all * parts / of) <= 1
 }
 
-/// Goes to the next moment at which something is due.
+/// Advances to the next timer.
 fn next(world: &mut World) -> u64 {
-    let next = world.state.next_expiry().expect("something is due").0;
+    let next = world.state.next_expiry().expect("a pending timer").0;
     let waited = (next - world.state.time().0).div_ceil(1000);
     // The fixture adds a second.
     world.wait(waited.saturating_sub(1));
@@ -75,11 +80,11 @@ fn next(world: &mut World) -> u64 {
 }
 
 #[test]
-fn an_endpoint_that_comes_up_takes_its_weight_in_steps() {
+fn recovered_endpoint_ramps_up_in_steps() {
     let mut world = world(4);
     assert!(
         (1..=4).all(|last| has(&world, last, (1, 4))),
-        "all are new: none is spared"
+        "no slow start when all endpoints are new"
     );
     vote(&mut world, 4, false);
     assert_eq!(rows(&world, 4).0, 0);
@@ -92,14 +97,14 @@ fn an_endpoint_that_comes_up_takes_its_weight_in_steps() {
         assert!(has(&world, 4, shares), "{shares:?}: {:?}", rows(&world, 4));
         assert_eq!(
             world.state.active_generation(),
-            before + u64::try_from(step).expect("few")
+            before + u64::try_from(step).expect("count in range")
         );
     }
-    assert_eq!(world.state.next_expiry(), None, "it is over");
+    assert_eq!(world.state.next_expiry(), None, "slow start has finished");
 }
 
 #[test]
-fn an_endpoint_that_is_added_starts_slowly_and_a_policy_without_it_ends_that() {
+fn added_endpoint_ramps_until_policy_is_removed() {
     let mut world = world(3);
     world.replace(starting(4, "1m"));
     assert!(has(&world, 4, (1, 13)), "{:?}", rows(&world, 4));
@@ -113,7 +118,7 @@ fn an_endpoint_that_is_added_starts_slowly_and_a_policy_without_it_ends_that() {
 }
 
 #[test]
-fn steps_leave_changes_to_endpoints_that_fail() {
+fn ramp_reserves_a_change_for_failures() {
     let mut world = world(9);
     for last in 1..=2 {
         vote(&mut world, last, false);
@@ -136,7 +141,7 @@ fn steps_leave_changes_to_endpoints_that_fail() {
     );
 }
 
-/// Three endpoints have restarted, which is as many changes as a minute has, and a fourth is down: it is masked.
+/// Three endpoint restarts have exhausted the rate limit, so a fourth endpoint that is down is masked.
 fn masking_world() -> World {
     let mut world = world(9);
     for last in 1..=3 {
@@ -153,10 +158,10 @@ fn takes(world: &World, last: u8) -> bool {
     world.state.takes_sessions(&route, ([10, 0, 0, last], 80).into())
 }
 
-/// A node that comes up by a snapshot goes on as the others do.
+/// Checks that a state restored from a snapshot behaves the same.
 fn check_snapshot(world: &World) {
     let records: Vec<Vec<u8>> = world.state.snapshot_records().collect();
-    let restored = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("just written");
+    let restored = State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("valid snapshot");
     assert_eq!(restored.pools, world.state.pools);
     assert_eq!(restored.health, world.state.health);
 }
@@ -165,7 +170,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 50, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_fails_and_comes_back_no_snapshot_loses_any_of_it(
+    fn health_state_always_survives_snapshot(
         votes in prop::collection::vec((1_u8..6, any::<bool>(), 0_u64..10), 10..40),
     ) {
         let mut world = world(5);
@@ -182,10 +187,10 @@ proptest! {
 }
 
 #[test]
-fn a_mask_ends_with_its_cause_on_every_node() {
+fn recovery_unmasks_on_every_node() {
     let mut world = masking_world();
     check_snapshot(&world);
-    // It comes back while the steps of the others wait.
+    // It recovers while the other endpoints' steps are deferred.
     world.wait(10);
     vote(&mut world, 4, true);
     assert!(takes(&world, 4));
@@ -194,7 +199,7 @@ fn a_mask_ends_with_its_cause_on_every_node() {
 }
 
 #[test]
-fn what_was_masked_starts_slowly_if_tables_may_change() {
+fn unmasked_endpoint_ramps_if_rate_limit_allows() {
     let mut world = masking_world();
     world.wait(60);
     vote(&mut world, 4, true);

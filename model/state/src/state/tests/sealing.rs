@@ -14,7 +14,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::plan::{compile, compile_opened};
 use crate::state::State;
 
-/// Turns bytes over and puts a number and the place before them; another number each time, as a nonce is.
+/// A fake cipher: inverts the bytes, and prepends a counter as nonce and the associated data.
 #[derive(Default)]
 struct Turner(std::sync::atomic::AtomicU32);
 
@@ -73,12 +73,12 @@ fn replace(world: &mut World, secret: Secret, sealer: &Turner) -> Outcome {
 }
 
 #[test]
-fn what_is_stored_says_nothing_and_opens_to_what_was_written() {
+fn secret_is_encrypted_and_round_trips() {
     let (mut world, sealer) = (World::new(), Turner::default());
     let written = plain("s", "hunter2", "hunter2 too");
     let kept = create(&mut world, written.clone(), &sealer);
     let records: Vec<Vec<u8>> = world.state.snapshot_records().collect();
-    // "hunter2" in base64, at each of the three places where it can begin.
+    // "hunter2" in plaintext, and in base64 at each of its three alignments.
     for text in ["hunter2", "aHVudGVyM", "h1bnRlcj", "odW50ZXIy"] {
         let says = |bytes: &[u8]| bytes.windows(text.len()).any(|window| window == text.as_bytes());
         assert!(!records.iter().any(|record| says(record)), "{text}");
@@ -98,7 +98,7 @@ fn what_is_stored_says_nothing_and_opens_to_what_was_written() {
 }
 
 #[test]
-fn an_envelope_opens_for_its_object_alone() {
+fn envelope_is_bound_to_its_object() {
     let (mut world, sealer) = (World::new(), Turner::default());
     let one = create(&mut world, plain("one", "1", ""), &sealer);
     let two = create(&mut world, plain("two", "2", ""), &sealer);
@@ -106,7 +106,7 @@ fn an_envelope_opens_for_its_object_alone() {
         sealed: one.sealed.clone(),
         ..two.clone()
     };
-    let error = open(&moved, &sealer).expect_err("another's").to_string();
+    let error = open(&moved, &sealer).expect_err("wrong object").to_string();
     assert_eq!(error, "Secret default/two cannot be decrypted: sealed elsewhere");
     let mut later = one;
     later.metadata.uid = Uid("a later one of the name".to_owned());
@@ -114,7 +114,7 @@ fn an_envelope_opens_for_its_object_alone() {
 }
 
 #[test]
-fn versions_rise_with_what_is_written_and_not_with_the_sealing() {
+fn versions_track_plaintext_changes() {
     let (mut world, sealer) = (World::new(), Turner::default());
     let first = create(&mut world, plain("s", "a", "n"), &sealer);
     let version = |outcome| {
@@ -124,27 +124,27 @@ fn versions_rise_with_what_is_written_and_not_with_the_sealing() {
     assert_eq!(
         version(replace(&mut world, plain("s", "a", "n"), &sealer)),
         (0, 1),
-        "the same"
+        "unchanged"
     );
     assert_eq!(
         version(replace(&mut world, plain("s", "a", "m"), &sealer)),
         (1, 1),
-        "a note"
+        "annotation changed"
     );
     assert_eq!(
         version(replace(&mut world, plain("s", "b", "m"), &sealer)),
         (2, 2),
-        "the data"
+        "data changed"
     );
     assert_eq!(
         version(replace(&mut world, plain("s", "b", "m"), &sealer)),
         (2, 2),
-        "the same again"
+        "unchanged again"
     );
 }
 
 #[test]
-fn immutable_data_cannot_change_and_notes_can() {
+fn immutable_secret_allows_only_metadata_changes() {
     let (mut world, sealer) = (World::new(), Turner::default());
     let fixed = |text, note| Secret {
         immutable: Some(true),
@@ -160,7 +160,7 @@ fn immutable_data_cannot_change_and_notes_can() {
 }
 
 #[test]
-fn status_needs_no_key_and_a_plan_to_serve_by_does() {
+fn only_serving_plans_need_the_key() {
     let (mut world, sealer) = (World::new(), Turner::default());
     world.create(gateway("g", json!([terminate("end", 443, "a.test", "cert")])));
     let written = inner(object(tls_secret("cert")));
@@ -168,16 +168,16 @@ fn status_needs_no_key_and_a_plan_to_serve_by_does() {
     let conditions = world.listener("g", "end").conditions;
     assert_eq!(condition(&conditions, "ResolvedRefs").reason, "ResolvedRefs");
     let facts = kept.sealed.expect("sealed").facts;
-    let certificate = facts.certificate.expect("in order");
+    let certificate = facts.certificate.expect("valid certificate");
     assert_eq!(certificate.dns_names, ["p256.example.com", "*.p256.example.com"]);
-    // As `openssl x509 -enddate` says of the file.
-    assert_eq!(certificate.not_after.expect("an end").to_string(), NOT_AFTER);
+    // The expected value is from `openssl x509 -enddate`.
+    assert_eq!(certificate.not_after.expect("an expiry time").to_string(), NOT_AFTER);
     assert_eq!(facts.keys, ["tls.crt", "tls.key"]);
 
     let served = |plan: &guideway_plan::plan::Plan| match &plan.listeners[0].service {
         guideway_plan::plan::ListenerService::Tls(port) => match &port.listeners[0].handling {
             TlsHandling::Terminate { certificates } => (certificates[0].chain.len(), certificates[0].key.clone()),
-            TlsHandling::Passthrough => panic!("TLS ends here"),
+            TlsHandling::Passthrough => panic!("expected mode Terminate"),
         },
         other => panic!("{other:?}"),
     };
@@ -185,7 +185,11 @@ fn status_needs_no_key_and_a_plan_to_serve_by_does() {
     assert_eq!(served(&shut), (0, Vec::new()));
     let opened = compile_opened(&world.state, None, Means::ALONE, &sealer);
     assert_eq!(served(&opened), (1, written.data["tls.key"].0.clone()));
-    assert_eq!(served(&compile(&world.state, Some(&opened))).0, 1, "taken over");
+    assert_eq!(
+        served(&compile(&world.state, Some(&opened))).0,
+        1,
+        "reused from the previous plan"
+    );
 
     let mut broken = written;
     broken.data.insert("tls.key".to_owned(), Blob(b"no key".to_vec()));
@@ -201,7 +205,7 @@ fn status_needs_no_key_and_a_plan_to_serve_by_does() {
 }
 
 #[test]
-fn authorities_in_a_secret_are_counted_unopened() {
+fn ca_count_needs_no_decryption() {
     let mut secret = plain("ca", "x", "");
     let bundle = include_bytes!("../../../../testdata/certificates/p256.crt").to_vec();
     assert_eq!(SecretFacts::of(&secret).authorities, Err("is not set".to_owned()));
@@ -212,7 +216,7 @@ fn authorities_in_a_secret_are_counted_unopened() {
 const NOT_AFTER: &str = "2126-10-30T12:20:28Z";
 
 #[test]
-fn certificates_that_are_sealed_are_compared_with_others() {
+fn overlap_is_detected_for_encrypted_certificates() {
     let (mut world, sealer) = (World::new(), Turner::default());
     create(&mut world, inner(object(tls_secret("k"))), &sealer);
     let listeners = json!([terminate("a", 443, "a.test", "k"), terminate("b", 443, "b.test", "k"),]);

@@ -1,4 +1,4 @@
-//! Snapshot records: their bytes, and what is refused.
+//! Tests the snapshot encoding, and the rejection of corrupt records.
 
 use std::net::SocketAddr;
 
@@ -51,7 +51,7 @@ fn world_at(level: u32) -> World {
     world
 }
 
-/// In the middle of a preparation, with pins, orphans, a grace and a change that waits.
+/// A state with a prepared generation, pins, orphans, a grace period and a queued change.
 fn moving_world() -> World {
     let mut world = world_at(6);
     world.by_hand = true;
@@ -93,7 +93,7 @@ fn restore(records: &[Vec<u8>]) -> Result<State, SnapshotDecodeError> {
 }
 
 #[test]
-fn bytes_are_golden() {
+fn encoding_matches_golden_bytes() {
     let golden = include_str!("../../../../testdata/snapshot-v3.txt");
     let actual: String = records(&world_at(6).state)
         .into_iter()
@@ -106,7 +106,7 @@ fn bytes_are_golden() {
 }
 
 #[test]
-fn bytes_of_phases_are_golden() {
+fn phase_records_match_golden_bytes() {
     let golden = include_str!("../../../../testdata/snapshot-v3-phases.txt");
     let state = moving_world().state;
     let is_new = |record: &&String| !record.starts_with("={\"Object") && !record.starts_with("={\"Resolved");
@@ -121,10 +121,10 @@ fn bytes_of_phases_are_golden() {
 }
 
 #[test]
-fn a_restored_state_prepares_and_expires_as_if_nothing_had_happened() {
+fn restored_state_resumes_generations_and_timers() {
     let mut one = moving_world();
     let mut other = one.clone();
-    other.state = restore(&records(&one.state)).expect("just written");
+    other.state = restore(&records(&one.state)).expect("valid snapshot");
     assert_eq!(compile_small(&other.state, None), compile_small(&one.state, None));
     for world in [&mut one, &mut other] {
         assert_eq!(
@@ -133,21 +133,25 @@ fn a_restored_state_prepares_and_expires_as_if_nothing_had_happened() {
         );
         assert_eq!(world.state.preparing_nodes(), [NodeId(1)]);
         world.prepared(1, 1);
-        assert_eq!(world.state.prepared_generation(), Some(3), "what waited");
+        assert_eq!(
+            world.state.prepared_generation(),
+            Some(3),
+            "the queued change is prepared"
+        );
     }
     assert_eq!(records(&one.state), records(&other.state));
     for world in [&mut one, &mut other] {
         world.wait(100);
         world.expire();
         let pins: Vec<_> = world.state.pins().iter().map(|(_, holds)| holds.len()).collect();
-        assert_eq!(pins, [1], "those of the lost node have ended");
+        assert_eq!(pins, [1], "the lost node's pins have expired");
         world.prepare();
     }
     assert_eq!(records(&one.state), records(&other.state));
 }
 
 #[test]
-fn phases_that_are_damaged_are_refused() {
+fn corrupt_phase_records_are_rejected() {
     let whole = records(&moving_world().state);
     let text: Vec<String> = whole
         .into_iter()
@@ -163,7 +167,7 @@ fn phases_that_are_damaged_are_refused() {
         let mut records = text.clone();
         change(&mut records);
         let records: Vec<Vec<u8>> = records.into_iter().map(String::into_bytes).collect();
-        restore(&records).expect_err("it was read").to_string()
+        restore(&records).expect_err("corrupt snapshot").to_string()
     };
     let replaced = |place: usize, from: &'static str, to: &'static str| {
         let record = text[place].replace(from, to);
@@ -198,7 +202,7 @@ fn many_pins_are_grouped() {
         .pool_number(&key(Kind::TcpRoute, "default", "r"))
         .expect("a pool");
     for sequence in 1..=3_u16 {
-        let client = |port| SocketAddr::from(([192, 0, 2, u8::try_from(sequence).expect("small")], port));
+        let client = |port| SocketAddr::from(([192, 0, 2, u8::try_from(sequence).expect("value in range")], port));
         let change = |port| PinChange {
             key: PinKey {
                 pool,
@@ -219,20 +223,26 @@ fn many_pins_are_grouped() {
     assert_eq!(holds.clone().count(), 3);
     let bytes: usize = holds.map(Vec::len).sum();
     assert!(bytes <= 12_000 * 24, "{bytes} bytes for 12000 pins");
-    let restored = restore(&written).expect("just written");
+    let restored = restore(&written).expect("valid snapshot");
     assert_eq!(records(&restored), written);
     assert_eq!(restored.pins().len(), 12_000);
 }
 
 #[test]
-fn a_restored_state_goes_on_as_if_nothing_had_happened() {
+fn restored_state_applies_commands_identically() {
     let mut world = world();
-    let mut restored = restore(&records(&world.state)).expect("just written");
+    let mut restored = restore(&records(&world.state)).expect("valid snapshot");
     assert_eq!(records(&restored), records(&world.state));
     assert_eq!(restored.time(), world.state.time());
     assert_eq!(restored.seed(), world.state.seed());
     let revision = world.state.revision();
-    assert_eq!(restored.changes_since(revision).expect("from here on").count(), 0);
+    assert_eq!(
+        restored
+            .changes_since(revision)
+            .expect("a watch from the snapshot's revision")
+            .count(),
+        0
+    );
     assert!(restored.changes_since(revision - 1).is_err());
     std::mem::swap(&mut world.state, &mut restored);
     world.create(route("other", "g", json!([])));
@@ -242,7 +252,7 @@ fn a_restored_state_goes_on_as_if_nothing_had_happened() {
 }
 
 #[test]
-fn long_objects_are_cut_and_joined() {
+fn large_objects_span_several_records() {
     let mut world = World::new();
     let addresses: Vec<String> = (0..1000)
         .map(|number| format!("10.0.{}.{}", number / 250, number % 250))
@@ -256,7 +266,7 @@ fn long_objects_are_cut_and_joined() {
     let written = records(&world.state);
     assert!(written.iter().all(|record| record.len() <= 256 * 1024 + 1));
     assert!(written.iter().any(|record| record[0] == b'+'));
-    let restored = restore(&written).expect("just written");
+    let restored = restore(&written).expect("valid snapshot");
     let long = key(Kind::EndpointSlice, "default", "long");
     assert_eq!(restored.get(&long), world.state.get(&long));
     assert!(matches!(restored.get(&long), Some(Object::EndpointSlice(_))));
@@ -279,16 +289,16 @@ fn many_binds_and_names_are_grouped() {
     for port in 1..193 {
         world.report(1, socket(port), Some(BindResult::Bound));
     }
-    let restored = restore(&records(&world.state)).expect("just written");
+    let restored = restore(&records(&world.state)).expect("valid snapshot");
     assert_eq!(records(&restored), records(&world.state));
     assert_eq!(restored.node(NodeId(1)).map(|node| node.binds.len()), Some(192));
 }
 
 #[test]
-fn what_is_damaged_is_refused() {
+fn corrupt_snapshot_is_rejected() {
     let whole = records(&world().state);
     let problem = |records: &[Vec<u8>]| match restore(records) {
-        Ok(_) => panic!("it was read"),
+        Ok(_) => panic!("a corrupt snapshot was accepted"),
         Err(error) => error.to_string(),
     };
     assert!(problem(&[]).contains("there is no header"));
@@ -334,7 +344,7 @@ fn what_is_damaged_is_refused() {
 }
 
 #[test]
-fn an_object_that_is_not_there_is_not_invented() {
+fn empty_state_round_trips() {
     let restored = restore(&records(&State::default())).expect("an empty state");
     assert!(!restored.is_initialised());
     assert_eq!(restored.object_count(), 0);

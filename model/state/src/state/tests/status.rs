@@ -1,4 +1,4 @@
-//! Each documented way to be wrong, with condition type, status and reason.
+//! Tests the condition type, status and reason for each documented misconfiguration.
 
 mod bindings;
 mod conflicts;

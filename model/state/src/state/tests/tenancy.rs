@@ -1,4 +1,4 @@
-//! One namespace cannot take what another serves, or use more than its share.
+//! Tests tenant isolation: port and hostname ownership, ExposurePolicies and quotas.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
@@ -45,7 +45,7 @@ fn refusal(world: &mut World, object: Value) -> String {
 }
 
 #[test]
-fn editing_an_older_gateway_does_not_take_a_port() {
+fn edited_older_gateway_cannot_take_port() {
     let mut world = world();
     world.create(in_shop(gateway("old", json!([tcp("a", 81)]))));
     world.create(gateway("bank", json!([tcp("a", 80)])));
@@ -59,7 +59,7 @@ fn editing_an_older_gateway_does_not_take_a_port() {
 }
 
 #[test]
-fn naming_the_address_of_a_node_does_not_take_a_port() {
+fn explicit_node_address_cannot_take_port() {
     let mut world = world();
     world.create(gateway("bank", json!([tcp("a", 80)])));
     for (name, address, reason) in [
@@ -75,7 +75,7 @@ fn naming_the_address_of_a_node_does_not_take_a_port() {
 }
 
 #[test]
-fn a_name_under_a_wildcard_is_for_the_namespace_of_the_wildcard() {
+fn wildcard_reserves_names_for_its_namespace() {
     let mut world = world();
     world.create(gateway("bank", json!([tls("a", 443, "*.bank.test")])));
     world.create(gateway("own", json!([tls("a", 443, "www.bank.test")])));
@@ -87,7 +87,7 @@ fn a_name_under_a_wildcard_is_for_the_namespace_of_the_wildcard() {
 }
 
 #[test]
-fn an_exposure_policy_checks_only_what_a_write_adds() {
+fn exposure_policy_checks_only_additions() {
     let mut world = world();
     world.create(in_shop(gateway("old", json!([tcp("a", 22)]))));
     let spec = json!({"ports": [443, "8000-8999"], "addresses": ["203.0.113.0/28"], "hostnames": ["*.shop.test"]});
@@ -135,7 +135,7 @@ fn fan_out(name: &str) -> Value {
 }
 
 #[test]
-fn the_plan_size_counts_endpoints_once_for_each_route() {
+fn plan_size_counts_endpoints_per_route() {
     let mut world = world();
     world.create(endpoints(100));
     world.create(fan_out("one"));
@@ -154,7 +154,7 @@ fn the_plan_size_counts_endpoints_once_for_each_route() {
 }
 
 #[test]
-fn a_namespace_without_a_quota_has_a_limit_on_bytes_that_a_quota_can_raise() {
+fn quota_raises_default_byte_limit() {
     let mut world = world();
     let text = "x".repeat(1_000_000);
     let map =

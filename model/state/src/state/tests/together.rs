@@ -1,4 +1,4 @@
-//! Commands that are carried out at one moment: all of them, or none.
+//! Tests atomic command batches.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
@@ -21,7 +21,7 @@ fn to_backend(name: &str) -> serde_json::Value {
 }
 
 #[test]
-fn a_later_one_may_need_an_earlier_one_and_each_object_changes_once() {
+fn batch_allows_dependencies_and_coalesces_changes() {
     let mut world = World::new();
     let mut service = backend("b", endpoint(1));
     service["metadata"]["namespace"] = json!("shop");
@@ -47,7 +47,7 @@ fn a_later_one_may_need_an_earlier_one_and_each_object_changes_once() {
 }
 
 #[test]
-fn one_that_is_refused_leaves_no_trace_of_the_others_and_is_named() {
+fn refusal_rolls_back_and_reports_index() {
     let mut world = World::new();
     let kept = world.create(backend("kept", endpoint(1)));
     let commands = vec![
@@ -68,11 +68,11 @@ fn one_that_is_refused_leaves_no_trace_of_the_others_and_is_named() {
 }
 
 #[test]
-fn versions_are_compared_with_those_before_all() {
+fn preconditions_use_versions_before_batch() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 5432)])));
     let seen = world.create(route("r", "g", to_backend("b")));
-    // That it has a backend now changes the status of the route.
+    // Creating the backend changes the route's status.
     let behind = world.creation(backend("b", endpoint(1)));
     let expecting = |expected| Command::Replace {
         object: seen.clone(),
@@ -101,7 +101,7 @@ fn tables_change_in_one_generation() {
     assert_eq!(world.state.active_generation(), before + 1);
 }
 
-/// Every object, without what counts commands.
+/// Every object, without its `resourceVersion`.
 fn uncounted(state: &State) -> Vec<Object> {
     let objects = state.objects().values().cloned();
     let uncounted = objects.map(|mut object| {
@@ -115,7 +115,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
-    fn together_does_what_one_after_the_other_does_or_nothing(
+    fn batch_equals_sequential_commands_or_nothing(
         steps in fitting_steps(5, 30),
         together in writes_together(),
     ) {
@@ -125,9 +125,9 @@ proptest! {
             let proposal = step.propose(&state, &mut time);
             state.apply(proposal);
         }
-        let Command::Together(mut commands) = together else { unreachable!("it makes nothing else") };
+        let Command::Together(mut commands) = together else { unreachable!("the strategy generates only batches") };
         for command in &mut commands {
-            // Versions differ between the two ways.
+            // Versions differ between batched and sequential execution.
             if let Command::Replace { expected, .. } | Command::Delete { expected, .. } = command {
                 *expected = None;
             }

@@ -1,4 +1,4 @@
-//! Random commands over so few names that they meet all the time.
+//! Proptest strategies for commands. They use few names, so that commands often interact.
 
 mod objects;
 mod phases;
@@ -25,20 +25,20 @@ use crate::fixture::{busy, facts, init_cluster, key, object, socket, socket_at};
 use crate::naming::NameReport;
 use crate::state::State;
 
-/// A command, and how it comes.
+/// A generated command, and how to propose it.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
-    /// Milliseconds after the one before.
+    /// Milliseconds after the previous step.
     later: u64,
-    /// Whether a create of what is there already becomes a replace.
+    /// Whether creating an existing object becomes a replace.
     upsert: bool,
-    /// Whether starts, generations, pools and endpoints become ones that there are.
+    /// Whether to substitute existing incarnations, generations, pools and endpoints.
     aimed: bool,
     command: Command,
 }
 
 impl Step {
-    /// The proposal at `time`, which is moved on, for a cluster in `state`.
+    /// Advances `time`, and builds the proposal for `state`.
     pub(crate) fn propose(self, state: &State, time: &mut u64) -> Proposal {
         *time += self.later;
         let command = match self.command {
@@ -47,7 +47,7 @@ impl Step {
                 let commands = commands.into_iter().map(|command| upserted(command, state));
                 Command::Together(commands.collect())
             }
-            // Made without knowing which Drain it will meet.
+            // The strategy cannot know the Drain's UID.
             Command::ReportDrain { name, uid, remaining } => Command::ReportDrain {
                 uid: state
                     .get(&key(Kind::Drain, "", &name))
@@ -65,7 +65,7 @@ impl Step {
     }
 }
 
-/// A create of what is there already as a replace.
+/// Turns the creation of an existing object into a replace.
 fn upserted(command: Command, state: &State) -> Command {
     match command {
         Command::Create { object, .. } if state.get(&object.key()).is_some() => Command::Replace {
@@ -78,7 +78,7 @@ fn upserted(command: Command, state: &State) -> Command {
     }
 }
 
-/// What every sequence begins with, so that little of what follows is refused.
+/// A fixed prefix of commands, so that few later ones are refused.
 fn beginning() -> Vec<Command> {
     let mut commands = vec![init_cluster()];
     commands.extend(["b", "c"].map(|name| Command::JoinNode { node: facts(name) }));
@@ -95,7 +95,7 @@ fn beginning() -> Vec<Command> {
     commands
 }
 
-/// Between `least` and `most` commands behind those that begin every cluster.
+/// A bounded number of random commands after the fixed prefix.
 pub(crate) fn steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step>> {
     let step =
         (later(), any::<bool>(), prop::bool::weighted(0.9), command()).prop_map(|(later, upsert, aimed, command)| {
@@ -109,7 +109,7 @@ pub(crate) fn steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step
     behind_beginning(prop::collection::vec(step, least..most))
 }
 
-/// The same, of objects that mostly fit together.
+/// Like `steps`, with mostly compatible objects.
 pub(crate) fn fitting_steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step>> {
     let step = (0_u64..1500, fitting_object()).prop_map(|(later, object)| Step {
         later,
@@ -123,7 +123,7 @@ pub(crate) fn fitting_steps(least: usize, most: usize) -> impl Strategy<Value = 
     behind_beginning(prop::collection::vec(step, least..most))
 }
 
-/// The same, of what makes tables change and pins come and go.
+/// Like `steps`, with commands that change tables and pins.
 pub(crate) fn moving_steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step>> {
     let create = |object| Command::Create {
         object,
@@ -171,7 +171,7 @@ fn begun(steps: Vec<Step>) -> Vec<Step> {
         command,
     });
     let mut steps: Vec<Step> = beginning.chain(steps).collect();
-    // Identities are unique, as the proposer makes them.
+    // Make UIDs unique, as a real proposer does.
     for (number, step) in steps.iter_mut().enumerate() {
         identify(&mut step.command, &format!("uid-{number}"));
     }
@@ -190,7 +190,7 @@ fn identify(command: &mut Command, name: &str) {
     }
 }
 
-/// Mostly soon, sometimes when graces and orphans are over.
+/// A delay: usually short, sometimes long enough to expire grace periods and orphans.
 fn later() -> impl Strategy<Value = u64> {
     prop_oneof![19 => 0_u64..1500, 1 => 20_000_u64..80_000]
 }
@@ -208,7 +208,7 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// A few writes that are done at one moment.
+/// An atomic batch of a few writes.
 pub(crate) fn writes_together() -> impl Strategy<Value = Command> {
     prop::collection::vec(write(), 1..6).prop_map(Command::Together)
 }
@@ -329,7 +329,7 @@ fn resolved() -> impl Strategy<Value = Command> {
     })
 }
 
-/// What a node finds that a name stands for.
+/// A node's DNS report.
 fn named() -> impl Strategy<Value = Command> {
     let some = || subsequence(vec!["10.3.0.1", "10.3.0.2", "10.3.0.3"], 0..=3);
     let names = select(vec!["a.test", "b.test", "c.test"]);
@@ -358,7 +358,7 @@ fn reported() -> impl Strategy<Value = Command> {
     })
 }
 
-/// The object with a status that someone else wrote, perhaps under the names of ours.
+/// Adds another writer's conditions, optionally forging this controller's.
 fn with_conditions(mut object: Object, forged: bool) -> Object {
     let condition = Condition {
         condition_type: if forged { "Accepted" } else { "example.com/Seen" }.to_owned(),

@@ -1,4 +1,4 @@
-//! Listeners that may be served, and who takes a socket from whom.
+//! Reference implementation of listener validity and socket conflicts.
 
 use std::net::IpAddr;
 
@@ -14,7 +14,7 @@ use guideway_status::view::StateView;
 use super::routes::granted;
 use crate::state::State;
 
-/// A listener that may be served, with the order of its object among all that want a socket.
+/// A potentially served listener, with its owner's precedence.
 #[derive(Clone, Copy)]
 pub(super) struct Candidate<'a> {
     pub(super) kind: Kind,
@@ -60,7 +60,7 @@ pub(super) fn selects(state: &State, selector: Option<&LabelSelector>, namespace
         .is_some_and(|(selector, labels)| selector.matches(labels))
 }
 
-/// Every listener of a protocol that is served, of objects that are accepted as a whole.
+/// Every listener with a supported protocol on an accepted Gateway or ListenerSet.
 pub(super) fn candidates(state: &State) -> Vec<Candidate<'_>> {
     let mut found = Vec::new();
     for gateway in gateways(state) {
@@ -101,7 +101,7 @@ pub(super) fn candidates(state: &State) -> Vec<Candidate<'_>> {
         }
     }
     found.retain(Candidate::may_be_served);
-    // Who waits for another Gateway depends on the order of writes, which the objects do not tell.
+    // Which listeners are held back depends on write order, which cannot be derived from the objects.
     found.retain(|one| {
         let owner = crate::fixture::key(one.kind, &one.metadata.namespace, &one.metadata.name);
         !state.has_held_back(&owner)
@@ -131,10 +131,10 @@ impl Candidate<'_> {
                     .any(|kind| kind.kind == carried || (kind.kind == "TCPRoute" && self.terminates())))
     }
 
-    /// Whether it is to ask for client certificates and cannot. Which policy applies to a listener is tested elsewhere.
+    /// Whether it requires client certificates but cannot verify them. Policy selection is tested elsewhere.
     pub(super) fn fails_closed(&self, state: &State) -> bool {
         let key = crate::fixture::key(self.kind, &self.metadata.namespace, &self.metadata.name);
-        let owner = guideway_status::owner::Owner::of(state, &key).expect("it is ours");
+        let owner = guideway_status::owner::Owner::of(state, &key).expect("managed by this controller");
         guideway_status::gateway_tls::refusal(state, &owner, self.listener).is_some()
     }
 
@@ -229,7 +229,7 @@ impl Candidate<'_> {
         (route.kind == carried || (route.kind == Kind::TcpRoute && self.terminates())) && is_allowed && let_in && asked
     }
 
-    /// Whether it can end TLS, or need not.
+    /// Whether it has a valid certificate, or needs none.
     pub(super) fn has_certificate(&self, state: &State) -> bool {
         let Some(tls) = self.listener.tls.as_ref().filter(|tls| tls.mode == TlsMode::Terminate) else {
             return true;

@@ -1,12 +1,12 @@
-//! Host names, label by label.
+//! Reference implementation of hostname matching.
 
-/// Labels from the right; a wildcard's end with `*`; none at all for every name.
+/// The labels in reverse order. A wildcard ends with `*`, and an empty list matches any name.
 pub(super) fn labels(pattern: Option<&String>) -> Vec<String> {
     let pattern = pattern.map_or("*", String::as_str);
     pattern.rsplit('.').map(str::to_owned).collect()
 }
 
-/// Whether all that `narrow` means is meant by `wide`.
+/// Whether `wide` matches every name that `narrow` matches.
 pub(super) fn covers(wide: &[String], narrow: &[String]) -> bool {
     match wide.split_last() {
         Some((last, above)) if last == "*" => narrow.len() > above.len() && narrow.starts_with(above),
@@ -19,7 +19,7 @@ pub(super) fn specificity(pattern: &[String]) -> (bool, usize) {
     (pattern.last().is_none_or(|last| last != "*"), pattern.len())
 }
 
-/// The most specific of `patterns` that mean `asked`, the earlier of two alike.
+/// The item with the most specific matching pattern; the first wins ties.
 pub(super) fn best<'a, T>(items: impl Iterator<Item = (&'a Vec<String>, T)>, asked: Option<&str>) -> Option<T> {
     let asked = asked.map(|name| labels(Some(&name.to_lowercase())));
     let meant = items.filter(|(pattern, _)| match &asked {

@@ -1,4 +1,4 @@
-//! Routes of a listener, and where they lead.
+//! Reference implementation of route attachment and backend resolution.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -12,7 +12,7 @@ use super::candidates::{Candidate, seconds};
 use super::names::{best, covers, labels};
 use crate::state::State;
 
-/// Routes that a listener lets in, the oldest first, each with the names that it carries there.
+/// The routes that a listener admits, oldest first, each with its intersected hostnames.
 pub(super) fn attached<'a>(state: &'a State, candidate: &Candidate<'_>) -> Vec<(AnyRoute<'a>, Vec<Vec<String>>)> {
     let kinds = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute];
     let all = kinds.into_iter().flat_map(|kind| state.list(kind, None, None));
@@ -38,7 +38,7 @@ pub(super) fn attached<'a>(state: &'a State, candidate: &Candidate<'_>) -> Vec<(
     found
 }
 
-/// What a listener does with `asked`: the namespace and name of the route, or none.
+/// The route that a listener selects for an SNI value.
 pub(super) fn carrier<'a>(state: &'a State, candidate: &Candidate<'_>, asked: Option<&str>) -> Option<AnyRoute<'a>> {
     if !candidate.has_certificate(state) || candidate.fails_closed(state) {
         return None;
@@ -53,7 +53,7 @@ pub(super) fn carrier<'a>(state: &'a State, candidate: &Candidate<'_>, asked: Op
     best(pairs, asked)
 }
 
-/// Endpoints that a backendRef leads to; none if its share is refused.
+/// The endpoints of a backendRef; empty if its share is rejected.
 pub(super) fn endpoints(state: &State, route: &AnyRoute<'_>, backend: &BackendRef) -> BTreeSet<SocketAddr> {
     let own = &route.metadata.namespace;
     let namespace = backend.namespace.as_ref().unwrap_or(own);
@@ -124,7 +124,7 @@ pub(super) fn endpoints(state: &State, route: &AnyRoute<'_>, backend: &BackendRe
     found
 }
 
-/// Whether some Drain empties an endpoint: it names it, or a Backend that has it, or had it when the Drain was there.
+/// Whether a Drain targets an endpoint directly, or through a Backend that has listed it during the drain.
 fn is_drained(state: &State, address: SocketAddr) -> bool {
     let mut drains = state.list(Kind::Drain, None, None);
     drains.any(|object| {
@@ -151,11 +151,11 @@ fn is_drained(state: &State, address: SocketAddr) -> bool {
     })
 }
 
-/// The pool holds the endpoints of each ref with weight, and refuses exactly if one of them leads nowhere.
+/// Checks that the pool has the endpoints of every weighted ref, and a rejected share exactly if a ref has none.
 pub(super) fn check_pool(state: &State, route: &AnyRoute<'_>, pool: &Pool) {
     assert_eq!(pool.id.route, route.metadata.uid);
     if route.kind != Kind::UdpRoute && state.list(Kind::BackendTlsPolicy, None, None).next().is_some() {
-        // What a policy makes of it is tested elsewhere.
+        // The effect of policies is tested elsewhere.
         return;
     }
     let (mut expected, mut refuses) = (BTreeSet::new(), false);

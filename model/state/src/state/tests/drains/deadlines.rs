@@ -1,4 +1,4 @@
-//! What happens when time passes: deadlines and estimates.
+//! Tests Drain deadlines and estimates.
 
 use guideway_plan::plan::KeyKind;
 use guideway_resources::kind::Kind;
@@ -13,7 +13,7 @@ use crate::fixture::{deletion, refused, service};
 use crate::plan::tests::compile_small;
 
 #[test]
-fn a_deadline_passes_with_the_next_command() {
+fn deadline_applies_on_next_command() {
     for (at_deadline, phase, reason) in [
         ("Keep", DrainPhase::Kept, "Drained=False/Kept"),
         ("Close", DrainPhase::Closing, "Drained=False/Closing"),
@@ -40,7 +40,7 @@ fn a_deadline_passes_with_the_next_command() {
         assert_eq!(
             get(&world, "d").status.phase,
             DrainPhase::Draining,
-            "not before its second is over"
+            "the deadline is rounded up to a whole second"
         );
         world.create(service("x3", 1));
         assert_eq!(get(&world, "d").status.phase, phase);
@@ -51,7 +51,7 @@ fn a_deadline_passes_with_the_next_command() {
         };
         let expected = (at_deadline == "Close").then_some(end);
         assert_eq!(get(&world, "d").status.estimated_end, expected);
-        // More time: it waits again.
+        // Extending the deadline returns to the Draining phase.
         json["spec"]["deadline"] = json!("10s");
         world.replace(json);
         assert_eq!(get(&world, "d").status.phase, DrainPhase::Draining);
@@ -65,7 +65,7 @@ fn a_deadline_passes_with_the_next_command() {
 }
 
 #[test]
-fn a_refused_command_moves_no_deadline() {
+fn refused_command_does_not_process_deadlines() {
     let mut world = world();
     let mut plan = compile_small(&world.state, None);
     let mut json = forced(of_endpoint("d", "10.0.0.1", 80));
@@ -79,7 +79,7 @@ fn a_refused_command_moves_no_deadline() {
         [DRAINING, DRAINING, DRAINING]
     );
     check_snapshot(&world.state);
-    // It is still to come for whoever leads.
+    // The leader still sees the timer as due.
     assert!(world.state.next_expiry().is_some_and(|next| next < world.state.time()));
     world.expire();
     assert_eq!(get(&world, "d").status.phase, DrainPhase::Closing);
@@ -89,10 +89,10 @@ fn a_refused_command_moves_no_deadline() {
 }
 
 #[test]
-fn flows_stay_at_the_deadline_until_they_are_closed() {
+fn flows_keep_endpoint_until_closed() {
     let mut world = world();
     let mut plan = compile_small(&world.state, None);
-    // One that waits for ever does not keep another from closing.
+    // An older Drain without a deadline does not block another from closing.
     world.create(of_endpoint("older", "10.0.0.1", 80));
     let mut json = of_endpoint("d", "10.0.0.1", 80);
     json["spec"]["deadline"] = json!("10s");
@@ -103,15 +103,15 @@ fn flows_stay_at_the_deadline_until_they_are_closed() {
     assert_eq!(standings(&world, "10.0.0.1:80", &mut plan), [CLOSING, CLOSING, CLOSING]);
     let pool = &plan.listeners[2].service.routes()[0].pool;
     let endpoint = address("10.0.0.1:80");
-    let entry = pool.entry(endpoint).expect("the pool knows it");
+    let entry = pool.entry(endpoint).expect("endpoint in the pool");
     assert!(pool.serves(entry));
     let next = pool.choose(KeyKind::Flow, 1, Some(endpoint));
     assert_ne!(
-        next.expect("there are others").entry,
+        next.expect("another endpoint").entry,
         entry,
-        "one that was closed is back"
+        "a closed flow returned to its endpoint"
     );
-    // More time: it waits again.
+    // Extending the deadline returns to the Draining phase.
     json["spec"]["deadline"] = json!("1h");
     world.replace(json);
     assert_eq!(
@@ -121,7 +121,7 @@ fn flows_stay_at_the_deadline_until_they_are_closed() {
 }
 
 #[test]
-fn no_pin_is_followed_once_no_session_is_left() {
+fn completed_drain_ignores_pins() {
     let mut world = world();
     let mut plan = compile_small(&world.state, None);
     world.create(of_endpoint("d", "10.0.0.1", 80));
@@ -133,13 +133,13 @@ fn no_pin_is_followed_once_no_session_is_left() {
 }
 
 #[test]
-fn an_estimate_that_has_passed_is_told_no_more() {
+fn expired_estimate_is_cleared() {
     let mut world = world();
     world.create(of_endpoint("d", "10.0.0.1", 80));
     report(&mut world, "d", &[(1, 3)]);
     report(&mut world, "d", &[(1, 2)]);
-    let end = get(&world, "d").status.estimated_end.expect("it falls");
-    let due = world.state.next_expiry().expect("someone looks then");
+    let end = get(&world, "d").status.estimated_end.expect("an estimate");
+    let due = world.state.next_expiry().expect("a timer for the estimate");
     assert!(due <= UnixMillis::from(end));
     world.wait(2);
     world.expire();

@@ -1,4 +1,4 @@
-//! `Programmed`: what the nodes have bound.
+//! Tests the `Programmed` condition against bind reports.
 
 use guideway_plan::node::{BindResult, Incarnation, NodeId};
 use guideway_resources::kind::Kind;
@@ -56,7 +56,7 @@ fn every_live_node_must_have_bound() {
 }
 
 #[test]
-fn a_dead_node_is_not_waited_for() {
+fn dead_node_does_not_block_programmed() {
     let mut world = World::new();
     let b = world.add_node("b");
     world.create(gateway("g", json!([tcp("pg", 5432)])));
@@ -70,11 +70,11 @@ fn a_dead_node_is_not_waited_for() {
     assert_eq!(down(&mut world, b, 1), Outcome::Done);
     assert_eq!(programmed(&world).0, "Programmed=True/Programmed");
 
-    // The same start is alive again, and nothing it had bound is forgotten.
+    // The same incarnation returns, and keeps its bind results.
     world.report(b, socket(5432), Some(BindResult::Bound));
     world.node_up(b, 1, "b");
     assert_eq!(programmed(&world).0, "Programmed=True/Programmed");
-    // A new start has bound nothing.
+    // A new incarnation has no bind results.
     world.node_up(b, 2, "b");
     assert_eq!(programmed(&world).0, "Programmed=False/Pending");
     assert_eq!(world.apply(Command::RemoveNode { node: NodeId(b) }), Outcome::Done);
@@ -82,7 +82,7 @@ fn a_dead_node_is_not_waited_for() {
 }
 
 #[test]
-fn without_a_live_node_nothing_is_programmed() {
+fn programmed_needs_a_live_node() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 5432)])));
     world.report(1, socket(5432), Some(BindResult::Bound));
@@ -109,7 +109,7 @@ fn every_address_must_be_bound() {
 }
 
 #[test]
-fn reports_are_kept_only_for_sockets_that_are_wanted() {
+fn reports_for_unclaimed_sockets_are_dropped() {
     let mut world = World::new();
     let binds = |world: &World| world.state.node(NodeId(1)).expect("a member").binds.len();
     world.report(1, socket(5432), Some(BindResult::Bound));
@@ -138,7 +138,7 @@ fn reports_are_kept_only_for_sockets_that_are_wanted() {
 }
 
 #[test]
-fn a_stale_start_reports_nothing() {
+fn stale_incarnation_report_is_refused() {
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 5432)])));
     let stale = Command::ReportBinds {

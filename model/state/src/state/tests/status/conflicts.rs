@@ -1,4 +1,4 @@
-//! Listeners that want the same port.
+//! Tests port conflicts between listeners.
 
 use guideway_plan::node::BindResult;
 use guideway_resources::kind::Kind;
@@ -21,7 +21,7 @@ fn with_addresses(name: &str, listeners: Value, addresses: &[&str]) -> Value {
 }
 
 #[test]
-fn within_one_gateway_all_lose() {
+fn conflicting_sibling_listeners_all_lose() {
     for protocol in ["HTTP", "HTTPS", "TLS", "TCP"] {
         let mut world = World::new();
         let listeners = json!([
@@ -63,7 +63,7 @@ fn tcp_and_udp_share_a_port() {
 }
 
 #[test]
-fn between_gateways_the_older_keeps_its_socket() {
+fn older_gateway_keeps_its_socket() {
     let mut world = World::new();
     world.create(gateway("z-older", json!([tcp("pg", 5432)])));
     let older = world.gateway("z-older");
@@ -89,7 +89,7 @@ fn between_gateways_the_older_keeps_its_socket() {
 }
 
 #[test]
-fn gateways_with_other_addresses_do_not_meet() {
+fn distinct_addresses_do_not_conflict() {
     let mut world = World::new();
     world.create(with_addresses("one", json!([tcp("pg", 5432)]), &["10.0.0.1"]));
     world.create(with_addresses("two", json!([tcp("pg", 5432)]), &["10.0.0.2"]));
@@ -104,7 +104,7 @@ fn gateways_with_other_addresses_do_not_meet() {
 }
 
 #[test]
-fn a_listener_that_loses_one_address_serves_none_and_its_claims_still_count() {
+fn partly_conflicted_listener_blocks_but_never_serves() {
     // From level 7 it is held back and claims nothing.
     let mut world = World::at_level(6);
     world.create(with_addresses("first", json!([tcp("pg", 1)]), &["10.0.0.1"]));
@@ -130,7 +130,7 @@ fn a_listener_that_loses_one_address_serves_none_and_its_claims_still_count() {
 }
 
 #[test]
-fn a_mapped_address_is_the_ipv4_address() {
+fn mapped_address_conflicts_with_ipv4() {
     let mut world = World::new();
     world.create(with_addresses("one", json!([tcp("pg", 1)]), &["10.0.0.1"]));
     world.create(with_addresses("two", json!([tcp("pg", 1)]), &["::ffff:10.0.0.1"]));
@@ -149,7 +149,7 @@ fn routes_of_a_conflicted_listener_stay_attached() {
     let plan = compile(&world.state, None);
     assert_eq!(plan.listeners.len(), 1);
     assert!(plan.listeners[0].service.routes().is_empty());
-    // The younger one does not hold the socket, so what is bound there is not its address.
+    // The younger Gateway does not hold the socket, so it reports no address.
     assert!(world.gateway("younger").status.addresses.is_empty());
     assert_eq!(world.gateway("older").status.addresses.len(), 1);
 }

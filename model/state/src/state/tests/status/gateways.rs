@@ -1,4 +1,4 @@
-//! Gateways and listeners that are wrong by themselves.
+//! Tests the status of individually invalid Gateways and listeners.
 
 use guideway_plan::node::BindResult;
 use guideway_resources::kind::Kind;
@@ -16,7 +16,7 @@ fn status_of(spec: impl FnOnce(&mut Value)) -> World {
 }
 
 #[test]
-fn a_good_gateway_is_accepted_and_programmed_once_bound() {
+fn valid_gateway_is_programmed_once_bound() {
     let mut world = status_of(|_| {});
     let status = world.gateway("g").status.clone();
     assert_eq!(
@@ -48,7 +48,7 @@ fn a_good_gateway_is_accepted_and_programmed_once_bound() {
 }
 
 #[test]
-fn protocols_that_are_not_served() {
+fn unsupported_protocols_are_rejected() {
     for protocol in ["HTTP", "HTTPS", "example.com/Own"] {
         let world = status_of(|spec| spec["listeners"] = json!([{"name": "x", "port": 80, "protocol": protocol}]));
         let listener = world.listener("g", "x");
@@ -64,7 +64,7 @@ fn protocols_that_are_not_served() {
 }
 
 #[test]
-fn a_gateway_with_one_good_listener_is_accepted_with_the_reason() {
+fn one_valid_listener_keeps_gateway_accepted() {
     let mut world =
         status_of(|spec| spec["listeners"] = json!([tcp("good", 1), {"name": "bad", "port": 2, "protocol": "HTTP"}]));
     world.report(1, socket(1), Some(BindResult::Bound));
@@ -79,7 +79,7 @@ fn a_gateway_with_one_good_listener_is_accepted_with_the_reason() {
 }
 
 #[test]
-fn route_kinds_that_the_protocol_does_not_carry() {
+fn incompatible_route_kinds_are_reported() {
     let kinds = |kinds: Value| json!([{"name": "pg", "port": 1, "protocol": "TCP", "allowedRoutes": {"kinds": kinds}}]);
     let world = status_of(|spec| spec["listeners"] = kinds(json!([{"kind": "TLSRoute"}, {"kind": "TCPRoute"}])));
     let listener = world.listener("g", "pg");
@@ -95,7 +95,7 @@ fn route_kinds_that_the_protocol_does_not_carry() {
 }
 
 #[test]
-fn addresses() {
+fn invalid_addresses_are_reported() {
     let addresses = |addresses: Value| status_of(|spec| spec["addresses"] = addresses);
     let world = addresses(json!([{"type": "Hostname", "value": "lb.example.com"}, {"value": "10.0.0.1"}]));
     let conditions = world.gateway("g").status.conditions.clone();
@@ -117,7 +117,7 @@ fn addresses() {
         "it must not open a socket"
     );
 
-    // No one can listen on these, on whatever machine.
+    // No host can listen on these.
     for value in ["0.0.0.0", "::", "224.0.0.1", "ff02::1", "255.255.255.255"] {
         let world = addresses(json!([{"value": value}, {"value": "10.0.0.1"}]));
         let conditions = world.gateway("g").status.conditions.clone();
@@ -142,7 +142,7 @@ fn addresses() {
 }
 
 #[test]
-fn parameters() {
+fn parameters_ref_is_rejected() {
     let reference = json!({"group": "example.com", "kind": "Params", "name": "p"});
     let world = status_of(|spec| spec["infrastructure"] = json!({"parametersRef": reference}));
     assert_eq!(
@@ -164,7 +164,7 @@ fn parameters() {
 }
 
 #[test]
-fn gateways_of_others_are_left_alone() {
+fn other_controllers_gateways_are_ignored() {
     let mut world = World::new();
     let mut json = gateway("g", json!([tcp("pg", 5432)]));
     json["spec"]["gatewayClassName"] = json!("other");
@@ -174,13 +174,13 @@ fn gateways_of_others_are_left_alone() {
     assert_eq!(summary(&world.gateway("g").status.conditions), waiting);
     assert!(world.route("r").parents.is_empty());
 
-    // Its controller writes what it likes.
+    // Its own controller may write any status.
     let mut theirs = world.gateway("g").as_ref().clone();
     theirs.status.conditions[0].reason = "Theirs".to_owned();
     world.apply(status_write(Object::Gateway(theirs.into())));
     assert_eq!(world.gateway("g").status.conditions[0].reason, "Theirs");
 
-    // A class of another controller changes nothing, one of ours takes the Gateway up, and lets it go.
+    // Another controller's class changes nothing. A Guideway class adopts the Gateway, until it is deleted.
     world.create(class("other", "example.com/controller"));
     assert_eq!(world.gateway("g").status.conditions[0].reason, "Theirs");
     world.delete(Kind::GatewayClass, "", "other");
@@ -197,7 +197,7 @@ fn gateways_of_others_are_left_alone() {
 }
 
 #[test]
-fn every_condition_observes_the_generation_and_keeps_its_time() {
+fn conditions_track_generation_and_keep_time() {
     let mut world = status_of(|_| {});
     let before = world.gateway("g");
     let mut json = gateway("g", json!([tcp("pg", 5432), tcp("other", 5433)]));
@@ -220,7 +220,7 @@ fn every_condition_observes_the_generation_and_keeps_its_time() {
 }
 
 #[test]
-fn a_status_write_keeps_foreign_conditions_and_changes_none_of_ours() {
+fn status_write_changes_only_foreign_conditions() {
     let mut world = status_of(|_| {});
     let before = world.gateway("g");
     let mut written = before.as_ref().clone();

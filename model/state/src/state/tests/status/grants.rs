@@ -26,7 +26,7 @@ fn resolved(world: &World) -> String {
 }
 
 #[test]
-fn routes_of_every_kind_need_a_grant_for_services_and_backends() {
+fn cross_namespace_backends_need_a_grant() {
     for kind in ["TCPRoute", "UDPRoute", "TLSRoute"] {
         for (group, referent) in [("", "Service"), ("guideway.dev", "Backend")] {
             let mut world = world();
@@ -50,7 +50,7 @@ fn routes_of_every_kind_need_a_grant_for_services_and_backends() {
                 }
                 _ => far(crate::fixture::backend("s", json!([{"ip": "10.0.0.1", "port": 80}]))),
             });
-            // Whether it is there shows in nothing.
+            // The status does not reveal whether the referent exists.
             assert_eq!(world.parent("r"), missing, "{kind} {referent}");
 
             let other = if kind == "TCPRoute" { "UDPRoute" } else { "TCPRoute" };
@@ -77,7 +77,7 @@ fn routes_of_every_kind_need_a_grant_for_services_and_backends() {
             assert_eq!(resolved(&world), "ResolvedRefs=True/ResolvedRefs", "{kind} {referent}");
             world.delete(Kind::ReferenceGrant, "apps", "right");
             assert_eq!(world.parent("r").conditions[1].reason, missing.conditions[1].reason);
-            // Only where the reference is allowed is it said that the referent is missing.
+            // A missing referent is reported only if the reference is permitted.
             world.create(grant("apps", "all", kind, json!({"group": group, "kind": referent})));
             let backend = if referent == "Service" {
                 Kind::Service
@@ -91,7 +91,7 @@ fn routes_of_every_kind_need_a_grant_for_services_and_backends() {
 }
 
 #[test]
-fn a_grant_that_goes_takes_the_traffic_with_it() {
+fn deleting_a_grant_stops_traffic() {
     let mut world = world();
     world.create(route("r", "g", json!([{"namespace": "apps", "name": "s", "port": 80}])));
     world.create(far(service("s", 80)));

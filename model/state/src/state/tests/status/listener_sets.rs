@@ -1,4 +1,4 @@
-//! ListenerSets: who lets them in, who wins, and what routes make of them.
+//! Tests ListenerSet admission, precedence and route attachment.
 
 use guideway_plan::node::BindResult;
 use guideway_resources::kind::Kind;
@@ -10,7 +10,7 @@ use crate::fixture::{
 };
 use crate::plan::compile;
 
-/// A Gateway `g` that lets ListenerSets in `from` its own namespace or all.
+/// A Gateway `g` whose `allowedListeners` has this `from`.
 fn open(listeners: Value, from: &str) -> Value {
     let mut json = gateway("g", listeners);
     json["spec"]["allowedListeners"] = json!({"namespaces": {"from": from}});
@@ -26,7 +26,7 @@ fn listener(world: &World, set: &str, listener: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_gateway_lets_in_whom_it_selects() {
+fn allowed_listeners_selects_namespaces() {
     for (allowed, team, lets_in) in [
         (json!({}), "a", false),
         (json!({"namespaces": {"from": "None"}}), "a", false),
@@ -66,7 +66,7 @@ fn a_gateway_lets_in_whom_it_selects() {
         assert_eq!(summary(&found.status.conditions), expected, "{allowed} {team}");
         assert_eq!(world.gateway("g").status.attached_listener_sets, i32::from(lets_in));
         assert_eq!(compile(&world.state, None).listeners.len(), 1 + usize::from(lets_in));
-        // A label that comes or goes decides again.
+        // A label change re-evaluates the selector.
         world.replace(namespace("apps", json!({"team": "c"})));
         let by_label = allowed["namespaces"]["from"] == "Selector";
         let count = i32::from(lets_in && !by_label);
@@ -75,7 +75,7 @@ fn a_gateway_lets_in_whom_it_selects() {
 }
 
 #[test]
-fn in_its_own_namespace_same_is_enough() {
+fn from_same_allows_own_namespace() {
     let mut world = World::new();
     world.create(listener_set("x", "g", json!([tcp("more", 2)])));
     assert_eq!(
@@ -97,7 +97,7 @@ fn in_its_own_namespace_same_is_enough() {
 }
 
 #[test]
-fn a_gateway_that_is_not_accepted_serves_no_set() {
+fn rejected_gateway_serves_no_listener_set() {
     let mut world = World::new();
     let mut json = open(json!([tcp("own", 1)]), "Same");
     json["spec"]["addresses"] = json!([{"type": "Hostname", "value": "lb.test"}]);
@@ -115,7 +115,7 @@ fn a_gateway_that_is_not_accepted_serves_no_set() {
 /// The scenario of the conformance suite: parent before sets, older sets before younger, and a set with one valid
 /// listener is accepted.
 #[test]
-fn the_parent_wins_then_the_older_set() {
+fn parent_wins_then_older_set() {
     for (reason, rival) in [("HostnameConflict", false), ("ProtocolConflict", true)] {
         let mut world = World::new();
         // `first` is older than the Gateway, and yet comes after it.
@@ -167,7 +167,7 @@ fn the_parent_wins_then_the_older_set() {
         );
         assert_eq!(listener(&world, "second", "lost"), lost);
 
-        // When the Gateway goes without them, the older set moves up.
+        // When the Gateway drops these listeners, the older set wins.
         world.replace(open(json!([tcp("own", 81)]), "Same"));
         if !rival {
             assert_eq!(listener(&world, "first", "lost")[1], won);
@@ -177,7 +177,7 @@ fn the_parent_wins_then_the_older_set() {
 }
 
 #[test]
-fn a_busy_port_shows_in_the_set() {
+fn bind_failure_appears_in_set_status() {
     let mut world = World::new();
     world.create(open(json!([tcp("own", 1)]), "Same"));
     world.create(listener_set("x", "g", json!([tcp("more", 2)])));
@@ -205,7 +205,7 @@ fn a_busy_port_shows_in_the_set() {
 }
 
 #[test]
-fn a_new_set_takes_nothing_from_a_running_gateway() {
+fn new_set_cannot_displace_running_gateway() {
     let mut world = World::new();
     world.create(open(json!([tcp("own", 1)]), "Same"));
     world.create(gateway("h", json!([tcp("theirs", 2)])));
@@ -221,7 +221,7 @@ fn a_new_set_takes_nothing_from_a_running_gateway() {
 }
 
 #[test]
-fn grants_of_the_gateway_are_not_those_of_the_set() {
+fn listener_set_does_not_inherit_grants() {
     let mut world = World::new();
     world.create(namespace("apps", json!({})));
     let mut far = secret("cert");
@@ -274,7 +274,7 @@ fn routes_attach_to_the_set_that_they_name() {
     world.create(to_set("all", None));
     world.create(to_set("one", Some("most")));
     world.create(to_set("none", Some("own")));
-    // A Gateway's own listeners alone are found by its name.
+    // A parentRef to a Gateway selects only the Gateway's own listeners.
     let mut wrong = route("wrong", "g", json!([]));
     wrong["spec"]["parentRefs"][0]["sectionName"] = json!("more");
     world.create(wrong);

@@ -1,4 +1,4 @@
-//! More listeners than a Gateway takes: `TooManyListeners` of the Gateway API.
+//! Tests the listener limit and the reason `TooManyListeners`.
 
 use guideway_plan::node::BindResult;
 use guideway_resources::kind::Kind;
@@ -8,7 +8,7 @@ use crate::fixture::{World, condition, gateway, listener_set, route, socket, sum
 use crate::plan::compile;
 use crate::state::State;
 
-/// Listeners of one ListenerSet, as many as the schema lets it have.
+/// The schema's maximum listeners per ListenerSet.
 const FULL: u16 = 64;
 
 fn set(number: u16) -> Value {
@@ -26,7 +26,7 @@ fn full() -> (World, u16) {
     let mut json = gateway("g", json!([tcp("own", 1), tcp("other", 2)]));
     json["spec"]["allowedListeners"] = json!({"namespaces": {"from": "Same"}});
     world.create(json);
-    let sets = u16::try_from(State::MERGED_LISTENERS / usize::from(FULL)).expect("few");
+    let sets = u16::try_from(State::MERGED_LISTENERS / usize::from(FULL)).expect("count in range");
     for number in 0..sets {
         world.create(set(number));
     }
@@ -53,7 +53,7 @@ const BEYOND: [&str; 4] = [
 ];
 
 #[test]
-fn what_comes_after_the_bound_is_not_accepted() {
+fn listeners_beyond_limit_are_rejected() {
     let (mut world, last) = full();
     assert_eq!(listener(&world, last, FULL - 3)[0], "Accepted=True/Accepted");
     assert_eq!(listener(&world, last, FULL - 2), BEYOND);
@@ -67,7 +67,7 @@ fn what_comes_after_the_bound_is_not_accepted() {
         "{}",
         accepted.message
     );
-    // What nodes have bound does not depend on it.
+    // The accepted listeners are programmed regardless.
     for place in 0..FULL - 2 {
         world.report(1, socket(port(last, place)), Some(BindResult::Bound));
     }
@@ -88,7 +88,7 @@ fn what_comes_after_the_bound_is_not_accepted() {
 }
 
 #[test]
-fn traffic_reaches_it_when_an_older_set_goes() {
+fn deleting_older_set_frees_listener_slots() {
     let (mut world, last) = full();
     let mut json = route("r", &format!("x{last}"), json!([{"name": "s", "port": 1}]));
     json["spec"]["parentRefs"][0]["kind"] = json!("ListenerSet");
@@ -100,7 +100,7 @@ fn traffic_reaches_it_when_an_older_set_goes() {
         let here = here.find(|listener| listener.socket == socket(port(last, FULL - 1)));
         here.map(|listener| listener.service.routes().len())
     };
-    // Attached it is, as to any listener that is not accepted.
+    // The route attaches, as it does to any listener that is not accepted.
     let attached = |world: &World| {
         world
             .set_listener(&format!("x{last}"), &format!("l{}", FULL - 1))
@@ -111,11 +111,11 @@ fn traffic_reaches_it_when_an_older_set_goes() {
     assert_eq!((served(&world), attached(&world)), (Some(1), 1));
     assert_eq!(listener(&world, last, FULL - 1)[0], "Accepted=True/Accepted");
     assert_eq!(world.state.listeners_beyond(), 0);
-    // The same set, made anew, is the youngest.
+    // A recreated set is the youngest.
     world.create(set(0));
     assert_eq!(served(&world), Some(1));
     assert_eq!(listener(&world, 0, FULL - 2), BEYOND);
-    // A Gateway that lets none in has no more than its own.
+    // A Gateway that allows no ListenerSets serves only its own listeners.
     world.replace(gateway("g", json!([tcp("own", 1)])));
     assert_eq!(compile(&world.state, None).listeners.len(), 1);
     assert_eq!(world.state.listeners_beyond(), 0);

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::fixture::{World, backend, class, condition, key, summary};
 
 #[test]
-fn the_built_in_class_is_accepted() {
+fn built_in_class_is_accepted() {
     let world = World::new();
     let Some(Object::GatewayClass(built_in)) = world.state.get(&key(Kind::GatewayClass, "", "guideway")) else {
         panic!("no class");
@@ -27,7 +27,7 @@ fn the_built_in_class_is_accepted() {
 }
 
 #[test]
-fn classes_with_parameters_and_of_others() {
+fn status_of_parameterized_and_foreign_classes() {
     let mut world = World::new();
     let mut json = class("params", "guideway.dev/gateway-controller");
     json["spec"]["parametersRef"] = json!({"group": "example.com", "kind": "Params", "name": "p"});
@@ -82,7 +82,7 @@ fn names_of_a_backend_are_resolved() {
     assert!(resolved(&world).1.contains("db.example.com is 10.0.0.1, 10.0.0.2"));
     assert_eq!(world.state.revision(), revision + 1);
 
-    // The same again changes nothing; names that no Backend has are not kept.
+    // A repeated result changes nothing, and unused names are not stored.
     world.resolve("ha.example.com", &["10.0.0.3"]);
     world.resolve("unknown.example.com", &["10.0.0.3"]);
     assert_eq!(world.state.revision(), revision + 1);

@@ -19,7 +19,7 @@ fn overlapping(world: &World, listener: &str) -> Option<(String, String)> {
     overlap(world.listener("g", listener))
 }
 
-/// Those of `names` that say so because of their certificates.
+/// The listeners in `names` that report overlapping certificates.
 fn by_certificate(world: &World, names: &[&str]) -> Vec<String> {
     let overlapping = names.iter().filter(|name| {
         let found = overlapping(world, name);
@@ -29,7 +29,7 @@ fn by_certificate(world: &World, names: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn overlapping_host_names_are_said_of_both() {
+fn hostname_overlap_is_reported_on_both() {
     let mut world = World::new();
     let listeners = json!([
         tls("exact", 443, "foo.example.com"),
@@ -38,7 +38,7 @@ fn overlapping_host_names_are_said_of_both() {
         tls("elsewhere", 444, "foo.example.com"),
     ]);
     world.create(gateway("g", listeners));
-    let (reason, message) = overlapping(&world, "exact").expect("set");
+    let (reason, message) = overlapping(&world, "exact").expect("an overlap condition");
     assert_eq!(reason, "OverlappingHostnames");
     assert!(
         message.contains("\"wild\"") && message.contains("*.example.com"),
@@ -69,7 +69,7 @@ fn certificates_overlap_by_their_names() {
             terminate("a", 443, "one.test", "wide"),
             terminate("b", 443, "two.test", inside),
             terminate("c", 443, "three.test", "other"),
-            // Another port, and a listener that shows none.
+            // A listener on another port, and one without a certificate.
             terminate("d", 444, "four.test", "wide"),
             tls("e", 443, "a.p256.example.com"),
         ])
@@ -79,17 +79,17 @@ fn certificates_overlap_by_their_names() {
     for name in ["c", "d", "e"] {
         assert_eq!(overlapping(&world, name), None, "{name}");
     }
-    let (_, message) = overlapping(&world, "a").expect("set");
+    let (_, message) = overlapping(&world, "a").expect("an overlap condition");
     assert!(
         message.contains("*.p256.example.com (\"b\" of Gateway default/g)"),
         "{message}"
     );
-    let (_, message) = overlapping(&world, "b").expect("set");
+    let (_, message) = overlapping(&world, "b").expect("an overlap condition");
     assert!(
         message.contains("a.p256.example.com (\"a\" of Gateway default/g)") && !message.contains("*.p256"),
         "{message}"
     );
-    // One certificate for several listeners is the same to a client.
+    // Listeners that share one certificate overlap too.
     world.replace(gateway("g", listeners("wide")));
     assert_eq!(by_certificate(&world, &names), ["a", "b"]);
     world.replace(gateway("g", listeners("missing")));
@@ -97,7 +97,7 @@ fn certificates_overlap_by_their_names() {
 }
 
 #[test]
-fn a_certificate_that_changes_is_compared_again() {
+fn certificate_change_updates_overlap() {
     let mut world = World::new();
     world.create(secret("k1"));
     world.create(other_secret("k2"));
@@ -115,23 +115,26 @@ fn a_certificate_that_changes_is_compared_again() {
     assert_eq!(by_certificate(&world, &["a", "b"]), [""; 0]);
 }
 
-/// Of both reasons, the standard wants that of certificates.
+/// The Gateway API specifies this priority.
 #[test]
-fn certificates_go_before_host_names() {
+fn certificate_overlap_takes_priority() {
     let mut world = World::new();
     world.create(secret("k"));
     let listeners = json!([terminate("a", 443, "a.test", "k"), terminate("all", 443, "", "k")]);
     world.create(gateway("g", listeners));
-    let (reason, message) = overlapping(&world, "a").expect("set");
+    let (reason, message) = overlapping(&world, "a").expect("an overlap condition");
     assert_eq!(reason, "OverlappingCertificates");
     assert!(message.contains("its host names overlap"), "{message}");
     world.delete(Kind::Secret, "default", "k");
-    assert_eq!(overlapping(&world, "a").expect("set").0, "OverlappingHostnames");
+    assert_eq!(
+        overlapping(&world, "a").expect("an overlap condition").0,
+        "OverlappingHostnames"
+    );
 }
 
-/// What a team has is compared with what others have, and neither learns the other's names by it.
+/// Overlap is detected across tenants, without revealing their other names.
 #[test]
-fn sets_and_gateways_are_compared() {
+fn overlap_spans_sets_and_gateways() {
     let mut world = World::new();
     world.create(namespace("apps", json!({})));
     let mut far = inner_secret("k");
@@ -152,7 +155,7 @@ fn sets_and_gateways_are_compared() {
         json!({"group": "", "kind": "Secret"}),
     ));
     assert_eq!(by_certificate(&world, &["a"]), ["a"]);
-    let (reason, message) = overlap(world.set_listener("x", "b")).expect("set");
+    let (reason, message) = overlap(world.set_listener("x", "b")).expect("an overlap condition");
     assert_eq!(reason, "OverlappingCertificates");
     assert!(!message.contains("*.p256.example.com"), "{message}");
     world.delete(Kind::ReferenceGrant, "apps", "permit");

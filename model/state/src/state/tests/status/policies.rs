@@ -83,7 +83,7 @@ fn targets_of_a_client_policy() {
 }
 
 #[test]
-fn a_target_of_another_controller_gets_no_answer() {
+fn other_controllers_target_gets_no_status() {
     let mut world = World::new();
     world.create(class("theirs", "example.com/other"));
     let mut json = gateway("g", json!([tcp("pg", 1)]));
@@ -141,14 +141,14 @@ fn targets_of_a_backend_policy() {
 }
 
 #[test]
-fn the_older_of_two_has_the_target() {
+fn older_policy_wins_conflict() {
     let kind = Kind::ClientTrafficPolicy;
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("pg", 1)])));
     let whole = || json!([target(GATEWAY_API, "Gateway", "g", None)]);
     world.create(client("z-older", whole()));
     world.create(client("a-younger", whole()));
-    // Another part of the target is another target, and so is another kind of policy.
+    // Policies for different sections, or of different kinds, do not conflict.
     world.create(client("part", json!([target(GATEWAY_API, "Gateway", "g", Some("pg"))])));
     assert_eq!(only(&world, kind, "z-older"), ["Accepted=True/Accepted"]);
     assert_eq!(only(&world, kind, "a-younger"), ["Accepted=False/Conflicted"]);
@@ -180,7 +180,7 @@ fn world() -> World {
 }
 
 #[test]
-fn authorities_of_a_tls_policy() {
+fn tls_policy_ca_refs_are_validated() {
     let empty = json!({"kind": "ConfigMap", "metadata": {"name": "empty"}, "data": {}});
     let thing = json!([{"group": "invalid.io", "kind": "Thing", "name": "ca"}]);
     let two =
@@ -229,13 +229,13 @@ fn authorities_of_a_tls_policy() {
 }
 
 #[test]
-fn a_tls_policy_names_the_gateways_that_use_it() {
+fn tls_policy_ancestors_are_its_gateways() {
     let kind = Kind::BackendTlsPolicy;
     let mut world = world();
     world.create(upstream_tls("p", Some("https"), bundle("ca")));
     assert_eq!(ancestors(&world, kind, "p")[0].0, "g");
     world.delete(Kind::TlsRoute, "default", "r");
-    // No one uses it: the Service answers.
+    // Without a route, the Service is the ancestor.
     assert_eq!(ancestors(&world, kind, "p")[0].0, "s");
     assert_eq!(only(&world, kind, "p")[0], "Accepted=True/Accepted");
     world.delete(Kind::Service, "default", "s");
@@ -269,7 +269,7 @@ fn conflicts_of_tls_policies() {
 }
 
 #[test]
-fn a_service_without_slices_says_so() {
+fn service_without_slices_gets_condition() {
     let mut world = World::new();
     let conditions = |world: &World| {
         let key = crate::fixture::key(Kind::Service, "default", "s");
@@ -297,7 +297,7 @@ fn a_service_without_slices_says_so() {
 }
 
 #[test]
-fn certificates_of_clients_are_looked_up() {
+fn client_ca_and_crl_refs_are_resolved() {
     let kind = Kind::ClientTrafficPolicy;
     let mut world = World::new();
     world.create(gateway("g", json!([terminate("l", 1, "a.test", "cert")])));
@@ -326,7 +326,7 @@ fn certificates_of_clients_are_looked_up() {
     };
     world.create(policy(reference("ConfigMap", "ca", None), json!([])));
     assert_eq!(resolved(&world), "ResolvedRefs=False/InvalidCACertificateRef");
-    assert_eq!(trusted(&world), Some(0), "nobody comes in");
+    assert_eq!(trusted(&world), Some(0), "a missing CA fails closed");
     world.create(authorities("ca"));
     assert_eq!(resolved(&world), "ResolvedRefs=True/ResolvedRefs");
     assert_eq!(trusted(&world), Some(1));
@@ -335,7 +335,7 @@ fn certificates_of_clients_are_looked_up() {
         json!([reference("ConfigMap", "ca", None)]),
     ));
     assert_eq!(resolved(&world), "ResolvedRefs=False/InvalidCACertificateRef");
-    assert_eq!(trusted(&world), Some(0), "a list that is missing lets nobody in");
+    assert_eq!(trusted(&world), Some(0), "a missing CRL fails closed");
     let mut elsewhere = authorities("ca");
     elsewhere["metadata"]["namespace"] = json!("apps");
     world.create(elsewhere);

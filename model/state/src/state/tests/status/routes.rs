@@ -29,7 +29,7 @@ fn attached(world: &World) -> [i32; 3] {
 }
 
 #[test]
-fn attachment() {
+fn parent_refs_select_listeners() {
     let cases = [
         (json!([{"name": "g"}]), "Accepted=True/Accepted", [1, 1, 0]),
         (
@@ -86,7 +86,7 @@ fn attachment() {
 }
 
 #[test]
-fn one_entry_for_each_parent_of_ours() {
+fn status_has_entry_per_managed_parent() {
     let mut world = world();
     let parents = json!([
         {"name": "s", "kind": "Service", "group": ""},
@@ -102,7 +102,7 @@ fn one_entry_for_each_parent_of_ours() {
         .collect();
     assert_eq!(sections, ["mysql", "web"]);
     assert_eq!(entries.len(), 2);
-    // The Gateway that was missing comes, and goes.
+    // Create the missing Gateway, then delete it.
     world.create(gateway("missing", json!([tcp("pg", 1)])));
     assert_eq!(world.route("r").parents.len(), 3);
     world.delete(Kind::Gateway, "default", "missing");
@@ -110,7 +110,7 @@ fn one_entry_for_each_parent_of_ours() {
 }
 
 #[test]
-fn namespaces_that_listeners_admit() {
+fn allowed_routes_selects_namespaces() {
     let mut world = World::new();
     world.create(namespace("apps", json!({"team": "apps"})));
     let listener = |name: &str, port: u16, namespaces: Value| json!({"name": name, "port": port, "protocol": "TCP", "allowedRoutes": {"namespaces": namespaces}});
@@ -138,7 +138,7 @@ fn namespaces_that_listeners_admit() {
     json["spec"]["parentRefs"][0]["namespace"] = json!("default");
     world.create(json);
     assert_eq!(counts(&world), [0, 1, 1, 1, 0]);
-    // Labels of the namespace count as they are now.
+    // A namespace label change takes effect.
     world.replace(namespace("apps", json!({"team": "web"})));
     assert_eq!(counts(&world), [0, 1, 0, 1, 0]);
     world.delete(Kind::Namespace, "", "apps");
@@ -161,7 +161,7 @@ fn namespaces_that_listeners_admit() {
     );
 }
 
-/// With referents that are there, that cannot be used, and that are out of reach.
+/// A state with valid, unusable and cross-namespace referents.
 fn world_with_referents() -> World {
     let mut world = world();
     world.create(namespace("other", json!({})));
@@ -183,7 +183,7 @@ fn in_other(name: &str) -> Value {
 }
 
 #[test]
-fn references() {
+fn backend_ref_errors_have_reasons() {
     let mut world = world_with_referents();
     let good = json!({"name": "s", "port": 5432});
     let cases = [
@@ -245,7 +245,7 @@ fn references() {
 }
 
 #[test]
-fn what_is_there_and_what_is_not_look_the_same_from_outside() {
+fn status_hides_existence_across_namespaces() {
     let mut world = world_with_referents();
     let message = |world: &mut World, name: &str| {
         world.create(route("r", "g", json!([in_other(name)])));
@@ -259,7 +259,7 @@ fn what_is_there_and_what_is_not_look_the_same_from_outside() {
 }
 
 #[test]
-fn references_follow_their_referents() {
+fn resolved_refs_tracks_referent_changes() {
     let mut world = world();
     world.create(route(
         "r",
@@ -280,7 +280,7 @@ fn references_follow_their_referents() {
 }
 
 #[test]
-fn the_oldest_route_carries_and_the_others_say_so() {
+fn younger_routes_are_superseded() {
     let mut world = world();
     let pg = json!([{"name": "g", "sectionName": "pg"}]);
     world.create(to_service("z-first", pg.clone()));
@@ -318,7 +318,7 @@ fn the_oldest_route_carries_and_the_others_say_so() {
 }
 
 #[test]
-fn of_one_second_the_name_decides() {
+fn name_breaks_creation_time_ties() {
     let mut world = world();
     for name in ["b", "a"] {
         let command = world.creation(to_service(name, json!([{"name": "g", "sectionName": "pg"}])));
@@ -329,7 +329,7 @@ fn of_one_second_the_name_decides() {
 }
 
 #[test]
-fn rules_after_the_first_are_dropped_aloud() {
+fn extra_rules_set_partially_invalid() {
     let mut world = world();
     let mut json = to_service("r", json!([{"name": "g", "sectionName": "pg"}]));
     json["spec"]["rules"] =
@@ -366,7 +366,7 @@ fn entries_of_other_controllers_are_kept() {
     assert_eq!(after.parents[0], before.parents[0]);
     assert_eq!(after.parents[1], theirs);
 
-    // They stay through what we derive again, and a spec write does not touch them.
+    // They survive both a new derivation and a spec write.
     world.apply(replacement(to_service(
         "r",
         json!([{"name": "g", "sectionName": "mysql"}]),

@@ -21,7 +21,7 @@ fn accepted(world: &World, route: &str) -> String {
 }
 
 #[test]
-fn each_protocol_carries_its_kind() {
+fn each_protocol_supports_its_route_kind() {
     let mut world = World::new();
     world.create(secret("cert"));
     let listeners = json!([
@@ -59,7 +59,7 @@ fn each_protocol_carries_its_kind() {
 }
 
 #[test]
-fn kinds_that_tls_does_not_carry() {
+fn tls_listener_reports_incompatible_kinds() {
     let mut world = World::new();
     let mut mixed = tls("mixed", 1, "a.test");
     mixed["allowedRoutes"] = json!({"kinds": [{"kind": "TCPRoute"}, {"kind": "TLSRoute"}]});
@@ -85,9 +85,9 @@ fn with_secrets() -> World {
     world
 }
 
-/// Reference, cause, reason: permission goes before the rest, and nothing tells whether the Secret is there.
+/// Permission errors take priority, and do not reveal whether the Secret exists.
 #[test]
-fn certificates() {
+fn certificate_ref_errors_have_reasons() {
     for (reference, says, reason) in [
         (
             json!({"name": "missing"}),
@@ -139,7 +139,7 @@ fn certificates() {
             summary(&world.gateway("g").status.conditions)[0],
             "Accepted=False/ListenersNotValid"
         );
-        // With one of two the listener serves, and still says what is wrong.
+        // With one valid certificate of two, the listener serves and still reports the error.
         end["tls"]["certificateRefs"] = json!([reference, {"name": "good"}]);
         world.replace(gateway("g", json!([end])));
         let conditions = listener(&world, "end");
@@ -157,7 +157,7 @@ fn certificates() {
 }
 
 #[test]
-fn a_certificate_comes_goes_and_is_mended() {
+fn status_tracks_certificate_changes() {
     let mut world = World::new();
     world.create(gateway("g", json!([terminate("end", 443, "a.test", "cert")])));
     let resolved = |world: &World| listener(world, "end").remove(2);
@@ -175,7 +175,7 @@ fn a_certificate_comes_goes_and_is_mended() {
 }
 
 #[test]
-fn host_names_decide_on_attachment() {
+fn attachment_needs_intersecting_hostnames() {
     for (served, asked, reason) in [
         ("a.test", &["a.test"][..], "Accepted=True/Accepted"),
         ("a.test", &["b.test"], "Accepted=False/NoMatchingListenerHostname"),
@@ -196,7 +196,7 @@ fn host_names_decide_on_attachment() {
 }
 
 #[test]
-fn a_route_finds_only_listeners_of_its_protocol() {
+fn route_attaches_only_to_its_protocol() {
     let mut world = World::new();
     world.create(gateway(
         "g",
@@ -224,13 +224,13 @@ fn a_route_finds_only_listeners_of_its_protocol() {
 }
 
 #[test]
-fn an_older_route_has_a_host_name() {
+fn older_route_wins_hostname() {
     let mut world = World::new();
     world.create(gateway("g", json!([tls("one", 443, "*.test")])));
     world.create(tls_route("first", "g", &["a.test", "b.test"], no_refs()));
     world.create(tls_route("second", "g", &["b.test", "c.test"], no_refs()));
     world.create(tls_route("third", "g", &["a.test"], no_refs()));
-    // The wildcard is less specific: it takes nothing from the others.
+    // The less specific wildcard supersedes no route.
     world.create(tls_route("wild", "g", &["*.test"], no_refs()));
     assert_eq!(world.listener("g", "one").attached_routes, 4);
     let superseded = |world: &World, route: &str| {
@@ -277,13 +277,13 @@ fn gateways_share_a_tls_port_by_host_name() {
         summary(&world.listener("h", "b").conditions)[0],
         "Accepted=True/Accepted"
     );
-    // A TCP listener wants all of the port.
+    // A TCP listener needs the port exclusively.
     world.create(gateway("i", json!([tcp("all", 443)])));
     assert_eq!(
         summary(&world.listener("i", "all").conditions)[0],
         "Accepted=False/ProtocolConflict"
     );
-    // The younger moves up when the older gives the name up.
+    // The younger listener wins once the older releases the hostname.
     world.apply(replacement(gateway("g", json!([tls("a", 443, "c.test")]))));
     assert_eq!(
         summary(&world.listener("h", "a").conditions)[0],

@@ -19,7 +19,7 @@ fn token(user: &str) -> Object {
 }
 
 #[test]
-fn an_update_error_keeps_its_released_wording_at_level_6() {
+fn update_error_keeps_level_6_wording() {
     for (level, expected) in [
         (
             6,

@@ -1,4 +1,4 @@
-//! Objects, so few and alike that they meet all the time.
+//! Proptest strategies for objects, with few distinct values so that they often interact.
 
 use guideway_resources::object::Object;
 use proptest::prelude::*;
@@ -28,7 +28,7 @@ pub(super) fn any_object() -> impl Strategy<Value = Object> {
     .prop_map(object)
 }
 
-/// Objects that mostly fit together: Gateways of our class that let everyone in, with routes to them.
+/// Mostly compatible objects: Gateways of the built-in class that allow all namespaces, and their routes.
 pub(super) fn fitting_object() -> impl Strategy<Value = Object> {
     let open = |mut json: Value| {
         for listener in json["spec"]["listeners"].as_array_mut().into_iter().flatten() {

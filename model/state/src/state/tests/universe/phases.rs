@@ -1,4 +1,4 @@
-//! What nodes and the leader say of generations and pins.
+//! Proptest strategies for commands about generations and pins.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::command::Command;
 use crate::fixture::{backend, gateway, object, route, service, slice, tcp, udp, udp_route};
 use crate::state::State;
 
-/// Objects whose routes lead somewhere, and lead elsewhere time and again.
+/// Objects with valid routes, whose endpoints later commands change.
 pub(super) fn served_objects() -> Vec<Value> {
     let mut objects = vec![
         gateway("g1", json!([tcp("l1", 1), udp("l2", 1)])),
@@ -117,7 +117,7 @@ pub(super) fn phase_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Stands for an endpoint that is checked.
+/// A placeholder for a health-check target.
 fn nth_watched(nth: u16) -> Watched {
     Watched {
         endpoint: SocketAddr::from(([203, 0, 113, 1], nth)),
@@ -161,12 +161,12 @@ fn pin_change() -> impl Strategy<Value = PinChange> {
     })
 }
 
-/// Stands for an endpoint that a pool has.
+/// A placeholder for one of a pool's endpoints.
 fn place(number: u8) -> SocketAddr {
     SocketAddr::from(([203, 0, 113, number], 9))
 }
 
-/// The same command about starts, generations, pools and endpoints that there are in `state`.
+/// Replaces a command's placeholders with incarnations, generations, pools and endpoints from `state`.
 pub(super) fn aimed(mut command: Command, state: &State, time: u64) -> Command {
     match &mut command {
         Command::Prepared {
