@@ -19,18 +19,18 @@ fn main() -> io::Result<ExitCode> {
     }
     let check = arguments.iter().any(|argument| argument == "--check");
     arguments.retain(|argument| argument != "--check");
-    let [folder] = arguments.as_slice() else {
+    let [directory] = arguments.as_slice() else {
         writeln!(io::stderr(), "usage: schemas [--check] FOLDER")?;
         return Ok(ExitCode::from(2));
     };
-    let folder = Path::new(folder);
-    let wanted = wanted(folder)?;
+    let directory = Path::new(directory);
+    let wanted = wanted(directory)?;
     let stale: Vec<&PathBuf> = wanted
         .iter()
         .filter(|(path, text)| fs::read_to_string(path).ok().as_ref() != Some(text))
         .map(|(path, _)| path)
         .collect();
-    let surplus: Vec<PathBuf> = files(folder)?
+    let surplus: Vec<PathBuf> = files(directory)?
         .into_iter()
         .filter(|path| !wanted.contains_key(path))
         .collect();
@@ -59,23 +59,23 @@ fn main() -> io::Result<ExitCode> {
 }
 
 /// The expected contents of each file.
-fn wanted(folder: &Path) -> io::Result<BTreeMap<PathBuf, String>> {
+fn wanted(directory: &Path) -> io::Result<BTreeMap<PathBuf, String>> {
     let mut wanted = BTreeMap::new();
     for kind in Kind::all() {
         let info = kind.info();
         for version in std::iter::once(info.version).chain(info.accepted_versions.iter().copied()) {
             let mut text = serde_json::to_string_pretty(&json_schema(kind, version))?;
             text.push('\n');
-            wanted.insert(folder.join(json_schema_path(kind, version)), text);
+            wanted.insert(directory.join(json_schema_path(kind, version)), text);
         }
     }
     Ok(wanted)
 }
 
 /// The JSON files under a directory, which need not exist.
-fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    let entries = match fs::read_dir(folder) {
+    let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
         Err(error) => return Err(error),

@@ -13,13 +13,13 @@ use guideway_resources::object::ObjectKey;
 use guideway_resources::sealing::Sealer;
 use guideway_status::backend_tls;
 
+use crate::affected::Affected;
+use crate::cache::{CompileCache, CompiledPool};
 use crate::draft::{Draft, Drafts, Kept, Served};
-use crate::memory::{Made, Memory};
-use crate::pool::Making;
+use crate::pool::PoolBuilder;
 use crate::tables::{EAGER_ROUTES, SharedTables};
-use crate::touched::Touched;
 use crate::view::CompilerView;
-use crate::workers::spread;
+use crate::workers::parallel_map;
 
 /// CPU resources for a compilation. They do not affect the result.
 #[derive(Clone, Copy)]
@@ -40,7 +40,8 @@ impl Means<'_> {
 
 /// The table size that `plan` was compiled with.
 pub fn table_size(plan: &Plan) -> TableSize {
-    plan.cache::<Memory>().map_or(TableSize::DEFAULT, |memory| memory.size)
+    plan.cache::<CompileCache>()
+        .map_or(TableSize::DEFAULT, |cache| cache.size)
 }
 
 /// Compiles a plan with tables of `size`, reusing the unchanged parts of `previous`. Without a sealer, Secrets stay encrypted.
@@ -51,29 +52,29 @@ pub fn compile_sized(
     size: TableSize,
 ) -> Plan {
     let seed = state.seed();
-    let remembered = previous.and_then(|plan| plan.cache::<Memory>().map(|memory| (plan, memory)));
-    let usable = remembered.filter(|(plan, memory)| plan.seed == seed && memory.size == size);
-    let touched = usable.map(|(_, memory)| memory.touched(state)).unwrap_or_default();
+    let remembered = previous.and_then(|plan| plan.cache::<CompileCache>().map(|cache| (plan, cache)));
+    let usable = remembered.filter(|(plan, cache)| plan.seed == seed && cache.size == size);
+    let affected = usable.map(|(_, cache)| cache.affected(state)).unwrap_or_default();
     let mut compilation = Compilation {
         state,
         means,
         sealer,
-        before: usable.map(|(_, memory)| memory),
-        touched,
+        before: usable.map(|(_, cache)| cache),
+        affected,
         tables: SharedTables::new(
             size,
             seed,
-            usable.map(|(_, memory)| memory.tables.clone()).unwrap_or_default(),
+            usable.map(|(_, cache)| cache.tables.clone()).unwrap_or_default(),
         ),
-        now: Memory::of(state, size),
+        now: CompileCache::of(state, size),
     };
     let listeners = match usable {
-        Some((plan, memory)) if memory.has_shape_of(state) && !compilation.touched.listeners => {
+        Some((plan, cache)) if cache.has_shape_of(state) && !compilation.affected.listeners => {
             compilation.patch(&plan.listeners)
         }
         _ => compilation.listeners(usable.map_or(&[], |(plan, _)| &plan.listeners)),
     };
-    compilation.now.tables = compilation.tables.into_known(compilation.now.made.len());
+    compilation.now.tables = compilation.tables.into_known(compilation.now.pools.len());
     let mut plan = Plan::new(state.active_generation(), seed, Vec::new());
     plan.prepared = state.prepared_generation();
     plan.listeners = listeners;
@@ -86,50 +87,55 @@ struct Compilation<'a> {
     state: &'a dyn CompilerView,
     means: Means<'a>,
     sealer: Option<&'a dyn Sealer>,
-    before: Option<&'a Memory>,
-    touched: Touched,
+    before: Option<&'a CompileCache>,
+    affected: Affected,
     tables: SharedTables,
-    now: Memory,
+    now: CompileCache,
 }
 
 impl Compilation<'_> {
     /// Fast path for unchanged route attachments: updates only the affected pools.
     fn patch(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
         let mut listeners = before.to_vec();
-        if let Some(memory) = self.before {
-            self.now.made = memory.made.clone();
-            self.now.certificates = memory.certificates.clone();
-            self.now.filters = memory.filters.clone();
+        if let Some(cache) = self.before {
+            self.now.pools = cache.pools.clone();
+            self.now.certificates = cache.certificates.clone();
+            self.now.filters = cache.filters.clone();
         }
         // A route that serves no traffic has no pool to rebuild.
-        let made = &self.now.made;
-        let touched = self.touched.routes.iter().filter(|route| made.contains_key(*route));
-        let remade: BTreeSet<ObjectKey> = touched.cloned().collect();
-        for route in &remade {
-            self.now.made.remove(route);
+        let compiled = &self.now.pools;
+        let affected = self
+            .affected
+            .routes
+            .iter()
+            .filter(|route| compiled.contains_key(*route));
+        let rebuilt: BTreeSet<ObjectKey> = affected.cloned().collect();
+        for route in &rebuilt {
+            self.now.pools.remove(route);
         }
-        self.make_all(&remade);
-        if remade.is_empty() {
+        self.build_pools(&rebuilt);
+        if rebuilt.is_empty() {
             return listeners;
         }
-        let names: BTreeSet<(&str, &str)> = remade.iter().map(|key| (&*key.name, &*key.namespace)).collect();
+        let names: BTreeSet<(&str, &str)> = rebuilt.iter().map(|key| (&*key.name, &*key.namespace)).collect();
         let is_named = |route: &Route| names.contains(&(&*route.name, &*route.namespace));
         for listener in &mut listeners {
             if listener.service.routes().into_iter().any(is_named) {
-                self.renew(Arc::make_mut(listener), &remade);
+                self.renew(Arc::make_mut(listener), &rebuilt);
             }
         }
         listeners
     }
 
     /// Installs the rebuilt pools in a listener's routes.
-    fn renew(&self, listener: &mut Listener, remade: &BTreeSet<ObjectKey>) {
+    fn renew(&self, listener: &mut Listener, rebuilt: &BTreeSet<ObjectKey>) {
         let protocol = listener.socket.protocol;
         let renewed = |kind: Kind, route: &Route| {
             let key = Name::new(&route.namespace, &route.name).key(kind);
-            let made = self.now.made.get(&key).filter(|_| remade.contains(&key));
-            made.filter(|made| !Arc::ptr_eq(&made.pool, &route.pool))
-                .map(|made| Arc::clone(&made.pool))
+            let compiled = self.now.pools.get(&key).filter(|_| rebuilt.contains(&key));
+            compiled
+                .filter(|compiled| !Arc::ptr_eq(&compiled.pool, &route.pool))
+                .map(|compiled| Arc::clone(&compiled.pool))
         };
         match &mut listener.service {
             ListenerService::Opaque(OpaqueListener { route: Some(route), .. }) => {
@@ -160,8 +166,8 @@ impl Compilation<'_> {
     /// A TCPRoute and a TLSRoute may have the same name; the uid in the pool tells them apart.
     fn kind_on_tls_port(&self, route: &Route) -> Kind {
         let key = Name::new(&route.namespace, &route.name).key(Kind::TcpRoute);
-        let made = self.before.and_then(|memory| memory.made.get(&key));
-        if made.is_some_and(|made| made.pool.id == route.pool.id) {
+        let compiled = self.before.and_then(|cache| cache.pools.get(&key));
+        if compiled.is_some_and(|compiled| compiled.pool.id == route.pool.id) {
             Kind::TcpRoute
         } else {
             Kind::TlsRoute
@@ -170,19 +176,19 @@ impl Compilation<'_> {
 
     /// Rebuilds all listeners, reusing unchanged TLS ports.
     fn listeners(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
-        let kept = self.before.map_or_else(Kept::default, |memory| Kept {
-            certificates: Some(&memory.certificates),
-            filters: Some(&memory.filters),
+        let kept = self.before.map_or_else(Kept::default, |cache| Kept {
+            certificates: Some(&cache.certificates),
+            filters: Some(&cache.filters),
         });
         let drafts = Drafts::of(self.state, kept, self.sealer);
         self.now.certificates = drafts.certificates;
         self.now.filters = drafts.filters;
         let routes = drafts.listeners.iter().flat_map(|draft| draft.served.routes());
         let routes: BTreeSet<ObjectKey> = routes.cloned().collect();
-        self.make_all(&routes);
+        self.build_pools(&routes);
         let listeners = drafts.listeners.into_iter().map(|draft| {
-            let place = before.binary_search_by(|listener| listener.socket.cmp(&draft.socket));
-            let before = place.ok().and_then(|place| before.get(place));
+            let index = before.binary_search_by(|listener| listener.socket.cmp(&draft.socket));
+            let before = index.ok().and_then(|index| before.get(index));
             Arc::new(self.finish(draft, before.map(Arc::as_ref)))
         });
         listeners.collect()
@@ -224,45 +230,47 @@ impl Compilation<'_> {
 
     fn route(&self, key: &ObjectKey) -> Option<Route> {
         // A route that is attached to many listeners has one pool.
-        let made = self.now.made.get(key)?;
+        let compiled = self.now.pools.get(key)?;
         Some(Route {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
-            pool: Arc::clone(&made.pool),
+            pool: Arc::clone(&compiled.pool),
         })
     }
 
     /// Builds the missing pools of `routes`.
-    fn make_all(&mut self, routes: &BTreeSet<ObjectKey>) {
+    fn build_pools(&mut self, routes: &BTreeSet<ObjectKey>) {
         let mut stale = Vec::new();
         for key in routes {
             let originates_tls = backend_tls::originates_tls(self.state, key);
-            let before = self.before.and_then(|memory| memory.made.get(key));
-            match before.filter(|made| made.originates_tls == originates_tls && !self.touched.routes.contains(key)) {
-                Some(made) => {
-                    self.now.made.insert(key.clone(), made.clone());
+            let before = self.before.and_then(|cache| cache.pools.get(key));
+            match before
+                .filter(|compiled| compiled.originates_tls == originates_tls && !self.affected.routes.contains(key))
+            {
+                Some(compiled) => {
+                    self.now.pools.insert(key.clone(), compiled.clone());
                 }
                 None => stale.push((key, originates_tls)),
             }
         }
-        let made = spread(self.means.threads, &stale, |(key, originates_tls)| {
-            self.make(key, *originates_tls)
+        let compiled = parallel_map(self.means.threads, &stale, |(key, originates_tls)| {
+            self.build_pool(key, *originates_tls)
         });
-        for ((key, _), made) in stale.into_iter().zip(made) {
-            if let Some(made) = made {
-                self.now.made.insert(key.clone(), made);
+        for ((key, _), compiled) in stale.into_iter().zip(compiled) {
+            if let Some(compiled) = compiled {
+                self.now.pools.insert(key.clone(), compiled);
             }
         }
     }
 
-    fn make(&self, key: &ObjectKey, originates_tls: bool) -> Option<Made> {
-        let before = self.before.and_then(|memory| memory.made.get(key));
+    fn build_pool(&self, key: &ObjectKey, originates_tls: bool) -> Option<CompiledPool> {
+        let before = self.before.and_then(|cache| cache.pools.get(key));
         let route = self.state.route(key)?;
         let id = PoolId {
             route: route.metadata.uid.clone(),
             rule: 0,
         };
-        let making = Making {
+        let builder = PoolBuilder {
             state: self.state,
             tables: &self.tables,
             is_eager: self.state.pool_records().len() <= EAGER_ROUTES,
@@ -271,6 +279,6 @@ impl Compilation<'_> {
             sealer: self.sealer,
             pause: self.means.pause,
         };
-        making.make(&route, key, id)
+        builder.build_pool(&route, key, id)
     }
 }

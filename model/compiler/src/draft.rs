@@ -89,7 +89,7 @@ impl Drafts {
     /// Drafts the listeners of `state`. Unchanged certificates and filters are reused from `before`; `sealer` decrypts
     /// the other certificates.
     pub(crate) fn of(state: &dyn CompilerView, before: Kept<'_>, sealer: Option<&dyn Sealer>) -> Drafts {
-        let mut drawing = Drawing {
+        let mut builder = DraftBuilder {
             state,
             before,
             sealer,
@@ -104,20 +104,20 @@ impl Drafts {
         }
         let mut listeners = Vec::new();
         for (socket, claims) in sockets {
-            let winners = claims.into_iter().filter(|claim| drawing.holds_all(claim));
+            let winners = claims.into_iter().filter(|claim| builder.holds_all(claim));
             let winners: Vec<&Claim> = winners.collect();
-            let served = drawing.serve(&socket, &winners);
+            let served = builder.serve(&socket, &winners);
             listeners.extend(served.map(|served| Draft { socket, served }));
         }
         Drafts {
             listeners,
-            certificates: drawing.certificates,
-            filters: drawing.filters,
+            certificates: builder.certificates,
+            filters: builder.filters,
         }
     }
 }
 
-struct Drawing<'a> {
+struct DraftBuilder<'a> {
     state: &'a dyn CompilerView,
     before: Kept<'a>,
     sealer: Option<&'a dyn Sealer>,
@@ -128,7 +128,7 @@ struct Drawing<'a> {
     unset: Arc<ClientSettings>,
 }
 
-impl Drawing<'_> {
+impl DraftBuilder<'_> {
     /// Whether a listener won all its claims. One that lost any is not accepted, and serves nothing.
     fn holds_all(&mut self, claim: &Claim) -> bool {
         let index = self.state.index();
@@ -150,12 +150,12 @@ impl Drawing<'_> {
             };
             if !by_name {
                 let point = (claim.point(), HostKey::any());
-                let carrier = self.state.index().carried.first(&point);
-                let carrier = carrier.filter(|_| gateway_tls::refusal(self.state, &owner, listener).is_none());
+                let winner = self.state.index().carried.first(&point);
+                let winner = winner.filter(|_| gateway_tls::refusal(self.state, &owner, listener).is_none());
                 return Some(Served::Opaque {
                     name: ListenerName::of(&claim.rank.owner, &claim.listener),
                     settings: self.settings(&owner, listener),
-                    route: carrier.map(|carrier| carrier.key.clone()),
+                    route: winner.map(|winner| winner.key.clone()),
                 });
             }
             listeners.push(self.tls(claim, &owner, listener));
@@ -261,9 +261,9 @@ impl Drawing<'_> {
             Some(before) => Arc::clone(&before.sources),
             None => authorization.shared_filter(),
         };
-        let made = Arc::clone(&sources);
+        let compiled = Arc::clone(&sources);
         self.filters.insert(name, Filter { version, sources });
-        Some(made)
+        Some(compiled)
     }
 
     fn certificate(&mut self, secret: &Secret) -> Option<Arc<Certificate>> {
@@ -290,7 +290,7 @@ impl Drawing<'_> {
     }
 }
 
-impl Drawing<'_> {
+impl DraftBuilder<'_> {
     /// The chain and key. Without a sealer they are empty for an encrypted Secret, and the plan cannot serve traffic.
     fn material(&self, secret: &Secret) -> Option<(Vec<Vec<u8>>, Vec<u8>)> {
         let read = match self.sealer {

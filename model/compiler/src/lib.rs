@@ -3,15 +3,15 @@
 //! Pure and internal. The stable entry points are in `guideway_model::plan`.
 #![forbid(unsafe_code)]
 
+pub mod affected;
+mod cache;
 pub mod compile;
+pub mod desired;
 mod draft;
 mod group;
-mod memory;
 mod pool;
 pub mod record;
 mod share;
 mod tables;
-pub mod touched;
 pub mod view;
-pub mod wants;
 mod workers;

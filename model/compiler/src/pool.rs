@@ -13,16 +13,16 @@ use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::{Affinity, Algorithm};
 use guideway_status::backend_traffic;
 
+use crate::cache::CompiledPool;
+use crate::desired::affinity;
 use crate::group::{by_server, group_of};
-use crate::memory::Made;
 use crate::record::{PoolRecord, WeightedList, names};
 use crate::share::{Share, shares};
 use crate::tables::SharedTables;
 use crate::view::CompilerView;
-use crate::wants::affinity;
 
 /// The inputs for building a pool.
-pub(crate) struct Making<'a> {
+pub(crate) struct PoolBuilder<'a> {
     pub(crate) state: &'a dyn CompilerView,
     pub(crate) tables: &'a SharedTables,
     /// Whether every table gets its rows now, and not only those of a route that is in use.
@@ -30,16 +30,16 @@ pub(crate) struct Making<'a> {
     /// Whether BackendTLSPolicies apply to the route.
     pub(crate) originates_tls: bool,
     /// The route's previous pool.
-    pub(crate) before: Option<&'a Made>,
+    pub(crate) before: Option<&'a CompiledPool>,
     /// Decrypts Secrets. Without it, CA bundles from Secrets are empty.
     pub(crate) sealer: Option<&'a dyn Sealer>,
     /// Called between parts of a table.
     pub(crate) pause: &'a dyn Fn(),
 }
 
-impl Making<'_> {
+impl PoolBuilder<'_> {
     /// The pool of a route's first rule.
-    pub(crate) fn make(&self, route: &AnyRoute<'_>, key: &ObjectKey, id: PoolId) -> Option<Made> {
+    pub(crate) fn build_pool(&self, route: &AnyRoute<'_>, key: &ObjectKey, id: PoolId) -> Option<CompiledPool> {
         let record = self.state.pool(key)?;
         let shares = shares(self.state, route, self.originates_tls, self.sealer);
         let group = group_of(self.state, route).map(Box::new);
@@ -64,7 +64,7 @@ impl Making<'_> {
         let down = record.health.down.iter().map(|address| Target::Endpoint(*address));
         for target in waiting.chain(draining).chain(down) {
             if matches!(target, Target::Endpoint(_)) {
-                entries.place(target);
+                entries.index_of(target);
             }
         }
         let balancing = self.balancing(route, record, &mut entries);
@@ -83,7 +83,7 @@ impl Making<'_> {
         pool.prepared = prepared;
         pool.past = past;
         let before = self.before.filter(|before| *before.pool == pool);
-        Some(Made {
+        Some(CompiledPool {
             pool: before.map_or_else(|| Arc::new(pool), |before| Arc::clone(&before.pool)),
             originates_tls: self.originates_tls,
         })
@@ -98,17 +98,17 @@ impl Making<'_> {
     ) -> Option<(Arc<Table>, Vec<u16>)> {
         let ranked = is_grouped.then(|| by_server(list));
         let table = self.tables.get(ranked.as_ref().unwrap_or(list))?;
-        let is_in_use = |before: &Made| before.pool.tables().any(|table| table.is_filled());
+        let is_in_use = |before: &CompiledPool| before.pool.tables().any(|table| table.is_filled());
         if self.is_eager || self.before.is_some_and(is_in_use) {
             table.fill(self.pause);
         }
-        let places = if is_grouped {
+        let indices = if is_grouped {
             let listed = list.iter().take(table.targets().len());
-            listed.map(|weighted| entries.place(weighted.target)).collect()
+            listed.map(|weighted| entries.index_of(weighted.target)).collect()
         } else {
-            table.targets().iter().map(|target| entries.place(*target)).collect()
+            table.targets().iter().map(|target| entries.index_of(*target)).collect()
         };
-        Some((table, places))
+        Some((table, indices))
     }
 
     /// The route's algorithm. Everything that it selects is pinned, so it takes the newest weights without waiting for the tables.
@@ -124,7 +124,7 @@ impl Making<'_> {
         };
         let wanted = record.wanted().iter();
         let endpoints = wanted.filter(|weighted| matches!(weighted.target, Target::Endpoint(_)));
-        let weights = endpoints.map(|weighted| (entries.place(weighted.target), weighted.weight));
+        let weights = endpoints.map(|weighted| (entries.index_of(weighted.target), weighted.weight));
         Balancing {
             algorithm,
             per_datagram,
@@ -145,20 +145,20 @@ impl Making<'_> {
             .map(|share| (share.weight, share.standby.replacements(is_up)));
         let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.filter(|(_, targets)| !targets.is_empty()).collect();
         let list: WeightedList = flatten(&refs).into();
-        let (table, mut places) = self.table(&list, is_grouped, entries)?;
+        let (table, mut indices) = self.table(&list, is_grouped, entries)?;
         let mut failback = BTreeMap::new();
         for share in shares {
             for address in share.standby.addresses() {
-                let place = entries.place(Target::Endpoint(address));
-                failback.entry(place).or_insert(share.standby.settings.failback);
-                if !places.contains(&place) {
-                    places.push(place);
+                let index = entries.index_of(Target::Endpoint(address));
+                failback.entry(index).or_insert(share.standby.settings.failback);
+                if !indices.contains(&index) {
+                    indices.push(index);
                 }
             }
         }
         Some(Standby {
             table,
-            entries: places,
+            entries: indices,
             failback,
         })
     }
@@ -178,7 +178,7 @@ struct Entries<'a> {
 
 impl<'a> Entries<'a> {
     /// The sentinel index for a target that does not fit in the pool.
-    const NOWHERE: u16 = u16::MAX;
+    const NO_ENTRY: u16 = u16::MAX;
 
     fn of(state: &'a dyn CompilerView, record: &'a PoolRecord, shares: &'a [Share]) -> Entries<'a> {
         let mut share_of = BTreeMap::new();
@@ -204,16 +204,16 @@ impl<'a> Entries<'a> {
     }
 
     /// The index of a target's entry, which is added if missing.
-    fn place(&mut self, target: Target) -> u16 {
-        if let Some(place) = self.places.get(&target) {
-            return *place;
+    fn index_of(&mut self, target: Target) -> u16 {
+        if let Some(index) = self.places.get(&target) {
+            return *index;
         }
-        let place = u16::try_from(self.list.len()).unwrap_or(Self::NOWHERE);
-        if place != Self::NOWHERE {
+        let index = u16::try_from(self.list.len()).unwrap_or(Self::NO_ENTRY);
+        if index != Self::NO_ENTRY {
             self.list.push(self.entry(target));
-            self.places.insert(target, place);
+            self.places.insert(target, index);
         }
-        place
+        index
     }
 
     fn entry(&self, target: Target) -> Entry {
@@ -227,7 +227,7 @@ impl<'a> Entries<'a> {
                 let from = self.share_of.get(&target).copied().or(only);
                 let standing = self.standing(address);
                 let mut upstream = from.map(|share| Arc::clone(&share.upstream)).unwrap_or_default();
-                if standing == Standing::Ready && from.is_some_and(|share| self.spares(share, address)) {
+                if standing == Standing::Ready && from.is_some_and(|share| self.is_in_panic_mode(share, address)) {
                     Arc::make_mut(&mut upstream).check = None;
                 }
                 Entry::Endpoint {
@@ -252,7 +252,7 @@ impl<'a> Entries<'a> {
 
     /// Whether panic mode keeps a DOWN endpoint in use. Nodes must then ignore their local probe results for it, or all
     /// sessions would go to the few healthy endpoints.
-    fn spares(&self, share: &Share, address: SocketAddr) -> bool {
+    fn is_in_panic_mode(&self, share: &Share, address: SocketAddr) -> bool {
         let has_threshold = share
             .health
             .as_ref()

@@ -19,7 +19,7 @@ pub type WeightedList = Arc<[Weighted]>;
 /// The pool of one route's rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolRecord {
-    /// 0 below [`State::TWO_PHASES`].
+    /// 0 below `State::TWO_PHASES`.
     pub number: PoolNumber,
     /// The generation in which `active` took effect.
     pub since: u64,
@@ -63,7 +63,7 @@ impl PoolRecord {
 pub struct PoolHealth {
     /// The targets that the desired list excludes.
     pub out: BTreeSet<Watched>,
-    /// Times of health-only changes within [`Pools::DAMPING_MS`], oldest first; at most [`State::HEALTH_TURNS`].
+    /// Times of health-only changes within `DAMPING_MS`, oldest first; at most `State::HEALTH_TURNS`.
     pub turns: Vec<UnixMillis>,
     /// When the deferred health change may be applied, if there is one.
     pub damped: Option<UnixMillis>,
@@ -85,19 +85,19 @@ impl PoolHealth {
     const DAMPING_MS: u64 = 60_000;
 
     /// Expires old health changes, and returns whether the rate limit allows another.
-    pub fn may_turn(&mut self, now: UnixMillis, most: usize) -> bool {
+    pub fn may_change(&mut self, now: UnixMillis, limit: usize) -> bool {
         self.turns.retain(|turn| after(*turn, PoolHealth::DAMPING_MS) > now);
-        self.turns.len() < most
+        self.turns.len() < limit
     }
 
     /// When the rate limit frees its next slot.
-    pub fn next_turn(&self) -> Option<UnixMillis> {
+    pub fn next_change_at(&self) -> Option<UnixMillis> {
         self.turns.first().map(|turn| after(*turn, PoolHealth::DAMPING_MS))
     }
 
     /// Records a health change. Above the limit the oldest is dropped, since it no longer determines the next free
     /// slot.
-    pub fn note_turn(&mut self, now: UnixMillis) {
+    pub fn record_change(&mut self, now: UnixMillis) {
         let beyond = (self.turns.len() + 1).saturating_sub(PoolHealth::MAX_TURNS);
         self.turns.drain(..beyond);
         self.turns.push(now);
@@ -110,7 +110,7 @@ impl PoolHealth {
 
     /// Defers the change from the list `now` to the list `due`.
     pub fn damp(&mut self, now: &[Weighted], due: &[Weighted]) {
-        self.damped = self.next_turn();
+        self.damped = self.next_change_at();
         self.masked = endpoints(now).filter(|address| !names(due, *address)).collect();
     }
 }

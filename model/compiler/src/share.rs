@@ -83,7 +83,7 @@ pub(crate) fn shares(
 
 impl Share {
     /// Treats endpoints with weight 0 as draining.
-    fn keep_weightless(&mut self) {
+    fn drain_zero_weight(&mut self) {
         let whole = self.weight == 0;
         let weightless = self.targets.iter().filter(|(_, weight)| whole || *weight == 0);
         let addresses = weightless.filter_map(|(target, _)| match target {
@@ -134,7 +134,7 @@ fn share(
     sealer: Option<&dyn Sealer>,
 ) -> Result<Share, String> {
     let key = Name::of(route.metadata).key(route.kind);
-    let referent = resolve(state, &key, backend).map_err(|fault| fault.message)?;
+    let referent = resolve(state, &key, backend).map_err(|error| error.message)?;
     let tls = if originates_tls {
         backend_tls::tls(state, route.kind, &referent, sealer)?
     } else {
@@ -166,7 +166,7 @@ fn share(
         health: exclusion,
         window_ms: health.and_then(HealthCheck::slow_start_ms),
     };
-    share.keep_weightless();
+    share.drain_zero_weight();
     if let Referent::Backend(backend, _) = referent
         && backend.spec.sets_standby()
     {

@@ -5,7 +5,11 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Maps `job` over `items` on at most `threads` scoped threads, preserving order.
-pub(crate) fn spread<T: Sync, R: Send>(threads: NonZeroUsize, items: &[T], job: impl Fn(&T) -> R + Sync) -> Vec<R> {
+pub(crate) fn parallel_map<T: Sync, R: Send>(
+    threads: NonZeroUsize,
+    items: &[T],
+    job: impl Fn(&T) -> R + Sync,
+) -> Vec<R> {
     let threads = threads.get().min(items.len());
     if threads <= 1 {
         return items.iter().map(job).collect();
@@ -14,9 +18,9 @@ pub(crate) fn spread<T: Sync, R: Send>(threads: NonZeroUsize, items: &[T], job: 
     let work = || {
         let mut done = Vec::new();
         loop {
-            let place = next.fetch_add(1, Ordering::Relaxed);
-            let Some(item) = items.get(place) else { return done };
-            done.push((place, job(item)));
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(item) = items.get(index) else { return done };
+            done.push((index, job(item)));
         }
     };
     let mut done = std::thread::scope(|scope| {
@@ -30,7 +34,7 @@ pub(crate) fn spread<T: Sync, R: Send>(threads: NonZeroUsize, items: &[T], job: 
         }
         done
     });
-    done.sort_by_key(|(place, _)| *place);
+    done.sort_by_key(|(index, _)| *index);
     done.into_iter().map(|(_, result)| result).collect()
 }
 
@@ -44,9 +48,9 @@ mod tests {
         let doubled: Vec<u32> = items.iter().map(|item| item * 2).collect();
         for threads in [1, 2, 7, 2000] {
             let threads = NonZeroUsize::new(threads).expect("not zero");
-            assert_eq!(spread(threads, &items, |item| item * 2), doubled);
+            assert_eq!(parallel_map(threads, &items, |item| item * 2), doubled);
         }
-        let nothing: Vec<u32> = spread(NonZeroUsize::MIN, &[], |item: &u32| *item);
+        let nothing: Vec<u32> = parallel_map(NonZeroUsize::MIN, &[], |item: &u32| *item);
         assert!(nothing.is_empty());
     }
 }

@@ -4,7 +4,7 @@
 //! when a [`Finding`] starts or ends. Findings are replicated per node, and appear as the condition
 //! `guideway.dev/Healthy` on Gateways and routes.
 
-mod words;
+mod messages;
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::ListenerName;
 
-pub use self::words::{advice, explain};
+pub use self::messages::{advice, explain};
 
 /// A likely cause of traffic failures, in priority order: of several causes, the first becomes the condition's reason.
 /// The exception is [`Cause::ForwardingLoop`], which has the highest priority.
@@ -427,12 +427,12 @@ mod tests {
     fn docs_list_exactly_the_known_causes() {
         let page = include_str!("../../../docs/diagnosis.md");
         for cause in Cause::ALL {
-            let told = format!("diagnosed: `{}`", cause.reason());
-            assert!(page.contains(&told), "docs/diagnosis.md does not mention {told}");
+            let text = format!("diagnosed: `{}`", cause.reason());
+            assert!(page.contains(&text), "docs/diagnosis.md does not mention {text}");
         }
         let mut diagnosed = 0;
-        for told in page.split("diagnosed: `").skip(1) {
-            let reason = told.split('`').next().unwrap_or_default();
+        for text in page.split("diagnosed: `").skip(1) {
+            let reason = text.split('`').next().unwrap_or_default();
             let known = Cause::ALL.iter().any(|cause| cause.reason() == reason);
             assert!(known || WITHOUT_TRAFFIC.contains(&reason), "there is no cause {reason}");
             diagnosed += 1;

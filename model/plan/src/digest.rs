@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn json_round_trips_and_rejects_invalid_digests() {
-        let digest = Digest(std::array::from_fn(|place| {
-            u8::try_from(place * 7).expect("value in range")
+        let digest = Digest(std::array::from_fn(|index| {
+            u8::try_from(index * 7).expect("value in range")
         }));
         let json = serde_json::to_string(&digest).expect("serializable");
         assert_eq!(serde_json::from_str::<Digest>(&json).expect("valid digest"), digest);

@@ -1,7 +1,7 @@
 //! Endpoint health: check definitions, each node's local status, and the cluster's status.
 //!
 //! Checks are identified by value, so routes with identical checks of an endpoint share one. Each node runs every check
-//! and reports its local status ([`Opinion`]) as a vote. `State::apply` derives the cluster's status ([`Verdict`]) from
+//! and reports its local status ([`Opinion`]) as a vote. `State::apply` derives the cluster's status (`Verdict`) from
 //! the votes.
 
 mod passive;

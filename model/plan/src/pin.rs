@@ -91,9 +91,9 @@ impl PinBatch {
 /// whole groups.
 #[derive(Clone, Debug, Default)]
 pub struct Pins {
-    shelves: OrdMap<(PoolNumber, Holder), Shelf>,
+    hold_maps: OrdMap<(PoolNumber, Holder), HoldMap>,
     /// Holders with at least one hold.
-    holders: OrdMap<Holder, Tally>,
+    holders: OrdMap<Holder, HolderState>,
     endpoints: Endpoints,
     /// The last batch sequence number of each node's current incarnation.
     sequences: OrdMap<NodeId, u64>,
@@ -104,11 +104,11 @@ pub struct Pins {
     serial: u64,
     shed: u64,
     /// Cached eviction candidates; see [`oldest`].
-    next_to_shed: Vector<(u64, PinKey, Holder)>,
+    eviction_queue: Vector<(u64, PinKey, Holder)>,
 }
 
 /// The holds of one holder in one pool.
-type Shelf = OrdMap<FlowKey, Held>;
+type HoldMap = OrdMap<FlowKey, Held>;
 
 /// The stored form of a hold. There may be a million, so size matters.
 #[derive(Clone, Copy, Debug)]
@@ -128,7 +128,7 @@ impl PartialEq for Held {
 
 /// Per-holder state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Tally {
+struct HolderState {
     holds: usize,
     /// When its node went down, restarted or was removed, which orphaned its holds.
     lost: Option<UnixMillis>,
@@ -136,7 +136,7 @@ struct Tally {
 
 impl Holder {
     /// The lower bound for range queries.
-    const LEAST: Holder = Holder {
+    const MIN: Holder = Holder {
         node: NodeId(0),
         incarnation: Incarnation(0),
     };
@@ -151,7 +151,7 @@ impl Pins {
     /// A session that failed over from a lost node may have moved since. So holds of live nodes precede orphans, and
     /// recent orphans precede older ones. The oldest hold breaks ties.
     pub fn get(&self, key: &PinKey) -> Option<SocketAddr> {
-        if self.shelves.is_empty() {
+        if self.hold_maps.is_empty() {
             return None;
         }
         self.endpoints.address(self.first(key)?.endpoint)
@@ -161,7 +161,7 @@ impl Pins {
     #[doc(hidden)]
     pub fn flows_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
         let mut flows = BTreeMap::new();
-        for (&(pool, holder), shelf) in &self.shelves {
+        for (&(pool, holder), hold_map) in &self.hold_maps {
             let numbers = endpoints
                 .iter()
                 .filter_map(|address| self.endpoints.number(pool, *address));
@@ -171,7 +171,7 @@ impl Pins {
             }
             // Client-IP keys sort last. Skip them, since there may be a million.
             let has_port = |flow: &FlowKey| flow.parts().is_some_and(|parts| parts.client_port.is_some());
-            for (&flow, held) in shelf.iter().take_while(|(flow, _)| has_port(flow)) {
+            for (&flow, held) in hold_map.iter().take_while(|(flow, _)| has_port(flow)) {
                 let endpoint = held.endpoint;
                 if numbers.contains(&endpoint) && self.first(&PinKey { pool, flow }) == Some(held) {
                     *flows.entry(holder.node).or_default() += 1;
@@ -183,28 +183,30 @@ impl Pins {
 
     /// Whether any hold on `key` has a different endpoint.
     pub fn is_disputed(&self, key: &PinKey, endpoint: SocketAddr) -> bool {
-        let mut held = self.shelves_of(key.pool).filter_map(|(_, shelf)| shelf.get(&key.flow));
+        let mut held = self
+            .hold_maps_of(key.pool)
+            .filter_map(|(_, hold_map)| hold_map.get(&key.flow));
         held.any(|held| self.endpoints.address(held.endpoint) != Some(endpoint))
     }
 
     /// All holds on a key, in order of precedence.
     pub fn holds_of(&self, key: &PinKey) -> Vec<Hold> {
-        let shelves = self.shelves_of(key.pool);
-        let held = shelves.filter_map(|(holder, shelf)| Some((holder, *shelf.get(&key.flow)?)));
+        let hold_maps = self.hold_maps_of(key.pool);
+        let held = hold_maps.filter_map(|(holder, hold_map)| Some((holder, *hold_map.get(&key.flow)?)));
         self.as_holds(held)
     }
 
     /// The endpoint to which `holder` has pinned `key`.
     pub fn held(&self, key: &PinKey, holder: Holder) -> Option<SocketAddr> {
-        let held = self.shelves.get(&(key.pool, holder))?.get(&key.flow)?;
+        let held = self.hold_maps.get(&(key.pool, holder))?.get(&key.flow)?;
         self.endpoints.address(held.endpoint)
     }
 
     /// All pins of a holder, in key order.
     pub fn of_holder(&self, holder: Holder) -> impl Iterator<Item = (PinKey, SocketAddr)> + '_ {
-        let shelves = self.shelves.iter().filter(move |((_, other), _)| *other == holder);
-        shelves.flat_map(|((pool, _), shelf)| {
-            shelf.iter().filter_map(|(flow, held)| {
+        let hold_maps = self.hold_maps.iter().filter(move |((_, other), _)| *other == holder);
+        hold_maps.flat_map(|((pool, _), hold_map)| {
+            hold_map.iter().filter_map(|(flow, held)| {
                 let key = PinKey {
                     pool: *pool,
                     flow: *flow,
@@ -231,7 +233,7 @@ impl Pins {
 
     /// The number of holds of one holder.
     pub fn holds_by(&self, holder: Holder) -> usize {
-        self.holders.get(&holder).map_or(0, |tally| tally.holds)
+        self.holders.get(&holder).map_or(0, |holder_state| holder_state.holds)
     }
 
     /// When a holder's node was lost, if it still has holds. These orphans expire later.
@@ -254,8 +256,8 @@ impl Pins {
         let mut pool = Some(after.map_or(PoolNumber(0), |key| key.pool));
         let mut start = after.map_or(Bound::Unbounded, |key| Bound::Excluded(key.flow));
         let pools = std::iter::from_fn(move || {
-            let from = (pool?, Holder::LEAST);
-            let ((found, _), _) = self.shelves.range((Bound::Included(from), Bound::Unbounded)).next()?;
+            let from = (pool?, Holder::MIN);
+            let ((found, _), _) = self.hold_maps.range((Bound::Included(from), Bound::Unbounded)).next()?;
             let begin = std::mem::replace(&mut start, Bound::Unbounded);
             let begin = if Some(*found) == pool { begin } else { Bound::Unbounded };
             pool = found.0.checked_add(1).map(PoolNumber);
@@ -270,7 +272,7 @@ impl Pins {
             let lost = pins
                 .holders
                 .iter()
-                .filter_map(|(holder, tally)| Some((*holder, tally.lost?)));
+                .filter_map(|(holder, holder_state)| Some((*holder, holder_state.lost?)));
             lost.collect()
         };
         lost(self) != lost(before) || self.differing(before).next().is_some()
@@ -279,23 +281,23 @@ impl Pins {
     /// Keys whose holds differ from `before`. A key with several holders may repeat. The cost is proportional to the
     /// difference if the tables share structure.
     pub fn differing<'a>(&'a self, before: &'a Pins) -> impl Iterator<Item = PinKey> + 'a {
-        self.differing_shelves(before).flat_map(|(_, keys)| keys)
+        self.differing_hold_maps(before).flat_map(|(_, keys)| keys)
     }
 
     /// Keys whose hold by `holder` differs from `before`. The cost is proportional to the difference if the tables
     /// share structure.
     pub fn differing_of<'a>(&'a self, before: &'a Pins, holder: Holder) -> impl Iterator<Item = PinKey> + 'a {
-        let shelves = self.differing_shelves(before);
-        shelves
+        let hold_maps = self.differing_hold_maps(before);
+        hold_maps
             .filter(move |(other, _)| *other == holder)
             .flat_map(|(_, keys)| keys)
     }
 
-    fn differing_shelves<'a>(&'a self, before: &'a Pins) -> impl Iterator<Item = (Holder, Vec<PinKey>)> + 'a {
-        before.shelves.diff(&self.shelves).map(|difference| {
+    fn differing_hold_maps<'a>(&'a self, before: &'a Pins) -> impl Iterator<Item = (Holder, Vec<PinKey>)> + 'a {
+        before.hold_maps.diff(&self.hold_maps).map(|difference| {
             let (pool, holder, flows): (_, _, Vec<FlowKey>) = match difference {
-                DiffItem::Add((pool, holder), shelf) | DiffItem::Remove((pool, holder), shelf) => {
-                    (*pool, *holder, shelf.keys().copied().collect())
+                DiffItem::Add((pool, holder), hold_map) | DiffItem::Remove((pool, holder), hold_map) => {
+                    (*pool, *holder, hold_map.keys().copied().collect())
                 }
                 DiffItem::Update {
                     old: (_, old),
@@ -316,25 +318,25 @@ impl Pins {
 
     /// The hold with the highest precedence.
     fn first(&self, key: &PinKey) -> Option<&Held> {
-        let held = self.shelves_of(key.pool);
-        let held = held.filter_map(|(holder, shelf)| Some((holder, shelf.get(&key.flow)?)));
+        let held = self.hold_maps_of(key.pool);
+        let held = held.filter_map(|(holder, hold_map)| Some((holder, hold_map.get(&key.flow)?)));
         let (_, first) = held.min_by_key(|(holder, held)| self.precedence(*holder, held.serial))?;
         Some(first)
     }
 
-    fn shelves_of(&self, pool: PoolNumber) -> impl Iterator<Item = (Holder, &Shelf)> {
-        let start = Bound::Included((pool, Holder::LEAST));
-        self.shelves
+    fn hold_maps_of(&self, pool: PoolNumber) -> impl Iterator<Item = (Holder, &HoldMap)> {
+        let start = Bound::Included((pool, Holder::MIN));
+        self.hold_maps
             .range((start, Bound::Unbounded))
             .take_while(move |((other, _), _)| *other == pool)
-            .map(|((_, holder), shelf)| (*holder, shelf))
+            .map(|((_, holder), hold_map)| (*holder, hold_map))
     }
 
     /// The pins of one pool, merged across holders.
     fn in_pool(&self, pool: PoolNumber, start: Bound<FlowKey>) -> impl Iterator<Item = (PinKey, Vec<Hold>)> + '_ {
-        let shelves = self.shelves_of(pool);
-        let mut rows: Vec<_> = shelves
-            .map(|(holder, shelf)| (holder, shelf.range((start, Bound::Unbounded)).peekable()))
+        let hold_maps = self.hold_maps_of(pool);
+        let mut rows: Vec<_> = hold_maps
+            .map(|(holder, hold_map)| (holder, hold_map.range((start, Bound::Unbounded)).peekable()))
             .collect();
         std::iter::from_fn(move || {
             let heads = rows
@@ -374,7 +376,7 @@ impl FromIterator<(PinKey, SocketAddr)> for Pins {
     fn from_iter<T: IntoIterator<Item = (PinKey, SocketAddr)>>(pins: T) -> Pins {
         let mut table = Pins::default();
         for (key, endpoint) in pins {
-            table.hold(key, endpoint, Holder::LEAST, None);
+            table.hold(key, endpoint, Holder::MIN, None);
         }
         table
     }

@@ -40,7 +40,7 @@ pub struct Plan {
     /// One per socket group, ordered by socket.
     pub listeners: Vec<Arc<Listener>>,
     /// The cache for incremental compilation. It does not affect the plan's behaviour.
-    memory: Option<Arc<dyn Any + Send + Sync + RefUnwindSafe>>,
+    cache: Option<Arc<dyn Any + Send + Sync + RefUnwindSafe>>,
 }
 
 /// One socket group and its routing.
@@ -147,7 +147,7 @@ impl Plan {
             prepared: None,
             seed,
             listeners: listeners.into_iter().map(Arc::new).collect(),
-            memory: None,
+            cache: None,
         }
     }
 
@@ -185,13 +185,13 @@ impl Plan {
     /// Attaches the compiler's cache, whose type this crate does not know.
     #[doc(hidden)]
     pub fn set_cache(&mut self, cache: impl Any + Send + Sync + RefUnwindSafe) {
-        self.memory = Some(Arc::new(cache));
+        self.cache = Some(Arc::new(cache));
     }
 
     /// The compiler's cache; `None` if the plan was not compiled.
     #[doc(hidden)]
     pub fn cache<T: Any>(&self) -> Option<&T> {
-        let cache: &dyn Any = self.memory.as_deref()?;
+        let cache: &dyn Any = self.cache.as_deref()?;
         cache.downcast_ref()
     }
 }

@@ -55,14 +55,14 @@ impl LocalSessionId {
 
     /// The worker index of sessions that the kernel forwards in this mode; 0 for [`ForwardingMode::Proxy`].
     pub fn seat_of(mode: ForwardingMode) -> u16 {
-        let mut seats = LocalSessionId::FORWARDED.into_iter();
-        seats.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
+        let mut reserved = LocalSessionId::FORWARDED.into_iter();
+        reserved.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
     }
 
     /// The session's forwarding mode.
     pub fn forwarding(&self) -> ForwardingMode {
-        let mut seats = LocalSessionId::FORWARDED.into_iter();
-        seats
+        let mut reserved = LocalSessionId::FORWARDED.into_iter();
+        reserved
             .find(|(seat, _)| *seat == self.seat)
             .map_or(ForwardingMode::Proxy, |(_, mode)| mode)
     }

@@ -13,7 +13,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer};
 use webpki::{BorrowedCertRevocationList, EndEntityCert, anchor_from_trusted_cert};
 
-use crate::pem::{UNREADABLE, damage, read_authorities, read_blocks, unusable};
+use crate::pem::{UNREADABLE, describe_pem_error, read_authorities, read_blocks, unusable};
 use crate::resource::{Blob, ConfigMap, Secret};
 
 pub use self::client::ClientIdentity;
@@ -23,31 +23,31 @@ pub use crate::pem::{PemFault, authorities_of_pem};
 pub use crate::resource::sealed::{CertificateFacts, SecretFacts};
 
 /// Maximum chain length; longer chains are rejected. Clients have lower limits.
-const CHAIN_MOST: usize = 16;
+const MAX_CHAIN_LENGTH: usize = 16;
 /// Data key of the CA bundle in ConfigMaps and Secrets.
 pub const AUTHORITIES_KEY: &str = "ca.crt";
 /// Data key of the CRLs in ConfigMaps.
 pub const REVOCATIONS_KEY: &str = "ca.crl";
 /// Maximum CRLs per ConfigMap; more are rejected.
-const REVOCATIONS_MOST: usize = 64;
+const MAX_CRLS: usize = 64;
 
 /// Why a ConfigMap's `ca.crl` is invalid. Displays as a sentence fragment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RevocationFault {
     /// The data key is missing.
-    #[error("{} is not set", Place(REVOCATIONS_KEY))]
+    #[error("{} is not set", DataKey(REVOCATIONS_KEY))]
     Missing,
     /// There is no PEM block of the expected type.
-    #[error("{} has no PEM block BEGIN X509 CRL", Place(REVOCATIONS_KEY))]
+    #[error("{} has no PEM block BEGIN X509 CRL", DataKey(REVOCATIONS_KEY))]
     Empty,
     /// A PEM block is malformed.
-    #[error("{} is damaged: {problem}", Place(REVOCATIONS_KEY))]
+    #[error("{} is damaged: {problem}", DataKey(REVOCATIONS_KEY))]
     Damaged {
         /// The parse error.
         problem: &'static str,
     },
     /// Too many CRLs.
-    #[error("{} has more than {most} lists", Place(REVOCATIONS_KEY))]
+    #[error("{} has more than {most} lists", DataKey(REVOCATIONS_KEY))]
     TooMany {
         /// The limit.
         most: usize,
@@ -55,7 +55,7 @@ pub enum RevocationFault {
     /// A PEM block does not contain a usable CRL.
     #[error(
         "{} has a list that cannot be used, number {place}: it is no X.509 CRL of version 2",
-        Place(REVOCATIONS_KEY)
+        DataKey(REVOCATIONS_KEY)
     )]
     NotAList {
         /// Position of the PEM block, starting at 1.
@@ -84,13 +84,13 @@ pub enum CertificateFault {
         found: String,
     },
     /// The chain cannot be read.
-    #[error("{} {problem}", Place(Secret::TLS_CERTIFICATE))]
+    #[error("{} {problem}", DataKey(Secret::TLS_CERTIFICATE))]
     Chain {
         /// The underlying error.
         problem: PemFault,
     },
     /// The private key cannot be used.
-    #[error("{} {problem}", Place(Secret::TLS_PRIVATE_KEY))]
+    #[error("{} {problem}", DataKey(Secret::TLS_PRIVATE_KEY))]
     Key {
         /// The parse error.
         problem: KeyFault,
@@ -151,11 +151,11 @@ pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, Revoca
     let pem = text.or(bytes).ok_or(RevocationFault::Missing)?;
     let mut found = Vec::new();
     for block in CertificateRevocationListDer::pem_slice_iter(pem) {
-        if found.len() == REVOCATIONS_MOST {
-            return Err(RevocationFault::TooMany { most: REVOCATIONS_MOST });
+        if found.len() == MAX_CRLS {
+            return Err(RevocationFault::TooMany { most: MAX_CRLS });
         }
         let list = block.map_err(|error| RevocationFault::Damaged {
-            problem: damage(&error),
+            problem: describe_pem_error(&error),
         })?;
         if BorrowedCertRevocationList::from_der(&list).is_err() {
             return Err(RevocationFault::NotAList { place: found.len() + 1 });
@@ -186,7 +186,7 @@ impl std::fmt::Debug for ServerCertificate {
 }
 
 fn read_chain(pem: Option<&Blob>) -> Result<Vec<Vec<u8>>, PemFault> {
-    let chain = read_blocks(pem.map(|blob| blob.0.as_slice()), CHAIN_MOST)?;
+    let chain = read_blocks(pem.map(|blob| blob.0.as_slice()), MAX_CHAIN_LENGTH)?;
     for (index, certificate) in chain.iter().enumerate().skip(1) {
         // Clients verify intermediates, so only check the outer DER structure.
         if !der::is_one_sequence(certificate) {
@@ -217,9 +217,9 @@ fn read_leaf(leaf: &CertificateDer<'_>) -> Result<(Vec<String>, key::PublicKey),
 }
 
 /// Displays the data key that an error refers to.
-pub struct Place(&'static str);
+pub struct DataKey(&'static str);
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for DataKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "data[{}]", self.0)
     }

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use crate::kind::{Kind, KindInfo};
 use crate::object::{Decoded, FieldValidation, Object, for_each_type};
 use crate::schema::shape::{Shape, Unknown};
-use crate::validation::{Cause, CauseReason, Faults, ShownText};
+use crate::validation::{Cause, CauseReason, FieldErrors, ShownText};
 
 impl Object {
     /// Decodes an object of `kind` from JSON: checks `apiVersion` and `kind`, handles unknown fields according to
@@ -37,18 +37,18 @@ impl Object {
 
 /// See [`Object::decode`].
 fn decode(kind: Kind, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
-    let (object, warnings, faults) = examine(kind, json, fields);
-    finish(object, warnings, faults)
+    let (object, warnings, errors) = decode_and_validate(kind, json, fields);
+    finish(object, warnings, errors)
 }
 
 /// See [`Object::decode_update`].
 fn decode_update(stored: &Object, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
     let info = stored.kind().info();
     let version = versions(info).find(|version| json["apiVersion"] == info.api_version_as(version));
-    let (object, warnings, faults) = examine(stored.kind(), json, fields);
-    let mut causes = faults.into_causes();
+    let (object, warnings, errors) = decode_and_validate(stored.kind(), json, fields);
+    let mut causes = errors.into_causes();
     if let Some(version) = version.filter(|_| object.is_some() && !causes.is_empty()) {
-        let (_, _, tolerated) = examine(stored.kind(), stored.encode(version), fields);
+        let (_, _, tolerated) = decode_and_validate(stored.kind(), stored.encode(version), fields);
         let tolerated = tolerated.into_causes();
         causes.retain(|cause| !tolerated.contains(cause));
     }
@@ -59,19 +59,19 @@ fn decode_update(stored: &Object, json: Value, fields: FieldValidation) -> Resul
 }
 
 /// Returns the object, if it can be deserialized, with its warnings and validation errors.
-fn examine(kind: Kind, json: Value, fields: FieldValidation) -> (Option<Object>, Vec<String>, Faults) {
-    let mut faults = Faults::default();
-    let Some((version, mut map)) = open(kind, json, &mut faults) else {
-        return (None, Vec::new(), faults);
+fn decode_and_validate(kind: Kind, json: Value, fields: FieldValidation) -> (Option<Object>, Vec<String>, FieldErrors) {
+    let mut errors = FieldErrors::default();
+    let Some((version, mut map)) = take_type_meta(kind, json, &mut errors) else {
+        return (None, Vec::new(), errors);
     };
     if kind.info().has_status {
         map.shift_remove("status");
     }
     let mut json = Value::Object(map);
     let mut unknown = Unknown::new();
-    Shape::of(kind).check(&mut json, &mut String::new(), &mut faults, &mut unknown);
-    let mut warnings = judge(unknown, fields, &mut faults);
-    let object = read(kind, json, &mut faults).map(|mut object| {
+    Shape::of(kind).check(&mut json, &mut String::new(), &mut errors, &mut unknown);
+    let mut warnings = report_unknown_fields(unknown, fields, &mut errors);
+    let object = read(kind, json, &mut errors).map(|mut object| {
         let meta = object.meta_mut();
         // These fields are only for deferred deletion, which is not supported.
         meta.deletion_timestamp = None;
@@ -79,31 +79,31 @@ fn examine(kind: Kind, json: Value, fields: FieldValidation) -> (Option<Object>,
         // The API layer maintains managed fields, and has already extracted the client's value.
         meta.managed_fields = Vec::new();
         object.fill_defaults();
-        object.check(version, &mut faults);
+        object.check(version, &mut errors);
         warnings.extend(object.warnings());
         warnings.extend(crate::fields::warnings(&object));
         object
     });
-    (object, warnings, faults)
+    (object, warnings, errors)
 }
 
 /// See [`Object::decode_status`].
 fn decode_status(object: &Object, json: Value, fields: FieldValidation) -> Result<Decoded, Vec<Cause>> {
     let kind = object.kind();
-    let mut faults = Faults::default();
-    let Some((_, mut map)) = open(kind, json, &mut faults) else {
-        return Err(faults.into_causes());
+    let mut errors = FieldErrors::default();
+    let Some((_, mut map)) = take_type_meta(kind, json, &mut errors) else {
+        return Err(errors.into_causes());
     };
     let Some(shape) = Shape::of(kind).field("status") else {
-        faults.forbidden("status", format_args!("{} has no status", kind.info().name));
-        return Err(faults.into_causes());
+        errors.forbidden("status", format_args!("{} has no status", kind.info().name));
+        return Err(errors.into_causes());
     };
     let mut status = map.shift_remove("status").unwrap_or_default();
     let mut unknown = Unknown::new();
     if !status.is_null() {
-        shape.check(&mut status, &mut "status".to_owned(), &mut faults, &mut unknown);
+        shape.check(&mut status, &mut "status".to_owned(), &mut errors, &mut unknown);
     }
-    let warnings = judge(unknown, fields, &mut faults);
+    let warnings = report_unknown_fields(unknown, fields, &mut errors);
     let mut whole = object.encode(kind.info().version);
     if let Value::Object(fields) = &mut whole {
         fields.shift_remove("status");
@@ -111,24 +111,24 @@ fn decode_status(object: &Object, json: Value, fields: FieldValidation) -> Resul
             fields.insert("status".to_owned(), status);
         }
     }
-    let object = read(kind, whole, &mut faults);
+    let object = read(kind, whole, &mut errors);
     if let Some(object) = &object {
-        object.check_status(&mut faults);
+        object.check_status(&mut errors);
     }
-    finish(object, warnings, faults)
+    finish(object, warnings, errors)
 }
 
-fn finish(object: Option<Object>, warnings: Vec<String>, faults: Faults) -> Result<Decoded, Vec<Cause>> {
+fn finish(object: Option<Object>, warnings: Vec<String>, errors: FieldErrors) -> Result<Decoded, Vec<Cause>> {
     match object {
-        Some(object) if faults.is_empty() => Ok(Decoded { object, warnings }),
-        _ => Err(faults.into_causes()),
+        Some(object) if errors.is_empty() => Ok(Decoded { object, warnings }),
+        _ => Err(errors.into_causes()),
     }
 }
 
 /// Removes `apiVersion` and `kind` from the object. Falls back to the storage version if `apiVersion` is invalid.
-fn open(kind: Kind, json: Value, faults: &mut Faults) -> Option<(&'static str, Map<String, Value>)> {
+fn take_type_meta(kind: Kind, json: Value, errors: &mut FieldErrors) -> Option<(&'static str, Map<String, Value>)> {
     let Value::Object(mut map) = json else {
-        faults.wrong_type("", "object", &json);
+        errors.wrong_type("", "object", &json);
         return None;
     };
     let info = kind.info();
@@ -137,26 +137,26 @@ fn open(kind: Kind, json: Value, faults: &mut Faults) -> Option<(&'static str, M
             let version = versions(info).find(|version| info.api_version_as(version) == found);
             if version.is_none() {
                 let options: Vec<String> = versions(info).map(|version| info.api_version_as(version)).collect();
-                faults.not_supported("apiVersion", &found, &options);
+                errors.not_supported("apiVersion", &found, &options);
             }
             version
         }
         None | Some(Value::Null) => {
-            faults.required("apiVersion", format_args!("must be set: {}", info.api_version()));
+            errors.required("apiVersion", format_args!("must be set: {}", info.api_version()));
             None
         }
         Some(other) => {
-            faults.wrong_type("apiVersion", "string", &other);
+            errors.wrong_type("apiVersion", "string", &other);
             None
         }
     };
     match map.shift_remove("kind") {
         Some(Value::String(found)) if found == info.name => {}
         Some(Value::String(found)) => {
-            faults.invalid_text("kind", &found, format_args!("must be {}", ShownText(info.name)));
+            errors.invalid_text("kind", &found, format_args!("must be {}", ShownText(info.name)));
         }
-        None | Some(Value::Null) => faults.required("kind", format_args!("must be set: {}", info.name)),
-        Some(other) => faults.wrong_type("kind", "string", &other),
+        None | Some(Value::Null) => errors.required("kind", format_args!("must be set: {}", info.name)),
+        Some(other) => errors.wrong_type("kind", "string", &other),
     }
     Some((version.unwrap_or(info.version), map))
 }
@@ -166,36 +166,36 @@ fn versions(info: &'static KindInfo) -> impl Iterator<Item = &'static str> {
 }
 
 /// Turns unknown fields into errors or warnings.
-fn judge(unknown: Unknown, fields: FieldValidation, faults: &mut Faults) -> Vec<String> {
-    let told = unknown
+fn report_unknown_fields(unknown: Unknown, fields: FieldValidation, errors: &mut FieldErrors) -> Vec<String> {
+    let messages = unknown
         .into_iter()
         .map(|path| (format!("unknown field \"{path}\""), path));
     match fields {
         FieldValidation::Strict => {
-            for (message, path) in told {
-                faults.add(path, CauseReason::UnexpectedField, message);
+            for (message, path) in messages {
+                errors.add(path, CauseReason::UnexpectedField, message);
             }
             Vec::new()
         }
-        FieldValidation::Warn => told.map(|(message, _)| message).collect(),
+        FieldValidation::Warn => messages.map(|(message, _)| message).collect(),
         FieldValidation::Ignore => Vec::new(),
     }
 }
 
 /// Deserializes the object. A value that passed the schema check but fails here is reported with its field path.
-fn read(kind: Kind, json: Value, faults: &mut Faults) -> Option<Object> {
-    fn typed<T: DeserializeOwned>(json: Value, faults: &mut Faults) -> Option<Arc<T>> {
+fn read(kind: Kind, json: Value, errors: &mut FieldErrors) -> Option<Object> {
+    fn typed<T: DeserializeOwned>(json: Value, errors: &mut FieldErrors) -> Option<Arc<T>> {
         match serde_path_to_error::deserialize::<_, T>(json) {
             Ok(object) => Some(Arc::new(object)),
             Err(error) => {
                 // Schema errors have better messages.
-                if faults.is_empty() {
+                if errors.is_empty() {
                     let path = error.path().to_string();
-                    faults.add(path, CauseReason::FieldValueInvalid, error.inner());
+                    errors.add(path, CauseReason::FieldValueInvalid, error.inner());
                 }
                 None
             }
         }
     }
-    for_each_type!(kind, T => typed::<T>(json, faults).map(Object::from))
+    for_each_type!(kind, T => typed::<T>(json, errors).map(Object::from))
 }

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex_lite::Regex;
 
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// RFC 1123 label.
 pub(crate) const DNS_LABEL: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
@@ -119,11 +119,11 @@ static FORMATS: LazyLock<Vec<Format>> = LazyLock::new(|| {
 });
 
 /// Reports `text` if it does not match `pattern`, which must be one of this module's.
-pub(crate) fn check(pattern: &str, text: &str, path: &str, faults: &mut Faults) {
+pub(crate) fn check(pattern: &str, text: &str, path: &str, errors: &mut FieldErrors) {
     if let Some(format) = FORMATS.iter().find(|format| format.pattern == pattern)
         && !format.regex.is_match(text)
     {
-        faults.invalid_text(path, text, format.rule);
+        errors.invalid_text(path, text, format.rule);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::resource::{
     GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, ResourceQuota,
     Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
 };
-use crate::validation::{Cause, Faults};
+use crate::validation::{Cause, FieldErrors};
 
 pub(crate) use self::variants::{for_each_pair, for_each_type, for_each_variant};
 
@@ -256,10 +256,10 @@ impl Object {
         for_each_variant!(self, inner => Arc::make_mut(inner).fill_defaults());
     }
 
-    pub(crate) fn check(&self, version: &str, faults: &mut Faults) {
+    pub(crate) fn check(&self, version: &str, errors: &mut FieldErrors) {
         for_each_variant!(self, inner => {
-            meta::rules::check(&inner.metadata, self.kind().info(), names_of(&**inner), faults);
-            inner.check(version, faults);
+            meta::rules::check(&inner.metadata, self.kind().info(), names_of(&**inner), errors);
+            inner.check(version, errors);
         });
     }
 
@@ -267,33 +267,33 @@ impl Object {
         for_each_variant!(self, inner => inner.warnings())
     }
 
-    pub(crate) fn check_status(&self, faults: &mut Faults) {
-        for_each_variant!(self, inner => inner.check_status(faults));
+    pub(crate) fn check_status(&self, errors: &mut FieldErrors) {
+        for_each_variant!(self, inner => inner.check_status(errors));
     }
 }
 
 /// Checks that an update changes neither name, namespace nor any immutable field.
 pub fn validate_update(old: &Object, new: &Object) -> Vec<Cause> {
-    let mut faults = Faults::default();
+    let mut errors = FieldErrors::default();
     for (field, before, after) in [
         ("metadata.name", &old.meta().name, &new.meta().name),
         ("metadata.namespace", &old.meta().namespace, &new.meta().namespace),
     ] {
         if before != after {
-            faults.invalid_text(field, after, IMMUTABLE);
+            errors.invalid_text(field, after, IMMUTABLE);
         }
     }
     for_each_pair!(
         (old, new),
-        (old, new) => new.check_update(old, &mut faults),
-        else faults.invalid_text("kind", new.kind().info().name, IMMUTABLE)
+        (old, new) => new.check_update(old, &mut errors),
+        else errors.invalid_text("kind", new.kind().info().name, IMMUTABLE)
     );
-    faults.into_causes()
+    errors.into_causes()
 }
 
 /// Whether two objects are equal apart from `metadata` and `status`. Any other change increments `metadata.generation`.
 pub fn spec_equal(one: &Object, other: &Object) -> bool {
-    for_each_pair!((one, other), (one, other) => one.wants_same(other), else false)
+    for_each_pair!((one, other), (one, other) => one.spec_eq(other), else false)
 }
 
 fn names_of<T: Rules>(_: &T) -> NameRule {

@@ -5,7 +5,7 @@ use rustls_pki_types::pem::{self, PemObject};
 use webpki::anchor_from_trusted_cert;
 
 /// Maximum CA certificates per bundle; larger bundles are rejected. An OS trust store has about 150.
-const AUTHORITIES_MOST: usize = 512;
+const MAX_CA_CERTIFICATES: usize = 512;
 
 pub(crate) const UNREADABLE: &str = "it is no X.509 certificate in DER";
 
@@ -46,7 +46,7 @@ pub fn authorities_of_pem(pem: &[u8]) -> Result<Vec<Vec<u8>>, PemFault> {
 }
 
 pub(crate) fn read_authorities(pem: Option<&[u8]>) -> Result<Vec<Vec<u8>>, PemFault> {
-    let authorities = read_blocks(pem, AUTHORITIES_MOST)?;
+    let authorities = read_blocks(pem, MAX_CA_CERTIFICATES)?;
     for (index, authority) in authorities.iter().enumerate() {
         let der = CertificateDer::from(authority.as_slice());
         anchor_from_trusted_cert(&der).map_err(|error| PemFault::NotACertificate {
@@ -65,7 +65,11 @@ pub(crate) fn read_blocks(pem: Option<&[u8]>, most: usize) -> Result<Vec<Vec<u8>
         if found.len() == most {
             return Err(PemFault::TooMany { most });
         }
-        found.push(block.map_err(|error| PemFault::Damaged(damage(&error)))?.to_vec());
+        found.push(
+            block
+                .map_err(|error| PemFault::Damaged(describe_pem_error(&error)))?
+                .to_vec(),
+        );
     }
     if found.is_empty() {
         return Err(PemFault::Empty);
@@ -74,7 +78,7 @@ pub(crate) fn read_blocks(pem: Option<&[u8]>, most: usize) -> Result<Vec<Vec<u8>
 }
 
 /// Describes a PEM error without quoting the input.
-pub(crate) fn damage(error: &pem::Error) -> &'static str {
+pub(crate) fn describe_pem_error(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a PEM block has no END line",
         pem::Error::IllegalSectionStart { .. } => "the BEGIN line of a PEM block does not end in -----",

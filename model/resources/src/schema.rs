@@ -109,8 +109,8 @@ fn rename_references(schema: &mut Value, prefix: &str) {
 
 /// Adds the stricter constraints of newer route versions.
 fn bound_route(schema: &mut Value, version: &str) {
-    if let Some(most) = RouteSpec::rules_most(version) {
-        schema["properties"]["rules"]["maxItems"] = Value::from(most);
+    if let Some(limit) = RouteSpec::max_rules(version) {
+        schema["properties"]["rules"]["maxItems"] = Value::from(limit);
     }
     if schema["properties"].get("hostnames").is_some() && TlsRouteSpec::needs_hostnames(version) {
         schema["properties"]["hostnames"]["minItems"] = Value::from(1);

@@ -17,17 +17,17 @@ pub use crate::resource::sealed::Sealed;
 
 /// Encrypts and decrypts with this node's keys.
 pub trait Sealer: Send + Sync {
-    /// Encrypts `plain`, with `place` as associated data.
+    /// Encrypts `plain`, with `aad` as associated data.
     ///
     /// # Errors
     /// If the system's random number generator fails.
-    fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault>;
+    fn seal(&self, plain: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault>;
 
-    /// Decrypts an envelope, with `place` as associated data.
+    /// Decrypts an envelope, with `aad` as associated data.
     ///
     /// # Errors
     /// If the key is missing or authentication fails.
-    fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault>;
+    fn open(&self, envelope: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault>;
 }
 
 /// A [`Sealer`] error, as a sentence fragment. It contains no secret data.
@@ -99,8 +99,8 @@ pub fn seal(
         _ => {
             // Cannot fail: all map keys are strings.
             let plain = serde_json::to_vec(&contents).unwrap_or_default();
-            let place = place(uid, &secret);
-            let sealed = sealer.seal(&plain, &place);
+            let aad = associated_data(uid, &secret);
+            let sealed = sealer.seal(&plain, &aad);
             Blob(sealed.map_err(|problem| SealingError::Seal {
                 secret: name(&secret),
                 problem,
@@ -134,15 +134,15 @@ pub fn open(secret: &Secret, sealer: &dyn Sealer) -> Result<Secret, SealingError
 /// # Errors
 /// The sealer could not decrypt or encrypt it.
 pub fn reseal(secret: &Secret, sealer: &dyn Sealer) -> Result<Secret, SealingError> {
-    let (place, name) = (place(&secret.metadata.uid, secret), name(secret));
+    let (aad, name) = (associated_data(&secret.metadata.uid, secret), name(secret));
     let mut secret = secret.clone();
     if let Some(sealed) = &mut secret.sealed {
-        let plain = sealer.open(&sealed.envelope.0, &place);
+        let plain = sealer.open(&sealed.envelope.0, &aad);
         let plain = plain.map_err(|problem| SealingError::Open {
             secret: name.clone(),
             problem,
         })?;
-        let envelope = sealer.seal(&plain, &place);
+        let envelope = sealer.seal(&plain, &aad);
         sealed.envelope = Blob(envelope.map_err(|problem| SealingError::Seal { secret: name, problem })?);
     }
     Ok(secret)
@@ -152,8 +152,8 @@ fn contents(secret: &Secret, sealer: &dyn Sealer) -> Result<Option<Contents>, Se
     let Some(sealed) = &secret.sealed else {
         return Ok(None);
     };
-    let place = place(&secret.metadata.uid, secret);
-    let plain = sealer.open(&sealed.envelope.0, &place);
+    let aad = associated_data(&secret.metadata.uid, secret);
+    let plain = sealer.open(&sealed.envelope.0, &aad);
     let plain = plain.map_err(|problem| SealingError::Open {
         secret: name(secret),
         problem,
@@ -166,7 +166,7 @@ fn contents(secret: &Secret, sealer: &dyn Sealer) -> Result<Option<Contents>, Se
 }
 
 /// The associated data, which binds an envelope to this object and excludes a later one of the same name.
-fn place(uid: &Uid, secret: &Secret) -> Vec<u8> {
+fn associated_data(uid: &Uid, secret: &Secret) -> Vec<u8> {
     let meta = &secret.metadata;
     // None of the three has a NUL in it.
     ["guideway Secret", &uid.0, &meta.namespace, &meta.name]

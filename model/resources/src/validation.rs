@@ -7,12 +7,12 @@ use serde_json::Value;
 
 /// The validation errors of one object, in order of discovery.
 #[derive(Debug, Default)]
-pub(crate) struct Faults {
+pub(crate) struct FieldErrors {
     causes: Vec<Cause>,
     omitted: usize,
 }
 
-impl Faults {
+impl FieldErrors {
     /// Maximum errors to report. A final entry counts the omitted ones.
     const KEPT: usize = 100;
 
@@ -37,7 +37,7 @@ impl Faults {
         );
     }
 
-    /// Like [`Faults::invalid`], for text.
+    /// Like [`FieldErrors::invalid`], for text.
     pub(crate) fn invalid_text(&mut self, field: impl Into<String>, value: &str, rule: impl fmt::Display) {
         self.add(
             field,
@@ -46,7 +46,7 @@ impl Faults {
         );
     }
 
-    /// Like [`Faults::invalid`], for a value that must not be shown.
+    /// Like [`FieldErrors::invalid`], for a value that must not be shown.
     pub(crate) fn invalid_hidden(&mut self, field: impl Into<String>, rule: impl fmt::Display) {
         self.add(field, CauseReason::FieldValueInvalid, rule);
     }
@@ -85,19 +85,19 @@ impl Faults {
         );
     }
 
-    pub(crate) fn too_many(&mut self, field: impl Into<String>, count: usize, most: usize) {
+    pub(crate) fn too_many(&mut self, field: impl Into<String>, count: usize, limit: usize) {
         self.add(
             field,
             CauseReason::FieldValueTooMany,
-            format_args!("{count} entries: must be at most {most}"),
+            format_args!("{count} entries: must be at most {limit}"),
         );
     }
 
-    pub(crate) fn too_long(&mut self, field: impl Into<String>, length: usize, most: usize, unit: &str) {
+    pub(crate) fn too_long(&mut self, field: impl Into<String>, length: usize, limit: usize, unit: &str) {
         self.add(
             field,
             CauseReason::FieldValueTooLong,
-            format_args!("{length} {unit}: must be at most {most} {unit}"),
+            format_args!("{length} {unit}: must be at most {limit} {unit}"),
         );
     }
 
@@ -109,7 +109,7 @@ impl Faults {
         );
     }
 
-    /// Like [`Faults::wrong_type`], for a value that must not be shown.
+    /// Like [`FieldErrors::wrong_type`], for a value that must not be shown.
     pub(crate) fn wrong_type_hidden(&mut self, field: impl Into<String>, expected: &str, found: &Value) {
         self.add(
             field,

@@ -7,7 +7,7 @@ use guideway_resources::resource::PolicyRule;
 /// The names of the built-in roles, most privileged first.
 pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
 
-/// One more built-in role, from [`State::MONITORING`] on. It reads `/metrics` and nothing else.
+/// One more built-in role, from `State::MONITORING` on. It reads `/metrics` and nothing else.
 pub const MONITORING_ROLE: &str = "system:monitoring";
 
 const READ: &[&str] = &["get", "list", "watch"];
@@ -37,8 +37,8 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
         "cluster-admin" => vec![
             rule(&["*"], &["*"], &["*"]),
             PolicyRule {
-                verbs: words(&["*"]),
-                non_resource_urls: words(&["*"]),
+                verbs: strings(&["*"]),
+                non_resource_urls: strings(&["*"]),
                 ..PolicyRule::default()
             },
         ],
@@ -84,15 +84,15 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
                 rules.push(rule(READ, &[OWN_GROUP], &["exposurepolicies"]));
             }
             rules.push(PolicyRule {
-                verbs: words(&["get"]),
-                non_resource_urls: words(&["/metrics"]),
+                verbs: strings(&["get"]),
+                non_resource_urls: strings(&["/metrics"]),
                 ..PolicyRule::default()
             });
             rules
         }
         MONITORING_ROLE if level >= level::MONITORING => vec![PolicyRule {
-            verbs: words(&["get"]),
-            non_resource_urls: words(&["/metrics"]),
+            verbs: strings(&["get"]),
+            non_resource_urls: strings(&["/metrics"]),
             ..PolicyRule::default()
         }],
         "operator" => {
@@ -164,13 +164,13 @@ fn by_group(verbs: &[&str], level: u32, wanted: impl Fn(Kind) -> bool) -> Vec<Po
 
 fn rule(verbs: &[&str], groups: &[&str], resources: &[&str]) -> PolicyRule {
     PolicyRule {
-        verbs: words(verbs),
-        api_groups: words(groups),
-        resources: words(resources),
+        verbs: strings(verbs),
+        api_groups: strings(groups),
+        resources: strings(resources),
         ..PolicyRule::default()
     }
 }
 
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|word| (*word).to_owned()).collect()
+fn strings(values: &[&str]) -> Vec<String> {
+    values.iter().map(|value| (*value).to_owned()).collect()
 }

@@ -32,7 +32,7 @@ pub(crate) use self::manifests::{
 pub(crate) struct World {
     pub(crate) state: State,
     /// Whether the test acknowledges prepared generations itself.
-    pub(crate) by_hand: bool,
+    pub(crate) manual_prepare: bool,
     level: u32,
     seconds: u64,
     uids: u64,
@@ -76,7 +76,7 @@ impl World {
     pub(crate) fn at_level(level: u32) -> World {
         let mut world = World {
             state: State::default(),
-            by_hand: false,
+            manual_prepare: false,
             level,
             seconds: 1_000_000,
             uids: 0,
@@ -94,7 +94,7 @@ impl World {
 
     pub(crate) fn apply_in_same_second(&mut self, command: Command) -> Outcome {
         let outcome = self.propose(command);
-        while !self.by_hand && self.state.prepared_generation().is_some() {
+        while !self.manual_prepare && self.state.prepared_generation().is_some() {
             self.prepare();
         }
         outcome

@@ -203,7 +203,7 @@ impl<'a> Comparison<'a> {
     /// Indexes two plans for comparison.
     pub fn new(before: &'a Plan, after: &'a Plan) -> Comparison<'a> {
         let mut carried = BTreeMap::new();
-        for (socket, listener, route) in carriers(before) {
+        for (socket, listener, route) in served_routes(before) {
             let name = format!("{}/{}", route.namespace, route.name);
             carried
                 .entry((listener, name))
@@ -212,7 +212,7 @@ impl<'a> Comparison<'a> {
         Comparison {
             before,
             after,
-            pools_after: carriers(after)
+            pools_after: served_routes(after)
                 .map(|(_, _, route)| (&route.pool.id, route.pool.as_ref()))
                 .collect(),
             carried,
@@ -300,7 +300,7 @@ fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, Standing)> {
 }
 
 /// Every route of every listener, with the listener's socket.
-fn carriers(plan: &Plan) -> impl Iterator<Item = (SocketKey, &ListenerName, &guideway_plan::plan::Route)> {
+fn served_routes(plan: &Plan) -> impl Iterator<Item = (SocketKey, &ListenerName, &guideway_plan::plan::Route)> {
     plan.listeners.iter().flat_map(|listener| {
         let found: Vec<_> = match &listener.service {
             ListenerService::Opaque(opaque) => opaque.route.iter().map(|route| (&opaque.name, route)).collect(),
@@ -318,7 +318,7 @@ fn carriers(plan: &Plan) -> impl Iterator<Item = (SocketKey, &ListenerName, &gui
 }
 
 fn pools(plan: &Plan) -> impl Iterator<Item = (String, &Pool)> {
-    carriers(plan).map(|(_, _, route)| (format!("{}/{}", route.namespace, route.name), route.pool.as_ref()))
+    served_routes(plan).map(|(_, _, route)| (format!("{}/{}", route.namespace, route.name), route.pool.as_ref()))
 }
 
 fn listeners(plan: &Plan) -> BTreeSet<&ListenerName> {

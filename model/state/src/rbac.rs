@@ -108,22 +108,22 @@ pub(crate) fn allows(rule: &PolicyRule, attributes: &Attributes<'_>) -> bool {
                 Some(begin) => path.starts_with(begin),
                 None => path == pattern,
             }),
-        Subject::Resource(asked) => {
-            has(&rule.api_groups, asked.group)
-                && rule.resources.iter().any(|resource| names(resource, &asked))
+        Subject::Resource(request) => {
+            has(&rule.api_groups, request.group)
+                && rule.resources.iter().any(|resource| names(resource, &request))
                 && (rule.resource_names.is_empty()
-                    || (!asked.name.is_empty() && rule.resource_names.iter().any(|name| name == asked.name)))
+                    || (!request.name.is_empty() && rule.resource_names.iter().any(|name| name == request.name)))
         }
     }
 }
 
 /// Whether a pattern such as `*`, `gateways`, `gateways/status` or `*/status` matches the requested resource.
-fn names(pattern: &str, asked: &ResourceAttributes<'_>) -> bool {
+fn names(pattern: &str, request: &ResourceAttributes<'_>) -> bool {
     if pattern == "*" {
         return true;
     }
     let (resource, subresource) = pattern.split_once('/').unwrap_or((pattern, ""));
-    subresource == asked.subresource && (resource == asked.resource || (resource == "*" && !subresource.is_empty()))
+    subresource == request.subresource && (resource == request.resource || (resource == "*" && !subresource.is_empty()))
 }
 
 impl User {
@@ -177,7 +177,7 @@ impl<'a> Attributes<'a> {
 
     fn namespace(&self) -> &'a str {
         match self.on {
-            Subject::Resource(asked) => asked.namespace,
+            Subject::Resource(request) => request.namespace,
             Subject::Path(_) => "",
         }
     }
@@ -186,18 +186,18 @@ impl<'a> Attributes<'a> {
 /// Completes "may not ...": `get secrets in the namespace "shop"`.
 impl fmt::Display for Attributes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let asked = match self.on {
+        let request = match self.on {
             Subject::Path(path) => return write!(f, "{} the path {path:?}", self.verb),
-            Subject::Resource(asked) => asked,
+            Subject::Resource(request) => request,
         };
-        write!(f, "{} {}", self.verb, asked.resource)?;
-        if !asked.group.is_empty() {
-            write!(f, ".{}", asked.group)?;
+        write!(f, "{} {}", self.verb, request.resource)?;
+        if !request.group.is_empty() {
+            write!(f, ".{}", request.group)?;
         }
-        if !asked.subresource.is_empty() {
-            write!(f, "/{}", asked.subresource)?;
+        if !request.subresource.is_empty() {
+            write!(f, "/{}", request.subresource)?;
         }
-        match asked.namespace {
+        match request.namespace {
             "" => f.write_str(" at the cluster scope"),
             namespace => write!(f, " in the namespace {namespace:?}"),
         }

@@ -3,7 +3,7 @@
 //! It calls the data plane's own selection code for listeners, routes, keys and endpoints.
 
 mod balancing;
-mod words;
+mod messages;
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ use guideway_plan::plan::{
 use guideway_resources::settings::{AffinityKind, Algorithm, ProxyIn};
 use serde::{Deserialize, Serialize};
 
-use self::words::{enumerate, name_of, opaque_kind, protocol_word, socket_words};
+use self::messages::{describe_socket, enumerate, name_of, opaque_kind, protocol_label};
 use crate::plan::compile_after;
 use crate::state::State;
 
@@ -86,14 +86,14 @@ pub fn review(state: &State, plan: &Plan, request: &ReviewRequest) -> Review {
 /// could learn.
 pub fn review_for(state: &State, plan: &Plan, request: &ReviewRequest, sees: &dyn Fn(&str) -> bool) -> Review {
     if request.without.is_empty() {
-        return look(state, plan, request, sees);
+        return run_review(state, plan, request, sees);
     }
-    let without = state.foresee_without(&request.without);
-    look(&without, &compile_after(&without, plan), request, sees)
+    let without = state.dry_run_without(&request.without);
+    run_review(&without, &compile_after(&without, plan), request, sees)
 }
 
-fn look(state: &State, plan: &Plan, request: &ReviewRequest, sees: &dyn Fn(&str) -> bool) -> Review {
-    let mut reviewing = Reviewing {
+fn run_review(state: &State, plan: &Plan, request: &ReviewRequest, sees: &dyn Fn(&str) -> bool) -> Review {
+    let mut reviewer = Reviewer {
         state,
         plan,
         request,
@@ -103,13 +103,13 @@ fn look(state: &State, plan: &Plan, request: &ReviewRequest, sees: &dyn Fn(&str)
             ..Review::default()
         },
     };
-    if let Some((socket, route)) = reviewing.route() {
-        reviewing.choose(socket, route);
+    if let Some((socket, route)) = reviewer.route() {
+        reviewer.choose(socket, route);
     }
-    reviewing.review
+    reviewer.review
 }
 
-struct Reviewing<'a> {
+struct Reviewer<'a> {
     state: &'a State,
     plan: &'a Plan,
     request: &'a ReviewRequest,
@@ -117,8 +117,8 @@ struct Reviewing<'a> {
     review: Review,
 }
 
-impl<'a> Reviewing<'a> {
-    fn say(&mut self, step: impl Into<String>) {
+impl<'a> Reviewer<'a> {
+    fn add_step(&mut self, step: impl Into<String>) {
         self.review.steps.push(step.into());
     }
 
@@ -127,9 +127,9 @@ impl<'a> Reviewing<'a> {
         let Some(listener) = self.listener() else {
             let what = match &self.request.listener {
                 ReviewListener::Named(name) => format!("listener {}", name_of(name)),
-                ReviewListener::Port { protocol, port } => format!("{} port {port}", protocol_word(*protocol)),
+                ReviewListener::Port { protocol, port } => format!("{} port {port}", protocol_label(*protocol)),
             };
-            self.say(format!("{what} is not served: there is nothing to connect to"));
+            self.add_step(format!("{what} is not served: there is nothing to connect to"));
             return None;
         };
         let (mut socket, range) = (listener.socket, listener.port_range());
@@ -137,7 +137,7 @@ impl<'a> Reviewing<'a> {
             socket.port = *port;
         }
         if let Some(range) = range {
-            self.say(format!(
+            self.add_step(format!(
                 "port {0} is in the port range {range}, so the session goes to port {0} of the endpoint",
                 socket.port
             ));
@@ -145,23 +145,23 @@ impl<'a> Reviewing<'a> {
         let route = match &listener.service {
             ListenerService::Opaque(opaque) => {
                 self.review.listener = Some(opaque.name.clone());
-                self.say(format!(
+                self.add_step(format!(
                     "listener {} listens on {}",
                     name_of(&opaque.name),
-                    socket_words(socket)
+                    describe_socket(socket)
                 ));
-                self.say_gate(opaque.settings.proxy.as_deref());
+                self.explain_proxy_policy(opaque.settings.proxy.as_deref());
                 match &opaque.route {
                     Some(route) => {
                         let kind = opaque_kind(socket.protocol);
-                        self.say(format!(
+                        self.add_step(format!(
                             "{kind} {}/{} carries all of its traffic",
                             route.namespace, route.name
                         ));
                         Some(route)
                     }
                     None => {
-                        self.say("no route is attached to it: the session is closed");
+                        self.add_step("no route is attached to it: the session is closed");
                         None
                     }
                 }
@@ -173,11 +173,11 @@ impl<'a> Reviewing<'a> {
     }
 
     /// Explains the inbound PROXY protocol policy.
-    fn say_gate(&mut self, proxy: Option<&ProxyIn>) {
+    fn explain_proxy_policy(&mut self, proxy: Option<&ProxyIn>) {
         let Some(proxy) = proxy else { return };
         let trusted: Vec<String> = proxy.trusted.iter().map(ToString::to_string).collect();
         let trusted = enumerate(&trusted);
-        self.say(match proxy.optional {
+        self.add_step(match proxy.optional {
             false => {
                 format!("it requires a PROXY header, and accepts one only from {trusted}; the header gives the client address")
             }
@@ -204,9 +204,9 @@ impl<'a> Reviewing<'a> {
     /// The route of a TLS port for the server name.
     fn by_name(&mut self, socket: SocketKey, port: &'a TlsPort) -> Option<&'a Route> {
         let settings = port.listeners.iter().map(|listener| &*listener.settings);
-        self.say_gate(ProxyIn::strictest(settings).map(|proxy| &**proxy));
+        self.explain_proxy_policy(ProxyIn::strictest(settings).map(|proxy| &**proxy));
         let sni = self.request.sni.as_deref();
-        let asked = match sni {
+        let server_name = match sni {
             Some(name) => format!("server name {name:?}"),
             None => "a ClientHello without server name".to_owned(),
         };
@@ -215,22 +215,22 @@ impl<'a> Reviewing<'a> {
         let found = port.find(sni);
         let is_seen = match &found {
             Ok((listener, route)) => sees(listener) || into(&route.namespace),
-            Err(Unmatched::Route(place)) => port.listeners.get(*place).is_none_or(sees),
+            Err(Unmatched::Route(index)) => port.listeners.get(*index).is_none_or(sees),
             Err(Unmatched::Listener) => true,
         };
         if !is_seen {
-            self.say(format!(
-                "on {}, {asked} matches a listener of another namespace, which shares the port: run the review there",
-                socket_words(socket)
+            self.add_step(format!(
+                "on {}, {server_name} matches a listener of another namespace, which shares the port: run the review there",
+                describe_socket(socket)
             ));
             return None;
         }
         match found {
             Ok((listener, route)) => {
-                self.taken_by(socket, &asked, listener);
+                self.taken_by(socket, &server_name, listener);
                 let found = listener.routes.iter().find(|(_, other)| std::ptr::eq(other, route));
-                let pattern = found.map(|(pattern, _)| words::pattern(pattern)).unwrap_or_default();
-                self.say(format!(
+                let pattern = found.map(|(pattern, _)| messages::pattern(pattern)).unwrap_or_default();
+                self.add_step(format!(
                     "TLSRoute {}/{} carries {pattern} there, the most specific match",
                     route.namespace, route.name
                 ));
@@ -238,39 +238,39 @@ impl<'a> Reviewing<'a> {
             }
             Err(Unmatched::Listener) => {
                 let served = port.listeners.iter().filter(|listener| sees(listener));
-                let served: Vec<String> = served.map(|listener| words::pattern(&listener.hostname)).collect();
-                self.say(format!(
-                    "no listener on {} matches {asked}, only {}: the connection is closed",
-                    socket_words(socket),
+                let served: Vec<String> = served.map(|listener| messages::pattern(&listener.hostname)).collect();
+                self.add_step(format!(
+                    "no listener on {} matches {server_name}, only {}: the connection is closed",
+                    describe_socket(socket),
                     enumerate(&served)
                 ));
                 None
             }
-            Err(Unmatched::Route(place)) => {
-                if let Some(listener) = port.listeners.get(place) {
-                    self.taken_by(socket, &asked, listener);
+            Err(Unmatched::Route(index)) => {
+                if let Some(listener) = port.listeners.get(index) {
+                    self.taken_by(socket, &server_name, listener);
                 }
-                self.say("no route of that listener matches it, and less specific listeners are not tried: the connection is closed");
+                self.add_step("no route of that listener matches it, and less specific listeners are not tried: the connection is closed");
                 None
             }
         }
     }
 
-    fn taken_by(&mut self, socket: SocketKey, asked: &str, listener: &TlsListener) {
+    fn taken_by(&mut self, socket: SocketKey, server_name: &str, listener: &TlsListener) {
         self.review.listener = Some(listener.name.clone());
         let served = match &listener.hostname {
             HostPattern::Any => "every name".to_owned(),
-            other => words::pattern(other),
+            other => messages::pattern(other),
         };
-        self.say(format!(
-            "on {}, {asked} matches listener {}, which serves {served}",
-            socket_words(socket),
+        self.add_step(format!(
+            "on {}, {server_name} matches listener {}, which serves {served}",
+            describe_socket(socket),
             name_of(&listener.name)
         ));
         if let ReviewListener::Named(wanted) = &self.request.listener
             && *wanted != listener.name
         {
-            self.say(format!(
+            self.add_step(format!(
                 "so it does not reach listener {}, which shares the port",
                 name_of(wanted)
             ));
@@ -279,14 +279,14 @@ impl<'a> Reviewing<'a> {
 
     /// Selects an endpoint in the route's pool, and explains the selection.
     fn choose(&mut self, socket: SocketKey, route: &Route) {
-        self.say_gone();
+        self.explain_removed();
         let pool = &*route.pool;
         self.review.pool = Some(pool.number);
         let kind = pool.key_kind(socket.protocol);
         let flow = pool.flow_key(socket, self.request.client);
         let hash = flow.hash(self.plan.seed);
         if pool.balancing.algorithm == Algorithm::Maglev || kind == KeyKind::Client {
-            self.say(words::key(&pool.affinity.kind, kind, self.request.client));
+            self.add_step(messages::key(&pool.affinity.kind, kind, self.request.client));
         }
         self.review.steps.extend(balancing_notes(pool));
         let follows_pins = kind.is_pinned() && !pool.balancing.per_datagram;
@@ -296,7 +296,7 @@ impl<'a> Reviewing<'a> {
             && choice.why != Why::Pin
         {
             let standing = pool.entry(pinned).and_then(|entry| pool.standing(entry));
-            self.say(format!("the pin is ignored: {pinned} {}", words::standing(standing)));
+            self.add_step(format!("the pin is ignored: {pinned} {}", messages::standing(standing)));
         }
         if !matches!(&choice, Ok(choice) if choice.why == Why::Pin) {
             if let (Some(why), Ok(_)) = (pool.balancing.why(), &choice) {
@@ -308,12 +308,12 @@ impl<'a> Reviewing<'a> {
     }
 
     /// Lists the endpoints treated as removed. Addresses that are not endpoints have no effect.
-    fn say_gone(&mut self) {
+    fn explain_removed(&mut self) {
         let gone = self.request.without.iter();
         let gone = gone.filter(|address| self.state.is_endpoint(**address));
         let gone: Vec<String> = gone.map(ToString::to_string).collect();
         if !gone.is_empty() {
-            self.say(format!("assumed to be removed: {}", enumerate(&gone)));
+            self.add_step(format!("assumed to be removed: {}", enumerate(&gone)));
         }
     }
 
@@ -323,7 +323,7 @@ impl<'a> Reviewing<'a> {
         let pins = self.state.pins();
         let pinned = pool.pinned_in_group(flow, hash, |key| pins.get(key));
         if let Some(endpoint) = pinned.filter(|_| pinned != own) {
-            self.say(format!(
+            self.add_step(format!(
                 "another route of the affinity group has it pinned to the server {}",
                 endpoint.ip()
             ));
@@ -345,7 +345,7 @@ impl<'a> Reviewing<'a> {
         });
         let shares: Vec<String> = shares.collect();
         self.review.why = Some(why);
-        self.say(format!(
+        self.add_step(format!(
             "so the endpoint depends on the node and the moment; by weight, it is one of {}",
             enumerate(&shares)
         ));
@@ -355,9 +355,11 @@ impl<'a> Reviewing<'a> {
         let pins = self.state.pins();
         let Some(pinned) = pins.get(key) else {
             if matches!(pool.affinity.kind, AffinityKind::ClientIp { .. }) {
-                self.say("it has no pin; an affinity entry on the node that accepts the session would take precedence");
+                self.add_step(
+                    "it has no pin; an affinity entry on the node that accepts the session would take precedence",
+                );
             } else {
-                self.say("it has no pin");
+                self.add_step("it has no pin");
             }
             return None;
         };
@@ -369,7 +371,7 @@ impl<'a> Reviewing<'a> {
             None => format!("removed node {node}"),
         };
         let nodes: Vec<String> = nodes.into_iter().map(named).collect();
-        self.say(format!("it is pinned to {pinned}, held by {}", enumerate(&nodes)));
+        self.add_step(format!("it is pinned to {pinned}, held by {}", enumerate(&nodes)));
         Some(pinned)
     }
 
@@ -380,8 +382,8 @@ impl<'a> Reviewing<'a> {
                 let found = phase
                     .choose(hash)
                     .and_then(|entry| pool.entries.get(usize::from(entry)));
-                let found = found.map(words::entry).unwrap_or_default();
-                self.say(format!(
+                let found = found.map(messages::entry).unwrap_or_default();
+                self.add_step(format!(
                     "a node failed recently; its table, of generation {}, selects {found}",
                     phase.generation
                 ));
@@ -393,17 +395,17 @@ impl<'a> Reviewing<'a> {
             pool.table.size().rows()
         };
         if rows == 0 {
-            self.say("the table is empty: no backendRef has a non-zero weight");
+            self.add_step("the table is empty: no backendRef has a non-zero weight");
             return;
         }
         let row = pool.table.row(hash);
         self.review.row = u64::try_from(row).ok();
         let entry = pool.table.choose(hash);
         let found = entry.and_then(|entry| pool.entries.get(usize::from(entry)));
-        self.say(format!(
+        self.add_step(format!(
             "row {row} of {rows} in the table of generation {} selects {}",
             self.plan.generation,
-            found.map(words::entry).unwrap_or_default()
+            found.map(messages::entry).unwrap_or_default()
         ));
         if let Some(Entry::Endpoint { address, standing, .. }) = found
             && *standing != Standing::Ready
@@ -413,9 +415,9 @@ impl<'a> Reviewing<'a> {
                 .is_draining(*address)
                 .filter(|_| matches!(standing, Standing::Draining | Standing::Closing));
             let by = drain.map(|drain| format!(", because of Drain {}", drain.metadata.name));
-            self.say(format!(
+            self.add_step(format!(
                 "{address} {}{}",
-                words::standing(Some(*standing)),
+                messages::standing(Some(*standing)),
                 by.unwrap_or_default()
             ));
         }
@@ -423,24 +425,24 @@ impl<'a> Reviewing<'a> {
             let next = phase
                 .choose(hash)
                 .and_then(|entry| pool.entries.get(usize::from(entry)));
-            self.say(format!(
+            self.add_step(format!(
                 "generation {prepared} is being prepared, and selects {}",
-                next.map(words::entry).unwrap_or_default()
+                next.map(messages::entry).unwrap_or_default()
             ));
         }
     }
 
     fn conclude(&mut self, pool: &Pool, hash: u64, choice: Result<Choice, NoChoice>) {
         match choice {
-            Err(problem) => self.say(format!("so it is refused: {problem}")),
+            Err(problem) => self.add_step(format!("so it is refused: {problem}")),
             Ok(choice) => {
                 let choice = pool.naming_standby(choice);
                 self.review.why = Some(choice.why);
                 if let Some(Entry::Endpoint { address, origin, .. }) = pool.entries.get(usize::from(choice.entry)) {
                     self.review.endpoint = Some(*address);
-                    self.say(format!(
+                    self.add_step(format!(
                         "so it goes to {address} of {origin}: {}",
-                        words::why(choice.why)
+                        messages::why(choice.why)
                     ));
                 }
                 let mut along = pool.table.candidates(hash).filter(|entry| *entry != choice.entry);
@@ -448,11 +450,11 @@ impl<'a> Reviewing<'a> {
                 let next = next.or_else(|| pool.standby_candidates(hash).find(|entry| *entry != choice.entry));
                 let next = next.and_then(|entry| pool.entries.get(usize::from(entry)));
                 match next {
-                    Some(next) => self.say(format!(
+                    Some(next) => self.add_step(format!(
                         "if a node cannot connect there, it redispatches to {}",
-                        words::entry(next)
+                        messages::entry(next)
                     )),
-                    None => self.say("if a node cannot connect there, there is no other endpoint to try"),
+                    None => self.add_step("if a node cannot connect there, there is no other endpoint to try"),
                 }
             }
         }

@@ -64,7 +64,7 @@ pub enum Act {
 
 impl Act {
     /// Merges this action with an earlier one, if it is a repeat.
-    fn again(&self, earlier: &Act) -> Option<Act> {
+    fn merged_with(&self, earlier: &Act) -> Option<Act> {
         match (self, earlier) {
             (Act::ClosedSessions(more), Act::ClosedSessions(closed)) => {
                 Some(Act::ClosedSessions(closed.saturating_add(*more)))
@@ -107,17 +107,17 @@ impl Deeds {
 
     /// Records an action. Repeats by the same user on the same object are merged.
     pub fn note(&mut self, about: About, act: Act, by: &str, now: UnixMillis) {
-        if let Some((act, place)) = self.again(&about, &act, by)
-            && let Some(mut deed) = self.kept.remove(place)
+        if let Some((act, index)) = self.merged_with(&about, &act, by)
+            && let Some(mut event) = self.kept.remove(index)
         {
-            deed.act = act;
-            deed.count += 1;
-            deed.last = now;
-            self.kept.push_back(deed);
+            event.act = act;
+            event.count += 1;
+            event.last = now;
+            self.kept.push_back(event);
             return;
         }
         if self.kept.len() == Deeds::KEPT {
-            let common = self.kept.iter().position(|deed| deed.act.is_common());
+            let common = self.kept.iter().position(|event| event.act.is_common());
             self.kept.remove(common.unwrap_or_default());
         }
         self.kept.push_back(Deed {
@@ -137,12 +137,12 @@ impl Deeds {
         self.kept.iter()
     }
 
-    fn again(&self, about: &About, act: &Act, by: &str) -> Option<(Act, usize)> {
+    fn merged_with(&self, about: &About, act: &Act, by: &str) -> Option<(Act, usize)> {
         let mut kept = self.kept.iter().enumerate();
-        kept.find_map(|(place, deed)| {
-            let is_same = deed.about == *about && deed.by == by;
-            let act = is_same.then(|| act.again(&deed.act)).flatten()?;
-            Some((act, place))
+        kept.find_map(|(index, event)| {
+            let is_same = event.about == *about && event.by == by;
+            let act = is_same.then(|| act.merged_with(&event.act)).flatten()?;
+            Some((act, index))
         })
     }
 }
@@ -163,14 +163,14 @@ mod tests {
 
     #[test]
     fn only_repeated_closes_are_merged() {
-        let mut deeds = Deeds::new("1-a");
-        deeds.note(about("x"), Act::ClosedSessions(2), "jane", UnixMillis(1));
-        deeds.note(about("x"), Act::ClosedSessions(1), "joe", UnixMillis(2));
-        deeds.note(about("y"), Act::ClosedSessions(1), "jane", UnixMillis(3));
-        deeds.note(about("x"), Act::ClosedSessions(5), "jane", UnixMillis(4));
-        let kept: Vec<_> = deeds
+        let mut events = Deeds::new("1-a");
+        events.note(about("x"), Act::ClosedSessions(2), "jane", UnixMillis(1));
+        events.note(about("x"), Act::ClosedSessions(1), "joe", UnixMillis(2));
+        events.note(about("y"), Act::ClosedSessions(1), "jane", UnixMillis(3));
+        events.note(about("x"), Act::ClosedSessions(5), "jane", UnixMillis(4));
+        let kept: Vec<_> = events
             .kept()
-            .map(|deed| (deed.id.as_str(), &deed.act, deed.count, deed.first.0, deed.last.0))
+            .map(|event| (event.id.as_str(), &event.act, event.count, event.first.0, event.last.0))
             .collect();
         assert_eq!(
             kept,
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn changes_and_denials_are_counted_separately() {
-        let mut deeds = Deeds::new("1-a");
+        let mut events = Deeds::new("1-a");
         let (update, delete) = (Act::Refused("update".to_owned()), Act::Refused("delete".to_owned()));
         for act in [
             Act::Created,
@@ -194,9 +194,9 @@ mod tests {
             delete.clone(),
             update.clone(),
         ] {
-            deeds.note(about("x"), act, "jane", UnixMillis(1));
+            events.note(about("x"), act, "jane", UnixMillis(1));
         }
-        let kept: Vec<_> = deeds.kept().map(|deed| (&deed.act, deed.count)).collect();
+        let kept: Vec<_> = events.kept().map(|event| (&event.act, event.count)).collect();
         assert_eq!(
             kept,
             [(&Act::Created, 1), (&Act::Changed, 2), (&delete, 1), (&update, 2)]
@@ -205,22 +205,22 @@ mod tests {
 
     #[test]
     fn writes_do_not_evict_drain_events() {
-        let mut deeds = Deeds::new("1-a");
-        deeds.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(0));
+        let mut events = Deeds::new("1-a");
+        events.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(0));
         for number in 1..=Deeds::KEPT as u64 {
-            deeds.note(about(&number.to_string()), Act::Created, "sync", UnixMillis(number));
+            events.note(about(&number.to_string()), Act::Created, "sync", UnixMillis(number));
         }
-        let kept: Vec<u64> = deeds.kept().map(|deed| deed.first.0).collect();
+        let kept: Vec<u64> = events.kept().map(|event| event.first.0).collect();
         assert_eq!((kept.len(), &kept[..2]), (Deeds::KEPT, &[0, 2][..]));
     }
 
     #[test]
     fn oldest_events_are_evicted() {
-        let mut deeds = Deeds::new("1-a");
+        let mut events = Deeds::new("1-a");
         for number in 0..=Deeds::KEPT as u64 {
-            deeds.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(number));
+            events.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(number));
         }
-        assert_eq!(deeds.kept().count(), Deeds::KEPT);
-        assert_eq!(deeds.kept().next().map(|deed| deed.first), Some(UnixMillis(1)));
+        assert_eq!(events.kept().count(), Deeds::KEPT);
+        assert_eq!(events.kept().next().map(|event| event.first), Some(UnixMillis(1)));
     }
 }

@@ -217,7 +217,7 @@ mod tests {
                 probe,
             }),
         };
-        let talk = Probe::Tcp(vec![Exchange {
+        let send_expect = Probe::Tcp(vec![Exchange {
             send: b"PING\r\n".to_vec(),
             expect: vec![b"+PONG".to_vec()],
         }]);
@@ -232,7 +232,7 @@ mod tests {
             up: false,
             reason: "connection refused".to_owned(),
         };
-        vec![(watched(talk), Some(down)), (watched(http), None)]
+        vec![(watched(send_expect), Some(down)), (watched(http), None)]
     }
 
     fn changes_of_names() -> Vec<(String, NameReport)> {

@@ -63,7 +63,7 @@ pub(crate) fn bind_addresses(state: &dyn StateView, gateway: &Gateway) -> BTreeS
 
 /// The addresses that clients should connect to: the Gateway's floating addresses, and any other that a live node has
 /// and on which some socket in `held` is bound.
-pub(crate) fn dialled(
+pub(crate) fn reachable_addresses(
     state: &dyn StateView,
     gateway: &Gateway,
     held: &BTreeSet<SocketKey>,

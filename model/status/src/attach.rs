@@ -35,7 +35,7 @@ pub(crate) fn attach<'a>(
         return Attachment::NoMatchingParent(format!("{}: {OTHER_SOURCE}", owner.key));
     }
     let mut attached = Vec::new();
-    let (mut refusals, mut strangers) = (Vec::new(), Vec::new());
+    let (mut refusals, mut referrers) = (Vec::new(), Vec::new());
     for listener in owner.listeners.iter().filter(|listener| selects(parent, listener)) {
         if let Some(why) = refusal(state, route, owner, (parent, listener)) {
             refusals.push(format!("listener {:?} {why}", listener.name));
@@ -44,18 +44,18 @@ pub(crate) fn attach<'a>(
         let names = names(route, listener);
         if names.is_empty() {
             let served = listener.hostname.as_deref().unwrap_or_default();
-            strangers.push(format!("listener {:?} serves {served:?}", listener.name));
+            referrers.push(format!("listener {:?} serves {served:?}", listener.name));
         } else {
             attached.push((listener, names));
         }
     }
     if !attached.is_empty() {
         Attachment::Attached(attached)
-    } else if !strangers.is_empty() {
+    } else if !referrers.is_empty() {
         Attachment::NoMatchingListenerHostname(format!(
             "{}: none of spec.hostnames is served: {}",
             owner.key,
-            enumerate(&strangers, "; ")
+            enumerate(&referrers, "; ")
         ))
     } else if !refusals.is_empty() {
         Attachment::NotAllowedByListeners(format!("{}: {}", owner.key, enumerate(&refusals, "; ")))

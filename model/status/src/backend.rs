@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 
 use guideway_resources::resource::{Backend, BackendStatus};
 
-use crate::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, enumerate, merge};
+use crate::condition::{ACCEPTED, Derived, RESOLVED_REFS, Stamp, enumerate, merge};
 use crate::view::StateView;
 use crate::wording;
 
 /// The condition types that this controller owns.
-pub(crate) const OWN: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
+pub(crate) const OWNED_TYPES: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
 
 /// The status of a Backend.
-pub fn derive(state: &dyn StateView, backend: &Backend, moment: Moment) -> BackendStatus {
+pub fn derive(state: &dyn StateView, backend: &Backend, stamp: Stamp) -> BackendStatus {
     let accepted = Derived::holds(ACCEPTED, "Accepted", "routes can send traffic to its endpoints");
     BackendStatus {
         conditions: merge(
             &backend.status.conditions,
-            &OWN,
+            &OWNED_TYPES,
             vec![accepted, names(state, backend)],
-            moment,
+            stamp,
         ),
     }
 }

@@ -21,7 +21,7 @@ pub enum Referent<'a> {
 
 /// Why a backendRef is invalid. Its share of the traffic is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RefFault {
+pub struct RefError {
     /// The reason in the `ResolvedRefs` condition.
     pub reason: RefReason,
     /// Names the backendRef and its error.
@@ -67,35 +67,35 @@ pub fn resolve<'a>(
     state: &'a dyn StateView,
     route: &ObjectKey,
     backend: &BackendRef,
-) -> Result<Referent<'a>, RefFault> {
+) -> Result<Referent<'a>, RefError> {
     let name = Name::new(backend.namespace_or(&route.namespace), &backend.name);
-    let fault = |reason, problem: String| RefFault {
+    let error = |reason, problem: String| RefError {
         reason,
         message: format!("{} {name}: {problem}", backend.kind),
     };
     // Check the grant first, so that the result does not reveal whether the object exists in another namespace.
     if !permits(state, route, (&backend.group, &backend.kind), &name) {
-        return Err(fault(RefReason::RefNotPermitted, not_permitted(route, &name)));
+        return Err(error(RefReason::RefNotPermitted, not_permitted(route, &name)));
     }
     if backend_key(backend, &route.namespace).is_some_and(|key| state.crosses_sources(route, &key)) {
-        return Err(fault(RefReason::BackendNotFound, OTHER_SOURCE.to_owned()));
+        return Err(error(RefReason::BackendNotFound, OTHER_SOURCE.to_owned()));
     }
     if backend.is_service() {
         let Some(Object::Service(service)) = state.get(&name.key(Kind::Service)) else {
-            return Err(fault(RefReason::BackendNotFound, "there is no such Service".to_owned()));
+            return Err(error(RefReason::BackendNotFound, "there is no such Service".to_owned()));
         };
         service_port(service, backend.port, protocol_of(route.kind))
             .map(|port| Referent::Service(service, port))
-            .map_err(|(reason, problem)| fault(reason, problem))
+            .map_err(|(reason, problem)| error(reason, problem))
     } else if backend.is_backend() {
         let Some(Object::Backend(found)) = state.get(&name.key(Kind::Backend)) else {
-            return Err(fault(RefReason::BackendNotFound, "there is no such Backend".to_owned()));
+            return Err(error(RefReason::BackendNotFound, "there is no such Backend".to_owned()));
         };
         if let Some(port) = backend.port
             && !found.spec.endpoints.iter().any(|endpoint| endpoint.port == port)
         {
             let problem = format!("it has no endpoint at port {port}; leave out the port to use all its endpoints");
-            return Err(fault(RefReason::BackendNotFound, problem));
+            return Err(error(RefReason::BackendNotFound, problem));
         }
         Ok(Referent::Backend(found, backend.port))
     } else {
@@ -103,7 +103,7 @@ pub fn resolve<'a>(
             "kind {:?} of group {:?} cannot be a backend; use a Service or a Backend of group \"guideway.dev\"",
             backend.kind, backend.group
         );
-        Err(fault(RefReason::InvalidKind, problem))
+        Err(error(RefReason::InvalidKind, problem))
     }
 }
 

@@ -19,7 +19,7 @@ use guideway_resources::sealing::Sealer;
 use crate::backend_ref::Referent;
 use crate::backend_traffic::has_section;
 use crate::certificates::authorities;
-use crate::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, enumerate};
+use crate::condition::{ACCEPTED, Derived, RESOLVED_REFS, Stamp, enumerate};
 use crate::index::{AttachPoint, target_key};
 use crate::listener::terminates;
 use crate::owner::Owner;
@@ -33,7 +33,7 @@ const NOT_FOR_UDP: &str = "TLS cannot protect UDP, so datagrams are dropped; lim
 struct Authorities {
     /// `None` if no reference is usable.
     roots: Option<Roots>,
-    faults: Vec<(&'static str, String)>,
+    errors: Vec<(&'static str, String)>,
 }
 
 /// The upstream TLS settings for a referent of a route of kind `route`; `None` without a policy. CAs in Secrets are
@@ -76,7 +76,7 @@ pub fn tls(
         return Err(refused(problem));
     }
     let found = look_up(state, policy, sealer);
-    let roots = found.roots.ok_or_else(|| refused(messages(&found.faults)))?;
+    let roots = found.roots.ok_or_else(|| refused(messages(&found.errors)))?;
     let names = validation.subject_alt_names.iter();
     Ok(Some(BackendTls {
         hostname: validation.hostname.clone(),
@@ -93,7 +93,7 @@ fn has_tcp_port(service: &Service, name: Option<&String>) -> bool {
 }
 
 /// The status of a policy.
-pub fn derive(state: &dyn StateView, policy: &BackendTlsPolicy, moment: Moment) -> PolicyStatus {
+pub fn derive(state: &dyn StateView, policy: &BackendTlsPolicy, stamp: Stamp) -> PolicyStatus {
     let any = AnyPolicy {
         kind: Kind::BackendTlsPolicy,
         metadata: &policy.metadata,
@@ -109,7 +109,7 @@ pub fn derive(state: &dyn StateView, policy: &BackendTlsPolicy, moment: Moment) 
             entries.push((ancestor, vec![accepted.clone(), resolved.clone()]));
         }
     }
-    status(&any, entries, moment)
+    status(&any, entries, stamp)
 }
 
 fn accepted(
@@ -154,7 +154,7 @@ fn accepted(
         return Derived::fails(ACCEPTED, "Invalid", problem);
     }
     if found.roots.is_none() {
-        let message = format!("{}: {}", wording::NO_VALID_CA.at(state), messages(&found.faults));
+        let message = format!("{}: {}", wording::NO_VALID_CA.at(state), messages(&found.errors));
         return Derived::fails(ACCEPTED, "NoValidCACertificate", message);
     }
     let message = if state.enforces_settings() {
@@ -166,14 +166,14 @@ fn accepted(
 }
 
 fn resolved(state: &dyn StateView, found: &Authorities) -> Derived {
-    match found.faults.first() {
+    match found.errors.first() {
         None => Derived::holds(RESOLVED_REFS, "ResolvedRefs", wording::CA_REFS_RESOLVED.at(state)),
-        Some((reason, _)) => Derived::fails(RESOLVED_REFS, reason, messages(&found.faults)),
+        Some((reason, _)) => Derived::fails(RESOLVED_REFS, reason, messages(&found.errors)),
     }
 }
 
-fn messages(faults: &[(&'static str, String)]) -> String {
-    let messages: Vec<&str> = faults.iter().map(|(_, message)| message.as_str()).collect();
+fn messages(errors: &[(&'static str, String)]) -> String {
+    let messages: Vec<&str> = errors.iter().map(|(_, message)| message.as_str()).collect();
     enumerate(&messages, "; ")
 }
 
@@ -191,28 +191,28 @@ fn look_up(state: &dyn StateView, policy: &BackendTlsPolicy, sealer: Option<&dyn
     if validation.well_known_ca_certificates.is_some() {
         return Authorities {
             roots: Some(Roots::System),
-            faults: Vec::new(),
+            errors: Vec::new(),
         };
     }
     let mut certificates = Vec::new();
     let mut some = false;
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for reference in &validation.ca_certificate_refs {
         match bundle(state, &policy.metadata, reference, sealer) {
             Ok(found) => {
                 some = true;
                 certificates.extend(found);
             }
-            Err(fault) => faults.push(fault),
+            Err(error) => errors.push(error),
         }
     }
     if validation.ca_certificate_refs.is_empty() {
         let message = "neither validation.caCertificateRefs nor wellKnownCACertificates is set".to_owned();
-        faults.push(("InvalidCACertificateRef", message));
+        errors.push(("InvalidCACertificateRef", message));
     }
     Authorities {
         roots: some.then(|| Roots::Given(Arc::from(certificates))),
-        faults,
+        errors,
     }
 }
 

@@ -9,7 +9,7 @@ use guideway_resources::resource::{
 use guideway_resources::settings::{Affinity, AffinityKind, BackendSettings};
 
 use crate::backend_ref::{Referent, resolve};
-use crate::condition::{ACCEPTED, Derived, Moment};
+use crate::condition::{ACCEPTED, Derived, Stamp};
 use crate::index::target_key;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::view::StateView;
@@ -87,7 +87,7 @@ fn find<'a>(state: &'a dyn StateView, target: &ObjectKey, section: Option<&str>)
 }
 
 /// The status of a policy: one entry for each target.
-pub fn derive(state: &dyn StateView, policy: &BackendTrafficPolicy, moment: Moment) -> PolicyStatus {
+pub fn derive(state: &dyn StateView, policy: &BackendTrafficPolicy, stamp: Stamp) -> PolicyStatus {
     let any = AnyPolicy {
         kind: Kind::BackendTrafficPolicy,
         metadata: &policy.metadata,
@@ -99,7 +99,7 @@ pub fn derive(state: &dyn StateView, policy: &BackendTrafficPolicy, moment: Mome
         let accepted = accepted(state, &any, target);
         (as_ancestor(target, &policy.metadata.namespace), vec![accepted])
     });
-    status(&any, entries.collect(), moment)
+    status(&any, entries.collect(), stamp)
 }
 
 fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Derived {
@@ -116,7 +116,7 @@ fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget
     if let Some(section) = &target.section_name
         && !has_section(object, section)
     {
-        let message = format!("{key} has no {} named {section:?}", section_word(&key));
+        let message = format!("{key} has no {} named {section:?}", section_label(&key));
         return Derived::fails(ACCEPTED, "TargetNotFound", message);
     }
     if let Some(foreign) = crate::policy::foreign_target(state, policy, &key) {
@@ -148,7 +148,7 @@ pub(crate) fn has_section(object: &Object, section: &str) -> bool {
     }
 }
 
-fn section_word(key: &ObjectKey) -> &'static str {
+fn section_label(key: &ObjectKey) -> &'static str {
     match key.kind {
         Kind::Service => "port",
         Kind::Backend => "part",

@@ -45,7 +45,7 @@ impl Binds {
         let mut binds = Binds::default();
         for (_, node) in state.nodes().filter(|(_, node)| node.live) {
             binds.live += 1;
-            binds.ask(node, sockets);
+            binds.add_node(node, sockets);
         }
         for socket in sockets {
             let BindAddress::Exactly(address) = socket.address else {
@@ -66,7 +66,7 @@ impl Binds {
         binds
     }
 
-    fn ask(&mut self, node: &NodeRecord, sockets: &BTreeSet<SocketKey>) {
+    fn add_node(&mut self, node: &NodeRecord, sockets: &BTreeSet<SocketKey>) {
         let mut waits = false;
         for socket in sockets {
             match node.binds.get(socket) {

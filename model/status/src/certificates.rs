@@ -20,7 +20,7 @@ pub struct Certificates<'a> {
     /// Secrets with a chain and its key.
     pub valid: Vec<&'a Secret>,
     /// Invalid references.
-    pub(crate) faults: Vec<CertificateFault>,
+    pub(crate) errors: Vec<CertificateFault>,
 }
 
 /// An invalid certificate reference.
@@ -53,11 +53,11 @@ pub fn certificates<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &
     for reference in refs {
         match look_up(state, &owner.key, reference) {
             Ok(secret) => found.valid.push(secret),
-            Err(fault) => found.faults.push(fault),
+            Err(error) => found.errors.push(error),
         }
     }
     if refs.is_empty() {
-        found.faults.push(CertificateFault {
+        found.errors.push(CertificateFault {
             reason: CertificateReason::InvalidCertificateRef,
             message: "tls.certificateRefs is empty, and a listener of mode Terminate needs a certificate".to_owned(),
         });
@@ -92,15 +92,15 @@ pub(crate) fn look_up<'a>(
     reference: &SecretReference,
 ) -> Result<&'a Secret, CertificateFault> {
     let name = secret_name(reference, &owner.namespace);
-    let fault = |reason, problem: &str| CertificateFault {
+    let error = |reason, problem: &str| CertificateFault {
         reason,
         message: format!("{} {name}: {problem}", reference.kind),
     };
     // Check the grant first, so that the result does not reveal whether the object exists in another namespace.
     if !permits(state, owner, (&reference.group, &reference.kind), &name) {
-        return Err(fault(CertificateReason::RefNotPermitted, &not_permitted(owner, &name)));
+        return Err(error(CertificateReason::RefNotPermitted, &not_permitted(owner, &name)));
     }
-    let invalid = |problem: &str| fault(CertificateReason::InvalidCertificateRef, problem);
+    let invalid = |problem: &str| error(CertificateReason::InvalidCertificateRef, problem);
     if Kind::by_name(&reference.group, &reference.kind) != Some(Kind::Secret) {
         let problem = format!(
             "kind {:?} of group {:?} holds no certificate; use a Secret",
@@ -138,7 +138,7 @@ pub(crate) fn authorities(object: &Object, sealer: Option<&dyn Sealer>) -> Resul
         }
         _ => return Err("it holds no authorities".to_owned()),
     };
-    read.map_err(|fault| fault.to_string())
+    read.map_err(|error| error.to_string())
 }
 
 fn secret<'a>(state: &'a dyn StateView, name: &Name) -> Option<&'a Secret> {

@@ -4,7 +4,7 @@ use guideway_plan::node::SocketKey;
 
 use crate::addresses::bind_addresses;
 use crate::host::HostKey;
-use crate::index::{Claim, Claims, Takes};
+use crate::index::{Claim, ClaimScope, Claims};
 use crate::listener::{rivals, shape};
 use crate::owner::Owner;
 use crate::view::StateView;
@@ -18,17 +18,17 @@ pub fn claims(state: &dyn StateView, owner: &Owner<'_>) -> Claims {
     }
     let addresses = bind_addresses(state, owner.gateway);
     let rank = owner.rank();
-    let listeners = owner.placed(state);
+    let listeners = owner.listeners_with_slots(state);
     for listener in listeners {
         let shape = shape(state, listener);
         let Some(protocol) = shape.transport() else { continue };
         if shape.kinds.is_empty() || !rivals(listeners, listener).is_empty() {
             continue;
         }
-        let takes = if shape.is_by_name() {
-            Takes::Name(HostKey::of(listener.hostname.as_deref()))
+        let scope = if shape.is_by_name() {
+            ClaimScope::Name(HostKey::of(listener.hostname.as_deref()))
         } else {
-            Takes::Port
+            ClaimScope::Port
         };
         for address in &addresses {
             let socket = SocketKey {
@@ -39,7 +39,7 @@ pub fn claims(state: &dyn StateView, owner: &Owner<'_>) -> Claims {
             let claim = Claim {
                 rank: rank.clone(),
                 listener: listener.name.clone(),
-                takes: takes.clone(),
+                scope: scope.clone(),
             };
             claims.insert((socket, claim));
         }

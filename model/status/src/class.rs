@@ -2,11 +2,11 @@
 
 use guideway_resources::resource::{CONTROLLER_NAME, GatewayClass, GatewayClassStatus, SupportedFeature};
 
-use crate::condition::{ACCEPTED, Derived, Moment, SUPPORTED_VERSION, merge};
+use crate::condition::{ACCEPTED, Derived, SUPPORTED_VERSION, Stamp, merge};
 use crate::view::StateView;
 
 /// The condition types that this controller owns.
-pub(crate) const OWN: [&str; 2] = [ACCEPTED, SUPPORTED_VERSION];
+pub(crate) const OWNED_TYPES: [&str; 2] = [ACCEPTED, SUPPORTED_VERSION];
 
 /// Features of the Gateway API that are served, by the names of its conformance suite, sorted.
 const FEATURES: [&str; 12] = [
@@ -24,7 +24,7 @@ const FEATURES: [&str; 12] = [
     "UDPRoute",
 ];
 
-/// Features that [`State::ENFORCED_SETTINGS`] adds.
+/// Features that `State::ENFORCED_SETTINGS` adds.
 const TLS_FEATURES: [&str; 3] = [
     "GatewayBackendClientCertificate",
     "GatewayFrontendClientCertificateValidation",
@@ -46,7 +46,7 @@ pub(crate) fn fault(class: &GatewayClass) -> Option<String> {
 }
 
 /// The status of a managed class.
-pub fn derive(state: &dyn StateView, class: &GatewayClass, moment: Moment) -> GatewayClassStatus {
+pub fn derive(state: &dyn StateView, class: &GatewayClass, stamp: Stamp) -> GatewayClassStatus {
     let accepted = match fault(class) {
         None => Derived::holds(
             ACCEPTED,
@@ -66,7 +66,7 @@ pub fn derive(state: &dyn StateView, class: &GatewayClass, moment: Moment) -> Ga
         features.sort_unstable();
     }
     GatewayClassStatus {
-        conditions: merge(&class.status.conditions, &OWN, vec![accepted, version], moment),
+        conditions: merge(&class.status.conditions, &OWNED_TYPES, vec![accepted, version], stamp),
         supported_features: features
             .iter()
             .map(|name| SupportedFeature {

@@ -26,13 +26,13 @@ pub(crate) fn trust(
     policy: &ClientTrafficPolicy,
     sealer: Option<&dyn Sealer>,
 ) -> Option<Arc<ClientTrust>> {
-    let asked = policy.spec.client_certificate.as_ref()?;
-    let (mut authorities, revoked, faults) = look_up(state, policy, sealer);
-    if !faults.is_empty() {
+    let settings = policy.spec.client_certificate.as_ref()?;
+    let (mut authorities, revoked, errors) = look_up(state, policy, sealer);
+    if !errors.is_empty() {
         authorities.clear();
     }
     Some(Arc::new(ClientTrust {
-        optional: asked.optional,
+        optional: settings.optional,
         authorities,
         revoked,
     }))
@@ -41,15 +41,15 @@ pub(crate) fn trust(
 /// The condition of a policy's references; `None` where it has none.
 pub(crate) fn resolved(state: &dyn StateView, policy: &ClientTrafficPolicy) -> Option<Derived> {
     policy.spec.client_certificate.as_ref()?;
-    let (_, _, faults) = look_up(state, policy, None);
-    Some(match faults.first() {
+    let (_, _, errors) = look_up(state, policy, None);
+    Some(match errors.first() {
         None => Derived::holds(
             RESOLVED_REFS,
             "ResolvedRefs",
             wording::CA_AND_CRL_REFS_RESOLVED.at(state),
         ),
         Some((reason, _)) => {
-            let messages: Vec<&str> = faults.iter().map(|(_, message)| message.as_str()).collect();
+            let messages: Vec<&str> = errors.iter().map(|(_, message)| message.as_str()).collect();
             let message = format!("{}: {}", wording::CLIENTS_REFUSED.at(state), enumerate(&messages, "; "));
             Derived::fails(RESOLVED_REFS, reason, message)
         }
@@ -61,16 +61,16 @@ fn look_up(
     policy: &ClientTrafficPolicy,
     sealer: Option<&dyn Sealer>,
 ) -> (Vec<Vec<u8>>, Vec<Vec<u8>>, Vec<Fault>) {
-    let (mut trusted, mut revoked, mut faults) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut trusted, mut revoked, mut errors) = (Vec::new(), Vec::new(), Vec::new());
     let own = Name::of(&policy.metadata).key(Kind::ClientTrafficPolicy);
-    let asked = policy.spec.client_certificate.iter();
-    for reference in asked.clone().flat_map(|asked| &asked.ca_certificate_refs) {
+    let settings = policy.spec.client_certificate.iter();
+    for reference in settings.clone().flat_map(|settings| &settings.ca_certificate_refs) {
         match bundle(state, &own, reference, sealer) {
             Ok(found) => trusted.extend(found),
-            Err(fault) => faults.push(fault),
+            Err(error) => errors.push(error),
         }
     }
-    for reference in asked.flat_map(|asked| &asked.crl_refs) {
+    for reference in settings.flat_map(|settings| &settings.crl_refs) {
         let found = referent(state, &own, reference, &[Kind::ConfigMap], "ca.crl").and_then(|(key, object)| {
             let Object::ConfigMap(map) = object else {
                 return Err(invalid(&key, "it holds no lists"));
@@ -79,10 +79,10 @@ fn look_up(
         });
         match found {
             Ok(found) => revoked.extend(found),
-            Err(fault) => faults.push(fault),
+            Err(error) => errors.push(error),
         }
     }
-    (trusted, revoked, faults)
+    (trusted, revoked, errors)
 }
 
 /// Resolves a CA reference of the object `own`.
@@ -114,12 +114,12 @@ fn referent<'a>(
     }
     let kind = Kind::by_name(&reference.group, &reference.kind).filter(|kind| kinds.contains(kind));
     let Some(kind) = kind else {
-        let words: Vec<&str> = kinds.iter().map(|kind| kind.info().name).collect();
+        let values: Vec<&str> = kinds.iter().map(|kind| kind.info().name).collect();
         let message = format!(
             "kind {:?} of group {:?} cannot be referred to here; use a {} with the key {data_key:?}",
             reference.kind,
             reference.group,
-            words.join(" or a ")
+            values.join(" or a ")
         );
         return Err(("InvalidKind", message));
     };

@@ -10,7 +10,7 @@ use guideway_resources::settings::ClientTrust;
 
 use crate::addresses::gateway_key;
 use crate::client_certificate;
-use crate::condition::{ACCEPTED, Derived, Moment};
+use crate::condition::{ACCEPTED, Derived, Stamp};
 use crate::index::target_key;
 use crate::owner::Owner;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
@@ -40,7 +40,7 @@ pub fn policy_of<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &str
 }
 
 /// A policy's status: one entry for each managed or missing target.
-pub fn derive(state: &dyn StateView, policy: &ClientTrafficPolicy, moment: Moment) -> PolicyStatus {
+pub fn derive(state: &dyn StateView, policy: &ClientTrafficPolicy, stamp: Stamp) -> PolicyStatus {
     let any = AnyPolicy {
         kind: Kind::ClientTrafficPolicy,
         metadata: &policy.metadata,
@@ -55,7 +55,7 @@ pub fn derive(state: &dyn StateView, policy: &ClientTrafficPolicy, moment: Momen
         let conditions = std::iter::once(accepted).chain(resolved.clone());
         Some((as_ancestor(target, namespace), conditions.collect()))
     });
-    status(&any, entries.collect(), moment)
+    status(&any, entries.collect(), stamp)
 }
 
 fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Option<Derived> {

@@ -50,7 +50,7 @@ const CONDITIONS: usize = 8;
 /// The schema's limit on message length; longer messages are truncated.
 const MESSAGE_BYTES: usize = 32_768;
 /// Maximum items that a message lists.
-const NAMED: usize = 8;
+const MAX_LISTED: usize = 8;
 
 /// A derived condition, without its transition time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl Derived {
 
 /// The observed generation and time to stamp on conditions.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct Stamp {
     /// `metadata.generation` of the object.
     pub generation: i64,
     /// The state's time.
@@ -104,7 +104,7 @@ pub struct Moment {
 
 /// The derived conditions, then those of `previous` whose type is not in `own`. A derived condition keeps its time
 /// unless its status flips.
-pub(crate) fn merge(previous: &[Condition], own: &[&str], derived: Vec<Derived>, moment: Moment) -> Vec<Condition> {
+pub(crate) fn merge(previous: &[Condition], own: &[&str], derived: Vec<Derived>, stamp: Stamp) -> Vec<Condition> {
     let mut merged: Vec<Condition> = derived
         .into_iter()
         .map(|derived| {
@@ -115,8 +115,8 @@ pub(crate) fn merge(previous: &[Condition], own: &[&str], derived: Vec<Derived>,
             Condition {
                 condition_type: derived.condition_type.to_owned(),
                 status: derived.status,
-                observed_generation: moment.generation,
-                last_transition_time: unflipped.map_or(moment.now, |before| before.last_transition_time),
+                observed_generation: stamp.generation,
+                last_transition_time: unflipped.map_or(stamp.now, |before| before.last_transition_time),
                 reason: derived.reason.to_owned(),
                 message: bounded(derived.message),
             }
@@ -140,7 +140,7 @@ fn bounded(mut message: String) -> String {
 }
 
 /// Restores the conditions with a type in `own` from `stored`, because users cannot write them.
-pub(crate) fn keep_own(stored: &[Condition], own: &[&str], written: &mut Vec<Condition>) {
+pub(crate) fn keep_owned_conditions(stored: &[Condition], own: &[&str], written: &mut Vec<Condition>) {
     let is_own = |condition: &Condition| own.contains(&condition.condition_type.as_str());
     written.retain(|condition| !is_own(condition));
     written.splice(0..0, stored.iter().filter(|condition| is_own(condition)).cloned());
@@ -164,13 +164,13 @@ pub fn waiting(condition_types: &[&str]) -> Vec<Condition> {
 /// Joins the first few items with `between`, and summarizes the rest.
 pub fn enumerate<T: Display>(items: &[T], between: &str) -> String {
     let mut text = String::new();
-    for (position, item) in items.iter().take(NAMED).enumerate() {
+    for (position, item) in items.iter().take(MAX_LISTED).enumerate() {
         if position > 0 {
             text.push_str(between);
         }
         text.push_str(&item.to_string());
     }
-    if let Some(more) = items.len().checked_sub(NAMED).filter(|more| *more > 0) {
+    if let Some(more) = items.len().checked_sub(MAX_LISTED).filter(|more| *more > 0) {
         text.push_str(&format!("{between}and {more} more"));
     }
     text
@@ -180,8 +180,8 @@ pub fn enumerate<T: Display>(items: &[T], between: &str) -> String {
 mod tests {
     use super::*;
 
-    fn at(seconds: i64, generation: i64) -> Moment {
-        Moment {
+    fn at(seconds: i64, generation: i64) -> Stamp {
+        Stamp {
             generation,
             now: Timestamp { unix_seconds: seconds },
         }
@@ -222,7 +222,7 @@ mod tests {
     fn users_cannot_write_owned_conditions() {
         let stored = merge(&[], &[], vec![Derived::holds(ACCEPTED, "Accepted", "")], at(5, 1));
         let mut written = waiting(&["example.com/Theirs", ACCEPTED]);
-        keep_own(&stored, &[ACCEPTED], &mut written);
+        keep_owned_conditions(&stored, &[ACCEPTED], &mut written);
         assert_eq!(written[0], stored[0]);
         assert_eq!(written[1].condition_type, "example.com/Theirs");
         assert_eq!(written.len(), 2);

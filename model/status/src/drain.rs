@@ -6,14 +6,14 @@ use guideway_resources::meta::{Timestamp, UnixMillis};
 use guideway_resources::name::Name;
 use guideway_resources::resource::{AtDeadline, Drain, DrainPhase, DrainStatus, Drained};
 
-use crate::condition::{ACCEPTED, DRAINED, Derived, Moment, enumerate, merge};
+use crate::condition::{ACCEPTED, DRAINED, Derived, Stamp, enumerate, merge};
 use crate::view::StateView;
 
 /// The condition types that this controller owns.
-pub(crate) const OWN: [&str; 2] = [ACCEPTED, DRAINED];
+pub(crate) const OWNED_TYPES: [&str; 2] = [ACCEPTED, DRAINED];
 
 /// A Drain's status. Reported progress is preserved from the stored status.
-pub fn derive(state: &dyn StateView, drain: &Drain, moment: Moment) -> DrainStatus {
+pub fn derive(state: &dyn StateView, drain: &Drain, stamp: Stamp) -> DrainStatus {
     let phase = phase(drain, state.time());
     let before = &drain.status;
     let over = matches!(phase, DrainPhase::Drained | DrainPhase::Kept);
@@ -28,7 +28,7 @@ pub fn derive(state: &dyn StateView, drain: &Drain, moment: Moment) -> DrainStat
         estimated_end: before
             .estimated_end
             .filter(|end| !over && UnixMillis::from(*end) > state.time()),
-        conditions: merge(&before.conditions, &OWN, conditions, moment),
+        conditions: merge(&before.conditions, &OWNED_TYPES, conditions, stamp),
     }
 }
 

@@ -53,14 +53,14 @@ pub struct Found {
 impl Found {
     /// Applies Drains: drained endpoints keep their sessions, except flows that are to be rebalanced.
     pub fn drained(mut self, state: &dyn StateView, flows: bool) -> Found {
-        let keeps = |address: &SocketAddr| match state.drainer(*address) {
-            Some(drainer) => !(flows && drainer.rechooses_flows),
+        let keeps = |address: &SocketAddr| match state.drain_effect(*address) {
+            Some(drain_effect) => !(flows && drain_effect.rebalances_flows),
             None => true,
         };
         self.draining.retain(keeps);
         for (address, _) in self
             .ready
-            .extract_if(.., |(address, _)| state.drainer(*address).is_some())
+            .extract_if(.., |(address, _)| state.drain_effect(*address).is_some())
         {
             if keeps(&address) {
                 self.draining.insert(address);

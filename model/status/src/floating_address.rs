@@ -8,16 +8,16 @@ use guideway_resources::resource::{
     AddressMove, Announce, FloatingAddress, IpAddressPool, IpAddressPoolStatus, MoveReason,
 };
 
-use crate::condition::{ANNOUNCED, Derived, FAILOVER_READY, Moment, enumerate, merge};
+use crate::condition::{ANNOUNCED, Derived, FAILOVER_READY, Stamp, enumerate, merge};
 use crate::view::StateView;
 
-const OWN: [&str; 2] = [ANNOUNCED, FAILOVER_READY];
+const OWNED_TYPES: [&str; 2] = [ANNOUNCED, FAILOVER_READY];
 
 /// The reason of an address that the nodes are still working on.
 pub(crate) const PENDING: &str = "Pending";
 
 /// The object with its derived status, and without a move request that is finished or impossible.
-pub fn derive(state: &dyn StateView, stored: &FloatingAddress, mut moment: Moment) -> Option<FloatingAddress> {
+pub fn derive(state: &dyn StateView, stored: &FloatingAddress, mut stamp: Stamp) -> Option<FloatingAddress> {
     let address = stored.address()?;
     let pool = state.address_pool_of(address)?;
     let mut derived = stored.clone();
@@ -52,20 +52,25 @@ pub fn derive(state: &dyn StateView, stored: &FloatingAddress, mut moment: Momen
                 MoveReason::Requested if home.is_some() => MoveReason::ReturnedHome,
                 reason => reason,
             };
-            let time = moment.now;
+            let time = stamp.now;
             status.last_move = Some(AddressMove { time, from, to, reason });
         }
     }
     let is_over = |to: &String| has_moved || !status.successors.contains(to);
     if derived.spec.move_to.take_if(|to| is_over(to)).is_some() {
         derived.metadata.generation = derived.metadata.generation.saturating_add(1);
-        moment.generation = derived.metadata.generation;
+        stamp.generation = derived.metadata.generation;
     }
     let conditions = assignment.map(|_| {
         let spare = holders.len() + standbys.len() > 1;
         vec![announced(state, address), failover_ready(state, address, spare)]
     });
-    status.conditions = merge(&stored.status.conditions, &OWN, conditions.unwrap_or_default(), moment);
+    status.conditions = merge(
+        &stored.status.conditions,
+        &OWNED_TYPES,
+        conditions.unwrap_or_default(),
+        stamp,
+    );
     Some(derived)
 }
 

@@ -6,13 +6,13 @@ use guideway_plan::node::SocketKey;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{Gateway, GatewayStatus};
 
-use crate::addresses::{dialled, gateway_key, unusable};
+use crate::addresses::{gateway_key, reachable_addresses, unusable};
 use crate::binds::Verdict;
 use crate::condition::{
-    ACCEPTED, Derived, HEALTHY, INSECURE_FRONTEND_VALIDATION, Moment, PROGRAMMED, RESOLVED_REFS, enumerate, merge,
+    ACCEPTED, Derived, HEALTHY, INSECURE_FRONTEND_VALIDATION, PROGRAMMED, RESOLVED_REFS, Stamp, enumerate, merge,
     waiting,
 };
-use crate::listener_view::{Judged, View};
+use crate::listener_view::{EvaluatedListener, View};
 use crate::owner::Owner;
 use crate::view::StateView;
 use crate::{gateway_tls, healthy};
@@ -41,41 +41,38 @@ pub fn unclaimed() -> GatewayStatus {
 }
 
 /// The status of a managed Gateway.
-pub fn derive(state: &dyn StateView, owner: &Owner<'_>, moment: Moment) -> GatewayStatus {
+pub fn derive(state: &dyn StateView, owner: &Owner<'_>, stamp: Stamp) -> GatewayStatus {
     let gateway = owner.gateway;
-    let fault = owner.fault(state);
-    let views = View::all(state, owner, fault.is_some());
-    let accepted = accepted(fault, views.iter().map(|view| &view.judged));
+    let error = owner.fault(state);
+    let views = View::all(state, owner, error.is_some());
+    let accepted = accepted(error, views.iter().map(|view| &view.evaluated));
     let programmed = programmed(state, gateway, &accepted, &views);
     let healthy = accepted.is_true().then(|| healthy::of_listeners(state, owner, &views));
     let mut conditions = vec![accepted, programmed];
     conditions.extend(healthy);
     conditions.extend(gateway_tls::conditions(state, gateway));
-    let held: BTreeSet<SocketKey> = views.iter().flat_map(|view| view.judged.sockets()).collect();
+    let held: BTreeSet<SocketKey> = views.iter().flat_map(|view| view.evaluated.sockets()).collect();
     GatewayStatus {
-        addresses: dialled(state, gateway, &held),
-        conditions: merge(&gateway.status.conditions, own(state), conditions, moment),
-        listeners: views
-            .into_iter()
-            .map(|view| view.status(state, owner, moment))
-            .collect(),
+        addresses: reachable_addresses(state, gateway, &held),
+        conditions: merge(&gateway.status.conditions, own(state), conditions, stamp),
+        listeners: views.into_iter().map(|view| view.status(state, owner, stamp)).collect(),
         attached_listener_sets: state.index().accepted_sets(&Name::of(&gateway.metadata)),
     }
 }
 
 /// `Accepted` of an object with listeners: one valid listener is enough.
 pub(crate) fn accepted<'a, 'b: 'a>(
-    fault: Option<(&'static str, String)>,
-    listeners: impl Iterator<Item = &'a Judged<'b>>,
+    error: Option<(&'static str, String)>,
+    listeners: impl Iterator<Item = &'a EvaluatedListener<'b>>,
 ) -> Derived {
-    if let Some((reason, message)) = fault {
+    if let Some((reason, message)) = error {
         return Derived::fails(ACCEPTED, reason, message);
     }
-    let (valid, bad): (Vec<_>, Vec<_>) = listeners.partition(|judged| judged.is_valid());
+    let (valid, bad): (Vec<_>, Vec<_>) = listeners.partition(|evaluated| evaluated.is_valid());
     if bad.is_empty() {
         return Derived::holds(ACCEPTED, "Accepted", "its configuration is valid");
     }
-    let bad: Vec<String> = bad.into_iter().map(Judged::complaint).collect();
+    let bad: Vec<String> = bad.into_iter().map(EvaluatedListener::error_summary).collect();
     let message = format!("listeners that are not valid: {}", enumerate(&bad, ", "));
     if valid.is_empty() {
         Derived::fails(ACCEPTED, "ListenersNotValid", message)
@@ -85,7 +82,7 @@ pub(crate) fn accepted<'a, 'b: 'a>(
 }
 
 /// The combined bind status of all listeners.
-pub(crate) enum Together {
+pub(crate) enum CombinedBinds {
     Failed(String),
     NotLocal(String),
     Pending(String),
@@ -95,11 +92,11 @@ pub(crate) enum Together {
 }
 
 /// Combines the listeners' bind statuses.
-pub(crate) fn together(views: &[View<'_>]) -> Together {
+pub(crate) fn combine_binds(views: &[View<'_>]) -> CombinedBinds {
     let (mut failed, mut pending, mut bound) = (Vec::new(), Vec::new(), 0_usize);
     let mut not_local = None;
     for view in views {
-        let of = |message: &str| format!("listener {:?}: {message}", view.judged.shape.listener.name);
+        let of = |message: &str| format!("listener {:?}: {message}", view.evaluated.shape.listener.name);
         match &view.binds {
             Some(Verdict::Failed(message)) => failed.push(of(message)),
             // Listeners share their addresses, so all have the same message.
@@ -110,15 +107,15 @@ pub(crate) fn together(views: &[View<'_>]) -> Together {
         }
     }
     if !failed.is_empty() {
-        Together::Failed(enumerate(&failed, "; "))
+        CombinedBinds::Failed(enumerate(&failed, "; "))
     } else if let Some(message) = not_local {
-        Together::NotLocal(message)
+        CombinedBinds::NotLocal(message)
     } else if !pending.is_empty() {
-        Together::Pending(enumerate(&pending, "; "))
+        CombinedBinds::Pending(enumerate(&pending, "; "))
     } else if bound == 0 {
-        Together::Nothing
+        CombinedBinds::Nothing
     } else {
-        Together::Bound
+        CombinedBinds::Bound
     }
 }
 
@@ -132,13 +129,13 @@ fn programmed(state: &dyn StateView, gateway: &Gateway, accepted: &Derived, view
     if let Some((reason, message)) = state.address_shortfall(&gateway_key(gateway)) {
         return Derived::fails(PROGRAMMED, reason, message);
     }
-    match together(views) {
-        Together::Failed(message) | Together::NotLocal(message) => {
+    match combine_binds(views) {
+        CombinedBinds::Failed(message) | CombinedBinds::NotLocal(message) => {
             Derived::fails(PROGRAMMED, "AddressNotUsable", message)
         }
-        Together::Pending(message) => Derived::fails(PROGRAMMED, "Pending", message),
-        Together::Nothing => Derived::fails(PROGRAMMED, "Invalid", "no listener can be served"),
-        Together::Bound => Derived::holds(
+        CombinedBinds::Pending(message) => Derived::fails(PROGRAMMED, "Pending", message),
+        CombinedBinds::Nothing => Derived::fails(PROGRAMMED, "Invalid", "no listener can be served"),
+        CombinedBinds::Bound => Derived::holds(
             PROGRAMMED,
             "Programmed",
             "every live node listens for every accepted listener",

@@ -21,7 +21,7 @@ pub struct Frontend {
     /// How client certificates are verified.
     pub trust: Arc<ClientTrust>,
     /// References that cannot be used. The others stay in force.
-    pub(crate) faults: Vec<Fault>,
+    pub(crate) errors: Vec<Fault>,
     has_ca: bool,
 }
 
@@ -37,12 +37,12 @@ pub fn frontend(
     if !state.enforces_settings() || !terminates(listener) {
         return None;
     }
-    let (gateway, mut authorities, mut faults) = (gateway_key(owner.gateway), Vec::new(), Vec::new());
+    let (gateway, mut authorities, mut errors) = (gateway_key(owner.gateway), Vec::new(), Vec::new());
     for reference in &validation.ca_certificate_refs {
         match bundle(state, &gateway, reference, sealer) {
             Ok(found) => authorities.extend(found),
-            Err(("InvalidKind", message)) => faults.push(("InvalidCACertificateKind", message)),
-            Err(fault) => faults.push(fault),
+            Err(("InvalidKind", message)) => errors.push(("InvalidCACertificateKind", message)),
+            Err(error) => errors.push(error),
         }
     }
     Some(Frontend {
@@ -51,8 +51,8 @@ pub fn frontend(
             authorities,
             revoked: Vec::new(),
         }),
-        has_ca: faults.len() < validation.ca_certificate_refs.len(),
-        faults,
+        has_ca: errors.len() < validation.ca_certificate_refs.len(),
+        errors,
     })
 }
 
@@ -66,7 +66,7 @@ pub fn refusal(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) ->
         return None;
     }
     if let Some(frontend) = frontend(state, owner, listener, None).filter(|frontend| !frontend.has_ca) {
-        let messages: Vec<&str> = frontend.faults.iter().map(|(_, message)| message.as_str()).collect();
+        let messages: Vec<&str> = frontend.errors.iter().map(|(_, message)| message.as_str()).collect();
         let message = format!(
             "spec.tls.frontend of the Gateway has no usable CA certificate, so every client is refused: {}",
             enumerate(&messages, "; ")
@@ -127,9 +127,9 @@ pub fn backend_certificate<'a>(state: &'a dyn StateView, gateway: &Gateway) -> O
         .backend_certificate_ref()
         .filter(|_| state.enforces_settings())?;
     let found = certificates::look_up(state, &gateway_key(gateway), reference);
-    Some(found.map_err(|fault| match fault.reason {
-        CertificateReason::RefNotPermitted => ("RefNotPermitted", fault.message),
-        CertificateReason::InvalidCertificateRef => ("InvalidClientCertificateRef", fault.message),
+    Some(found.map_err(|error| match error.reason {
+        CertificateReason::RefNotPermitted => ("RefNotPermitted", error.message),
+        CertificateReason::InvalidCertificateRef => ("InvalidClientCertificateRef", error.message),
     }))
 }
 

@@ -83,22 +83,22 @@ pub(crate) fn of_route(
             route => route == own && names.contains(listener),
         }
     };
-    Some(told(state, owner, concerns, wording::ROUTE_HEALTHY.at(state)))
+    Some(from_findings(state, owner, concerns, wording::ROUTE_HEALTHY.at(state)))
 }
 
 /// The condition of an accepted Gateway or ListenerSet.
 pub(crate) fn of_listeners(state: &dyn StateView, owner: &Owner<'_>, views: &[View<'_>]) -> Derived {
     let refusing = views
         .iter()
-        .map(|view| &view.judged)
-        .filter(|judged| !judged.is_valid());
-    let refusing = refusing.map(|judged| {
-        let fault = if judged.accepted.is_true() {
-            &judged.resolved
+        .map(|view| &view.evaluated)
+        .filter(|evaluated| !evaluated.is_valid());
+    let refusing = refusing.map(|evaluated| {
+        let error = if evaluated.accepted.is_true() {
+            &evaluated.resolved
         } else {
-            &judged.accepted
+            &evaluated.accepted
         };
-        (judged.shape.listener.name.as_str(), fault.message.as_str())
+        (evaluated.shape.listener.name.as_str(), error.message.as_str())
     });
     if let Some(condition) = not_valid(state, refusing) {
         return condition;
@@ -107,7 +107,7 @@ pub(crate) fn of_listeners(state: &dyn StateView, owner: &Owner<'_>, views: &[Vi
         .iter()
         .filter_map(|view| match &view.binds {
             Some(Verdict::Failed(message)) => {
-                Some(format!("listener {:?}: {message}", view.judged.shape.listener.name))
+                Some(format!("listener {:?}: {message}", view.evaluated.shape.listener.name))
             }
             Some(Verdict::NotLocal(_) | Verdict::Pending(_) | Verdict::Bound) | None => None,
         })
@@ -121,7 +121,7 @@ pub(crate) fn of_listeners(state: &dyn StateView, owner: &Owner<'_>, views: &[Vi
     if let Some(condition) = unassigned(state, owner) {
         return condition;
     }
-    told(state, owner, |_| true, wording::LISTENERS_HEALTHY.at(state))
+    from_findings(state, owner, |_| true, wording::LISTENERS_HEALTHY.at(state))
 }
 
 /// Why a listener's configuration refuses all traffic, according to its status.
@@ -153,8 +153,8 @@ fn without_backend_tls(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<St
     }
     let refs = route.spec.backend_refs().iter().filter(|backend| backend.weight > 0);
     let referents = refs.filter_map(|backend| resolve(state, &key, backend).ok());
-    let faults = referents.filter_map(|referent| backend_tls::tls(state, route.kind, &referent, None).err());
-    let messages: Vec<String> = faults.collect();
+    let errors = referents.filter_map(|referent| backend_tls::tls(state, route.kind, &referent, None).err());
+    let messages: Vec<String> = errors.collect();
     (!messages.is_empty()).then(|| enumerate(&messages, "; "))
 }
 
@@ -174,9 +174,9 @@ fn is_carried(state: &dyn StateView, route: &AnyRoute<'_>, owner: &Owner<'_>, pa
 fn of_unsupported_kind(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
     let key = Name::of(route.metadata).key(route.kind);
     let refs = route.spec.backend_refs().iter();
-    let faults = refs.filter_map(|backend| resolve(state, &key, backend).err());
-    let wrong = faults.filter(|fault| fault.reason == RefReason::InvalidKind);
-    let messages: Vec<String> = wrong.map(|fault| fault.message).collect();
+    let errors = refs.filter_map(|backend| resolve(state, &key, backend).err());
+    let wrong = errors.filter(|error| error.reason == RefReason::InvalidKind);
+    let messages: Vec<String> = wrong.map(|error| error.message).collect();
     (!messages.is_empty()).then(|| enumerate(&messages, "; "))
 }
 
@@ -202,15 +202,20 @@ fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<Stri
         return None;
     }
     let origins: Vec<&str> = refs.iter().map(|(origin, _)| origin.as_str()).collect();
-    let whose = match origins.as_slice() {
+    let source = match origins.as_slice() {
         [] => wording::NO_BACKEND.at(state).to_owned(),
         origins => format!("no endpoint is ready: {}", enumerate(origins, "; ")),
     };
-    Some(format!("{whose}; {}", wording::advice(state, Cause::NoEndpoints)))
+    Some(format!("{source}; {}", wording::advice(state, Cause::NoEndpoints)))
 }
 
 /// The condition from the live nodes' findings for `owner`, filtered by `concerns`.
-fn told(state: &dyn StateView, owner: &Owner<'_>, concerns: impl Fn(&Subject) -> bool, nothing: &str) -> Derived {
+fn from_findings(
+    state: &dyn StateView,
+    owner: &Owner<'_>,
+    concerns: impl Fn(&Subject) -> bool,
+    nothing: &str,
+) -> Derived {
     let first = Subject {
         listener: ListenerName::of(&owner.key, ""),
         route: String::new(),
@@ -223,7 +228,7 @@ fn told(state: &dyn StateView, owner: &Owner<'_>, concerns: impl Fn(&Subject) ->
         });
         for (subject, findings) in of_owner.filter(|(subject, _)| concerns(subject)) {
             for finding in findings {
-                let text = sighting(state, &node.facts.name, subject, finding);
+                let text = describe_finding(state, &node.facts.name, subject, finding);
                 found.entry(finding.cause).or_default().push(text);
             }
         }
@@ -241,7 +246,7 @@ fn told(state: &dyn StateView, owner: &Owner<'_>, concerns: impl Fn(&Subject) ->
     Derived::fails(HEALTHY, worst.reason(), enumerate(&messages, ". "))
 }
 
-fn sighting(state: &dyn StateView, node: &str, subject: &Subject, finding: &Finding) -> String {
+fn describe_finding(state: &dyn StateView, node: &str, subject: &Subject, finding: &Finding) -> String {
     format!(
         "node {node:?}, listener {:?}: {}",
         subject.listener.listener,

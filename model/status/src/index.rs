@@ -28,7 +28,7 @@ pub(crate) use self::links::secret_name;
 pub use self::links::{backend_key, parent_key, parent_of_set, target_key};
 pub use self::merged::MergedSet;
 pub(crate) use self::name::Rank;
-pub use self::name::{AttachPoint, Claim, Seniority, Takes};
+pub use self::name::{AttachPoint, Claim, ClaimScope, Precedence};
 pub use self::reserved::{Allocations, Fault, HeldBack, PortRanges, Verdicts};
 pub(crate) use self::sockets::Conflict;
 pub use self::sockets::Holder;
@@ -42,11 +42,11 @@ pub type Points = BTreeSet<(AttachPoint, HostKey)>;
 
 /// A Drain's effect on an endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Drainer {
+pub struct DrainEffect {
     /// The Drain; the oldest sorts first.
-    pub drain: Seniority,
+    pub drain: Precedence,
     /// Whether UDP flows leave with their next datagram.
-    pub rechooses_flows: bool,
+    pub rebalances_flows: bool,
     /// Whether the Drain is closing sessions or complete, so that flows may no longer fail over to the endpoint.
     pub closes: bool,
 }
@@ -54,7 +54,7 @@ pub struct Drainer {
 /// Where one route is attached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Attachments {
-    seniority: Seniority,
+    precedence: Precedence,
     points: Arc<Points>,
 }
 
@@ -77,25 +77,25 @@ pub struct Index {
     /// Gateways, ListenerSets and policies, by the Secret or ConfigMap that they take certificates from.
     pub users_of_certificate: Edges<ObjectKey, ObjectKey>,
     /// Objects with a cross-namespace reference, by target namespace. A ReferenceGrant there may affect them.
-    pub strangers_of_namespace: Edges<String, ObjectKey>,
+    pub referrers_of_namespace: Edges<String, ObjectKey>,
     /// Policies by target, in order of precedence within each kind.
-    pub policies_of_target: Edges<ObjectKey, Seniority>,
+    pub policies_of_target: Edges<ObjectKey, Precedence>,
     /// EndpointSlices and Backends by endpoint address.
     pub holders_of_ip: Edges<IpAddr, ObjectKey>,
     /// Lower-case DNS names by resolved address.
     pub names_of_ip: Edges<IpAddr, String>,
     /// Drains of an endpoint, by its address.
-    pub drains_of_ip: Edges<IpAddr, Seniority>,
+    pub drains_of_ip: Edges<IpAddr, Precedence>,
     /// Drains by target Backend.
-    pub drains_of_backend: Edges<Name, Seniority>,
+    pub drains_of_backend: Edges<Name, Precedence>,
     /// Drains by target node name, oldest first.
-    pub drains_of_node: Edges<String, Seniority>,
+    pub drains_of_node: Edges<String, Precedence>,
     /// Drain timers: pending deadlines and estimated completion times.
     pub drains_due: Edges<UnixMillis, ObjectKey>,
     /// Drains by endpoint, oldest first.
-    pub drained: Edges<SocketAddr, Drainer>,
+    pub drained: Edges<SocketAddr, DrainEffect>,
     /// The endpoints of each Drain.
-    pub drained_by: OrdMap<ObjectKey, (Drainer, Arc<BTreeSet<SocketAddr>>)>,
+    pub drained_by: OrdMap<ObjectKey, (DrainEffect, Arc<BTreeSet<SocketAddr>>)>,
     /// Floating addresses and their users.
     pub allocations: Allocations,
     /// The stored set of listeners that are held back, by Gateway or ListenerSet.
@@ -111,7 +111,7 @@ pub struct Index {
     /// Allowed ListenerSets by Gateway, in merge order.
     merged_of_gateway: Edges<Name, MergedSet>,
     /// Listener slot allocation of each Gateway that has ListenerSets.
-    places: OrdMap<Name, merged::Places>,
+    slots: OrdMap<Name, merged::ListenerSlots>,
     /// Accepted ListenerSets, each with its Gateway.
     accepted_sets: OrdMap<Name, Name>,
     accepted_count: OrdMap<Name, i32>,
@@ -124,7 +124,7 @@ pub struct Index {
     certified: Edges<CertifiedName, Claim>,
     certified_of: OrdMap<ObjectKey, Arc<Certified>>,
     /// Accepted routes by listener and hostname (the catch-all for non-TLS listeners). The first gets the traffic.
-    pub carried: Edges<(AttachPoint, HostKey), Seniority>,
+    pub carried: Edges<(AttachPoint, HostKey), Precedence>,
     attached_count: OrdMap<AttachPoint, i32>,
     attachments_of: OrdMap<ObjectKey, Attachments>,
 }
@@ -139,13 +139,13 @@ impl Index {
     pub fn set_claims(&mut self, owner: &ObjectKey, claims: Claims) {
         for (socket, claim) in self.claims_of(owner).difference(&claims) {
             self.claims.remove(*socket, claim.clone());
-            if let Takes::Name(name) = &claim.takes {
+            if let ClaimScope::Name(name) = &claim.scope {
                 self.names.remove((*socket, name.clone()), claim.clone());
             }
         }
         for (socket, claim) in &claims {
             self.claims.insert(*socket, claim.clone());
-            if let Takes::Name(name) = &claim.takes {
+            if let ClaimScope::Name(name) = &claim.scope {
                 self.names.insert((*socket, name.clone()), claim.clone());
             }
         }
@@ -157,27 +157,28 @@ impl Index {
     }
 
     /// Replaces a Drain's endpoints; `None` for a deleted Drain.
-    pub fn set_drained(&mut self, drain: &ObjectKey, drained: Option<(Drainer, BTreeSet<SocketAddr>)>) {
+    pub fn set_drained(&mut self, drain: &ObjectKey, drained: Option<(DrainEffect, BTreeSet<SocketAddr>)>) {
         let before = self.drained_by.get(drain);
         let is_same = match (before, &drained) {
-            (Some((before, old)), Some((drainer, new))) => before == drainer && **old == *new,
+            (Some((before, old)), Some((drain_effect, new))) => before == drain_effect && **old == *new,
             _ => false,
         };
         if is_same {
             return;
         }
-        if let Some((drainer, addresses)) = self.drained_by.remove(drain) {
+        if let Some((drain_effect, addresses)) = self.drained_by.remove(drain) {
             for address in addresses.iter() {
-                self.drained.remove(*address, drainer.clone());
+                self.drained.remove(*address, drain_effect.clone());
             }
         }
-        let Some((drainer, addresses)) = drained.filter(|(_, addresses)| !addresses.is_empty()) else {
+        let Some((drain_effect, addresses)) = drained.filter(|(_, addresses)| !addresses.is_empty()) else {
             return;
         };
         for address in &addresses {
-            self.drained.insert(*address, drainer.clone());
+            self.drained.insert(*address, drain_effect.clone());
         }
-        self.drained_by.insert(drain.clone(), (drainer, Arc::new(addresses)));
+        self.drained_by
+            .insert(drain.clone(), (drain_effect, Arc::new(addresses)));
     }
 
     /// How many accepted ListenerSets a Gateway has.
@@ -222,22 +223,22 @@ impl Index {
     }
 
     /// Replaces the listeners that a route is attached to; `None` for a route that is gone.
-    pub fn set_attachments(&mut self, route: &ObjectKey, seniority: Option<Seniority>, points: Points) {
+    pub fn set_attachments(&mut self, route: &ObjectKey, precedence: Option<Precedence>, points: Points) {
         if let Some(old) = self.attachments_of.remove(route) {
             for point in old.points.iter() {
-                self.carried.remove(point.clone(), old.seniority.clone());
+                self.carried.remove(point.clone(), old.precedence.clone());
             }
             self.count(&old.points, -1);
         }
-        let Some(seniority) = seniority.filter(|_| !points.is_empty()) else {
+        let Some(precedence) = precedence.filter(|_| !points.is_empty()) else {
             return;
         };
         for point in &points {
-            self.carried.insert(point.clone(), seniority.clone());
+            self.carried.insert(point.clone(), precedence.clone());
         }
         self.count(&points, 1);
         let attachments = Attachments {
-            seniority,
+            precedence,
             points: Arc::new(points),
         };
         self.attachments_of.insert(route.clone(), attachments);

@@ -15,22 +15,22 @@ use self::overlap::overlapping;
 use crate::binds::{Binds, Verdict};
 use crate::certificates::certificates;
 use crate::condition::{
-    ACCEPTED, CONFLICTED, Derived, Moment, OVERLAPPING_TLS_CONFIG, PROGRAMMED, RESOLVED_REFS, enumerate, merge,
+    ACCEPTED, CONFLICTED, Derived, OVERLAPPING_TLS_CONFIG, PROGRAMMED, RESOLVED_REFS, Stamp, enumerate, merge,
 };
-use crate::index::{Claim, Claims, Conflict, Takes};
+use crate::index::{Claim, ClaimScope, Claims, Conflict};
 use crate::listener::{MERGED_LISTENERS, SERVED, Shape, rivals, shape};
 use crate::owner::Owner;
 use crate::view::StateView;
 use crate::{gateway_tls, wording};
 
 /// The condition types that this controller owns.
-pub(crate) const OWN: [&str; 5] = [ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS_CONFIG];
+pub(crate) const OWNED_TYPES: [&str; 5] = [ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS_CONFIG];
 
 /// Begins the `Programmed` message of a listener that has no certificate.
 pub(crate) const NO_CERTIFICATE: &str = "without a certificate its connections are refused";
 
 /// A listener, evaluated against the configuration alone.
-pub(crate) struct Judged<'a> {
+pub(crate) struct EvaluatedListener<'a> {
     pub(crate) shape: Shape<'a>,
     pub(crate) accepted: Derived,
     pub(crate) resolved: Derived,
@@ -42,22 +42,22 @@ pub(crate) struct Judged<'a> {
 
 /// An evaluated listener with its bind status.
 pub(crate) struct View<'a> {
-    pub(crate) judged: Judged<'a>,
+    pub(crate) evaluated: EvaluatedListener<'a>,
     programmed: Derived,
     /// The bind status, if it is served.
     pub(crate) binds: Option<Verdict>,
 }
 
-impl<'a> Judged<'a> {
+impl<'a> EvaluatedListener<'a> {
     /// Evaluates each listener of `owner`.
-    pub(crate) fn all(state: &'a dyn StateView, owner: &Owner<'a>) -> Vec<Judged<'a>> {
+    pub(crate) fn all(state: &'a dyn StateView, owner: &Owner<'a>) -> Vec<EvaluatedListener<'a>> {
         let claims = state.index().claims_of(&owner.key);
         let wanted = if state.has_held_back(&owner.key) {
             crate::claims::claims(state, owner)
         } else {
             Claims::new()
         };
-        let (placed, beyond) = owner.listeners.split_at(owner.placed(state).len());
+        let (placed, beyond) = owner.listeners.split_at(owner.listeners_with_slots(state).len());
         let placed = placed.iter().map(|listener| {
             let shape = shape(state, listener);
             let own = claims.iter().filter(|(_, claim)| claim.listener == listener.name);
@@ -69,11 +69,11 @@ impl<'a> Judged<'a> {
             let conflict = conflict.or_else(|| self::conflict(state, owner, &shape, &own));
             let refusal = gateway_tls::refusal(state, owner, listener);
             let accepted = accepted(&shape, conflict.as_ref().or(refusal.as_ref()));
-            Judged::of(state, owner, shape, accepted, conflict, own)
+            EvaluatedListener::of(state, owner, shape, accepted, conflict, own)
         });
         let beyond = beyond.iter().map(|listener| {
             let accepted = Derived::fails(ACCEPTED, "TooManyListeners", too_many(owner));
-            Judged::of(state, owner, shape(state, listener), accepted, None, Vec::new())
+            EvaluatedListener::of(state, owner, shape(state, listener), accepted, None, Vec::new())
         });
         placed.chain(beyond).collect()
     }
@@ -85,9 +85,9 @@ impl<'a> Judged<'a> {
         accepted: Derived,
         conflict: Option<(&'static str, String)>,
         claims: Vec<(SocketKey, Claim)>,
-    ) -> Judged<'a> {
+    ) -> EvaluatedListener<'a> {
         let (resolved, certified) = resolved(state, owner, &shape);
-        Judged {
+        EvaluatedListener {
             conflicted: match conflict {
                 Some((reason, message)) => Derived::holds(CONFLICTED, reason, message),
                 None => Derived::fails(CONFLICTED, "NoConflicts", wording::NO_CONFLICTS.at(state)),
@@ -106,7 +106,7 @@ impl<'a> Judged<'a> {
     }
 
     /// The name and error of an invalid listener.
-    pub(crate) fn complaint(&self) -> String {
+    pub(crate) fn error_summary(&self) -> String {
         let reason = if self.accepted.is_true() {
             self.resolved.reason
         } else {
@@ -130,49 +130,54 @@ impl<'a> Judged<'a> {
 impl<'a> View<'a> {
     /// Each listener of `owner`. `rejected` means that the whole owner is rejected.
     pub(crate) fn all(state: &'a dyn StateView, owner: &Owner<'a>, rejected: bool) -> Vec<View<'a>> {
-        let judged = Judged::all(state, owner);
-        judged
+        let evaluated = EvaluatedListener::all(state, owner);
+        evaluated
             .into_iter()
-            .map(|judged| View::of(state, judged, rejected))
+            .map(|evaluated| View::of(state, evaluated, rejected))
             .collect()
     }
 
-    fn of(state: &dyn StateView, judged: Judged<'a>, rejected: bool) -> View<'a> {
-        let sockets: BTreeSet<SocketKey> = judged.sockets().collect();
-        let served = judged.is_valid() && !rejected && !sockets.is_empty();
+    fn of(state: &dyn StateView, evaluated: EvaluatedListener<'a>, rejected: bool) -> View<'a> {
+        let sockets: BTreeSet<SocketKey> = evaluated.sockets().collect();
+        let served = evaluated.is_valid() && !rejected && !sockets.is_empty();
         let binds = served.then(|| Binds::of(state, &sockets).verdict());
         View {
-            programmed: programmed(&judged, rejected, binds.as_ref()),
-            judged,
+            programmed: programmed(&evaluated, rejected, binds.as_ref()),
+            evaluated,
             binds,
         }
     }
 
     /// Its entry in the status.
-    pub(crate) fn status(self, state: &dyn StateView, owner: &Owner<'_>, moment: Moment) -> ListenerStatus {
-        let name = &self.judged.shape.listener.name;
+    pub(crate) fn status(self, state: &dyn StateView, owner: &Owner<'_>, stamp: Stamp) -> ListenerStatus {
+        let name = &self.evaluated.shape.listener.name;
         let previous = owner.status_of(name);
-        let overlapping = overlapping(state, owner, &self.judged);
-        let judged = self.judged;
-        let conflicted = judged.conflicted.is_true();
-        let mut conditions = vec![judged.accepted, self.programmed, judged.resolved, judged.conflicted];
+        let overlapping = overlapping(state, owner, &self.evaluated);
+        let evaluated = self.evaluated;
+        let conflicted = evaluated.conflicted.is_true();
+        let mut conditions = vec![
+            evaluated.accepted,
+            self.programmed,
+            evaluated.resolved,
+            evaluated.conflicted,
+        ];
         conditions.extend(overlapping);
         ListenerStatus {
             name: name.clone(),
             attached_routes: state.index().attached_count(&owner.point(name)),
-            supported_kinds: if conflicted { Vec::new() } else { judged.shape.kinds },
+            supported_kinds: if conflicted { Vec::new() } else { evaluated.shape.kinds },
             conditions: merge(
                 previous.map_or(&[], |previous| previous.conditions.as_slice()),
-                &OWN,
+                &OWNED_TYPES,
                 conditions,
-                moment,
+                stamp,
             ),
         }
     }
 }
 
-fn accepted(shape: &Shape<'_>, fault: Option<&(&'static str, String)>) -> Derived {
-    match fault {
+fn accepted(shape: &Shape<'_>, error: Option<&(&'static str, String)>) -> Derived {
+    match error {
         Some((reason, message)) => Derived::fails(ACCEPTED, reason, message.clone()),
         None if shape.carries.is_none() => {
             let message = format!("protocol {} is not served; {SERVED}", shape.listener.protocol);
@@ -184,9 +189,9 @@ fn accepted(shape: &Shape<'_>, fault: Option<&(&'static str, String)>) -> Derive
 
 /// The message omits the listener count, so that it stays valid as other sets change.
 fn too_many(owner: &Owner<'_>) -> String {
-    let (gateway, most) = (Name::of(&owner.gateway.metadata), MERGED_LISTENERS);
+    let (gateway, limit) = (Name::of(&owner.gateway.metadata), MERGED_LISTENERS);
     format!(
-        "Gateway {gateway} takes {most} listeners, its own first, then those of its ListenerSets by age, and this one comes \
+        "Gateway {gateway} takes {limit} listeners, its own first, then those of its ListenerSets by age, and this one comes \
          after them: remove listeners that are not needed, or attach this ListenerSet to another Gateway"
     )
 }
@@ -203,11 +208,11 @@ fn conflict(
 /// Describes the conflict of a held-back listener.
 fn held_back(state: &dyn StateView, socket: &SocketKey, claim: &Claim) -> Option<(&'static str, String)> {
     let (taken, incumbent) = state.incumbent(socket, claim)?;
-    let (reason, what) = match (&claim.takes, &incumbent.takes) {
-        (Takes::Name(own), Takes::Name(theirs)) if taken == *socket && own == theirs => {
+    let (reason, what) = match (&claim.scope, &incumbent.scope) {
+        (ClaimScope::Name(own), ClaimScope::Name(theirs)) if taken == *socket && own == theirs => {
             ("HostnameConflict", format!("{own} at "))
         }
-        (Takes::Name(own), Takes::Name(theirs)) if taken == *socket => {
+        (ClaimScope::Name(own), ClaimScope::Name(theirs)) if taken == *socket => {
             ("HostnameConflict", format!("{own}, as part of {theirs}, at "))
         }
         _ => ("ProtocolConflict", String::new()),
@@ -215,14 +220,14 @@ fn held_back(state: &dyn StateView, socket: &SocketKey, claim: &Claim) -> Option
     let message = format!(
         "{what}port {} of {} is already served by listener {:?} of {}, which keeps it; choose another port, address or hostname",
         socket.port,
-        place(&taken),
+        describe_socket(&taken),
         incumbent.listener,
         incumbent.rank.owner
     );
     Some((reason, message))
 }
 
-fn place(socket: &SocketKey) -> String {
+fn describe_socket(socket: &SocketKey) -> String {
     match socket.address {
         BindAddress::NodeDefault => "the nodes' data address".to_owned(),
         BindAddress::Exactly(address) => address.to_string(),
@@ -235,7 +240,7 @@ fn conflict_with_unserved(
     owner: &Owner<'_>,
     shape: &Shape<'_>,
 ) -> Option<(&'static str, String)> {
-    let rivals = rivals(owner.placed(state), shape.listener);
+    let rivals = rivals(owner.listeners_with_slots(state), shape.listener);
     let by_name = |protocol: &str| matches!(protocol, "TLS" | "HTTPS");
     let first = rivals.first()?;
     let reason = if by_name(&first.protocol) && by_name(&shape.listener.protocol) {
@@ -283,7 +288,7 @@ fn conflict_on_sockets(
 }
 
 fn conflict_message(owner: &Owner<'_>, shape: &Shape<'_>, socket: &SocketKey, conflict: &Conflict) -> String {
-    let place = place(socket);
+    let location = describe_socket(socket);
     match conflict {
         Conflict::Siblings(names) => {
             let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
@@ -296,31 +301,31 @@ fn conflict_message(owner: &Owner<'_>, shape: &Shape<'_>, socket: &SocketKey, co
                 "as a whole"
             };
             format!(
-                "port {} of {place} belongs {whole} to listener {:?} of {}, which goes before this one",
+                "port {} of {location} belongs {whole} to listener {:?} of {}, which goes before this one",
                 socket.port, holder.listener, holder.rank.owner
             )
         }
         Conflict::Hostname { owner, listener } => format!(
-            "host name {:?} at port {} of {place} belongs to listener {listener:?} of {owner}, which goes before this one",
+            "host name {:?} at port {} of {location} belongs to listener {listener:?} of {owner}, which goes before this one",
             shape.listener.hostname.as_deref().unwrap_or_default(),
             socket.port
         ),
     }
 }
 
-fn programmed(judged: &Judged<'_>, rejected: bool, binds: Option<&Verdict>) -> Derived {
-    if !judged.accepted.is_true() {
-        let reason = match judged.accepted.reason {
+fn programmed(evaluated: &EvaluatedListener<'_>, rejected: bool, binds: Option<&Verdict>) -> Derived {
+    if !evaluated.accepted.is_true() {
+        let reason = match evaluated.accepted.reason {
             reason @ ("ProtocolConflict" | "HostnameConflict") => reason,
             _ => "Invalid",
         };
-        return Derived::fails(PROGRAMMED, reason, judged.accepted.message.clone());
+        return Derived::fails(PROGRAMMED, reason, evaluated.accepted.message.clone());
     }
     if rejected {
         return Derived::fails(PROGRAMMED, "Invalid", "the object that it belongs to is not accepted");
     }
-    if !judged.certified {
-        let message = format!("{NO_CERTIFICATE}: {}", judged.resolved.message);
+    if !evaluated.certified {
+        let message = format!("{NO_CERTIFICATE}: {}", evaluated.resolved.message);
         return Derived::fails(PROGRAMMED, "Invalid", message);
     }
     match binds {
@@ -329,7 +334,7 @@ fn programmed(judged: &Judged<'_>, rejected: bool, binds: Option<&Verdict>) -> D
             Derived::fails(PROGRAMMED, "Invalid", message.clone())
         }
         Some(Verdict::Pending(message)) => Derived::fails(PROGRAMMED, "Pending", message.clone()),
-        None if judged.shape.kinds.is_empty() => Derived::fails(
+        None if evaluated.shape.kinds.is_empty() => Derived::fails(
             PROGRAMMED,
             "Invalid",
             "no route can attach, so there is nothing to listen for",
@@ -348,16 +353,16 @@ fn resolved(state: &dyn StateView, owner: &Owner<'_>, shape: &Shape<'_>) -> (Der
         let found = certificates(state, owner, shape.listener);
         certified = !found.valid.is_empty();
         reason = found
-            .faults
+            .errors
             .iter()
-            .map(|fault| fault.reason)
+            .map(|error| error.reason)
             .min()
             .map(|reason| reason.as_str());
-        messages.extend(found.faults.into_iter().map(|fault| fault.message));
+        messages.extend(found.errors.into_iter().map(|error| error.message));
     }
     if let Some(frontend) = gateway_tls::frontend(state, owner, shape.listener, None) {
-        reason = reason.or(frontend.faults.first().map(|(reason, _)| *reason));
-        messages.extend(frontend.faults.into_iter().map(|(_, message)| message));
+        reason = reason.or(frontend.errors.first().map(|(reason, _)| *reason));
+        messages.extend(frontend.errors.into_iter().map(|(_, message)| message));
     }
     if !shape.wrong_kinds.is_empty() {
         let wrong = shape

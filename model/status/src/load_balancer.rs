@@ -10,7 +10,7 @@ use guideway_resources::resource::{
     ServiceType,
 };
 
-use crate::condition::{ACCEPTED, Derived, LOAD_BALANCER_READY, Moment, PROGRAMMED};
+use crate::condition::{ACCEPTED, Derived, LOAD_BALANCER_READY, PROGRAMMED, Stamp};
 use crate::owner::Owner;
 use crate::view::StateView;
 use crate::{gateway, requests};
@@ -22,7 +22,7 @@ pub(crate) const NOT_EXPOSED: &str = "NotExposed";
 pub(crate) fn derive(
     state: &dyn StateView,
     service: &Service,
-    moment: Moment,
+    stamp: Stamp,
 ) -> Option<(Derived, Option<LoadBalancerStatus>)> {
     let spec = &service.spec;
     if !state.exposes(service) {
@@ -38,7 +38,7 @@ pub(crate) fn derive(
     let key = Name::of(&service.metadata).key(Kind::Service);
     let owner = Owner::of(state, &generated::gateway_key(&key));
     let owner = owner.filter(|owner| generated::generator(&owner.gateway.metadata).is_some());
-    let gateway = owner.as_ref().map(|owner| gateway::derive(state, owner, moment));
+    let gateway = owner.as_ref().map(|owner| gateway::derive(state, owner, stamp));
     let ports: Vec<LoadBalancerPortStatus> = (spec.ports.iter())
         .map(|port| LoadBalancerPortStatus {
             port: port.port,

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{ListenerStatus, PolicyStatus, RouteStatus};
 
-use crate::condition::keep_own;
+use crate::condition::keep_owned_conditions;
 use crate::view::StateView;
 use crate::{backend, class, drain, gateway, listener_set, listener_view, policy, route, service};
 
 /// Restores this controller's part of the status from `stored`, which preserves the transition times for the next
 /// derivation.
-pub fn keep_ours(state: &dyn StateView, stored: &Object, mut written: Object) -> Object {
+pub fn keep_owned_status(state: &dyn StateView, stored: &Object, mut written: Object) -> Object {
     let ours = state.index().ours.contains(&stored.key());
     if let (Some(stored), Some(written)) = (stored.as_route(), written.route_status_mut()) {
         keep_parents(stored.status, written);
@@ -22,21 +22,29 @@ pub fn keep_ours(state: &dyn StateView, stored: &Object, mut written: Object) ->
     match (stored, &mut written) {
         (Object::GatewayClass(stored), Object::GatewayClass(written)) if class::is_ours(stored) => {
             let written = Arc::make_mut(written);
-            keep_own(&stored.status.conditions, &class::OWN, &mut written.status.conditions);
+            keep_owned_conditions(
+                &stored.status.conditions,
+                &class::OWNED_TYPES,
+                &mut written.status.conditions,
+            );
         }
         (Object::Gateway(stored), Object::Gateway(written)) if ours => {
             let written = &mut Arc::make_mut(written).status;
-            keep_own(&stored.status.conditions, gateway::own(state), &mut written.conditions);
+            keep_owned_conditions(&stored.status.conditions, gateway::own(state), &mut written.conditions);
             keep_listeners(&stored.status.listeners, &mut written.listeners);
         }
         (Object::ListenerSet(stored), Object::ListenerSet(written)) if ours => {
             let written = &mut Arc::make_mut(written).status;
-            keep_own(&stored.status.conditions, &listener_set::OWN, &mut written.conditions);
+            keep_owned_conditions(
+                &stored.status.conditions,
+                &listener_set::OWNED_TYPES,
+                &mut written.conditions,
+            );
             keep_listeners(&stored.status.listeners, &mut written.listeners);
         }
         (Object::Service(stored), Object::Service(written)) => {
             let written = Arc::make_mut(written);
-            keep_own(
+            keep_owned_conditions(
                 &stored.status.conditions,
                 service::own(state),
                 &mut written.status.conditions,
@@ -44,12 +52,16 @@ pub fn keep_ours(state: &dyn StateView, stored: &Object, mut written: Object) ->
         }
         (Object::Backend(stored), Object::Backend(written)) => {
             let written = Arc::make_mut(written);
-            keep_own(&stored.status.conditions, &backend::OWN, &mut written.status.conditions);
+            keep_owned_conditions(
+                &stored.status.conditions,
+                &backend::OWNED_TYPES,
+                &mut written.status.conditions,
+            );
         }
         (Object::Drain(stored), Object::Drain(written)) => {
             let written = Arc::make_mut(written);
             let mut conditions = std::mem::take(&mut written.status.conditions);
-            keep_own(&stored.status.conditions, &drain::OWN, &mut conditions);
+            keep_owned_conditions(&stored.status.conditions, &drain::OWNED_TYPES, &mut conditions);
             // The controller owns all other fields, and reported progress cannot be derived again.
             written.status = stored.status.clone();
             written.status.conditions = conditions;
@@ -75,7 +87,7 @@ fn keep_listeners(stored: &[ListenerStatus], written: &mut Vec<ListenerStatus>) 
     for listener in written.iter_mut() {
         let before = stored.iter().find(|before| before.name == listener.name);
         let own = before.map_or(&[][..], |before| before.conditions.as_slice());
-        keep_own(own, &listener_view::OWN, &mut listener.conditions);
+        keep_owned_conditions(own, &listener_view::OWNED_TYPES, &mut listener.conditions);
     }
     for before in stored {
         if !written.iter().any(|listener| listener.name == before.name) {
@@ -83,7 +95,7 @@ fn keep_listeners(stored: &[ListenerStatus], written: &mut Vec<ListenerStatus>) 
                 conditions: Vec::new(),
                 ..before.clone()
             };
-            keep_own(&before.conditions, &listener_view::OWN, &mut kept.conditions);
+            keep_owned_conditions(&before.conditions, &listener_view::OWNED_TYPES, &mut kept.conditions);
             written.push(kept);
         }
     }

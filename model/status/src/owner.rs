@@ -48,10 +48,10 @@ impl<'a> Owner<'a> {
     }
 
     /// Its listeners within the Gateway's listener limit; all of them if the whole owner is rejected anyway.
-    pub fn placed(&self, state: &dyn StateView) -> &'a [Listener] {
-        let places = self.set.and_then(|_| state.index().places_of(&self.key));
-        let places = places.unwrap_or(self.listeners.len()).min(self.listeners.len());
-        &self.listeners[..places]
+    pub fn listeners_with_slots(&self, state: &dyn StateView) -> &'a [Listener] {
+        let indices = self.set.and_then(|_| state.index().slots_of(&self.key));
+        let indices = indices.unwrap_or(self.listeners.len()).min(self.listeners.len());
+        &self.listeners[..indices]
     }
 
     pub(crate) fn rank(&self) -> Rank {
@@ -77,12 +77,12 @@ impl<'a> Owner<'a> {
     /// The reason and message if the whole owner is rejected, regardless of its listeners.
     pub fn fault(&self, state: &dyn StateView) -> Option<(&'static str, String)> {
         let Some(set) = self.set else {
-            return gateway_fault(state, self.gateway);
+            return gateway_error(state, self.gateway);
         };
         if let Some(message) = not_allowed(state, set, self.gateway) {
             return Some(("NotAllowed", message));
         }
-        let (reason, message) = gateway_fault(state, self.gateway)?;
+        let (reason, message) = gateway_error(state, self.gateway)?;
         let gateway = Name::of(&self.gateway.metadata);
         let message = format!("Gateway {gateway} is not accepted ({reason}): {message}");
         Some(("ParentNotAccepted", message))
@@ -93,7 +93,7 @@ impl<'a> Owner<'a> {
 ///
 /// A Gateway without a valid listener is not accepted either, but its ListenerSets are still served: one object's
 /// invalid listeners do not affect another's.
-fn gateway_fault(state: &dyn StateView, gateway: &Gateway) -> Option<(&'static str, String)> {
+fn gateway_error(state: &dyn StateView, gateway: &Gateway) -> Option<(&'static str, String)> {
     let class = state.gateway_class(&gateway.spec.gateway_class_name)?;
     if let Some(message) = class::fault(class) {
         return Some(("InvalidParameters", message));

@@ -12,14 +12,14 @@ use guideway_resources::resource::{
     AnyPolicy, CONTROLLER_NAME, ParentReference, PolicyAncestorStatus, PolicyStatus, PolicyTarget,
 };
 
-use crate::condition::{ACCEPTED, Derived, Moment, RESOLVED_REFS, merge};
+use crate::condition::{ACCEPTED, Derived, RESOLVED_REFS, Stamp, merge};
 use crate::index::target_key;
 use crate::view::StateView;
 
 /// Maximum entries in `ancestors`; excess entries of other controllers are dropped.
 const ANCESTORS: usize = 16;
 /// The condition types that this controller owns.
-const OWN: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
+const OWNED_TYPES: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
 
 /// The winning policy of `kind` for the whole `target`, or for exactly this `section`.
 pub fn winner<'a>(
@@ -62,14 +62,14 @@ pub(crate) fn is_ours(entry: &PolicyAncestorStatus) -> bool {
 pub(crate) fn status(
     policy: &AnyPolicy<'_>,
     entries: Vec<(ParentReference, Vec<Derived>)>,
-    moment: Moment,
+    stamp: Stamp,
 ) -> PolicyStatus {
     let mut merged: Vec<(ParentReference, Vec<Derived>)> = Vec::new();
-    let news = |conditions: &[Derived]| conditions.iter().filter(|condition| condition.is_true()).count();
+    let true_count = |conditions: &[Derived]| conditions.iter().filter(|condition| condition.is_true()).count();
     for (ancestor, conditions) in entries {
         match merged.iter_mut().find(|(other, _)| *other == ancestor) {
             None => merged.push((ancestor, conditions)),
-            Some((_, shown)) if news(&conditions) < news(shown) => *shown = conditions,
+            Some((_, shown)) if true_count(&conditions) < true_count(shown) => *shown = conditions,
             Some(_) => {}
         }
     }
@@ -80,7 +80,7 @@ pub(crate) fn status(
             .find(|entry| is_ours(entry) && entry.ancestor_ref == ancestor_ref);
         let before = before.map_or(&[][..], |entry| entry.conditions.as_slice());
         PolicyAncestorStatus {
-            conditions: merge(before, &OWN, conditions, moment),
+            conditions: merge(before, &OWNED_TYPES, conditions, stamp),
             ancestor_ref,
             controller_name: CONTROLLER_NAME.to_owned(),
         }

@@ -64,13 +64,13 @@ pub fn requests(service: &Service) -> Result<Vec<Request>, String> {
         ));
     }
     let prefers = spec.ip_family_policy == Some(IpFamilyPolicy::PreferDualStack);
-    let requests = families.into_iter().enumerate().map(|(place, family)| match wanted {
+    let requests = families.into_iter().enumerate().map(|(index, family)| match wanted {
         Some(wanted) if family == Some(family_of(wanted)) => Request::Exact(wanted),
         _ => Request::Free {
             pool: service.metadata.annotations.get(Service::ADDRESS_POOL).cloned(),
             // Without a primary family, a dual-stack Service that requires both needs IPv4.
             family: family.or((is_dual && !prefers).then_some(IpFamily::IPv4)),
-            optional: prefers && place > 0,
+            optional: prefers && index > 0,
         },
     });
     let external = spec.external_ips.iter().filter_map(|text| text.parse::<IpAddr>().ok());

@@ -9,7 +9,7 @@ use guideway_resources::resource::{
 use crate::attach::{Attachment, attach};
 use crate::backend_ref::resolve;
 use crate::condition::{
-    ACCEPTED, Derived, HEALTHY, Moment, PARTIALLY_INVALID, RESOLVED_REFS, SUPERSEDED, enumerate, merge,
+    ACCEPTED, Derived, HEALTHY, PARTIALLY_INVALID, RESOLVED_REFS, SUPERSEDED, Stamp, enumerate, merge,
 };
 use crate::host::HostKey;
 use crate::index::parent_key;
@@ -20,11 +20,11 @@ use crate::{healthy, wording};
 /// Maximum entries in `parents`; excess entries of other controllers are dropped.
 const PARENTS: usize = 32;
 /// The condition types that this controller owns.
-const OWN: [&str; 5] = [ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, SUPERSEDED, HEALTHY];
+const OWNED_TYPES: [&str; 5] = [ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, SUPERSEDED, HEALTHY];
 
 /// A route's status: this controller's entries in parentRef order, then those of other controllers. Unmanaged parents
 /// get no entry.
-pub fn derive(state: &dyn StateView, route: &AnyRoute<'_>, moment: Moment) -> RouteStatus {
+pub fn derive(state: &dyn StateView, route: &AnyRoute<'_>, stamp: Stamp) -> RouteStatus {
     let refs = resolved_refs(state, route);
     let mut parents: Vec<RouteParentStatus> = route
         .spec
@@ -32,7 +32,7 @@ pub fn derive(state: &dyn StateView, route: &AnyRoute<'_>, moment: Moment) -> Ro
         .iter()
         .filter_map(|parent| {
             let owner = Owner::of(state, &parent_key(parent, &route.metadata.namespace)?)?;
-            Some(entry(state, route, &owner, parent, &refs, moment))
+            Some(entry(state, route, &owner, parent, &refs, stamp))
         })
         .collect();
     parents.extend(route.status.parents.iter().filter(|entry| !is_ours(entry)).cloned());
@@ -51,7 +51,7 @@ fn entry(
     owner: &Owner<'_>,
     parent: &ParentReference,
     refs: &Derived,
-    moment: Moment,
+    stamp: Stamp,
 ) -> RouteParentStatus {
     let fails = |reason, message| (Derived::fails(ACCEPTED, reason, message), None);
     let attachment = attach(state, route, owner, parent);
@@ -79,9 +79,9 @@ fn entry(
         controller_name: CONTROLLER_NAME.to_owned(),
         conditions: merge(
             previous.map_or(&[], |entry| entry.conditions.as_slice()),
-            &OWN,
+            &OWNED_TYPES,
             conditions,
-            moment,
+            stamp,
         ),
     }
 }
@@ -90,12 +90,12 @@ fn entry(
 fn resolved_refs(state: &dyn StateView, route: &AnyRoute<'_>) -> Derived {
     let key = Name::of(route.metadata).key(route.kind);
     let refs = route.spec.backend_refs().iter();
-    let mut faults: Vec<_> = refs.filter_map(|backend| resolve(state, &key, backend).err()).collect();
-    faults.sort_by_key(|fault| fault.reason);
-    let Some(worst) = faults.first().map(|fault| fault.reason) else {
+    let mut errors: Vec<_> = refs.filter_map(|backend| resolve(state, &key, backend).err()).collect();
+    errors.sort_by_key(|error| error.reason);
+    let Some(worst) = errors.first().map(|error| error.reason) else {
         return Derived::holds(RESOLVED_REFS, "ResolvedRefs", "every backendRef leads to a backend");
     };
-    let messages: Vec<&str> = faults.iter().map(|fault| fault.message.as_str()).collect();
+    let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
     let message = format!("{}; {}", enumerate(&messages, "; "), wording::SHARE_REFUSED.at(state));
     Derived::fails(RESOLVED_REFS, worst.as_str(), message)
 }
@@ -108,18 +108,18 @@ fn superseded(
     listeners: &[(&Listener, Vec<HostKey>)],
 ) -> Option<Derived> {
     let own = Name::of(route.metadata).key(route.kind);
-    let (mut lost, mut places) = (Vec::new(), 0_usize);
+    let (mut lost, mut indices) = (Vec::new(), 0_usize);
     for (listener, names) in listeners {
         for name in names {
-            places += 1;
+            indices += 1;
             let pair = (owner.point(&listener.name), name.clone());
-            let carrier = state.index().carried.first(&pair);
-            if let Some(carrier) = carrier.filter(|carrier| carrier.key != own) {
+            let winner = state.index().carried.first(&pair);
+            if let Some(winner) = winner.filter(|winner| winner.key != own) {
                 let what = match listener.protocol.as_str() {
                     "TLS" => format!("{name} of listener {:?}", listener.name),
                     _ => format!("listener {:?}", listener.name),
                 };
-                lost.push(format!("{what} by {}", carrier.key));
+                lost.push(format!("{what} by {}", winner.key));
             }
         }
     }
@@ -127,7 +127,7 @@ fn superseded(
         return None;
     }
     let reason = match route.kind {
-        _ if lost.len() == places => "OlderRoute",
+        _ if lost.len() == indices => "OlderRoute",
         Kind::TlsRoute => "OlderRouteForSomeHostnames",
         _ => "OlderRouteOnSomeListeners",
     };

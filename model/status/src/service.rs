@@ -5,7 +5,7 @@ use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{LoadBalancerStatus, Service, ServiceStatus};
 
-use crate::condition::{Derived, LOAD_BALANCER_READY, Moment, NO_ENDPOINT_SLICES, merge};
+use crate::condition::{Derived, LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, Stamp, merge};
 use crate::load_balancer;
 use crate::view::StateView;
 
@@ -19,12 +19,12 @@ pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
 }
 
 /// The status of a Service.
-pub fn derive(state: &dyn StateView, service: &Service, moment: Moment) -> ServiceStatus {
+pub fn derive(state: &dyn StateView, service: &Service, stamp: Stamp) -> ServiceStatus {
     let name = Name::of(&service.metadata);
     let has_slices =
         state.index().slices_of_service.first(&name).is_some() || state.get(&name.key(Kind::Endpoints)).is_some();
-    let leads_nowhere = !service.spec.selector.is_empty() && !has_slices;
-    let derived = leads_nowhere.then(|| {
+    let lacks_slices = !service.spec.selector.is_empty() && !has_slices;
+    let derived = lacks_slices.then(|| {
         let message = format!(
             "spec.selector selects nothing here, since there are no pods; create an EndpointSlice with the label \
              kubernetes.io/service-name: {}, or use a Backend",
@@ -32,13 +32,13 @@ pub fn derive(state: &dyn StateView, service: &Service, moment: Moment) -> Servi
         );
         Derived::holds(NO_ENDPOINT_SLICES, "SelectorWithoutSlices", message)
     });
-    let (ready, addresses) = load_balancer::derive(state, service, moment).unzip();
+    let (ready, addresses) = load_balancer::derive(state, service, stamp).unzip();
     let was_exposed = state.level() >= level::FLOATING_ADDRESSES
         && (service.status.conditions.iter())
             .any(|old| old.condition_type == LOAD_BALANCER_READY && old.reason != load_balancer::NOT_EXPOSED);
     let derived = derived.into_iter().chain(ready).collect();
     ServiceStatus {
-        conditions: merge(&service.status.conditions, own(state), derived, moment),
+        conditions: merge(&service.status.conditions, own(state), derived, stamp),
         load_balancer: match addresses.flatten() {
             Some(addresses) => addresses,
             None if was_exposed => LoadBalancerStatus::default(),

@@ -19,7 +19,7 @@ use guideway_resources::resource::{
 };
 use guideway_resources::settings::PortRange;
 
-use crate::index::{AttachPoint, Claim, Drainer, Fault, Index};
+use crate::index::{AttachPoint, Claim, DrainEffect, Fault, Index};
 
 /// A boxed iterator, which keeps the views usable as trait objects.
 pub type Iter<'a, T> = Box<dyn Iterator<Item = T> + 'a>;
@@ -155,7 +155,7 @@ pub trait StateView {
         self.get(to).is_some_and(|object| source_of(object.meta()) != own)
     }
 
-    /// Whether the cluster has reached [`State::ENFORCED_SETTINGS`].
+    /// Whether the cluster has reached `State::ENFORCED_SETTINGS`.
     fn enforces_settings(&self) -> bool {
         self.level() >= level::ENFORCED_SETTINGS
     }
@@ -185,13 +185,13 @@ pub trait StateView {
     }
 
     /// The index entry of an endpoint's Drain.
-    fn drainer(&self, endpoint: SocketAddr) -> Option<&Drainer> {
+    fn drain_effect(&self, endpoint: SocketAddr) -> Option<&DrainEffect> {
         self.index().drained.first(&endpoint)
     }
 
     /// Whether a Drain of this endpoint is closing sessions or has completed.
     fn is_closing(&self, endpoint: SocketAddr) -> bool {
-        let mut drainers = self.index().drained.of(&endpoint);
-        drainers.any(|drainer| drainer.closes)
+        let mut drain_effects = self.index().drained.of(&endpoint);
+        drain_effects.any(|drain_effect| drain_effect.closes)
     }
 }

@@ -21,9 +21,9 @@ fn upstream() -> PathBuf {
 }
 
 /// Every object of a supported kind in the YAML files under a directory, with its file.
-fn manifests(folder: &Path) -> Vec<(PathBuf, Kind, Value)> {
+fn manifests(directory: &Path) -> Vec<(PathBuf, Kind, Value)> {
     let mut found = Vec::new();
-    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     for entry in entries {
         let path = entry.expect("a directory entry").path();
         if path.is_dir() {
@@ -242,13 +242,13 @@ fn resolve(schema: &Value, components: &Value) -> Value {
     }
 }
 
-fn sorted(words: &Value) -> Vec<String> {
-    let mut words: Vec<String> = words
+fn sorted(values: &Value) -> Vec<String> {
+    let mut values: Vec<String> = values
         .as_array()
         .into_iter()
         .flatten()
-        .map(|word| word.as_str().unwrap_or_default().to_owned())
+        .map(|value| value.as_str().unwrap_or_default().to_owned())
         .collect();
-    words.sort();
-    words
+    values.sort();
+    values
 }

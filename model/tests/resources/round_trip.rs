@@ -225,11 +225,11 @@ fn drain() -> impl Strategy<Value = Value> {
     ]);
     let target = target.prop_filter("needed", |target| !target.is_null());
     let pace = maybe(&["{}", r#"{"jitterPercent":0}"#, r#"{"sessionsPerSecond":1}"#]);
-    let words = (
+    let values = (
         maybe(&[r#""Keep""#, r#""Close""#]),
         maybe(&[r#""KeepUntilIdle""#, r#""Rechoose""#]),
     );
-    (target, span(), words, pace, maybe(&["true", "false"])).prop_map(
+    (target, span(), values, pace, maybe(&["true", "false"])).prop_map(
         |(target, deadline, (at_deadline, udp), pace, force)| {
             json!({ "target": target, "deadline": deadline, "atDeadline": at_deadline, "udp": udp, "pace": pace,
                     "force": force })

@@ -52,8 +52,8 @@ fn secret_values_are_never_printed() {
         "type: kubernetes.io/tls\nstringData: {tls.crt: hunter2}",
     ] {
         let causes = decode(Kind::Secret, object(Kind::Secret, body)).expect_err(body);
-        let told = format!("{causes:?}");
-        assert!(!told.contains("hunter") && !told.contains("1234"), "{told}");
+        let text = format!("{causes:?}");
+        assert!(!text.contains("hunter") && !text.contains("1234"), "{text}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Slow start: an endpoint that joins a non-empty pool gains its weight in steps.
 //!
-//! Each step is a two-phase table change, and counts toward the pool's rate limit on health changes. [`STEP_TURNS`]
+//! Each step is a two-phase table change, and counts toward the pool's rate limit on health changes. `MAX_STEP_CHANGES`
 //! reserves one change for a health transition.
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ impl Ramp {
     }
 
     /// Whether both give every endpoint the same weight.
-    pub fn weighs_same(&self, other: &Ramp) -> bool {
+    pub fn has_same_weights(&self, other: &Ramp) -> bool {
         let parts = |ramp: &Ramp| {
             let starting = ramp.starting.iter();
             starting

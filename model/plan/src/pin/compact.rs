@@ -23,7 +23,7 @@ use super::{PinChange, PinKey, PoolNumber};
 use crate::flow::FlowKey;
 
 /// The only supported format version.
-const FORM: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 const RELEASE: u64 = 0;
 
 const V4: u8 = 4;
@@ -38,13 +38,13 @@ const MAPPED_PREFIX: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
 pub enum CompactError {
     /// The text is not Base64.
     #[error("pins are not base64")]
-    NoBase64,
+    InvalidBase64,
     /// The format byte is unknown.
-    #[error("pins are in format {0}, this binary reads format {FORM}")]
-    UnknownForm(u8),
+    #[error("pins are in format {0}, this binary reads format {FORMAT_VERSION}")]
+    UnknownVersion(u8),
     /// The data is truncated.
     #[error("pins are truncated")]
-    CutShort,
+    Truncated,
     /// A number is out of range.
     #[error("a number in the pins is too large")]
     TooLarge,
@@ -81,19 +81,21 @@ pub(crate) mod changes {
 
 /// Encodes changes, preserving their order.
 pub(crate) fn write_changes(changes: &[PinChange]) -> String {
-    let mut places = Places::of(changes.iter().filter_map(|change| change.endpoint));
-    let mut bytes = places.header();
+    let mut indices = EndpointTable::of(changes.iter().filter_map(|change| change.endpoint));
+    let mut bytes = indices.header();
     for change in changes {
         number(&mut bytes, change.key.pool.0.into());
         flow(&mut bytes, &change.key.flow);
-        let endpoint = change.endpoint.map_or(RELEASE, |endpoint| places.place(endpoint) + 1);
+        let endpoint = change
+            .endpoint
+            .map_or(RELEASE, |endpoint| indices.index_of(endpoint) + 1);
         number(&mut bytes, endpoint);
     }
     STANDARD_NO_PAD.encode(bytes)
 }
 
 pub(crate) fn read_changes(text: &str) -> Result<Vec<PinChange>, CompactError> {
-    let bytes = STANDARD_NO_PAD.decode(text).map_err(|_| CompactError::NoBase64)?;
+    let bytes = STANDARD_NO_PAD.decode(text).map_err(|_| CompactError::InvalidBase64)?;
     let mut reader = Reader(&bytes);
     let endpoints = reader.header()?;
     let mut changes = Vec::new();
@@ -105,7 +107,7 @@ pub(crate) fn read_changes(text: &str) -> Result<Vec<PinChange>, CompactError> {
         };
         let endpoint = match reader.number()?.checked_sub(1) {
             None => None,
-            Some(place) => Some(endpoint_at(&endpoints, place)?),
+            Some(index) => Some(endpoint_at(&endpoints, index)?),
         };
         changes.push(PinChange { key, endpoint });
     }
@@ -114,16 +116,16 @@ pub(crate) fn read_changes(text: &str) -> Result<Vec<PinChange>, CompactError> {
 
 /// Encodes holds, which must be in key order.
 pub fn write_rows(rows: &[Row]) -> String {
-    let mut places = Places::of(rows.iter().map(|(_, endpoint, _)| *endpoint));
+    let mut indices = EndpointTable::of(rows.iter().map(|(_, endpoint, _)| *endpoint));
     let floor = rows.iter().map(|(.., serial)| *serial).min().unwrap_or(0);
-    let mut bytes = places.header();
+    let mut bytes = indices.header();
     number(&mut bytes, floor);
     let mut before = PoolNumber(0);
     for (key, endpoint, serial) in rows {
         number(&mut bytes, key.pool.0.saturating_sub(before.0).into());
         before = key.pool;
         flow(&mut bytes, &key.flow);
-        number(&mut bytes, places.place(*endpoint));
+        number(&mut bytes, indices.index_of(*endpoint));
         number(&mut bytes, serial - floor);
     }
     STANDARD_NO_PAD.encode(bytes)
@@ -131,7 +133,7 @@ pub fn write_rows(rows: &[Row]) -> String {
 
 /// Decodes the output of [`write_rows`].
 pub fn read_rows(text: &str) -> Result<Vec<Row>, CompactError> {
-    let bytes = STANDARD_NO_PAD.decode(text).map_err(|_| CompactError::NoBase64)?;
+    let bytes = STANDARD_NO_PAD.decode(text).map_err(|_| CompactError::InvalidBase64)?;
     let mut reader = Reader(&bytes);
     let endpoints = reader.header()?;
     let floor = reader.number()?;
@@ -157,23 +159,23 @@ pub fn canonical(address: SocketAddr) -> SocketAddr {
 }
 
 /// The sorted endpoint table, with each endpoint's index.
-struct Places(BTreeMap<SocketAddr, u64>);
+struct EndpointTable(BTreeMap<SocketAddr, u64>);
 
-impl Places {
-    fn of(endpoints: impl Iterator<Item = SocketAddr>) -> Places {
-        let mut places: BTreeMap<SocketAddr, u64> = endpoints.map(|endpoint| (canonical(endpoint), 0)).collect();
-        for (place, number) in places.values_mut().zip(0..) {
-            *place = number;
+impl EndpointTable {
+    fn of(endpoints: impl Iterator<Item = SocketAddr>) -> EndpointTable {
+        let mut indices: BTreeMap<SocketAddr, u64> = endpoints.map(|endpoint| (canonical(endpoint), 0)).collect();
+        for (index, number) in indices.values_mut().zip(0..) {
+            *index = number;
         }
-        Places(places)
+        EndpointTable(indices)
     }
 
-    fn place(&mut self, endpoint: SocketAddr) -> u64 {
+    fn index_of(&mut self, endpoint: SocketAddr) -> u64 {
         self.0.get(&canonical(endpoint)).copied().unwrap_or_default()
     }
 
     fn header(&self) -> Vec<u8> {
-        let mut bytes = vec![FORM];
+        let mut bytes = vec![FORMAT_VERSION];
         number(&mut bytes, self.0.len() as u64);
         for endpoint in self.0.keys() {
             match endpoint.ip() {
@@ -216,9 +218,9 @@ fn flow(bytes: &mut Vec<u8>, key: &FlowKey) {
     }
 }
 
-fn endpoint_at(endpoints: &[SocketAddr], place: u64) -> Result<SocketAddr, CompactError> {
-    let place = usize::try_from(place).map_err(|_| CompactError::NoEndpoint)?;
-    endpoints.get(place).copied().ok_or(CompactError::NoEndpoint)
+fn endpoint_at(endpoints: &[SocketAddr], index: u64) -> Result<SocketAddr, CompactError> {
+    let index = usize::try_from(index).map_err(|_| CompactError::NoEndpoint)?;
+    endpoints.get(index).copied().ok_or(CompactError::NoEndpoint)
 }
 
 /// A cursor over the remaining input.
@@ -228,8 +230,8 @@ impl Reader<'_> {
     /// Reads the endpoint table. Allocation is bounded by the input length.
     fn header(&mut self) -> Result<Vec<SocketAddr>, CompactError> {
         let [form] = self.array()?;
-        if form != FORM {
-            return Err(CompactError::UnknownForm(form));
+        if form != FORMAT_VERSION {
+            return Err(CompactError::UnknownVersion(form));
         }
         let count = self.number()?;
         let mut endpoints = Vec::new();
@@ -290,7 +292,7 @@ impl Reader<'_> {
     }
 
     fn array<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], CompactError> {
-        let (array, rest) = self.0.split_first_chunk().ok_or(CompactError::CutShort)?;
+        let (array, rest) = self.0.split_first_chunk().ok_or(CompactError::Truncated)?;
         self.0 = rest;
         Ok(*array)
     }

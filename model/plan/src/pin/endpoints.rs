@@ -68,7 +68,7 @@ impl Endpoints {
     }
 
     /// Drops `holds` references to an endpoint, and removes it at zero.
-    pub(super) fn give_back(&mut self, number: Number, holds: usize) {
+    pub(super) fn release(&mut self, number: Number, holds: usize) {
         let Some(used) = self.used.get_mut(&number) else {
             return;
         };
@@ -102,8 +102,8 @@ impl Endpoints {
     }
 
     fn entries_of(&self, pool: PoolNumber) -> impl Iterator<Item = (SocketAddr, Number)> {
-        let least = SocketAddr::from(([0, 0, 0, 0], 0));
-        let start = Bound::Included((pool, least));
+        let minimum = SocketAddr::from(([0, 0, 0, 0], 0));
+        let start = Bound::Included((pool, minimum));
         self.numbers
             .range((start, Bound::Unbounded))
             .take_while(move |((other, _), _)| *other == pool)
@@ -122,9 +122,9 @@ mod tests {
         let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
         assert_eq!([1, 2, 3, 2].map(|port| endpoints.take(pool, at(port))), [0, 1, 2, 1]);
         assert_eq!(endpoints.take(PoolNumber(8), at(1)), 3, "each pool has its own entries");
-        endpoints.give_back(1, 1);
+        endpoints.release(1, 1);
         assert_eq!(endpoints.address(1), Some(at(2)));
-        endpoints.give_back(1, 1);
+        endpoints.release(1, 1);
         assert_eq!(endpoints.address(1), None);
         assert_eq!(endpoints.take(pool, at(9)), 1);
         endpoints.forget_pool(pool);

@@ -7,16 +7,16 @@
 use super::{Holder, PinKey, Pins};
 
 /// One scan collects one in this many holds.
-const SOUGHT_SHARE: usize = 16;
+const SCAN_FRACTION: usize = 16;
 
 impl Pins {
     /// Evicts the oldest holds that exceed the limit.
-    pub(super) fn shed_beyond(&mut self, most: usize) {
-        while self.holds > most {
-            if self.next_to_shed.is_empty() {
-                self.next_to_shed = self.oldest(most / SOUGHT_SHARE + 1).into();
+    pub(super) fn evict_beyond(&mut self, limit: usize) {
+        while self.holds > limit {
+            if self.eviction_queue.is_empty() {
+                self.eviction_queue = self.oldest(limit / SCAN_FRACTION + 1).into();
             }
-            let Some((serial, key, holder)) = self.next_to_shed.pop_front() else {
+            let Some((serial, key, holder)) = self.eviction_queue.pop_front() else {
                 return;
             };
             if self.serial_of(&key, holder) == Some(serial) {
@@ -27,26 +27,26 @@ impl Pins {
     }
 
     fn serial_of(&self, key: &PinKey, holder: Holder) -> Option<u64> {
-        let held = self.shelves.get(&(key.pool, holder))?.get(&key.flow)?;
+        let held = self.hold_maps.get(&(key.pool, holder))?.get(&key.flow)?;
         Some(held.serial)
     }
 
     /// The `count` oldest holds, or all if there are fewer; the oldest first.
     fn oldest(&self, count: usize) -> Vec<(u64, PinKey, Holder)> {
-        let shelves = || self.shelves.values();
-        let mut serials: Vec<u64> = shelves()
-            .flat_map(|shelf| shelf.values())
+        let hold_maps = || self.hold_maps.values();
+        let mut serials: Vec<u64> = hold_maps()
+            .flat_map(|hold_map| hold_map.values())
             .map(|held| held.serial)
             .collect();
         let last = count.min(serials.len());
-        let Some(place) = last.checked_sub(1) else {
+        let Some(index) = last.checked_sub(1) else {
             return Vec::new();
         };
-        let (_, limit, _) = serials.select_nth_unstable(place);
+        let (_, limit, _) = serials.select_nth_unstable(index);
         let limit = *limit;
         let mut found = Vec::with_capacity(last);
-        for ((pool, holder), shelf) in &self.shelves {
-            let old = shelf.iter().filter(|(_, held)| held.serial <= limit);
+        for ((pool, holder), hold_map) in &self.hold_maps {
+            let old = hold_map.iter().filter(|(_, held)| held.serial <= limit);
             found.extend(old.map(|(flow, held)| {
                 let key = PinKey {
                     pool: *pool,

@@ -8,7 +8,7 @@ use guideway_resources::meta::UnixMillis;
 
 use super::compact::Row;
 use super::endpoints::Number;
-use super::{Held, Holder, PinKey, Pins, PoolNumber, Shelf, Tally};
+use super::{Held, HoldMap, Holder, HolderState, PinKey, Pins, PoolNumber};
 use crate::node::NodeId;
 
 impl Pins {
@@ -20,7 +20,7 @@ impl Pins {
 
     /// Records a batch's sequence number. Returns false for a duplicate.
     #[doc(hidden)]
-    pub fn see(&mut self, node: NodeId, sequence: u64) -> bool {
+    pub fn record_sequence(&mut self, node: NodeId, sequence: u64) -> bool {
         let new = sequence > self.sequence(node);
         if new {
             self.sequences.insert(node, sequence);
@@ -37,17 +37,17 @@ impl Pins {
     /// Adds a hold. `lost` is when the holder's node was lost, if it is. The same endpoint again changes nothing.
     #[doc(hidden)]
     pub fn hold(&mut self, key: PinKey, endpoint: SocketAddr, holder: Holder, lost: Option<UnixMillis>) {
-        self.hold_of(key, endpoint, holder, lost, Pins::MOST);
+        self.hold_with_capacity(key, endpoint, holder, lost, Pins::MOST);
     }
 
     /// Like `hold`, with an explicit capacity.
-    pub(super) fn hold_of(
+    pub(super) fn hold_with_capacity(
         &mut self,
         key: PinKey,
         endpoint: SocketAddr,
         holder: Holder,
         lost: Option<UnixMillis>,
-        most: usize,
+        limit: usize,
     ) {
         match self.held(&key, holder) {
             Some(before) if before == endpoint => return,
@@ -56,44 +56,47 @@ impl Pins {
         }
         self.serial = self.serial.saturating_add(1);
         self.put(key, endpoint, holder, self.serial);
-        if let Some(tally) = self.holders.get_mut(&holder)
-            && tally.lost != lost
+        if let Some(holder_state) = self.holders.get_mut(&holder)
+            && holder_state.lost != lost
         {
-            tally.lost = lost;
+            holder_state.lost = lost;
         }
-        self.shed_beyond(most);
+        self.evict_beyond(limit);
     }
 
     /// Inserts a hold that does not exist yet.
     #[doc(hidden)]
     pub fn put(&mut self, key: PinKey, endpoint: SocketAddr, holder: Holder, serial: u64) {
-        if !self.is_held_beside(&key, holder) {
+        if !self.has_other_holder(&key, holder) {
             self.pins += 1;
         }
         let endpoint = self.endpoints.take(key.pool, endpoint);
-        let shelf = self.shelves.entry((key.pool, holder)).or_default();
-        shelf.insert(key.flow, Held { serial, endpoint });
-        let tally = self.holders.entry(holder).or_insert(Tally { holds: 0, lost: None });
-        tally.holds += 1;
+        let hold_map = self.hold_maps.entry((key.pool, holder)).or_default();
+        hold_map.insert(key.flow, Held { serial, endpoint });
+        let holder_state = self
+            .holders
+            .entry(holder)
+            .or_insert(HolderState { holds: 0, lost: None });
+        holder_state.holds += 1;
         self.holds += 1;
     }
 
     /// Removes a hold, if it exists.
     #[doc(hidden)]
     pub fn release(&mut self, key: &PinKey, holder: Holder) {
-        let place = (key.pool, holder);
-        let Some(shelf) = self.shelves.get_mut(&place) else {
+        let map_key = (key.pool, holder);
+        let Some(hold_map) = self.hold_maps.get_mut(&map_key) else {
             return;
         };
-        let Some(held) = shelf.remove(&key.flow) else {
+        let Some(held) = hold_map.remove(&key.flow) else {
             return;
         };
-        if shelf.is_empty() {
-            self.shelves.remove(&place);
+        if hold_map.is_empty() {
+            self.hold_maps.remove(&map_key);
         }
-        self.endpoints.give_back(held.endpoint, 1);
-        self.discount(holder, 1);
-        if !self.is_held_beside(key, holder) {
+        self.endpoints.release(held.endpoint, 1);
+        self.reduce_hold_count(holder, 1);
+        if !self.has_other_holder(key, holder) {
             self.pins -= 1;
         }
     }
@@ -101,57 +104,57 @@ impl Pins {
     /// Marks the holds of a lost node as orphans.
     #[doc(hidden)]
     pub fn orphan(&mut self, holder: Holder, time: UnixMillis) {
-        if let Some(tally) = self.holders.get_mut(&holder)
-            && tally.lost.is_none()
+        if let Some(holder_state) = self.holders.get_mut(&holder)
+            && holder_state.lost.is_none()
         {
-            tally.lost = Some(time);
+            holder_state.lost = Some(time);
         }
     }
 
     /// Clears the orphan mark when a holder's node is live again.
     #[doc(hidden)]
     pub fn adopt(&mut self, holder: Holder) {
-        if let Some(tally) = self.holders.get_mut(&holder) {
-            tally.lost = None;
+        if let Some(holder_state) = self.holders.get_mut(&holder) {
+            holder_state.lost = None;
         }
     }
 
     /// The pools in which there are orphans, each with a holder and when it was lost.
     #[doc(hidden)]
     pub fn orphans(&self) -> impl Iterator<Item = (PoolNumber, Holder, UnixMillis)> + '_ {
-        let any = self.holders.values().any(|tally| tally.lost.is_some());
-        let shelves = any.then(|| self.shelves.keys()).into_iter().flatten();
-        shelves.filter_map(|(pool, holder)| Some((*pool, *holder, self.lost(*holder)?)))
+        let any = self.holders.values().any(|holder_state| holder_state.lost.is_some());
+        let hold_maps = any.then(|| self.hold_maps.keys()).into_iter().flatten();
+        hold_maps.filter_map(|(pool, holder)| Some((*pool, *holder, self.lost(*holder)?)))
     }
 
     /// Removes all holds of a holder in a pool.
     #[doc(hidden)]
-    pub fn end_shelf(&mut self, pool: PoolNumber, holder: Holder) {
-        let Some(shelf) = self.shelves.remove(&(pool, holder)) else {
+    pub fn remove_holder(&mut self, pool: PoolNumber, holder: Holder) {
+        let Some(hold_map) = self.hold_maps.remove(&(pool, holder)) else {
             return;
         };
         let mut by_endpoint: BTreeMap<Number, usize> = BTreeMap::new();
-        for held in shelf.values() {
+        for held in hold_map.values() {
             *by_endpoint.entry(held.endpoint).or_default() += 1;
         }
         for (endpoint, holds) in by_endpoint {
-            self.endpoints.give_back(endpoint, holds);
+            self.endpoints.release(endpoint, holds);
         }
-        self.discount(holder, shelf.len());
-        self.pins -= self.alone(pool, &shelf);
+        self.reduce_hold_count(holder, hold_map.len());
+        self.pins -= self.count_exclusive_keys(pool, &hold_map);
     }
 
     /// Removes all pins of a pool.
     #[doc(hidden)]
-    pub fn end_pool(&mut self, pool: PoolNumber) {
-        let shelves: Vec<Holder> = self.shelves_of(pool).map(|(holder, _)| holder).collect();
+    pub fn remove_pool(&mut self, pool: PoolNumber) {
+        let hold_maps: Vec<Holder> = self.hold_maps_of(pool).map(|(holder, _)| holder).collect();
         self.endpoints.forget_pool(pool);
-        for holder in shelves {
-            let Some(shelf) = self.shelves.remove(&(pool, holder)) else {
+        for holder in hold_maps {
+            let Some(hold_map) = self.hold_maps.remove(&(pool, holder)) else {
                 continue;
             };
-            self.discount(holder, shelf.len());
-            self.pins -= self.alone(pool, &shelf);
+            self.reduce_hold_count(holder, hold_map.len());
+            self.pins -= self.count_exclusive_keys(pool, &hold_map);
         }
     }
 
@@ -163,7 +166,7 @@ impl Pins {
 
     /// Removes a pool's pins to these endpoints, in one pass over the pool.
     #[doc(hidden)]
-    pub fn end_endpoints(&mut self, pool: PoolNumber, addresses: &[SocketAddr]) {
+    pub fn remove_endpoints(&mut self, pool: PoolNumber, addresses: &[SocketAddr]) {
         let numbers = addresses
             .iter()
             .filter_map(|address| self.endpoints.number(pool, *address));
@@ -172,8 +175,8 @@ impl Pins {
             return;
         }
         let mut ending: Vec<(PinKey, Holder)> = Vec::new();
-        for (holder, shelf) in self.shelves_of(pool) {
-            let here = shelf.iter().filter(|(_, held)| numbers.contains(&held.endpoint));
+        for (holder, hold_map) in self.hold_maps_of(pool) {
+            let here = hold_map.iter().filter(|(_, held)| numbers.contains(&held.endpoint));
             ending.extend(here.map(|(flow, _)| (PinKey { pool, flow: *flow }, holder)));
         }
         for (key, holder) in ending {
@@ -182,27 +185,27 @@ impl Pins {
     }
 
     /// Counts the keys among already removed holds that no other holder in the pool has.
-    fn alone(&self, pool: PoolNumber, shelf: &Shelf) -> usize {
-        let others: Vec<&Shelf> = self.shelves_of(pool).map(|(_, shelf)| shelf).collect();
+    fn count_exclusive_keys(&self, pool: PoolNumber, hold_map: &HoldMap) -> usize {
+        let others: Vec<&HoldMap> = self.hold_maps_of(pool).map(|(_, hold_map)| hold_map).collect();
         if others.is_empty() {
-            return shelf.len();
+            return hold_map.len();
         }
         let alone = |flow: &&_| others.iter().all(|other| !other.contains_key(*flow));
-        shelf.keys().filter(alone).count()
+        hold_map.keys().filter(alone).count()
     }
 
     /// Whether another holder has a key.
-    fn is_held_beside(&self, key: &PinKey, holder: Holder) -> bool {
-        let mut others = self.shelves_of(key.pool).filter(|(other, _)| *other != holder);
-        others.any(|(_, shelf)| shelf.contains_key(&key.flow))
+    fn has_other_holder(&self, key: &PinKey, holder: Holder) -> bool {
+        let mut others = self.hold_maps_of(key.pool).filter(|(other, _)| *other != holder);
+        others.any(|(_, hold_map)| hold_map.contains_key(&key.flow))
     }
 
     /// Reduces a holder's hold count, and removes the holder at zero.
-    fn discount(&mut self, holder: Holder, holds: usize) {
+    fn reduce_hold_count(&mut self, holder: Holder, holds: usize) {
         self.holds -= holds;
-        if let Some(tally) = self.holders.get_mut(&holder) {
-            tally.holds -= holds;
-            if tally.holds == 0 {
+        if let Some(holder_state) = self.holders.get_mut(&holder) {
+            holder_state.holds -= holds;
+            if holder_state.holds == 0 {
                 self.holders.remove(&holder);
             }
         }
@@ -234,17 +237,17 @@ impl Pins {
 
     /// One page of a holder's holds after the cursor `after`, in key order.
     #[doc(hidden)]
-    pub fn rows(&self, holder: Holder, after: Option<PinKey>, most: usize) -> Vec<Row> {
+    pub fn rows(&self, holder: Holder, after: Option<PinKey>, limit: usize) -> Vec<Row> {
         let pool = after.map_or(PoolNumber(0), |key| key.pool);
-        let start = Bound::Included((pool, Holder::LEAST));
-        let shelves = self.shelves.range((start, Bound::Unbounded));
-        let shelves = shelves.filter(|((_, other), _)| *other == holder);
-        let rows = shelves.flat_map(|((pool, _), shelf)| {
+        let start = Bound::Included((pool, Holder::MIN));
+        let hold_maps = self.hold_maps.range((start, Bound::Unbounded));
+        let hold_maps = hold_maps.filter(|((_, other), _)| *other == holder);
+        let rows = hold_maps.flat_map(|((pool, _), hold_map)| {
             let start = match after {
                 Some(after) if after.pool == *pool => Bound::Excluded(after.flow),
                 _ => Bound::Unbounded,
             };
-            shelf.range((start, Bound::Unbounded)).filter_map(|(flow, held)| {
+            hold_map.range((start, Bound::Unbounded)).filter_map(|(flow, held)| {
                 let key = PinKey {
                     pool: *pool,
                     flow: *flow,
@@ -252,6 +255,6 @@ impl Pins {
                 Some((key, self.endpoints.address(held.endpoint)?, held.serial))
             })
         });
-        rows.take(most).collect()
+        rows.take(limit).collect()
     }
 }

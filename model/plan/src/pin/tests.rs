@@ -206,20 +206,20 @@ fn corrupt_encoding_is_rejected() {
         change(1, flow(ONE), Some("10.0.0.1:5353")),
         change(2, flow(TWO), Some("[fd00::1]:53")),
     ]);
-    assert_eq!(read_changes("*"), Err(CompactError::NoBase64));
-    assert_eq!(read_changes(""), Err(CompactError::CutShort));
+    assert_eq!(read_changes("*"), Err(CompactError::InvalidBase64));
+    assert_eq!(read_changes(""), Err(CompactError::Truncated));
 
     let engine = base64::engine::general_purpose::STANDARD_NO_PAD;
     let whole = engine.decode(&text).expect("base64");
     for length in 1..whole.len() {
         // Truncation at a row boundary leaves valid input.
         let read = read_changes(&engine.encode(&whole[..length]));
-        assert!(matches!(read, Err(CompactError::CutShort)) || read.is_ok_and(|changes| changes.len() < 2));
+        assert!(matches!(read, Err(CompactError::Truncated)) || read.is_ok_and(|changes| changes.len() < 2));
     }
     let read = |bytes: &[u8]| read_changes(&engine.encode(bytes)).expect_err("corrupt input");
-    assert_eq!(read(&[2, 0]), CompactError::UnknownForm(2));
+    assert_eq!(read(&[2, 0]), CompactError::UnknownVersion(2));
     assert_eq!(read(&[1, 1, 5, 0, 0]), CompactError::NoAddress);
-    assert_eq!(read(&[1, 0xff, 0xff, 0xff, 0xff, 0x7f]), CompactError::CutShort);
+    assert_eq!(read(&[1, 0xff, 0xff, 0xff, 0xff, 0x7f]), CompactError::Truncated);
     assert_eq!(read(&[[1].as_slice(), &[0xff; 11]].concat()), CompactError::TooLarge);
     let row = |head: u8, endpoint: u8| [1, 0, 9, head, 0, 53, 192, 0, 2, 1, 0x03, 0xe8, endpoint];
     assert_eq!(read(&row(17 | 0x40, 1)), CompactError::NoEndpoint);
@@ -233,20 +233,20 @@ fn corrupt_encoding_is_rejected() {
 
 /// A naive reference implementation: one map of all holds with their serials.
 #[derive(Default)]
-struct Slow {
+struct ReferenceTable {
     holds: BTreeMap<(PinKey, Holder), (u64, SocketAddr)>,
     serial: u64,
     shed: u64,
 }
 
-impl Slow {
-    fn hold(&mut self, key: PinKey, endpoint: SocketAddr, holder: Holder, most: usize) {
+impl ReferenceTable {
+    fn hold(&mut self, key: PinKey, endpoint: SocketAddr, holder: Holder, limit: usize) {
         if self.holds.get(&(key, holder)).map(|(_, endpoint)| *endpoint) == Some(endpoint) {
             return;
         }
         self.serial += 1;
         self.holds.insert((key, holder), (self.serial, endpoint));
-        while self.holds.len() > most {
+        while self.holds.len() > limit {
             let (oldest, _) = self.holds.iter().min_by_key(|(_, (serial, _))| *serial).expect("some");
             let oldest = *oldest;
             self.holds.remove(&oldest);
@@ -274,9 +274,9 @@ impl Slow {
 enum Step {
     Hold(PinKey, SocketAddr, Holder),
     Release(PinKey, Holder),
-    EndPool(PoolNumber),
-    EndShelf(PoolNumber, Holder),
-    EndEndpoint(PoolNumber, SocketAddr),
+    RemovePool(PoolNumber),
+    RemoveHolder(PoolNumber, Holder),
+    RemoveEndpoint(PoolNumber, SocketAddr),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -287,9 +287,9 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         24 => (key(), endpoint(), holder()).prop_map(|(key, endpoint, holder)| Step::Hold(key, endpoint, holder)),
         8 => (key(), holder()).prop_map(|(key, holder)| Step::Release(key, holder)),
-        1 => pool().prop_map(Step::EndPool),
-        1 => (pool(), holder()).prop_map(|(pool, holder)| Step::EndShelf(pool, holder)),
-        1 => (pool(), endpoint()).prop_map(|(pool, endpoint)| Step::EndEndpoint(pool, endpoint)),
+        1 => pool().prop_map(Step::RemovePool),
+        1 => (pool(), holder()).prop_map(|(pool, holder)| Step::RemoveHolder(pool, holder)),
+        1 => (pool(), endpoint()).prop_map(|(pool, endpoint)| Step::RemoveEndpoint(pool, endpoint)),
     ]
 }
 
@@ -297,29 +297,29 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn matches_reference_implementation(steps in prop::collection::vec(step(), 1..120), most in 5_usize..40) {
-        let (mut pins, mut slow) = (Pins::default(), Slow::default());
+    fn matches_reference_implementation(steps in prop::collection::vec(step(), 1..120), limit in 5_usize..40) {
+        let (mut pins, mut slow) = (Pins::default(), ReferenceTable::default());
         for step in steps {
             let before = pins.clone();
             match step {
                 Step::Hold(key, endpoint, holder) => {
-                    pins.hold_of(key, endpoint, holder, None, most);
-                    slow.hold(key, endpoint, holder, most);
+                    pins.hold_with_capacity(key, endpoint, holder, None, limit);
+                    slow.hold(key, endpoint, holder, limit);
                 }
                 Step::Release(key, holder) => {
                     pins.release(&key, holder);
                     slow.holds.remove(&(key, holder));
                 }
-                Step::EndPool(pool) => {
-                    pins.end_pool(pool);
+                Step::RemovePool(pool) => {
+                    pins.remove_pool(pool);
                     slow.holds.retain(|(key, _), _| key.pool != pool);
                 }
-                Step::EndShelf(pool, holder) => {
-                    pins.end_shelf(pool, holder);
+                Step::RemoveHolder(pool, holder) => {
+                    pins.remove_holder(pool, holder);
                     slow.holds.retain(|(key, other), _| (key.pool, *other) != (pool, holder));
                 }
-                Step::EndEndpoint(pool, endpoint) => {
-                    pins.end_endpoints(pool, &[endpoint]);
+                Step::RemoveEndpoint(pool, endpoint) => {
+                    pins.remove_endpoints(pool, &[endpoint]);
                     slow.holds.retain(|(key, _), (_, other)| (key.pool, *other) != (pool, endpoint));
                 }
             }
@@ -328,11 +328,11 @@ proptest! {
             prop_assert_eq!(&found, &expected);
             prop_assert_eq!((pins.len(), pins.holds()), (expected.len(), slow.holds.len()));
             prop_assert_eq!((pins.shed(), pins.last_serial()), (slow.shed, slow.serial));
-            for (place, (key, holds)) in expected.iter().enumerate() {
+            for (index, (key, holds)) in expected.iter().enumerate() {
                 prop_assert_eq!(pins.get(key), holds.first().map(|hold| hold.endpoint));
                 prop_assert_eq!(&pins.holds_of(key), holds);
                 let behind: Vec<_> = pins.iter_after(Some(*key)).collect();
-                prop_assert_eq!(&behind[..], &expected[place + 1..]);
+                prop_assert_eq!(&behind[..], &expected[index + 1..]);
             }
             let of_holders: usize = pins.holders().map(|holder| pins.of_holder(holder).count()).sum();
             prop_assert_eq!(of_holders, pins.holds());

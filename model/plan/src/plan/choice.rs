@@ -164,7 +164,7 @@ impl Pool {
             if self.is_reject(entry) {
                 return Err(NoChoice::Rejected);
             }
-            if self.is_ready(entry) && !self.is_coming_back(entry) {
+            if self.is_ready(entry) && !self.is_readded(entry) {
                 return Ok(Choice { entry, why: Why::Table });
             }
         }
@@ -255,7 +255,7 @@ impl Pool {
 
     /// Whether an endpoint was re-added after the prepared table dropped it. It accepts new sessions only with the
     /// following table, so that sessions placed elsewhere in the meantime are pinned first.
-    fn is_coming_back(&self, entry: u16) -> bool {
+    fn is_readded(&self, entry: u16) -> bool {
         let prepared = self.prepared.as_ref();
         prepared.is_some_and(|prepared| !prepared.entries.contains(&entry))
     }
@@ -264,8 +264,8 @@ impl Pool {
     /// their generation.
     fn by_address(&self, hash: u64) -> Option<u16> {
         let count = u64::try_from(self.ready().count()).unwrap_or(u64::MAX);
-        let place = hash.checked_rem(count)?;
-        self.ready().nth(usize::try_from(place).ok()?)
+        let index = hash.checked_rem(count)?;
+        self.ready().nth(usize::try_from(index).ok()?)
     }
 
     /// The endpoints that take new sessions, in the order of their addresses, which is the same on all nodes.
@@ -296,7 +296,10 @@ impl Pool {
         if self.is_reject(first) || self.is_ready(first) {
             return Some(first);
         }
-        let mut along = phase.table.candidates(hash).filter_map(|target| phase.place(target));
+        let mut along = phase
+            .table
+            .candidates(hash)
+            .filter_map(|target| phase.entry_index(target));
         along.find(|entry| self.is_ready(*entry))
     }
 }
@@ -304,10 +307,10 @@ impl Pool {
 impl Phase {
     /// The entry of a hash.
     pub fn choose(&self, hash: u64) -> Option<u16> {
-        self.place(self.table.choose(hash)?)
+        self.entry_index(self.table.choose(hash)?)
     }
 
-    fn place(&self, target: u16) -> Option<u16> {
+    fn entry_index(&self, target: u16) -> Option<u16> {
         self.entries.get(usize::from(target)).copied()
     }
 }

@@ -128,8 +128,8 @@ impl Pool {
     /// Rebuilds the endpoint index. Call this after changing `entries`.
     pub fn indexed(mut self) -> Pool {
         let entries = self.entries.iter().zip(0u16..);
-        let endpoints = entries.filter_map(|(entry, place)| match entry {
-            Entry::Endpoint { address, .. } => Some((*address, place)),
+        let endpoints = entries.filter_map(|(entry, index)| match entry {
+            Entry::Endpoint { address, .. } => Some((*address, index)),
             Entry::Reject { .. } => None,
         });
         self.places = endpoints.collect();

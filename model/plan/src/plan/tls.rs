@@ -82,7 +82,7 @@ pub enum Roots {
 }
 
 /// Up to this many patterns, a linear search is faster than a binary one.
-const COMPARED: usize = 16;
+const LINEAR_SEARCH_MAX: usize = 16;
 
 impl TlsPort {
     /// The listener and route for a case-insensitive SNI value, or for none. Takes one binary search per label.
@@ -92,17 +92,17 @@ impl TlsPort {
     pub fn find(&self, name: Option<&str>) -> Result<(&TlsListener, &Route), Unmatched> {
         let name = name.map(str::to_ascii_lowercase);
         let name = name.as_deref();
-        let place = most_specific(&self.listeners, |listener| &listener.hostname, name).ok_or(Unmatched::Listener)?;
-        let listener = self.listeners.get(place).ok_or(Unmatched::Listener)?;
+        let index = most_specific(&self.listeners, |listener| &listener.hostname, name).ok_or(Unmatched::Listener)?;
+        let listener = self.listeners.get(index).ok_or(Unmatched::Listener)?;
         let found = most_specific(&listener.routes, |(pattern, _)| pattern, name);
         let route = found.and_then(|route| listener.routes.get(route));
-        route.map(|(_, route)| (listener, route)).ok_or(Unmatched::Route(place))
+        route.map(|(_, route)| (listener, route)).ok_or(Unmatched::Route(index))
     }
 }
 
 /// The index of the most specific pattern that matches `name`; `sorted` is ordered by specificity.
 fn most_specific<T>(sorted: &[T], pattern: impl Fn(&T) -> &HostPattern, name: Option<&str>) -> Option<usize> {
-    if sorted.len() <= COMPARED {
+    if sorted.len() <= LINEAR_SEARCH_MAX {
         return sorted.iter().position(|item| pattern(item).matches(name));
     }
     let search = |wanted: Specificity<'_>| {

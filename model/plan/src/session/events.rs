@@ -85,9 +85,9 @@ impl Marks {
 
 impl fmt::Display for Marks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (node, mark)) in self.0.iter().enumerate() {
-            let parting = if place == 0 { "" } else { "_" };
-            write!(f, "{parting}{node}-{:x}-{:x}", mark.incarnation.0, mark.next)?;
+        for (index, (node, mark)) in self.0.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "_" };
+            write!(f, "{separator}{node}-{:x}-{:x}", mark.incarnation.0, mark.next)?;
         }
         Ok(())
     }

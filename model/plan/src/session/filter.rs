@@ -169,8 +169,8 @@ impl Field {
                 route.is_some_and(|(namespace, name)| named.matches(namespace, name))
             }
             Field::Namespace(namespace) => row.namespace() == namespace,
-            Field::Endpoint(place) => row.endpoint.is_some_and(|endpoint| place.contains(endpoint)),
-            Field::Client(place) => place.contains(row.client),
+            Field::Endpoint(index) => row.endpoint.is_some_and(|endpoint| index.contains(endpoint)),
+            Field::Client(index) => index.contains(row.client),
             Field::Protocol(protocol) => row.id.protocol == *protocol,
             Field::State(state) => row.state == *state,
             Field::Sni(name) => row.sni.as_ref().is_some_and(|sni| sni.eq_ignore_ascii_case(name)),

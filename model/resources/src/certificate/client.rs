@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, Reader};
 
 /// Subjects and SANs are truncated to this many characters.
-const LONGEST: usize = 512;
+const MAX_LENGTH: usize = 512;
 /// Maximum number of SANs kept.
-const NAMES_MOST: usize = 16;
+const MAX_SANS: usize = 16;
 
 const VERSION: u8 = 0xa0;
 const SET: u8 = 0x31;
@@ -123,7 +123,7 @@ impl ClientIdentity {
                 0x86 => "URI",
                 _ => continue,
             };
-            if self.alternative_names.len() < NAMES_MOST {
+            if self.alternative_names.len() < MAX_SANS {
                 let text = String::from_utf8_lossy(name.contents);
                 self.alternative_names.push(cut(format!("{kind}:{text}")));
             }
@@ -135,10 +135,10 @@ impl ClientIdentity {
 fn escaped(text: &str) -> String {
     let last = text.chars().count().saturating_sub(1);
     let mut escaped = String::with_capacity(text.len());
-    for (place, character) in text.chars().enumerate() {
+    for (index, character) in text.chars().enumerate() {
         let special = matches!(character, '"' | '+' | ',' | ';' | '<' | '>' | '\\')
-            || (place == 0 && matches!(character, '#' | ' '))
-            || (place == last && character == ' ');
+            || (index == 0 && matches!(character, '#' | ' '))
+            || (index == last && character == ' ');
         if special {
             escaped.push('\\');
         }
@@ -171,13 +171,13 @@ fn dotted(identifier: &[u8]) -> String {
             number = 0;
         }
     }
-    let words: Vec<String> = numbers.iter().map(u64::to_string).collect();
-    words.join(".")
+    let values: Vec<String> = numbers.iter().map(u64::to_string).collect();
+    values.join(".")
 }
 
 fn cut(mut text: String) -> String {
-    if let Some((place, _)) = text.char_indices().nth(LONGEST) {
-        text.truncate(place);
+    if let Some((index, _)) = text.char_indices().nth(MAX_LENGTH) {
+        text.truncate(index);
     }
     text
 }

@@ -57,10 +57,10 @@ impl SecretFacts {
         });
         SecretFacts {
             keys: secret.data.keys().cloned().collect(),
-            certificate: certificate.map_err(|fault| fault.to_string()),
+            certificate: certificate.map_err(|error| error.to_string()),
             authorities: authorities_of_secret(secret)
                 .map(|found| found.len())
-                .map_err(|fault| fault.to_string()),
+                .map_err(|error| error.to_string()),
         }
     }
 }

@@ -4,7 +4,7 @@ use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
 
 use super::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, Reader, whole_bytes};
-use crate::pem::damage;
+use crate::pem::describe_pem_error;
 
 /// The RSA key sizes that the TLS library can sign with.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
@@ -81,7 +81,7 @@ impl PrivateKey {
 pub(super) fn read_private(pem: &[u8]) -> Result<PrivateKey, KeyFault> {
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| match error {
         pem::Error::NoItemsFound => KeyFault::Empty,
-        other => KeyFault::Damaged(damage(&other)),
+        other => KeyFault::Damaged(describe_pem_error(&other)),
     })?;
     match &key {
         PrivateKeyDer::Pkcs1(key) => read_pkcs1(key.secret_pkcs1_der()),

@@ -23,8 +23,8 @@ fn secret(chain: &[u8], key: &[u8]) -> Secret {
 
 #[track_caller]
 fn refused(secret: &Secret, sentence: &str) {
-    let fault = of_secret(secret).expect_err("invalid Secret").to_string();
-    assert_eq!(fault, sentence);
+    let error = of_secret(secret).expect_err("invalid Secret").to_string();
+    assert_eq!(error, sentence);
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn parses_all_key_types_and_encodings() {
         (pem!("rsa.crt"), pem!("rsa.pkcs1.key"), "rsa"),
         (pem!("rsa.crt"), pem!("rsa.pkcs8.key"), "rsa"),
     ] {
-        let read = of_secret(&secret(chain, key)).unwrap_or_else(|fault| panic!("{name}: {fault}"));
+        let read = of_secret(&secret(chain, key)).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(
             read.dns_names,
             [format!("{name}.example.com"), format!("*.{name}.example.com")]
@@ -99,7 +99,7 @@ fn errors_describe_the_problem() {
         "data[tls.crt] has a certificate that cannot be used, number 2: it is no X.509 certificate in DER",
     );
     refused(
-        &secret(&chain.repeat(CHAIN_MOST + 1), key),
+        &secret(&chain.repeat(MAX_CHAIN_LENGTH + 1), key),
         "data[tls.crt] has more than 16 certificates",
     );
     refused(
@@ -159,19 +159,19 @@ fn parses_ca_bundles() {
 
 proptest! {
     #[test]
-    fn corrupt_input_does_not_panic(file in 0_usize..6, place in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>()) {
+    fn corrupt_input_does_not_panic(file in 0_usize..6, index in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>()) {
         let files = [
             pem!("p256.sec1.key"), pem!("p256.pkcs8.key"), pem!("rsa.pkcs1.key"), pem!("ed25519.key"),
             pem!("p256.crt"), pem!("rsa.crt"),
         ];
         let mut der = match PrivateKeyDer::from_pem_slice(files[file]) {
             Ok(key) => key.secret_der().to_vec(),
-            Err(_) => read_blocks(Some(files[file]), 1).map_err(|fault| TestCaseError::fail(fault.to_string()))?[0].clone(),
+            Err(_) => read_blocks(Some(files[file]), 1).map_err(|error| TestCaseError::fail(error.to_string()))?[0].clone(),
         };
-        let place = place.index(der.len());
-        der[place] = byte;
+        let index = index.index(der.len());
+        der[index] = byte;
         if cut {
-            der.truncate(place);
+            der.truncate(index);
         }
         let body = Blob(der);
         let text = serde_json::to_string(&body)?;

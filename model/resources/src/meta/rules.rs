@@ -3,14 +3,14 @@
 use super::ObjectMeta;
 use crate::format::{self, is_label_value, is_qualified_name};
 use crate::kind::KindInfo;
-use crate::validation::{Faults, ShownText};
+use crate::validation::{FieldErrors, ShownText};
 
 /// Longest name of an object.
-const NAME_MOST: usize = 253;
+const MAX_NAME_LENGTH: usize = 253;
 /// Maximum length of a DNS label, and so of namespace and Service names.
-const LABEL_MOST: usize = 63;
+const MAX_LABEL_LENGTH: usize = 63;
 /// Maximum total size of annotation keys and values.
-const ANNOTATIONS_MOST_BYTES: usize = 256 * 1024;
+const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 
 /// The name format of a kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,24 +24,24 @@ pub(crate) enum NameRule {
 }
 
 impl NameRule {
-    fn check(self, name: &str, path: &str, faults: &mut Faults) {
-        let (most, pattern) = match self {
-            NameRule::Label => (LABEL_MOST, format::DNS_LABEL),
-            NameRule::Subdomain => (NAME_MOST, format::DNS_SUBDOMAIN),
-            NameRule::PathSegment => (NAME_MOST, format::PATH_SEGMENT),
+    fn check(self, name: &str, path: &str, errors: &mut FieldErrors) {
+        let (limit, pattern) = match self {
+            NameRule::Label => (MAX_LABEL_LENGTH, format::DNS_LABEL),
+            NameRule::Subdomain => (MAX_NAME_LENGTH, format::DNS_SUBDOMAIN),
+            NameRule::PathSegment => (MAX_NAME_LENGTH, format::PATH_SEGMENT),
         };
-        if name.len() > most {
-            faults.too_long(path, name.len(), most, "characters");
+        if name.len() > limit {
+            errors.too_long(path, name.len(), limit, "characters");
         }
-        format::check(pattern, name, path, faults);
+        format::check(pattern, name, path, errors);
     }
 }
 
 /// Checks `metadata`. An empty `namespace` is left to the API, which knows it from the path.
-pub(crate) fn check(meta: &ObjectMeta, info: &KindInfo, names: NameRule, faults: &mut Faults) {
-    check_name(meta, names, faults);
+pub(crate) fn check(meta: &ObjectMeta, info: &KindInfo, names: NameRule, errors: &mut FieldErrors) {
+    check_name(meta, names, errors);
     if !info.namespaced && !meta.namespace.is_empty() {
-        faults.forbidden(
+        errors.forbidden(
             "metadata.namespace",
             format_args!(
                 "{}: must not be set, {} is cluster-scoped",
@@ -50,34 +50,34 @@ pub(crate) fn check(meta: &ObjectMeta, info: &KindInfo, names: NameRule, faults:
             ),
         );
     } else if !meta.namespace.is_empty() {
-        NameRule::Label.check(&meta.namespace, "metadata.namespace", faults);
+        NameRule::Label.check(&meta.namespace, "metadata.namespace", errors);
     }
     for (key, value) in &meta.labels {
-        check_label(key, value, "metadata.labels", faults);
+        check_label(key, value, "metadata.labels", errors);
     }
     for key in meta.annotations.keys() {
         // Kubernetes allows upper case in the prefix of an annotation's key.
-        check_key(&key.to_lowercase(), key, "metadata.annotations", faults);
+        check_key(&key.to_lowercase(), key, "metadata.annotations", errors);
     }
     let bytes: usize = meta
         .annotations
         .iter()
         .map(|(key, value)| key.len() + value.len())
         .sum();
-    if bytes > ANNOTATIONS_MOST_BYTES {
-        faults.too_long("metadata.annotations", bytes, ANNOTATIONS_MOST_BYTES, "bytes");
+    if bytes > MAX_ANNOTATION_BYTES {
+        errors.too_long("metadata.annotations", bytes, MAX_ANNOTATION_BYTES, "bytes");
     }
-    check_owners(meta, faults);
+    check_owners(meta, errors);
     for (index, finalizer) in meta.finalizers.iter().enumerate() {
-        check_key(finalizer, finalizer, &format!("metadata.finalizers[{index}]"), faults);
+        check_key(finalizer, finalizer, &format!("metadata.finalizers[{index}]"), errors);
     }
 }
 
-fn check_name(meta: &ObjectMeta, names: NameRule, faults: &mut Faults) {
+fn check_name(meta: &ObjectMeta, names: NameRule, errors: &mut FieldErrors) {
     if !meta.name.is_empty() {
-        names.check(&meta.name, "metadata.name", faults);
+        names.check(&meta.name, "metadata.name", errors);
     } else if meta.generate_name.is_empty() {
-        faults.required("metadata.name", "name or generateName must be set");
+        errors.required("metadata.name", "name or generateName must be set");
     }
     if !meta.generate_name.is_empty() {
         // The prefix may end in `-` or `.`, because a suffix follows.
@@ -85,11 +85,11 @@ fn check_name(meta: &ObjectMeta, names: NameRule, faults: &mut Faults) {
         if probe.ends_with(['-', '.']) {
             probe.push('a');
         }
-        names.check(&probe, "metadata.generateName", faults);
+        names.check(&probe, "metadata.generateName", errors);
     }
 }
 
-fn check_owners(meta: &ObjectMeta, faults: &mut Faults) {
+fn check_owners(meta: &ObjectMeta, errors: &mut FieldErrors) {
     let mut controllers = 0;
     for (index, owner) in meta.owner_references.iter().enumerate() {
         for (field, value) in [
@@ -99,7 +99,7 @@ fn check_owners(meta: &ObjectMeta, faults: &mut Faults) {
             ("uid", &owner.uid.0),
         ] {
             if value.is_empty() {
-                faults.required(
+                errors.required(
                     format!("metadata.ownerReferences[{index}].{field}"),
                     "must not be empty",
                 );
@@ -108,7 +108,7 @@ fn check_owners(meta: &ObjectMeta, faults: &mut Faults) {
         controllers += usize::from(owner.controller == Some(true));
     }
     if controllers > 1 {
-        faults.add(
+        errors.add(
             "metadata.ownerReferences",
             crate::validation::CauseReason::FieldValueInvalid,
             format_args!("{controllers} references have controller true: must be at most one"),
@@ -117,10 +117,10 @@ fn check_owners(meta: &ObjectMeta, faults: &mut Faults) {
 }
 
 /// Checks one label; `path` is that of the map.
-pub(crate) fn check_label(key: &str, value: &str, path: &str, faults: &mut Faults) {
-    check_label_key(key, path, faults);
+pub(crate) fn check_label(key: &str, value: &str, path: &str, errors: &mut FieldErrors) {
+    check_label_key(key, path, errors);
     if !is_label_value(value) {
-        faults.invalid_text(
+        errors.invalid_text(
             path,
             value,
             format_args!(
@@ -133,18 +133,18 @@ pub(crate) fn check_label(key: &str, value: &str, path: &str, faults: &mut Fault
 }
 
 /// Checks the key of a label.
-pub(crate) fn check_label_key(key: &str, path: &str, faults: &mut Faults) {
-    check_key(key, key, path, faults);
+pub(crate) fn check_label_key(key: &str, path: &str, errors: &mut FieldErrors) {
+    check_key(key, key, path, errors);
 }
 
 /// Checks text that must be a qualified name, such as `example.com/name`.
-pub(crate) fn check_qualified_name(text: &str, path: &str, faults: &mut Faults) {
-    check_key(text, text, path, faults);
+pub(crate) fn check_qualified_name(text: &str, path: &str, errors: &mut FieldErrors) {
+    check_key(text, text, path, errors);
 }
 
-fn check_key(probe: &str, shown: &str, path: &str, faults: &mut Faults) {
+fn check_key(probe: &str, shown: &str, path: &str, errors: &mut FieldErrors) {
     if !is_qualified_name(probe) {
-        faults.invalid_text(
+        errors.invalid_text(
             path,
             shown,
             "must be a name of at most 63 letters, digits, '-', '_' and '.' that starts and ends with a letter or digit, \

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::{check_label, check_label_key};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// Kubernetes label selector; empty selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -46,12 +46,12 @@ impl LabelSelector {
                 .all(|requirement| requirement.matches(labels))
     }
 
-    pub(crate) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(crate) fn check(&self, path: &str, errors: &mut FieldErrors) {
         for (key, value) in &self.match_labels {
-            check_label(key, value, &format!("{path}.matchLabels"), faults);
+            check_label(key, value, &format!("{path}.matchLabels"), errors);
         }
         for (index, requirement) in self.match_expressions.iter().enumerate() {
-            requirement.check(&format!("{path}.matchExpressions[{index}]"), faults);
+            requirement.check(&format!("{path}.matchExpressions[{index}]"), errors);
         }
     }
 }
@@ -68,21 +68,21 @@ impl LabelSelectorRequirement {
         }
     }
 
-    fn check(&self, path: &str, faults: &mut Faults) {
-        check_label_key(&self.key, &format!("{path}.key"), faults);
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
+        check_label_key(&self.key, &format!("{path}.key"), errors);
         match self.operator.as_str() {
             "In" | "NotIn" if self.values.is_empty() => {
-                faults.required(format!("{path}.values"), "must be set when operator is In or NotIn");
+                errors.required(format!("{path}.values"), "must be set when operator is In or NotIn");
             }
             "In" | "NotIn" => {}
             "Exists" | "DoesNotExist" if !self.values.is_empty() => {
-                faults.forbidden(
+                errors.forbidden(
                     format!("{path}.values"),
                     "must not be set when operator is Exists or DoesNotExist",
                 );
             }
             "Exists" | "DoesNotExist" => {}
-            other => faults.not_supported(
+            other => errors.not_supported(
                 format!("{path}.operator"),
                 other,
                 &["In", "NotIn", "Exists", "DoesNotExist"],
@@ -133,9 +133,9 @@ mod tests {
             ("Exists", &["x"][..], "s.matchExpressions[0].values"),
             ("Like", &["x"][..], "s.matchExpressions[0].operator"),
         ] {
-            let mut faults = Faults::default();
-            requirement(operator, values).check("s", &mut faults);
-            let causes = faults.into_causes();
+            let mut errors = FieldErrors::default();
+            requirement(operator, values).check("s", &mut errors);
+            let causes = errors.into_causes();
             assert_eq!(causes.len(), 1, "{operator}");
             assert_eq!(causes[0].field, field);
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::{IMMUTABLE, Rules};
 use crate::format;
 use crate::meta::{ObjectMeta, Timestamp};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 ApiToken. Its name is the public part of the token; deleting it revokes the token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -38,15 +38,15 @@ pub struct ApiTokenSpec {
 }
 
 impl Rules for ApiToken {
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         if self.metadata.name.contains('_') {
-            faults.invalid_text("metadata.name", &self.metadata.name, "must not hold '_'");
+            errors.invalid_text("metadata.name", &self.metadata.name, "must not hold '_'");
         }
     }
 
-    fn check_update(&self, old: &Self, faults: &mut Faults) {
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
         if self.spec != old.spec {
-            faults.broken_rule(
+            errors.broken_rule(
                 "spec",
                 IMMUTABLE,
                 "a token's user, groups, secret and expiry cannot change; revoke it and create another",
@@ -54,7 +54,7 @@ impl Rules for ApiToken {
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

@@ -10,7 +10,7 @@ use super::reference::weight_one;
 use super::rules::{Rules, check_endpoint_address, repeated};
 use crate::format::{self, is_label_value, labels_fit};
 use crate::meta::{Condition, ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 Backend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -118,30 +118,30 @@ impl Rules for Backend {
         }
     }
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         let endpoints = &self.spec.endpoints;
         for (index, endpoint) in endpoints.iter().enumerate() {
-            endpoint.check(&format!("spec.endpoints[{index}]"), faults);
+            endpoint.check(&format!("spec.endpoints[{index}]"), errors);
         }
         let identity = |endpoint: &BackendEndpoint| (endpoint.ip, endpoint.hostname.clone(), endpoint.port);
         for (index, first) in repeated(endpoints.iter().map(identity)) {
-            faults.duplicate(
+            errors.duplicate(
                 format!("spec.endpoints[{index}]"),
                 format_args!("duplicates the address and port of spec.endpoints[{first}]"),
             );
         }
         if let Some(health) = &self.spec.health_check {
-            health.check("spec.healthCheck", faults);
+            health.check("spec.healthCheck", errors);
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }
 
 impl BackendSpec {
-    /// Whether it has a field of [`State::BALANCING`](crate::State::BALANCING).
+    /// Whether it has a field of `State::BALANCING`.
     #[doc(hidden)]
     pub fn sets_standby(&self) -> bool {
         !is_default(&self.standby) || self.endpoints.iter().any(|endpoint| endpoint.backup)
@@ -149,20 +149,20 @@ impl BackendSpec {
 }
 
 impl BackendEndpoint {
-    fn check(&self, path: &str, faults: &mut Faults) {
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
         match (self.ip, &self.hostname) {
-            (Some(_), Some(_)) => faults.forbidden(
+            (Some(_), Some(_)) => errors.forbidden(
                 format!("{path}.hostname"),
                 "must not be set together with ip: set exactly one of ip and hostname",
             ),
-            (None, None) => faults.required(path, "ip or hostname must be set: set exactly one of them"),
-            (Some(ip), None) => check_endpoint_address(ip, &format!("{path}.ip"), faults),
-            (None, Some(name)) => check_hostname(name, &format!("{path}.hostname"), faults),
+            (None, None) => errors.required(path, "ip or hostname must be set: set exactly one of them"),
+            (Some(ip), None) => check_endpoint_address(ip, &format!("{path}.ip"), errors),
+            (None, Some(name)) => check_hostname(name, &format!("{path}.hostname"), errors),
         }
         if let Some(zone) = &self.zone
             && !is_label_value(zone)
         {
-            faults.invalid_text(
+            errors.invalid_text(
                 format!("{path}.zone"),
                 zone,
                 "must be letters, digits, '-', '_' and '.', starting and ending with a letter or digit",
@@ -171,8 +171,8 @@ impl BackendEndpoint {
     }
 }
 
-fn check_hostname(name: &str, path: &str, faults: &mut Faults) {
+fn check_hostname(name: &str, path: &str, errors: &mut FieldErrors) {
     if !labels_fit(name) {
-        faults.invalid_text(path, name, "must have at most 63 characters between dots (RFC 1123)");
+        errors.invalid_text(path, name, "must have at most 63 characters between dots (RFC 1123)");
     }
 }

@@ -10,7 +10,7 @@ use super::rules::Rules;
 use super::{LocalObjectReference, PolicyStatus, PolicyTarget};
 use crate::format;
 use crate::meta::{ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// gateway.networking.k8s.io/v1 BackendTLSPolicy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -95,41 +95,41 @@ impl BackendTlsValidation {
 }
 
 impl Rules for BackendTlsPolicy {
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_targets(&self.spec.target_refs, faults);
-        self.spec.validation.check(faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_targets(&self.spec.target_refs, errors);
+        self.spec.validation.check(errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }
 
 impl BackendTlsValidation {
-    fn check(&self, faults: &mut Faults) {
+    fn check(&self, errors: &mut FieldErrors) {
         const PATH: &str = "spec.validation";
         let given = self.ca_certificate_refs.len();
         match (given, &self.well_known_ca_certificates) {
-            (0, None) => faults.broken_rule(
+            (0, None) => errors.broken_rule(
                 PATH,
                 "must specify either CACertificateRefs or WellKnownCACertificates",
                 "neither is set",
             ),
             (0, Some(_)) | (_, None) => {}
-            (_, Some(known)) => faults.broken_rule(
+            (_, Some(known)) => errors.broken_rule(
                 PATH,
                 "must not contain both CACertificateRefs and WellKnownCACertificates",
                 format_args!("there are {given} references in addition to {known:?}"),
             ),
         }
         for (index, name) in self.subject_alt_names.iter().enumerate() {
-            name.check(&format!("{PATH}.subjectAltNames[{index}]"), faults);
+            name.check(&format!("{PATH}.subjectAltNames[{index}]"), errors);
         }
     }
 }
 
 impl SubjectAltName {
-    fn check(&self, path: &str, faults: &mut Faults) {
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
         let message = match (self.name_type, &self.hostname, &self.uri) {
             (SubjectAltNameType::Hostname, None, _) => {
                 "SubjectAltName element must contain Hostname, if Type is set to Hostname"
@@ -145,6 +145,6 @@ impl SubjectAltName {
         };
         let shown = |value: Option<&str>| value.map_or_else(|| "not set".to_owned(), |text| format!("{text:?}"));
         let (hostname, uri) = (shown(self.hostname.as_deref()), shown(self.uri.as_deref()));
-        faults.broken_rule(path, message, format_args!("hostname {hostname}, uri {uri}"));
+        errors.broken_rule(path, message, format_args!("hostname {hostname}, uri {uri}"));
     }
 }

@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::policy::{check_kinds, check_targets};
 use super::rules::Rules;
-use super::time_span::SpanBounds;
+use super::time_span::DurationBounds;
 use super::{HealthCheck, PolicyStatus, PolicyTarget, TcpKeepalive, TimeSpan};
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, is_default};
 use crate::settings::{BackendSettings, UdpSettings};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 pub use self::affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity};
 pub use self::circuit_breaker::{CircuitBreaker, PerEndpointCircuitBreaker};
@@ -171,13 +171,13 @@ const TARGETS: [Kind; 5] = [
 ];
 
 impl Rules for BackendTrafficPolicy {
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        check_targets(&spec.target_refs, faults);
-        check_kinds(&spec.target_refs, &TARGETS, faults);
+        check_targets(&spec.target_refs, errors);
+        check_kinds(&spec.target_refs, &TARGETS, errors);
         for (index, target) in spec.target_refs.iter().enumerate() {
             if target.section_name.is_some() && target.kind() != Some(Kind::Service) {
-                faults.forbidden(
+                errors.forbidden(
                     format!("spec.targetRefs[{index}].sectionName"),
                     "must only be set for a Service, where it names a port",
                 );
@@ -186,43 +186,43 @@ impl Rules for BackendTrafficPolicy {
         let tcp = &spec.timeout.tcp;
         for (bounds, path, span) in [
             (
-                SpanBounds::WAIT,
+                DurationBounds::WAIT,
                 "spec.timeout.tcp.connectTimeout",
                 &tcp.connect_timeout,
             ),
             (
-                SpanBounds::WAIT,
+                DurationBounds::WAIT,
                 "spec.timeout.tcp.firstByteTimeout",
                 &tcp.first_byte_timeout,
             ),
-            (SpanBounds::LAST, "spec.timeout.tcp.idleTimeout", &tcp.idle_timeout),
+            (DurationBounds::LAST, "spec.timeout.tcp.idleTimeout", &tcp.idle_timeout),
             (
-                SpanBounds::LAST,
+                DurationBounds::LAST,
                 "spec.timeout.tcp.writeStallTimeout",
                 &tcp.write_stall_timeout,
             ),
             (
-                SpanBounds::USER_TIMEOUT,
+                DurationBounds::USER_TIMEOUT,
                 "spec.timeout.tcp.userTimeout",
                 &tcp.user_timeout,
             ),
-            (SpanBounds::LAST, "spec.udp.idleTimeout", &spec.udp.idle_timeout),
+            (DurationBounds::LAST, "spec.udp.idleTimeout", &spec.udp.idle_timeout),
         ] {
-            bounds.check(span.as_ref(), path, faults);
+            bounds.check(span.as_ref(), path, errors);
         }
         if let Some(keepalive) = &spec.tcp_keepalive {
-            keepalive.check("spec.tcpKeepalive", faults);
+            keepalive.check("spec.tcpKeepalive", errors);
         }
-        spec.affinity.check("spec.affinity", faults);
-        spec.check_balancing(faults);
+        spec.affinity.check("spec.affinity", errors);
+        spec.check_balancing(errors);
         if let Some(health) = &spec.health_check {
-            health.check("spec.healthCheck", faults);
+            health.check("spec.healthCheck", errors);
         }
         if let Some(breaker) = &spec.circuit_breaker {
-            breaker.check("spec.circuitBreaker", faults);
+            breaker.check("spec.circuitBreaker", errors);
         }
         if spec.udp.mode == UdpMode::OneWay && spec.udp.expected_replies.is_some() {
-            faults.forbidden(
+            errors.forbidden(
                 "spec.udp.expectedReplies",
                 "must not be set when mode is OneWay, which expects no reply",
             );
@@ -232,14 +232,14 @@ impl Rules for BackendTrafficPolicy {
             && proxy.version == BackendProxyVersion::V1
             && spec.target_refs.iter().any(of_udp)
         {
-            faults.forbidden(
+            errors.forbidden(
                 "spec.proxyProtocol.version",
                 "must not be V1 for a UDPRoute: version 1 does not support UDP; use V2",
             );
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

@@ -26,7 +26,7 @@ pub struct NotACidr {
 
 impl Cidr {
     /// The maximum length: an IPv6 address with an embedded IPv4 address and a prefix length.
-    const LONGEST: usize = 49;
+    const MAX_LENGTH: usize = 49;
 
     /// The parsed CIDR.
     pub fn network(&self) -> Network {
@@ -66,6 +66,6 @@ impl JsonSchema for Cidr {
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({ "type": "string", "minLength": 2, "maxLength": Cidr::LONGEST })
+        json_schema!({ "type": "string", "minLength": 2, "maxLength": Cidr::MAX_LENGTH })
     }
 }

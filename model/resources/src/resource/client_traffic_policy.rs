@@ -15,12 +15,12 @@ use serde::{Deserialize, Serialize};
 
 use super::policy::{check_kinds, check_targets};
 use super::rules::Rules;
-use super::time_span::SpanBounds;
+use super::time_span::DurationBounds;
 use super::{PolicyStatus, PolicyTarget, TcpKeepalive, TimeSpan};
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, is_default};
 use crate::settings::{ClientSettings, GuardSettings, PortRange, Refusal, SourceFilter};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 pub use self::authorization::{Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule};
 pub use self::client_certificate::ClientCertificate;
@@ -172,47 +172,47 @@ impl ClientTrafficPolicySpec {
 }
 
 impl Rules for ClientTrafficPolicy {
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        check_targets(&spec.target_refs, faults);
-        check_kinds(&spec.target_refs, &[Kind::Gateway, Kind::ListenerSet], faults);
+        check_targets(&spec.target_refs, errors);
+        check_kinds(&spec.target_refs, &[Kind::Gateway, Kind::ListenerSet], errors);
         for (bounds, path, span) in [
             (
-                SpanBounds::WAIT,
+                DurationBounds::WAIT,
                 "spec.timeout.tls.handshakeTimeout",
                 &spec.timeout.tls.handshake_timeout,
             ),
             (
-                SpanBounds::LAST,
+                DurationBounds::LAST,
                 "spec.timeout.tcp.idleTimeout",
                 &spec.timeout.tcp.idle_timeout,
             ),
             (
-                SpanBounds::USER_TIMEOUT,
+                DurationBounds::USER_TIMEOUT,
                 "spec.timeout.tcp.userTimeout",
                 &spec.timeout.tcp.user_timeout,
             ),
         ] {
-            bounds.check(span.as_ref(), path, faults);
+            bounds.check(span.as_ref(), path, errors);
         }
         if let Some(keepalive) = &spec.tcp_keepalive {
-            keepalive.check("spec.tcpKeepalive", faults);
+            keepalive.check("spec.tcpKeepalive", errors);
         }
         if let Some(proxy) = &spec.proxy_protocol {
-            proxy.check("spec.proxyProtocol", faults);
+            proxy.check("spec.proxyProtocol", errors);
         }
         if let Some(authorization) = &spec.authorization {
-            authorization.check("spec.authorization", faults);
+            authorization.check("spec.authorization", errors);
         }
         if let Some(range) = spec.port_range {
-            range.check("spec.portRange", &spec.target_refs, faults);
+            range.check("spec.portRange", &spec.target_refs, errors);
         }
-        spec.connection.check("spec.connection", faults);
-        spec.tls.check("spec.tls", faults);
-        spec.udp.check("spec.udp", faults);
+        spec.connection.check("spec.connection", errors);
+        spec.tls.check("spec.tls", errors);
+        spec.udp.check("spec.udp", errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

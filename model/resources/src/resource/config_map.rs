@@ -9,7 +9,7 @@ use super::Blob;
 use super::data::{check_immutable, check_keys, check_size};
 use super::rules::Rules;
 use crate::meta::ObjectMeta;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// core/v1 ConfigMap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -30,29 +30,29 @@ pub struct ConfigMap {
 }
 
 impl Rules for ConfigMap {
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_keys(self.data.keys(), "data", faults);
-        check_keys(self.binary_data.keys(), "binaryData", faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_keys(self.data.keys(), "data", errors);
+        check_keys(self.binary_data.keys(), "binaryData", errors);
         for key in self.binary_data.keys().filter(|key| self.data.contains_key(*key)) {
-            faults.duplicate(
+            errors.duplicate(
                 format!("binaryData[{key}]"),
                 format_args!("{key:?} is a key of data too"),
             );
         }
         let text: usize = self.data.values().map(String::len).sum();
         let bytes: usize = self.binary_data.values().map(|value| value.0.len()).sum();
-        check_size(text + bytes, faults);
+        check_size(text + bytes, errors);
     }
 
-    fn check_update(&self, old: &Self, faults: &mut Faults) {
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
         let fields = [
             ("data", self.data == old.data),
             ("binaryData", self.binary_data == old.binary_data),
         ];
-        check_immutable(old.immutable, self.immutable, &fields, faults);
+        check_immutable(old.immutable, self.immutable, &fields, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         (&self.data, &self.binary_data, self.immutable) == (&other.data, &other.binary_data, other.immutable)
     }
 }

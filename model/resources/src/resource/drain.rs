@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::TimeSpan;
 use super::rules::{IMMUTABLE, Rules, check_endpoint_address};
-use super::time_span::SpanBounds;
+use super::time_span::DurationBounds;
 use crate::format;
 use crate::meta::{Condition, ObjectMeta, Timestamp, UnixMillis, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 Drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -271,7 +271,7 @@ impl Default for DrainPace {
 }
 
 impl Rules for Drain {
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         let target = &self.spec.target;
         let named = [
             target.endpoint.is_some(),
@@ -280,25 +280,25 @@ impl Rules for Drain {
         ];
         match named.into_iter().filter(|named| *named).count() {
             1 => {}
-            0 => faults.required(
+            0 => errors.required(
                 "spec.target",
                 "endpoint, backend or node must be set: exactly one of them names what to drain",
             ),
-            _ => faults.forbidden(
+            _ => errors.forbidden(
                 "spec.target",
                 "must have exactly one of endpoint, backend and node; create a Drain for each",
             ),
         }
         if let Some(endpoint) = &target.endpoint {
-            check_endpoint_address(endpoint.ip, "spec.target.endpoint.ip", faults);
+            check_endpoint_address(endpoint.ip, "spec.target.endpoint.ip", errors);
         }
-        SpanBounds::LAST.check(self.spec.deadline.as_ref(), "spec.deadline", faults);
+        DurationBounds::LAST.check(self.spec.deadline.as_ref(), "spec.deadline", errors);
     }
 
-    fn check_update(&self, old: &Self, faults: &mut Faults) {
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
         if self.spec.target != old.spec.target {
             let found = |target: &DrainTarget| target.drained().map(|drained| drained.to_string()).unwrap_or_default();
-            faults.broken_rule(
+            errors.broken_rule(
                 "spec.target",
                 IMMUTABLE,
                 format_args!(
@@ -310,7 +310,7 @@ impl Rules for Drain {
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

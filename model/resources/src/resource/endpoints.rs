@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::{Rules, check_endpoint_address, repeated};
 use super::{EndpointConditions, EndpointPort, EndpointSlice, ObjectReference, SliceEndpoint};
 use crate::meta::ObjectMeta;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// core/v1 Endpoints. Its endpoints are added to those of the Service's EndpointSlices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -106,7 +106,7 @@ impl EndpointSubset {
 }
 
 impl Rules for Endpoints {
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         for (index, subset) in self.subsets.iter().enumerate() {
             let path = format!("subsets[{index}]");
             for (field, addresses) in [
@@ -114,17 +114,17 @@ impl Rules for Endpoints {
                 ("notReadyAddresses", &subset.not_ready_addresses),
             ] {
                 for (index, address) in addresses.iter().enumerate() {
-                    check_endpoint_address(address.ip, &format!("{path}.{field}[{index}].ip"), faults);
+                    check_endpoint_address(address.ip, &format!("{path}.{field}[{index}].ip"), errors);
                 }
             }
             for (index, port) in subset.ports.iter().enumerate() {
-                port.check(&format!("{path}.ports[{index}]"), faults);
+                port.check(&format!("{path}.ports[{index}]"), errors);
                 if port.port.is_none() {
-                    faults.required(format!("{path}.ports[{index}].port"), "must be set");
+                    errors.required(format!("{path}.ports[{index}].port"), "must be set");
                 }
             }
             for (index, first) in repeated(subset.ports.iter().map(|port| &port.name)) {
-                faults.duplicate(
+                errors.duplicate(
                     format!("{path}.ports[{index}].name"),
                     format_args!("it is the name of ports[{first}] too; name each port as the Service does"),
                 );
@@ -132,7 +132,7 @@ impl Rules for Endpoints {
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.subsets == other.subsets
     }
 }

@@ -9,7 +9,7 @@ use super::rules::Rules;
 use super::{AddressRange, IntOrString};
 use crate::format;
 use crate::meta::{ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace; what is stored keeps working.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -64,11 +64,11 @@ impl Rules for ExposurePolicy {
         }
     }
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         for (index, entry) in self.spec.ports.iter().flatten().enumerate() {
             if port_range(entry).is_none() {
                 let rule = "must be a port from 1 to 65535, or an ascending range such as 8000-8999";
-                faults.invalid_text(
+                errors.invalid_text(
                     format!("spec.ports[{index}]"),
                     entry.to_string().trim_matches('"'),
                     rule,
@@ -76,17 +76,17 @@ impl Rules for ExposurePolicy {
             }
         }
         for (index, hostname) in self.spec.hostnames.iter().flatten().enumerate() {
-            format::check(format::HOSTNAME, hostname, &format!("spec.hostnames[{index}]"), faults);
+            format::check(format::HOSTNAME, hostname, &format!("spec.hostnames[{index}]"), errors);
         }
         if self.spec.allow_node_addresses && self.spec.addresses.is_none() {
-            faults.required(
+            errors.required(
                 "spec.addresses",
                 "must be set with allowNodeAddresses; use [] to allow only the nodes' addresses",
             );
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

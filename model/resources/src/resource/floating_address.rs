@@ -10,7 +10,7 @@ use super::Announce;
 use super::rules::Rules;
 use crate::meta::rules::NameRule;
 use crate::meta::{Condition, ObjectMeta, Timestamp, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 FloatingAddress: an assigned address of an IPAddressPool, which is its name. The cluster creates and
 /// deletes these objects.
@@ -128,9 +128,9 @@ impl Rules for FloatingAddress {
     const NAMES: NameRule = NameRule::PathSegment;
 
     /// Only the cluster creates these objects, and the state checks `spec.moveTo` against its members.
-    fn check(&self, _version: &str, _faults: &mut Faults) {}
+    fn check(&self, _version: &str, _errors: &mut FieldErrors) {}
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

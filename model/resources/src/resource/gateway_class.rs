@@ -7,7 +7,7 @@ use super::ParametersReference;
 use super::rules::{IMMUTABLE, Rules};
 use crate::format;
 use crate::meta::{Condition, ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// gateway.networking.k8s.io/v1 GatewayClass.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -62,11 +62,11 @@ pub struct SupportedFeature {
 }
 
 impl Rules for GatewayClass {
-    fn check(&self, _version: &str, _faults: &mut Faults) {}
+    fn check(&self, _version: &str, _errors: &mut FieldErrors) {}
 
-    fn check_update(&self, old: &Self, faults: &mut Faults) {
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
         if self.spec.controller_name != old.spec.controller_name {
-            faults.broken_rule(
+            errors.broken_rule(
                 "spec.controllerName",
                 IMMUTABLE,
                 format_args!(
@@ -77,7 +77,7 @@ impl Rules for GatewayClass {
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use super::TimeSpan;
 use super::rules::check_endpoint_address;
-use super::time_span::SpanBounds;
+use super::time_span::DurationBounds;
 use crate::meta::is_default;
 use crate::probe::{Check, Exclusion, Passive};
 use crate::settings::ProxyVersion;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 pub use self::passive::PassiveHealthCheck;
 pub use self::probe::{
@@ -160,15 +160,15 @@ impl HealthCheck {
         Some(u64::try_from(window.as_millis()).unwrap_or(u64::MAX))
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         if let Some(slow_start) = &self.slow_start {
-            SpanBounds::SLOW_START.check(Some(&slow_start.window), &format!("{path}.slowStart.window"), faults);
+            DurationBounds::SLOW_START.check(Some(&slow_start.window), &format!("{path}.slowStart.window"), errors);
         }
         if let Some(active) = &self.active {
-            active.check(&format!("{path}.active"), faults);
+            active.check(&format!("{path}.active"), errors);
         }
         if let Some(passive) = &self.passive {
-            passive.check(&format!("{path}.passive"), faults);
+            passive.check(&format!("{path}.passive"), errors);
         }
     }
 }
@@ -192,12 +192,12 @@ impl ActiveHealthCheck {
         }
     }
 
-    fn check(&self, path: &str, faults: &mut Faults) {
-        SpanBounds::CHECK.check(self.interval.as_ref(), &format!("{path}.interval"), faults);
-        SpanBounds::CHECK.check(self.timeout.as_ref(), &format!("{path}.timeout"), faults);
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
+        DurationBounds::CHECK.check(self.interval.as_ref(), &format!("{path}.interval"), errors);
+        DurationBounds::CHECK.check(self.timeout.as_ref(), &format!("{path}.timeout"), errors);
         if let Some(ip) = self.overrides.as_ref().and_then(|overrides| overrides.ip) {
-            check_endpoint_address(ip, &format!("{path}.overrides.ip"), faults);
+            check_endpoint_address(ip, &format!("{path}.overrides.ip"), errors);
         }
-        self.check_probe(path, faults);
+        self.check_probe(path, errors);
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::AddressRange;
 use super::rules::Rules;
 use crate::meta::{LabelSelector, ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 IPAddressPool: floating addresses for Gateways, Services of type LoadBalancer and the API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -130,10 +130,10 @@ fn reserved() -> [(IpAddr, IpAddr, &'static str); 6] {
 }
 
 impl IpAddressPoolSpec {
-    fn check_ranges(&self, faults: &mut Faults) {
+    fn check_ranges(&self, errors: &mut FieldErrors) {
         for (index, range) in self.addresses.iter().enumerate() {
             let mut invalid = |rule: String| {
-                faults.invalid_text(format!("spec.addresses[{index}]"), &range.to_string(), rule);
+                errors.invalid_text(format!("spec.addresses[{index}]"), &range.to_string(), rule);
             };
             let mut reserved = reserved().into_iter();
             if let Some((.., what)) = reserved.find(|(first, last, _)| *first <= range.last() && range.first() <= *last)
@@ -149,9 +149,9 @@ impl IpAddressPoolSpec {
 }
 
 impl Rules for IpAddressPool {
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        spec.check_ranges(faults);
+        spec.check_ranges(errors);
         let size = spec
             .addresses
             .iter()
@@ -159,7 +159,7 @@ impl Rules for IpAddressPool {
             .fold(0, u128::saturating_add);
         if spec.purpose == PoolPurpose::Source && size > IpAddressPool::MAX_SOURCES as u128 {
             let limit = IpAddressPool::MAX_SOURCES;
-            faults.forbidden(
+            errors.forbidden(
                 "spec.addresses",
                 format!(
                     "must have at most {limit} addresses when purpose is Source, because the nodes announce all of them"
@@ -167,28 +167,28 @@ impl Rules for IpAddressPool {
             );
         }
         if let Some(selector) = &spec.namespace_selector {
-            selector.check("spec.namespaceSelector", faults);
+            selector.check("spec.namespaceSelector", errors);
         }
         if let Some(interface) = &spec.interface {
             if spec.announce != Announce::Layer2 {
-                faults.forbidden("spec.interface", "must only be set when announce is Layer2");
+                errors.forbidden("spec.interface", "must only be set when announce is Layer2");
             } else if !interface
                 .bytes()
                 .all(|byte| byte.is_ascii_graphic() && !b"/:".contains(&byte))
             {
-                faults.invalid_text("spec.interface", interface, "must be an interface name such as eth0");
+                errors.invalid_text("spec.interface", interface, "must be an interface name such as eth0");
             }
         }
         if let Some(address) = spec.api_address {
             if spec.purpose == PoolPurpose::Source {
-                faults.forbidden("spec.apiAddress", "must only be set when purpose is Listener");
+                errors.forbidden("spec.apiAddress", "must only be set when purpose is Listener");
             } else if !self.contains(address) {
-                faults.invalid_text("spec.apiAddress", &address.to_string(), "must be one of spec.addresses");
+                errors.invalid_text("spec.apiAddress", &address.to_string(), "must be one of spec.addresses");
             }
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::TimeSpan;
-use super::time_span::SpanBounds;
+use super::time_span::DurationBounds;
 use crate::settings::Keepalive;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// TCP keepalive; an empty object enables it with the kernel's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -34,9 +34,9 @@ impl TcpKeepalive {
         }
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         for (field, span) in [("idleTime", &self.idle_time), ("interval", &self.interval)] {
-            SpanBounds::KEEPALIVE.check(span.as_ref(), &format!("{path}.{field}"), faults);
+            DurationBounds::KEEPALIVE.check(span.as_ref(), &format!("{path}.{field}"), errors);
         }
     }
 }

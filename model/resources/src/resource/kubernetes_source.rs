@@ -7,7 +7,7 @@ use super::rules::Rules;
 use crate::format;
 use crate::meta::rules::NameRule;
 use crate::meta::{Condition, ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 KubernetesSource: a Kubernetes cluster that Guideway is the load balancer of. Deleting it deletes the objects
 /// that were mirrored from it.
@@ -84,13 +84,13 @@ impl Rules for KubernetesSource {
     // The name is the value of a label.
     const NAMES: NameRule = NameRule::Label;
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         for (index, name) in self.spec.namespaces.iter().enumerate() {
-            format::check(format::DNS_LABEL, name, &format!("spec.namespaces[{index}]"), faults);
+            format::check(format::DNS_LABEL, name, &format!("spec.namespaces[{index}]"), errors);
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

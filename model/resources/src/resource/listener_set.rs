@@ -7,7 +7,7 @@ use super::listener::check_listeners;
 use super::rules::Rules;
 use super::{Listener, ListenerStatus, ParentGatewayReference};
 use crate::meta::{Condition, ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// gateway.networking.k8s.io/v1 ListenerSet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -49,11 +49,11 @@ pub struct ListenerSetStatus {
 }
 
 impl Rules for ListenerSet {
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_listeners(&self.spec.listeners, faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_listeners(&self.spec.listeners, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

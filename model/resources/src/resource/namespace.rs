@@ -7,7 +7,7 @@ use super::rules::Rules;
 use crate::format::is_label_value;
 use crate::meta::rules::{NameRule, check_qualified_name};
 use crate::meta::{Condition, ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// core/v1 Namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -72,13 +72,13 @@ impl Rules for Namespace {
         }
     }
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         for (index, finalizer) in self.spec.finalizers.iter().enumerate() {
-            check_qualified_name(finalizer, &format!("spec.finalizers[{index}]"), faults);
+            check_qualified_name(finalizer, &format!("spec.finalizers[{index}]"), errors);
         }
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

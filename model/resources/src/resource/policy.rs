@@ -7,7 +7,7 @@ use super::ParentReference;
 use crate::format;
 use crate::kind::Kind;
 use crate::meta::{Condition, ObjectMeta};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// An object in the policy's own namespace, or a part of it, that a policy is for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -72,7 +72,7 @@ impl PolicyTarget {
 }
 
 /// Multiple references to one target must have distinct `sectionName`s.
-pub(super) fn check_targets(targets: &[PolicyTarget], faults: &mut Faults) {
+pub(super) fn check_targets(targets: &[PolicyTarget], errors: &mut FieldErrors) {
     const PATH: &str = "spec.targetRefs";
     let same_target = |one: &PolicyTarget, other: &PolicyTarget| {
         (&one.group, &one.kind, &one.name) == (&other.group, &other.kind, &other.name)
@@ -88,7 +88,7 @@ pub(super) fn check_targets(targets: &[PolicyTarget], faults: &mut Faults) {
     if let Some(((first, one), (second, _))) =
         pairs().find(|((_, one), (_, other))| one.section_name.is_some() != other.section_name.is_some())
     {
-        faults.broken_rule(
+        errors.broken_rule(
             PATH,
             "sectionName must be specified when targetRefs includes 2 or more references to the same target",
             format_args!("targetRefs[{first}] and targetRefs[{second}] are both {:?}", one.name),
@@ -97,7 +97,7 @@ pub(super) fn check_targets(targets: &[PolicyTarget], faults: &mut Faults) {
     if let Some(((first, one), (second, _))) =
         pairs().find(|((_, one), (_, other))| one.section_name == other.section_name)
     {
-        faults.broken_rule(
+        errors.broken_rule(
             PATH,
             "sectionName must be unique when targetRefs includes 2 or more references to the same target",
             format_args!(
@@ -110,7 +110,7 @@ pub(super) fn check_targets(targets: &[PolicyTarget], faults: &mut Faults) {
 }
 
 /// Checks that each target is of a supported kind.
-pub(super) fn check_kinds(targets: &[PolicyTarget], kinds: &[Kind], faults: &mut Faults) {
+pub(super) fn check_kinds(targets: &[PolicyTarget], kinds: &[Kind], errors: &mut FieldErrors) {
     // Format as `kind.group`, like kubectl.
     let full = |group: &str, kind: &str| {
         if group.is_empty() {
@@ -126,7 +126,7 @@ pub(super) fn check_kinds(targets: &[PolicyTarget], kinds: &[Kind], faults: &mut
                 .map(|kind| full(kind.info().group, kind.info().name))
                 .collect();
             let path = format!("spec.targetRefs[{index}]");
-            faults.not_supported(path, &full(&target.group, &target.kind), &options);
+            errors.not_supported(path, &full(&target.group, &target.kind), &options);
         }
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::Rules;
 use crate::format;
 use crate::meta::ObjectMeta;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// gateway.networking.k8s.io/v1 ReferenceGrant. It has no status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -80,9 +80,9 @@ impl ReferenceGrant {
 }
 
 impl Rules for ReferenceGrant {
-    fn check(&self, _version: &str, _faults: &mut Faults) {}
+    fn check(&self, _version: &str, _errors: &mut FieldErrors) {}
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

@@ -9,7 +9,7 @@ use super::IntOrString;
 use super::rules::Rules;
 use crate::meta::{ObjectMeta, is_default};
 use crate::quota::Measure;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// core/v1 ResourceQuota.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -76,13 +76,13 @@ impl Rules for ResourceQuota {
         }
     }
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
         for (name, value) in &self.spec.hard {
             if let IntOrString::String(text) = value
                 && Measure::named(name).is_some()
                 && quantity(value).is_none()
             {
-                faults.invalid_text(
+                errors.invalid_text(
                     format!("spec.hard[{name}]"),
                     text,
                     "must be a whole number such as 10, 5k or 64Mi",
@@ -102,7 +102,7 @@ impl Rules for ResourceQuota {
         unknown.map(warning).collect()
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

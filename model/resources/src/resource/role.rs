@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::Rules;
 use crate::meta::ObjectMeta;
 use crate::meta::rules::NameRule;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// rbac.authorization.k8s.io/v1 Role: permissions in its namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -65,11 +65,11 @@ pub struct PolicyRule {
 impl Rules for Role {
     const NAMES: NameRule = NameRule::PathSegment;
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_rules(&self.rules, false, faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_rules(&self.rules, false, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.rules == other.rules
     }
 }
@@ -77,46 +77,46 @@ impl Rules for Role {
 impl Rules for ClusterRole {
     const NAMES: NameRule = NameRule::PathSegment;
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_rules(&self.rules, true, faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_rules(&self.rules, true, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.rules == other.rules
     }
 }
 
-fn check_rules(rules: &[PolicyRule], takes_paths: bool, faults: &mut Faults) {
+fn check_rules(rules: &[PolicyRule], takes_paths: bool, errors: &mut FieldErrors) {
     for (index, rule) in rules.iter().enumerate() {
         let path = |field: &str| format!("rules[{index}].{field}");
         if rule.non_resource_urls.is_empty() {
             if rule.api_groups.is_empty() {
-                faults.required(
+                errors.required(
                     path("apiGroups"),
                     "must name at least one group; \"\" is the core group",
                 );
             }
             if rule.resources.is_empty() {
-                faults.required(path("resources"), "must name at least one resource, such as gateways");
+                errors.required(path("resources"), "must name at least one resource, such as gateways");
             }
             continue;
         }
         if !takes_paths {
-            faults.forbidden(
+            errors.forbidden(
                 path("nonResourceURLs"),
                 "a Role applies only to objects in its namespace; put non-resource URLs in a ClusterRole",
             );
         } else if !(rule.api_groups.is_empty() && rule.resources.is_empty() && rule.resource_names.is_empty()) {
-            faults.forbidden(
+            errors.forbidden(
                 path("nonResourceURLs"),
                 "a rule applies either to resources or to non-resource URLs; split it into two rules",
             );
         }
-        for (place, url) in rule.non_resource_urls.iter().enumerate() {
+        for (position, url) in rule.non_resource_urls.iter().enumerate() {
             let star_is_last = url.find('*').is_none_or(|star| star + 1 == url.len());
             if url != "*" && !(url.starts_with('/') && star_is_last) {
-                faults.invalid_text(
-                    path(&format!("nonResourceURLs[{place}]")),
+                errors.invalid_text(
+                    path(&format!("nonResourceURLs[{position}]")),
                     url,
                     "must begin with '/', with '*' only as its last character",
                 );

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::{IMMUTABLE, Rules};
 use crate::meta::ObjectMeta;
 use crate::meta::rules::NameRule;
-use crate::validation::{Faults, ShownVariant};
+use crate::validation::{FieldErrors, ShownVariant};
 
 /// The group of roles and bindings, and of the users and groups that bindings name.
 pub const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
@@ -104,15 +104,15 @@ impl Rules for RoleBinding {
         fill_groups(&mut self.subjects, &mut self.role_ref);
     }
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_groups(&self.subjects, &self.role_ref, faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_groups(&self.subjects, &self.role_ref, errors);
     }
 
-    fn check_update(&self, old: &Self, faults: &mut Faults) {
-        check_same_role(&old.role_ref, &self.role_ref, faults);
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
+        check_same_role(&old.role_ref, &self.role_ref, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         (&self.subjects, &self.role_ref) == (&other.subjects, &other.role_ref)
     }
 }
@@ -124,14 +124,14 @@ impl Rules for ClusterRoleBinding {
         fill_groups(&mut self.subjects, &mut self.role_ref);
     }
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_groups(&self.subjects, &self.role_ref, faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_groups(&self.subjects, &self.role_ref, errors);
         if self.role_ref.kind != RoleKind::ClusterRole {
-            faults.not_supported("roleRef.kind", "Role", &["ClusterRole"]);
+            errors.not_supported("roleRef.kind", "Role", &["ClusterRole"]);
         }
         for (index, subject) in self.subjects.iter().enumerate() {
             if subject.kind == SubjectKind::ServiceAccount && subject.namespace.is_empty() {
-                faults.required(
+                errors.required(
                     format!("subjects[{index}].namespace"),
                     "must be set for a ServiceAccount: this binding has no namespace to default to",
                 );
@@ -139,11 +139,11 @@ impl Rules for ClusterRoleBinding {
         }
     }
 
-    fn check_update(&self, old: &Self, faults: &mut Faults) {
-        check_same_role(&old.role_ref, &self.role_ref, faults);
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
+        check_same_role(&old.role_ref, &self.role_ref, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         (&self.subjects, &self.role_ref) == (&other.subjects, &other.role_ref)
     }
 }
@@ -168,21 +168,21 @@ fn fill_groups(subjects: &mut [Subject], role: &mut RoleRef) {
     }
 }
 
-fn check_groups(subjects: &[Subject], role: &RoleRef, faults: &mut Faults) {
+fn check_groups(subjects: &[Subject], role: &RoleRef, errors: &mut FieldErrors) {
     for (index, subject) in subjects.iter().enumerate() {
         let expected = subject.kind.api_group();
         if subject.api_group != expected {
-            faults.not_supported(format!("subjects[{index}].apiGroup"), &subject.api_group, &[expected]);
+            errors.not_supported(format!("subjects[{index}].apiGroup"), &subject.api_group, &[expected]);
         }
     }
     if role.api_group != RBAC_GROUP {
-        faults.not_supported("roleRef.apiGroup", &role.api_group, &[RBAC_GROUP]);
+        errors.not_supported("roleRef.apiGroup", &role.api_group, &[RBAC_GROUP]);
     }
 }
 
-fn check_same_role(old: &RoleRef, new: &RoleRef, faults: &mut Faults) {
+fn check_same_role(old: &RoleRef, new: &RoleRef, errors: &mut FieldErrors) {
     if old != new {
-        faults.broken_rule(
+        errors.broken_rule(
             "roleRef",
             IMMUTABLE,
             format_args!(

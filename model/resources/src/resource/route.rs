@@ -7,7 +7,7 @@ use super::{BackendRef, ParentReference};
 use crate::format;
 use crate::kind::Kind;
 use crate::meta::{Condition, ObjectMeta};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// `spec` of a TCPRoute and a UDPRoute; part of that of a TLSRoute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -83,25 +83,25 @@ impl RouteSpec {
     }
 
     /// Maximum rules per route in this API version.
-    pub(crate) fn rules_most(version: &str) -> Option<usize> {
+    pub(crate) fn max_rules(version: &str) -> Option<usize> {
         (version != "v1alpha2").then_some(Self::RULES_MOST)
     }
 
-    pub(super) fn check(&self, version: &str, faults: &mut Faults) {
-        if let Some(most) = Self::rules_most(version)
-            && self.rules.len() > most
+    pub(super) fn check(&self, version: &str, errors: &mut FieldErrors) {
+        if let Some(limit) = Self::max_rules(version)
+            && self.rules.len() > limit
         {
-            faults.too_many("spec.rules", self.rules.len(), most);
+            errors.too_many("spec.rules", self.rules.len(), limit);
         }
-        check_parents(&self.parent_refs, faults);
+        check_parents(&self.parent_refs, errors);
         for (index, rule) in self.rules.iter().enumerate() {
-            check_backends(&rule.backend_refs, &format!("spec.rules[{index}]"), faults);
+            check_backends(&rule.backend_refs, &format!("spec.rules[{index}]"), errors);
         }
     }
 }
 
 /// Multiple references to one parent must select distinct listeners.
-fn check_parents(parents: &[ParentReference], faults: &mut Faults) {
+fn check_parents(parents: &[ParentReference], errors: &mut FieldErrors) {
     let same_parent = |one: &ParentReference, other: &ParentReference| {
         one.group == other.group && one.kind == other.kind && one.name == other.name && one.namespace == other.namespace
     };
@@ -117,7 +117,7 @@ fn check_parents(parents: &[ParentReference], faults: &mut Faults) {
     if let Some(((first, one), (second, _))) =
         pairs().find(|((_, one), (_, other))| one.section_name.is_some() != other.section_name.is_some())
     {
-        faults.broken_rule(
+        errors.broken_rule(
             "spec.parentRefs",
             "sectionName must be specified when parentRefs includes 2 or more references to the same parent",
             format_args!("parentRefs[{first}] and parentRefs[{second}] are both {:?}", one.name),
@@ -126,7 +126,7 @@ fn check_parents(parents: &[ParentReference], faults: &mut Faults) {
     if let Some(((first, one), (second, _))) =
         pairs().find(|((_, one), (_, other))| one.section_name == other.section_name)
     {
-        faults.broken_rule(
+        errors.broken_rule(
             "spec.parentRefs",
             "sectionName must be unique when parentRefs includes 2 or more references to the same parent",
             format_args!(
@@ -138,10 +138,10 @@ fn check_parents(parents: &[ParentReference], faults: &mut Faults) {
     }
 }
 
-fn check_backends(backends: &[BackendRef], path: &str, faults: &mut Faults) {
+fn check_backends(backends: &[BackendRef], path: &str, errors: &mut FieldErrors) {
     for (index, backend) in backends.iter().enumerate() {
         if backend.is_service() && backend.port.is_none() {
-            faults.broken_rule(
+            errors.broken_rule(
                 format!("{path}.backendRefs[{index}]"),
                 "Must have port for Service reference",
                 format_args!("Service {:?} has none", backend.name),

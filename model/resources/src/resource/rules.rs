@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::meta::rules::NameRule;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// The Kubernetes error message for an immutable field.
 pub(crate) const IMMUTABLE: &str = "field is immutable";
@@ -18,7 +18,7 @@ pub(crate) trait Rules {
     fn fill_defaults(&mut self) {}
 
     /// Checks an object that was sent as `version` of its group.
-    fn check(&self, version: &str, faults: &mut Faults);
+    fn check(&self, version: &str, errors: &mut FieldErrors);
 
     /// Warnings about valid but surprising settings.
     fn warnings(&self) -> Vec<String> {
@@ -26,32 +26,32 @@ pub(crate) trait Rules {
     }
 
     /// Checks `status`.
-    fn check_status(&self, _faults: &mut Faults) {}
+    fn check_status(&self, _errors: &mut FieldErrors) {}
 
     /// Checks that an update changes no immutable field.
-    fn check_update(&self, _old: &Self, _faults: &mut Faults) {}
+    fn check_update(&self, _old: &Self, _errors: &mut FieldErrors) {}
 
     /// Whether all but metadata and status are equal.
-    fn wants_same(&self, other: &Self) -> bool;
+    fn spec_eq(&self, other: &Self) -> bool;
 }
 
 /// Checks an address to which connections are made. Loopback is allowed: an endpoint may well run on the same machine.
-pub(super) fn check_endpoint_address(address: IpAddr, path: &str, faults: &mut Faults) {
-    if let Some(fault) = endpoint_fault(address) {
-        faults.invalid_text(
+pub(super) fn check_endpoint_address(address: IpAddr, path: &str, errors: &mut FieldErrors) {
+    if let Some(error) = endpoint_error(address) {
+        errors.invalid_text(
             path,
             &address.to_string(),
-            format_args!("{fault}, must be an address to which connections can be made"),
+            format_args!("{error}, must be an address to which connections can be made"),
         );
     }
 }
 
 /// Whether an address is valid for an endpoint: connectable and not link-local, where cloud metadata services live.
 pub fn can_be_endpoint(address: IpAddr) -> bool {
-    endpoint_fault(address).is_none()
+    endpoint_error(address).is_none()
 }
 
-fn endpoint_fault(address: IpAddr) -> Option<&'static str> {
+fn endpoint_error(address: IpAddr) -> Option<&'static str> {
     match address {
         address if address.is_unspecified() => Some("is unspecified"),
         address if address.is_multicast() => Some("is a multicast address"),

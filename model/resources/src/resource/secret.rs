@@ -11,7 +11,7 @@ use super::data::{check_immutable, check_keys, check_size};
 use super::rules::{IMMUTABLE, Rules};
 use super::sealed::Sealed;
 use crate::meta::ObjectMeta;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// core/v1 Secret.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -80,23 +80,23 @@ impl Rules for Secret {
         }
     }
 
-    fn check(&self, _version: &str, faults: &mut Faults) {
-        check_keys(self.data.keys(), "data", faults);
-        check_size(self.data.values().map(|value| value.0.len()).sum(), faults);
+    fn check(&self, _version: &str, errors: &mut FieldErrors) {
+        check_keys(self.data.keys(), "data", errors);
+        check_size(self.data.values().map(|value| value.0.len()).sum(), errors);
         let Some((_, needed)) = NEEDED_KEYS.iter().find(|(name, _)| *name == self.secret_type) else {
             return;
         };
         for key in needed.iter().filter(|key| !self.data.contains_key(**key)) {
-            faults.required(
+            errors.required(
                 format!("data[{key}]"),
                 format_args!("must be set when type is {}", self.secret_type),
             );
         }
     }
 
-    fn check_update(&self, old: &Self, faults: &mut Faults) {
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
         if self.secret_type != old.secret_type {
-            faults.broken_rule(
+            errors.broken_rule(
                 "type",
                 IMMUTABLE,
                 format_args!(
@@ -106,10 +106,10 @@ impl Rules for Secret {
             );
         }
         let fields = [("data", self.has_data_of(old))];
-        check_immutable(old.immutable, self.immutable, &fields, faults);
+        check_immutable(old.immutable, self.immutable, &fields, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.has_data_of(other) && (&self.secret_type, self.immutable) == (&other.secret_type, other.immutable)
     }
 }

@@ -8,7 +8,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::format;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// A duration such as `1h30m`: one to four numbers of up to five digits, each with a unit `h`, `m`, `s` or `ms`. The
 /// original text is kept, so that it round-trips.
@@ -20,9 +20,9 @@ pub struct TimeSpan {
 }
 
 /// The allowed range of a duration.
-pub(in crate::resource) struct SpanBounds {
-    least: Duration,
-    most: Duration,
+pub(in crate::resource) struct DurationBounds {
+    min: Duration,
+    max: Duration,
     /// Whether only whole seconds can be used.
     whole_seconds: bool,
     /// The constraint, for error messages.
@@ -46,56 +46,56 @@ impl TimeSpan {
     }
 }
 
-impl SpanBounds {
+impl DurationBounds {
     /// For short timeouts, such as a handshake's.
-    pub(in crate::resource) const WAIT: SpanBounds = SpanBounds {
-        least: Duration::from_millis(1),
-        most: Duration::from_secs(3600),
+    pub(in crate::resource) const WAIT: DurationBounds = DurationBounds {
+        min: Duration::from_millis(1),
+        max: Duration::from_secs(3600),
         whole_seconds: false,
         rule: "must be between 1ms and 1h; leave it out for the default",
     };
     /// For long timeouts, up to a leap year.
-    pub(in crate::resource) const LAST: SpanBounds = SpanBounds {
-        least: Duration::from_millis(1),
-        most: Duration::from_secs(8784 * 3600),
+    pub(in crate::resource) const LAST: DurationBounds = DurationBounds {
+        min: Duration::from_millis(1),
+        max: Duration::from_secs(8784 * 3600),
         whole_seconds: false,
         rule: "must be between 1ms and 8784h; leave it out for the default",
     };
     /// For health checks: shorter intervals add too much load, and longer ones detect failures too late.
-    pub(in crate::resource) const CHECK: SpanBounds = SpanBounds {
-        least: Duration::from_millis(20),
-        most: Duration::from_secs(3600),
+    pub(in crate::resource) const CHECK: DurationBounds = DurationBounds {
+        min: Duration::from_millis(20),
+        max: Duration::from_secs(3600),
         whole_seconds: false,
         rule: "must be between 20ms and 1h; leave it out for the default",
     };
     /// For slow starts: tables change with each step.
-    pub(in crate::resource) const SLOW_START: SpanBounds = SpanBounds {
-        least: Duration::from_secs(1),
-        most: Duration::from_secs(3600),
+    pub(in crate::resource) const SLOW_START: DurationBounds = DurationBounds {
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(3600),
         whole_seconds: false,
         rule: "must be between 1s and 1h; omit slowStart to disable it",
     };
     /// For `TCP_USER_TIMEOUT`, which the kernel keeps as a signed number of milliseconds.
-    pub(in crate::resource) const USER_TIMEOUT: SpanBounds = SpanBounds {
-        least: Duration::from_millis(1),
-        most: Duration::from_secs(596 * 3600),
+    pub(in crate::resource) const USER_TIMEOUT: DurationBounds = DurationBounds {
+        min: Duration::from_millis(1),
+        max: Duration::from_secs(596 * 3600),
         whole_seconds: false,
         rule: "must be between 1ms and 596h; leave it out for the kernel's default",
     };
     /// For `TCP_KEEPIDLE` and `TCP_KEEPINTVL`.
-    pub(in crate::resource) const KEEPALIVE: SpanBounds = SpanBounds {
-        least: Duration::from_secs(1),
-        most: Duration::from_secs(32_767),
+    pub(in crate::resource) const KEEPALIVE: DurationBounds = DurationBounds {
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(32_767),
         whole_seconds: true,
         rule: "must be whole seconds between 1s and 32767s; leave it out for the kernel's default",
     };
 
     /// Checks an optional duration.
-    pub(in crate::resource) fn check(&self, span: Option<&TimeSpan>, path: &str, faults: &mut Faults) {
+    pub(in crate::resource) fn check(&self, span: Option<&TimeSpan>, path: &str, errors: &mut FieldErrors) {
         let Some(span) = span else { return };
-        let fits = (self.least..=self.most).contains(&span.length);
+        let fits = (self.min..=self.max).contains(&span.length);
         if !fits || (self.whole_seconds && span.length.subsec_nanos() != 0) {
-            faults.invalid_text(path, &span.text, self.rule);
+            errors.invalid_text(path, &span.text, self.rule);
         }
     }
 }

@@ -10,7 +10,7 @@ use super::rules::Rules;
 use super::{RouteSpec, RouteStatus};
 use crate::format;
 use crate::meta::{ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// gateway.networking.k8s.io/v1 TLSRoute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -47,19 +47,19 @@ impl TlsRouteSpec {
 }
 
 impl Rules for TlsRoute {
-    fn check(&self, version: &str, faults: &mut Faults) {
+    fn check(&self, version: &str, errors: &mut FieldErrors) {
         let hostnames = &self.spec.hostnames;
         if hostnames.is_empty() && TlsRouteSpec::needs_hostnames(version) {
-            faults.required("spec.hostnames", "0 entries: must be at least 1");
+            errors.required("spec.hostnames", "0 entries: must be at least 1");
         }
         if let Some(address) = hostnames.iter().find(|name| name.parse::<IpAddr>().is_ok()) {
             let message = "Hostnames cannot contain an IP";
-            faults.broken_rule("spec.hostnames", message, format_args!("{address:?}"));
+            errors.broken_rule("spec.hostnames", message, format_args!("{address:?}"));
         }
-        self.spec.route.check(version, faults);
+        self.spec.route.check(version, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::rules::Rules;
 use super::{RouteSpec, RouteStatus};
 use crate::meta::{ObjectMeta, is_default};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// gateway.networking.k8s.io/v1 UDPRoute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -23,11 +23,11 @@ pub struct UdpRoute {
 }
 
 impl Rules for UdpRoute {
-    fn check(&self, version: &str, faults: &mut Faults) {
-        self.spec.check(version, faults);
+    fn check(&self, version: &str, errors: &mut FieldErrors) {
+        self.spec.check(version, errors);
     }
 
-    fn wants_same(&self, other: &Self) -> bool {
+    fn spec_eq(&self, other: &Self) -> bool {
         self.spec == other.spec
     }
 }

@@ -14,7 +14,7 @@ impl Transform for Dialect {
         if let Some(fields) = schema.as_object_mut() {
             fields.remove("title");
             drop_null(fields);
-            gather_words(fields);
+            collapse_enum(fields);
             name_integers(fields);
             wrap_reference(fields);
         }
@@ -34,8 +34,8 @@ fn drop_null(fields: &mut Map<String, Value>) {
             fields.insert("type".to_owned(), kind);
         }
     }
-    if let Some(Value::Array(words)) = fields.get_mut("enum") {
-        words.retain(|word| !word.is_null());
+    if let Some(Value::Array(values)) = fields.get_mut("enum") {
+        values.retain(|word| !word.is_null());
     }
     if fields.get("default").is_some_and(Value::is_null) {
         fields.remove("default");
@@ -56,22 +56,22 @@ fn drop_null(fields: &mut Map<String, Value>) {
 }
 
 /// Collapses the per-variant constants of a documented enum into one `enum` list.
-fn gather_words(fields: &mut Map<String, Value>) {
-    let words = fields.get("oneOf").and_then(Value::as_array).and_then(|choices| {
-        let mut words = Vec::new();
+fn collapse_enum(fields: &mut Map<String, Value>) {
+    let values = fields.get("oneOf").and_then(Value::as_array).and_then(|choices| {
+        let mut values = Vec::new();
         for choice in choices {
             match (choice.get("const"), choice.get("enum").and_then(Value::as_array)) {
-                (Some(word), _) => words.push(word.clone()),
-                (None, Some(several)) => words.extend(several.iter().cloned()),
+                (Some(value), _) => values.push(value.clone()),
+                (None, Some(several)) => values.extend(several.iter().cloned()),
                 (None, None) => return None,
             }
         }
-        Some(words)
+        Some(values)
     });
-    if let Some(words) = words {
+    if let Some(values) = values {
         fields.remove("oneOf");
         fields.insert("type".to_owned(), json!("string"));
-        fields.insert("enum".to_owned(), Value::Array(words));
+        fields.insert("enum".to_owned(), Value::Array(values));
     }
 }
 

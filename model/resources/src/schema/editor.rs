@@ -47,11 +47,11 @@ fn label(root: &mut Map<String, Value>, info: &KindInfo, version: &str) {
     root.shift_insert(0, "$schema".to_owned(), Value::from(DRAFT));
     root.shift_insert(1, "title".to_owned(), Value::from(format!("{} {version}", info.name)));
     if let Some(Value::Object(properties)) = root.get_mut("properties") {
-        for (name, word) in [
+        for (name, value) in [
             ("apiVersion", info.api_version_as(version)),
             ("kind", info.name.to_owned()),
         ] {
-            properties.insert(name.to_owned(), json!({ "type": "string", "const": word }));
+            properties.insert(name.to_owned(), json!({ "type": "string", "const": value }));
         }
     }
     let required = root.entry("required").or_insert_with(|| json!([]));

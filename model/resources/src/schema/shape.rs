@@ -19,13 +19,13 @@ pub(crate) enum Shape {
     Object(BTreeMap<String, Field>),
     Map {
         values: Box<Shape>,
-        most: usize,
+        max: usize,
     },
     List(List),
     Text(Text),
     Integer {
-        least: i64,
-        most: i64,
+        min: i64,
+        max: i64,
     },
     Boolean,
     IntegerOrText,
@@ -45,8 +45,8 @@ pub(crate) struct Field {
 #[derive(Debug)]
 pub(crate) struct List {
     entries: Box<Shape>,
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
     /// The fields that form an entry's key; empty if duplicates are allowed.
     keys: Vec<String>,
 }
@@ -54,12 +54,12 @@ pub(crate) struct List {
 /// A string.
 #[derive(Debug)]
 pub(crate) struct Text {
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
     pattern: Option<&'static str>,
     format: Option<TextFormat>,
     /// The allowed values; empty for free text.
-    words: Vec<String>,
+    allowed_values: Vec<String>,
 }
 
 /// The format of a string.
@@ -100,20 +100,20 @@ impl Shape {
             Some("object") => Shape::compile_object(schema),
             Some("array") => Shape::List(List {
                 entries: Box::new(schema.get("items").map_or(Shape::Any, Shape::compile)),
-                least: bound(schema, "minItems", 0),
-                most: bound(schema, "maxItems", usize::MAX),
-                keys: words(schema, "x-kubernetes-list-map-keys"),
+                min: bound(schema, "minItems", 0),
+                max: bound(schema, "maxItems", usize::MAX),
+                keys: strings(schema, "x-kubernetes-list-map-keys"),
             }),
             Some("string") => Shape::Text(Text {
-                least: bound(schema, "minLength", 0),
-                most: bound(schema, "maxLength", usize::MAX),
+                min: bound(schema, "minLength", 0),
+                max: bound(schema, "maxLength", usize::MAX),
                 pattern: schema.get("pattern").and_then(Value::as_str).and_then(format::known),
                 format: schema.get("format").and_then(Value::as_str).and_then(TextFormat::known),
-                words: words(schema, "enum"),
+                allowed_values: strings(schema, "enum"),
             }),
             Some("integer") => Shape::Integer {
-                least: schema.get("minimum").and_then(Value::as_i64).unwrap_or(i64::MIN),
-                most: schema
+                min: schema.get("minimum").and_then(Value::as_i64).unwrap_or(i64::MIN),
+                max: schema
                     .get("maximum")
                     .and_then(Value::as_i64)
                     .unwrap_or(match schema.get("format") {
@@ -128,7 +128,7 @@ impl Shape {
 
     fn compile_object(schema: &Value) -> Shape {
         if let Some(Value::Object(properties)) = schema.get("properties") {
-            let required = words(schema, "required");
+            let required = strings(schema, "required");
             let fields = properties.iter().map(|(name, schema)| {
                 let field = Field {
                     shape: Shape::compile(schema),
@@ -142,7 +142,7 @@ impl Shape {
         match schema.get("additionalProperties") {
             Some(values @ Value::Object(_)) => Shape::Map {
                 values: Box::new(Shape::compile(values)),
-                most: bound(schema, "maxProperties", usize::MAX),
+                max: bound(schema, "maxProperties", usize::MAX),
             },
             _ => Shape::Any,
         }
@@ -169,7 +169,7 @@ fn bound(schema: &Value, key: &str, otherwise: usize) -> usize {
         .unwrap_or(otherwise)
 }
 
-fn words(schema: &Value, key: &str) -> Vec<String> {
+fn strings(schema: &Value, key: &str) -> Vec<String> {
     schema
         .get(key)
         .and_then(Value::as_array)

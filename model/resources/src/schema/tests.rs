@@ -103,8 +103,8 @@ fn editor_schemas_are_self_contained() {
                 assert!(schema["definitions"].get(name).is_some(), "{what}: {name} is missing");
             }
             let text = schema.to_string();
-            for word in ["x-kubernetes", "int-or-string", "#/components"] {
-                assert!(!text.contains(word), "{what}: {word}");
+            for value in ["x-kubernetes", "int-or-string", "#/components"] {
+                assert!(!text.contains(value), "{what}: {value}");
             }
         }
     }
@@ -122,9 +122,9 @@ fn editor_schemas_are_self_contained() {
 
 #[test]
 fn route_rule_limit_depends_on_version() {
-    for (version, most) in [("v1", 1), ("v1alpha2", 16)] {
+    for (version, limit) in [("v1", 1), ("v1alpha2", 16)] {
         let components = openapi_as(Kind::TcpRoute, version);
         let spec = &components[format!("io.k8s.networking.gateway.{version}.RouteSpec")];
-        assert_eq!(spec["properties"]["rules"]["maxItems"], most, "{version}");
+        assert_eq!(spec["properties"]["rules"]["maxItems"], limit, "{version}");
     }
 }

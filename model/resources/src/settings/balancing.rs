@@ -5,7 +5,7 @@ use std::time::Duration;
 /// The algorithm for sessions that have neither a pin nor an affinity entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Algorithm {
-    /// By the pool's tables.
+    /// Consistent hashing with the pool's Maglev tables.
     #[default]
     Maglev,
     /// By the fewest sessions on this node, relative to the weight.

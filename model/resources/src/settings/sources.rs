@@ -105,7 +105,7 @@ fn changes(default: bool, mut spans: Vec<Span>) -> Vec<u128> {
     let mut open: Vec<Span> = Vec::new();
     for span in spans {
         answers.close(&mut open, Some(span.first));
-        answers.say(span.first, span.admits);
+        answers.push(span.first, span.admits);
         open.push(span);
     }
     answers.close(&mut open, None);
@@ -119,7 +119,7 @@ struct Answers {
 }
 
 impl Answers {
-    fn say(&mut self, from: u128, admits: bool) {
+    fn push(&mut self, from: u128, admits: bool) {
         match self.list.last_mut() {
             Some(last) if last.0 == from => last.1 = admits,
             Some(_) | None => self.list.push((from, admits)),
@@ -131,7 +131,7 @@ impl Answers {
         while let Some(span) = open.pop_if(|span| next.is_none_or(|next| span.last < next)) {
             let around = open.last().map_or(self.default, |span| span.admits);
             if let Some(after) = span.last.checked_add(1) {
-                self.say(after, around);
+                self.push(after, around);
             }
         }
     }
@@ -218,11 +218,11 @@ mod tests {
     #[test]
     fn lookup_matches_linear_search() {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-        let mut next = |most: u64| {
+        let mut next = |limit: u64| {
             state ^= state << 13;
             state ^= state >> 7;
             state ^= state << 17;
-            state % most
+            state % limit
         };
         for round in 0..200 {
             let count = 1 + next(40);

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::Refusal;
 
-/// Shows nodes by ID; [`State::with_node_names`](crate::State::with_node_names) substitutes their names.
+/// Shows nodes by ID; [`State::with_node_names`](crate::state::State::with_node_names) substitutes their names.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&describe(self))

@@ -26,13 +26,13 @@ pub(crate) fn compile_small(state: &State, previous: Option<&Plan>) -> Plan {
 }
 
 /// The one route of an opaque listener.
-fn carrier(listener: &Listener) -> Option<&Route> {
+fn serving_route(listener: &Listener) -> Option<&Route> {
     listener.service.routes().first().copied()
 }
 
 fn pool(plan: &Plan) -> &Pool {
     assert_eq!(plan.listeners.len(), 1);
-    &carrier(&plan.listeners[0]).expect("a route").pool
+    &serving_route(&plan.listeners[0]).expect("a route").pool
 }
 
 /// Each entry as its address or `reject`, with its origin, in table order.
@@ -79,7 +79,7 @@ fn listeners_have_owner_name_and_route() {
     assert_eq!(plan.seed, world.state.seed());
     let sockets: Vec<_> = plan.listeners.iter().map(|listener| listener.socket).collect();
     assert_eq!(sockets, [socket_at("10.0.0.1", 5432), socket_at("10.0.0.2", 5432)]);
-    assert!(plan.listeners.iter().all(|listener| carrier(listener).is_none()));
+    assert!(plan.listeners.iter().all(|listener| serving_route(listener).is_none()));
     let ListenerService::Opaque(listener) = &plan.listeners[0].service else {
         panic!("a TCP listener is opaque");
     };
@@ -94,7 +94,7 @@ fn listeners_have_owner_name_and_route() {
     let pools: Vec<_> = plan
         .listeners
         .iter()
-        .map(|listener| carrier(listener).cloned().expect("a route"))
+        .map(|listener| serving_route(listener).cloned().expect("a route"))
         .collect();
     assert_eq!(pools[0].name, "second");
     assert!(
@@ -110,7 +110,7 @@ fn oldest_route_wins() {
     world.create(route("a", "g", json!([{"name": "no", "port": 1}])));
     let oldest = |world: &World| {
         let plan = compile_small(&world.state, None);
-        carrier(&plan.listeners[0]).expect("a route").name.clone()
+        serving_route(&plan.listeners[0]).expect("a route").name.clone()
     };
     assert_eq!(oldest(&world), "r");
     world.delete(Kind::TcpRoute, "default", "r");
@@ -177,11 +177,11 @@ fn terminating_endpoints_drain_unless_none_is_ready() {
         let standings = addresses.map(|address| pool.entry(address).and_then(|entry| pool.standing(entry)));
         standings.collect::<Vec<_>>()
     };
-    let going = || json!({"terminating": true});
+    let terminating = || json!({"terminating": true});
     let gone = || json!({"ready": false, "serving": false, "terminating": true});
     world.create(with([
         json!({}),
-        going(),
+        terminating(),
         gone(),
         json!({"ready": false, "serving": true, "terminating": true}),
     ]));
@@ -191,7 +191,7 @@ fn terminating_endpoints_drain_unless_none_is_ready() {
     world.replace(with([json!({}), json!({"ready": false}), gone(), gone()]));
     assert_eq!(standings(&world), [ready, None, None, None]);
     // With no ready endpoint, terminating ones are used.
-    world.replace(with([json!({"ready": false}), going(), gone(), going()]));
+    world.replace(with([json!({"ready": false}), terminating(), gone(), terminating()]));
     assert_eq!(standings(&world), [None, ready, None, ready]);
     // An endpoint is ready if any slice says so.
     world.create(slice("e2", "s", 80, &["10.0.0.2"]));

@@ -66,15 +66,15 @@ pub fn check_binding(state: &State, user: &User, binding: &Object) -> Result<(),
         Object::ClusterRoleBinding(binding) => ("", &binding.role_ref),
         _ => return Ok(()),
     };
-    let (resource, kind, place) = match role.kind {
+    let (resource, kind, scope) = match role.kind {
         RoleKind::Role => ("roles", "Role", namespace),
         RoleKind::ClusterRole => ("clusterroles", "ClusterRole", ""),
     };
     // `bind` in the binding's namespace suffices, even for a ClusterRole.
-    let asked_in = [namespace, place];
+    let asked_in = [namespace, scope];
     if asked_in
         .iter()
-        .any(|place| may(state, user, "bind", (resource, place, &role.name)))
+        .any(|scope| may(state, user, "bind", (resource, scope, &role.name)))
     {
         return Ok(());
     }

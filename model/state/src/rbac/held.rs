@@ -15,12 +15,12 @@ use crate::state::State;
 pub struct Grant<'a> {
     /// The rules.
     pub rules: Cow<'a, [PolicyRule]>,
-    giver: Giver<'a>,
+    giver: GrantSource<'a>,
 }
 
 /// The source of a grant.
 #[derive(Clone, Debug)]
-enum Giver<'a> {
+enum GrantSource<'a> {
     /// Membership in [`MASTERS`].
     Masters,
     /// The implicit rules of authenticated users.
@@ -85,14 +85,14 @@ pub fn held<'a>(state: &'a State, user: &User, namespace: &'a str) -> Held<'a> {
     if user.is_in(MASTERS) {
         held.push(Grant {
             rules: Cow::Borrowed(EVERYTHING.as_slice()),
-            giver: Giver::Masters,
+            giver: GrantSource::Masters,
         });
         return held;
     }
     if user.is_in(AUTHENTICATED) {
         held.push(Grant {
             rules: Cow::Borrowed(BASICS.as_slice()),
-            giver: Giver::Authenticated,
+            giver: GrantSource::Authenticated,
         });
     }
     for object in state.list(Kind::ClusterRoleBinding, None, None) {
@@ -102,7 +102,7 @@ pub fn held<'a>(state: &'a State, user: &User, namespace: &'a str) -> Held<'a> {
         {
             held.push(Grant {
                 rules: Cow::Borrowed(rules),
-                giver: Giver::Binding("ClusterRoleBinding", binding.metadata.name.clone(), &binding.role_ref),
+                giver: GrantSource::Binding("ClusterRoleBinding", binding.metadata.name.clone(), &binding.role_ref),
             });
         }
     }
@@ -125,7 +125,7 @@ pub fn held<'a>(state: &'a State, user: &User, namespace: &'a str) -> Held<'a> {
                     .filter(|rule| rule.non_resource_urls.is_empty())
                     .cloned()
                     .collect(),
-                giver: Giver::Binding("RoleBinding", name, &binding.role_ref),
+                giver: GrantSource::Binding("RoleBinding", name, &binding.role_ref),
             });
         }
     }
@@ -175,9 +175,9 @@ impl Grant<'_> {
     /// Describes the source of the grant.
     pub fn reason(&self) -> String {
         match &self.giver {
-            Giver::Masters => format!("the group {MASTERS:?} may do everything"),
-            Giver::Authenticated => "every authenticated user may do this".to_owned(),
-            Giver::Binding(kind, name, role) => {
+            GrantSource::Masters => format!("the group {MASTERS:?} may do everything"),
+            GrantSource::Authenticated => "every authenticated user may do this".to_owned(),
+            GrantSource::Binding(kind, name, role) => {
                 let role_kind = match role.kind {
                     RoleKind::Role => "Role",
                     RoleKind::ClusterRole => "ClusterRole",

@@ -54,23 +54,23 @@ fn user(name: &str, groups: &[&str]) -> User {
 }
 
 /// `verb group/resource[/subresource] [namespace] [name]`, or `verb /path`.
-fn may(world: &World, user: &User, asked: &str) -> bool {
-    let words: Vec<&str> = asked.split(' ').collect();
-    let attributes = match words.as_slice() {
+fn may(world: &World, user: &User, request: &str) -> bool {
+    let values: Vec<&str> = request.split(' ').collect();
+    let attributes = match values.as_slice() {
         [verb, path] if path.starts_with('/') => Attributes::path(verb, path),
-        [verb, resource, place @ ..] => {
+        [verb, resource, scope @ ..] => {
             let (group, resource) = resource.split_once(':').unwrap_or(("", resource));
             let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
             let on = ResourceAttributes {
                 group,
                 resource,
                 subresource,
-                namespace: place.first().copied().unwrap_or_default(),
-                name: place.get(1).copied().unwrap_or_default(),
+                namespace: scope.first().copied().unwrap_or_default(),
+                name: scope.get(1).copied().unwrap_or_default(),
             };
             Attributes::resource(verb, on)
         }
-        _ => panic!("{asked}"),
+        _ => panic!("{request}"),
     };
     authorize(&world.state, user, &attributes).allowed
 }
@@ -87,7 +87,7 @@ fn rules_match_verbs_resources_and_names() {
         binding("RoleBinding", "shop", "b", ("Role", "r"), ("User", "jane")),
     ]);
     let jane = user("jane", &[]);
-    for (asked, allowed) in [
+    for (request, allowed) in [
         ("get services shop", true),
         ("get services shop web", true),
         ("list secrets shop", true),
@@ -105,10 +105,10 @@ fn rules_match_verbs_resources_and_names() {
         ("delete configmaps shop", false),
         ("get /metrics", false),
     ] {
-        assert_eq!(may(&world, &jane, asked), allowed, "{asked}");
+        assert_eq!(may(&world, &jane, request), allowed, "{request}");
         assert!(
-            !may(&world, &user("joe", &["jane"]), asked),
-            "{asked}: a group must not match a user subject"
+            !may(&world, &user("joe", &["jane"]), request),
+            "{request}: a group must not match a user subject"
         );
     }
 }
@@ -134,19 +134,23 @@ fn subjects_are_users_groups_and_service_accounts() {
         ),
         robot,
     ]);
-    for (who, allowed) in [
+    for (principal, allowed) in [
         (user("jane", &["team"]), true),
         (user("team", &[]), false),
         (user("system:serviceaccount:bank:robot", &[]), true),
         (user("system:serviceaccount:shop:robot", &[]), false),
         (User::anonymous(), false),
     ] {
-        assert_eq!(may(&world, &who, "get services shop"), allowed, "{who:?}");
+        assert_eq!(may(&world, &principal, "get services shop"), allowed, "{principal:?}");
     }
     let world = self::world([neighbour]);
     for (home, allowed) in [("shop", true), ("bank", false)] {
-        let who = user(&format!("system:serviceaccount:{home}:robot"), &[]);
-        assert_eq!(may(&world, &who, "get services shop"), allowed, "namespace {home}");
+        let principal = user(&format!("system:serviceaccount:{home}:robot"), &[]);
+        assert_eq!(
+            may(&world, &principal, "get services shop"),
+            allowed,
+            "namespace {home}"
+        );
     }
 }
 
@@ -154,7 +158,7 @@ fn subjects_are_users_groups_and_service_accounts() {
 fn unbound_user_gets_only_discovery() {
     let world = world([]);
     let (jane, nobody) = (user("jane", &[]), User::anonymous());
-    for asked in [
+    for request in [
         "get /api",
         "get /apis/gateway.networking.k8s.io/v1",
         "get /openapi/v3",
@@ -163,15 +167,15 @@ fn unbound_user_gets_only_discovery() {
         "create authentication.k8s.io:selfsubjectreviews",
         "create guideway.dev:changesets shop",
     ] {
-        assert!(may(&world, &jane, asked), "{asked}");
-        assert!(!may(&world, &nobody, asked), "{asked}");
+        assert!(may(&world, &jane, request), "{request}");
+        assert!(!may(&world, &nobody, request), "{request}");
     }
-    for asked in [
+    for request in [
         "get /metrics",
         "get namespaces",
         "create authorization.k8s.io:subjectaccessreviews",
     ] {
-        assert!(!may(&world, &jane, asked), "{asked}");
+        assert!(!may(&world, &jane, request), "{request}");
     }
     assert!(may(&world, &user("root", &[MASTERS]), "eat anything:atall nowhere now"));
     assert!(may(&world, &user("root", &[MASTERS]), "post /anything"));
@@ -265,12 +269,12 @@ fn built_in_roles_have_documented_permissions() {
             ("ClusterRole", name),
             ("User", "jane"),
         )]);
-        for (asked, expected) in allowed
+        for (request, expected) in allowed
             .iter()
-            .map(|asked| (asked, true))
-            .chain(denied.iter().map(|asked| (asked, false)))
+            .map(|request| (request, true))
+            .chain(denied.iter().map(|request| (request, false)))
         {
-            assert_eq!(may(&world, &jane, asked), expected, "{name}: {asked}");
+            assert_eq!(may(&world, &jane, request), expected, "{name}: {request}");
         }
     }
 }
@@ -286,13 +290,13 @@ fn role_binding_grants_only_namespaced_access() {
     )]);
     let jane = user("jane", &[]);
     assert!(may(&world, &jane, "delete secrets shop s"));
-    for asked in [
+    for request in [
         "get /metrics",
         "get guideway.dev:nodes",
         "get secrets bank s",
         "list secrets",
     ] {
-        assert!(!may(&world, &jane, asked), "{asked}");
+        assert!(!may(&world, &jane, request), "{request}");
     }
 }
 
@@ -311,8 +315,8 @@ fn built_in_roles_are_immutable() {
         })),
         Refusal::Forbidden { .. }
     ));
-    let mut mightier = guideway_resources::resource::ClusterRole::clone(&view);
-    mightier.rules = built_in_roles::rules_of("cluster-admin", State::LEVEL);
+    let mut escalated = guideway_resources::resource::ClusterRole::clone(&view);
+    escalated.rules = built_in_roles::rules_of("cluster-admin", State::LEVEL);
     let replace = |role| Command::Replace {
         object: Object::ClusterRole(std::sync::Arc::new(role)),
         part: crate::command::Part::Main,
@@ -320,7 +324,7 @@ fn built_in_roles_are_immutable() {
         uid: None,
     };
     assert!(matches!(
-        refused(world.apply(replace(mightier))),
+        refused(world.apply(replace(escalated))),
         Refusal::Forbidden { .. }
     ));
     let mut labelled = guideway_resources::resource::ClusterRole::clone(&view);
@@ -415,10 +419,10 @@ fn bind_and_escalate_bypass_escalation_check() {
         binding("RoleBinding", "shop", "b", ("ClusterRole", "granter"), ("User", "jane")),
     ]);
     let jane = user("jane", &[]);
-    let bind = |place: &str, role: &str| {
+    let bind = |scope: &str, role: &str| {
         let binding = object(binding(
             "RoleBinding",
-            place,
+            scope,
             "x",
             ("ClusterRole", role),
             ("User", "joe"),

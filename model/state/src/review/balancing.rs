@@ -4,7 +4,7 @@ use guideway_plan::plan::Pool;
 use guideway_resources::resource::Failback;
 use guideway_resources::settings::Algorithm;
 
-use super::words::enumerate;
+use super::messages::enumerate;
 
 /// A sentence or two for each setting of a pool that is not the default; RouteReviews and the status of a Pool show them.
 pub fn balancing_notes(pool: &Pool) -> Vec<String> {

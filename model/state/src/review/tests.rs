@@ -205,10 +205,10 @@ fn shared_port_hides_other_namespaces() {
         "{unknown:?}"
     );
     let hidden = ask("bank.test", &own);
-    let said = serde_json::to_string(&hidden)
+    let text = serde_json::to_string(&hidden)
         .expect("JSON")
         .replace("\\\"bank.test\\\"", "");
-    assert!(!said.contains("bank") && !said.contains("10.0.0.1"), "{said}");
+    assert!(!text.contains("bank") && !text.contains("10.0.0.1"), "{text}");
     assert!(ask("bank.test", &|_| true).endpoint.is_some());
     assert!(ask("other.test", &|_| true).steps[0].contains("bank.test"));
 }
@@ -269,8 +269,8 @@ fn predicted_removal_matches_actual_removal() {
         let found = review(&later.state, &after, &request);
         let before = review(&world.state, &plan, &request);
         request.without = vec!["10.0.0.2:80".parse().expect("an address")];
-        let foretold = review(&world.state, &plan, &request);
-        assert_eq!((foretold.endpoint, foretold.why), (found.endpoint, found.why));
+        let predicted = review(&world.state, &plan, &request);
+        assert_eq!((predicted.endpoint, predicted.why), (found.endpoint, found.why));
         moved += u32::from(before.endpoint != found.endpoint);
     }
     assert!(moved > 10, "{moved}");

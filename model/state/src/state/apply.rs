@@ -10,7 +10,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Timestamp, Uid};
 use guideway_resources::object::{Object, ObjectKey, validate_update};
 use guideway_resources::resource::{CONTROLLER_NAME, GatewayClass, Namespace};
-use guideway_status::overlay::keep_ours;
+use guideway_status::overlay::keep_owned_status;
 use guideway_status::wording;
 
 use super::batch::Batch;
@@ -41,13 +41,13 @@ enum Effect {
 
 impl Effect {
     /// Collects the keys of the objects to return.
-    fn wants(&self, wanted: &mut BTreeSet<ObjectKey>) {
+    fn collect_keys(&self, wanted: &mut BTreeSet<ObjectKey>) {
         match self {
             Effect::Nothing | Effect::Refused(_) | Effect::Member(_) => {}
             Effect::Object(key) => {
                 wanted.insert(key.clone());
             }
-            Effect::Together(effects) => effects.iter().for_each(|effect| effect.wants(wanted)),
+            Effect::Together(effects) => effects.iter().for_each(|effect| effect.collect_keys(wanted)),
         }
     }
 
@@ -79,7 +79,7 @@ impl State {
             } => Some((author.clone(), *rollback_to)),
             _ => None,
         };
-        let effect = match self.carry_out(proposal.command, &mut batch) {
+        let effect = match self.execute_and_reconcile(proposal.command, &mut batch) {
             Ok(effect) => effect,
             Err(refusal) => return Outcome::Refused(refusal),
         };
@@ -88,27 +88,27 @@ impl State {
         }
         self.update_generations(Generations::advance);
         let mut wanted = BTreeSet::new();
-        effect.wants(&mut wanted);
+        effect.collect_keys(&mut wanted);
         let objects = self.commit(batch, &wanted);
         effect.outcome(&objects)
     }
 
     /// Executes a command and reconciles derived state. Generations and revisions advance later, once per proposal.
-    fn carry_out(&mut self, command: Command, batch: &mut Batch) -> Result<Effect, Refusal> {
+    fn execute_and_reconcile(&mut self, command: Command, batch: &mut Batch) -> Result<Effect, Refusal> {
         let mut events = Events::default();
         let effect = self.execute(command, batch, &mut events)?;
         self.allocate_addresses(batch, &mut events);
-        self.settle(batch, &events);
+        self.reconcile(batch, &events);
         Ok(effect)
     }
 
     /// Executes commands in order, and rolls all back if one is refused.
-    fn carry_out_together(&mut self, commands: Vec<Command>, batch: &mut Batch) -> Result<Effect, Refusal> {
+    fn execute_batch(&mut self, commands: Vec<Command>, batch: &mut Batch) -> Result<Effect, Refusal> {
         let before = self.clone();
         let mut effects = Vec::with_capacity(commands.len());
         for (place, command) in commands.into_iter().enumerate() {
             let mut own = Batch::default();
-            match self.carry_out(command, &mut own) {
+            match self.execute_and_reconcile(command, &mut own) {
                 Ok(effect) => effects.push(effect),
                 Err(refusal) => {
                     *self = before;
@@ -212,7 +212,7 @@ impl State {
             } => self.prepared(node, incarnation, generation).map(|()| Effect::Nothing),
             Command::PassOver { node, generation } => self.pass_over(node, generation).map(|()| Effect::Nothing),
             Command::Lead { node, term } => self.lead(node, term).map(|()| Effect::Nothing),
-            Command::Pins(batch) => self.take_pins(batch).map(|()| Effect::Nothing),
+            Command::Pins(batch) => self.apply_pin_batch(batch).map(|()| Effect::Nothing),
             Command::Expire { before } => self.expire(before, events).map(|()| Effect::Nothing),
             Command::ReportDrain { name, uid, remaining } => self
                 .report_drain(batch, &name, &uid, &remaining)
@@ -235,7 +235,7 @@ impl State {
                 self.update_names(|own, cx| own.set_resolved(cx, names, events));
                 Ok(Effect::Nothing)
             }
-            Command::Together(commands) => self.carry_out_together(commands, batch),
+            Command::Together(commands) => self.execute_batch(commands, batch),
             Command::Authored { command, .. } => self.execute(*command, batch, events),
             Command::ResealRevision {
                 revision,
@@ -371,7 +371,7 @@ impl State {
                 self.admit_usage(&object, Some(stored))?;
                 subresources::with_main(stored, labelled(object))
             }
-            Part::Status => keep_ours(self, stored, subresources::with_status(stored, &object)),
+            Part::Status => keep_owned_status(self, stored, subresources::with_status(stored, &object)),
         };
         // Store even an unchanged object, so that the batch returns it. It gets no new revision.
         self.put(batch, replaced);

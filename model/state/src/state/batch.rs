@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_resources::object::{Object, ObjectKey};
 
-use super::roles::decides_access;
+use super::roles::affects_access;
 use super::{Change, ChangeKind, State};
 
 /// The objects that a command has modified so far, with their previous versions.
@@ -100,7 +100,7 @@ impl State {
         if kind != ChangeKind::Deleted {
             self.objects.insert(key.clone(), object.clone());
         }
-        if decides_access(key.kind) {
+        if affects_access(key.kind) {
             self.access_revision = self.revision;
         }
         self.changes.push(Change {

@@ -16,7 +16,7 @@ use guideway_resources::validation::{Cause, CauseReason};
 use guideway_status::condition::enumerate;
 use guideway_status::drain::phase;
 use guideway_status::endpoints::undrained;
-use guideway_status::index::Drainer;
+use guideway_status::index::DrainEffect;
 use guideway_status::view::StateView;
 
 use super::State;
@@ -38,14 +38,14 @@ impl State {
 
     /// The oldest Drain that covers an endpoint.
     pub fn is_draining(&self, endpoint: SocketAddr) -> Option<&Arc<Drain>> {
-        self.drain(&self.drainer(endpoint)?.drain.key)
+        self.drain(&self.drain_effect(endpoint)?.drain.key)
     }
 
     /// Every draining endpoint, with its oldest Drain.
     pub fn drained_endpoints(&self) -> BTreeMap<SocketAddr, Arc<Drain>> {
         let mut drained = BTreeMap::new();
-        for (address, drainer) in self.index.drained.iter() {
-            if let Some(drain) = self.drain(&drainer.drain.key) {
+        for (address, drain_effect) in self.index.drained.iter() {
+            if let Some(drain) = self.drain(&drain_effect.drain.key) {
                 drained.entry(*address).or_insert_with(|| Arc::clone(drain));
             }
         }
@@ -71,7 +71,9 @@ impl State {
     pub fn flows_pinned_to_drain(&self, name: &str) -> BTreeMap<NodeId, u64> {
         let mut followed = self.endpoints_of_drain(name);
         followed.retain(|endpoint| {
-            let rechooses = self.drainer(*endpoint).is_some_and(|drainer| drainer.rechooses_flows);
+            let rechooses = self
+                .drain_effect(*endpoint)
+                .is_some_and(|drain_effect| drain_effect.rebalances_flows);
             !rechooses && !self.is_closing(*endpoint)
         });
         self.pins().flows_to(&followed)
@@ -95,7 +97,7 @@ impl State {
 
     /// Routes that a Drain may affect.
     pub(crate) fn routes_of_drain(&self, drain: &Drain) -> BTreeSet<ObjectKey> {
-        let addresses = self.emptied_by(drain).into_iter();
+        let addresses = self.drained_endpoints_of(drain).into_iter();
         addresses.flat_map(|address| self.routes_of_endpoint(address)).collect()
     }
 
@@ -124,9 +126,9 @@ impl State {
         self.index.drains_due.iter().next().map(|(due, _)| *due)
     }
 
-    /// Records the endpoints removed from these Drains' Backends since [`State::redrain`], because they still have
+    /// Records the endpoints removed from these Drains' Backends since [`State::reindex_drains`], because they still have
     /// sessions.
-    pub(super) fn note_departed(&mut self, batch: &mut Batch, drains: &BTreeSet<ObjectKey>) {
+    pub(super) fn record_departed(&mut self, batch: &mut Batch, drains: &BTreeSet<ObjectKey>) {
         for key in drains {
             let Some((drain, (_, emptied))) = self.drain(key).zip(self.index.drained_by.get(key)) else {
                 continue;
@@ -147,15 +149,15 @@ impl State {
     }
 
     /// Reindexes the endpoints of these Drains, each in the given phase.
-    pub(super) fn redrain(&mut self, drains: BTreeSet<ObjectKey>, phase: impl Fn(&Drain) -> DrainPhase) {
+    pub(super) fn reindex_drains(&mut self, drains: BTreeSet<ObjectKey>, phase: impl Fn(&Drain) -> DrainPhase) {
         for key in drains {
             let drained = self.drain(&key).map(|drain| {
-                let drainer = Drainer {
-                    drain: guideway_status::index::Seniority::of(Kind::Drain, &drain.metadata),
-                    rechooses_flows: drain.spec.udp == DrainUdp::Rechoose,
+                let drain_effect = DrainEffect {
+                    drain: guideway_status::index::Precedence::of(Kind::Drain, &drain.metadata),
+                    rebalances_flows: drain.spec.udp == DrainUdp::Rechoose,
                     closes: matches!(phase(drain), DrainPhase::Closing | DrainPhase::Drained),
                 };
-                (drainer, self.emptied_by(drain))
+                (drain_effect, self.drained_endpoints_of(drain))
             });
             self.index.set_drained(&key, drained);
         }
@@ -235,10 +237,10 @@ impl State {
             DrainPhase::Closing => Some(after(now, closing)),
             DrainPhase::Draining => {
                 let falling = before.and_then(|(sessions, then)| {
-                    let fallen = sessions.checked_sub(left).filter(|fallen| *fallen > 0)?;
+                    let decrease = sessions.checked_sub(left).filter(|decrease| *decrease > 0)?;
                     let took = u64::try_from(now.unix_seconds.saturating_sub(then.unix_seconds)).ok()?;
                     // Reports in the same second count as one second apart.
-                    Some(after(now, left.saturating_mul(took.max(1)).div_ceil(fallen)))
+                    Some(after(now, left.saturating_mul(took.max(1)).div_ceil(decrease)))
                 });
                 let closed = drain.deadline().filter(|_| drain.spec.at_deadline == AtDeadline::Close);
                 let closed = closed.map(|deadline| after(Timestamp::from(deadline), closing));
@@ -268,8 +270,8 @@ impl State {
         let own = Name::of(&drain.metadata).key(Kind::Drain);
         let addresses = self.addresses_of(drain);
         let drained_by_others = |address: &SocketAddr| {
-            let mut drainers = self.index.drained.of(address);
-            drainers.any(|drainer| drainer.drain.key != own)
+            let mut drain_effects = self.index.drained.of(address);
+            drain_effects.any(|drain_effect| drain_effect.drain.key != own)
         };
         let mut causes = Vec::new();
         for key in self.routes_of_drain(drain) {
@@ -297,7 +299,7 @@ impl State {
                     "{key} would be left without a {what} endpoint in {origin}{down}, and its new sessions would fail: add \
                      one first, or set spec.force"
                 )));
-                if causes.len() == CAUSES {
+                if causes.len() == MAX_CAUSES {
                     return causes;
                 }
             }
@@ -313,7 +315,7 @@ impl State {
     }
 
     /// The current and former endpoints of a Drain's target.
-    fn emptied_by(&self, drain: &Drain) -> BTreeSet<SocketAddr> {
+    fn drained_endpoints_of(&self, drain: &Drain) -> BTreeSet<SocketAddr> {
         let mut addresses = self.addresses_of(drain);
         addresses.extend(drain.status.departed.iter().map(DrainEndpoint::address));
         addresses
@@ -380,7 +382,7 @@ impl State {
 }
 
 /// Maximum causes in one refusal.
-const CAUSES: usize = 8;
+const MAX_CAUSES: usize = 8;
 
 /// The cap on estimates, in Unix seconds: RFC 3339 ends with the year 9999.
 const LATEST: i64 = 253_402_300_799;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_resources::meta::Uid;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_status::index::Drainer;
+use guideway_status::index::DrainEffect;
 
 use super::State;
 use super::generations::Generations;
@@ -28,7 +28,7 @@ impl State {
         if let Outcome::Refused(refusal) = state.clone().apply(proposal.clone()) {
             return Err(refusal);
         }
-        state.wait_for_nobody();
+        state.activate_immediately();
         match state.apply(proposal) {
             Outcome::Refused(refusal) => Err(refusal),
             Outcome::Done | Outcome::Object(_) | Outcome::NodeId(_) | Outcome::Together(_) => Ok(state),
@@ -57,9 +57,9 @@ impl State {
     }
 
     /// Dry run of removing these endpoints from all pools, without changing any object.
-    pub(crate) fn foresee_without(&self, endpoints: &[SocketAddr]) -> State {
+    pub(crate) fn dry_run_without(&self, endpoints: &[SocketAddr]) -> State {
         let mut state = self.clone();
-        state.wait_for_nobody();
+        state.activate_immediately();
         let gone: BTreeSet<SocketAddr> = endpoints.iter().copied().collect();
         let routes: BTreeSet<ObjectKey> = gone
             .iter()
@@ -67,18 +67,20 @@ impl State {
             .collect();
         // A drain that keeps no sessions is equivalent to a removal. This key belongs to no object, and precedes every
         // Drain.
-        let drainer = Drainer {
-            rechooses_flows: true,
-            ..Drainer::default()
+        let drain_effect = DrainEffect {
+            rebalances_flows: true,
+            ..DrainEffect::default()
         };
-        state.index.set_drained(&ObjectKey::default(), Some((drainer, gone)));
-        state.settle_pools(&routes);
+        state
+            .index
+            .set_drained(&ObjectKey::default(), Some((drain_effect, gone)));
+        state.reconcile_pools(&routes);
         state.update_generations(Generations::advance);
         state
     }
 
     /// Makes prepared generations activate immediately.
-    fn wait_for_nobody(&mut self) {
+    fn activate_immediately(&mut self) {
         let nodes: Vec<_> = self.nodes.keys().copied().collect();
         for node in nodes {
             if let Some(record) = self.nodes.get_mut(&node) {

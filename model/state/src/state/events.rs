@@ -187,7 +187,7 @@ mod tests {
     fn skipped_node_events_are_recorded_and_bounded() {
         let mut world = World::new();
         world.add_node("b");
-        world.by_hand = true;
+        world.manual_prepare = true;
         let endpoints = |last: u64| json!([{"ip": format!("10.0.0.{last}"), "port": 80}]);
         world.create(gateway("g", json!([tcp("pg", 5432)])));
         world.create(backend("b", endpoints(1)));

@@ -44,8 +44,10 @@ impl State {
             .iter()
             .filter(|(_, record)| !record.draining.is_empty())
         {
-            let Some(wants) = self.wants_of(route) else { continue };
-            for (standby, mut primaries) in wants.closed_on_failback() {
+            let Some(desired) = self.desired_pool_of(route) else {
+                continue;
+            };
+            for (standby, mut primaries) in desired.closed_on_failback() {
                 primaries.retain(|watched| {
                     let is_up = watched.check.probe != Probe::Sessions && !self.is_down(watched);
                     is_up && self.takes_sessions(route, watched.endpoint)

@@ -11,7 +11,7 @@ use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
 use guideway_status::host::HostKey;
-use guideway_status::index::{AttachPoint, Takes};
+use guideway_status::index::{AttachPoint, ClaimScope};
 use guideway_status::view::StateView;
 
 use super::reconcile::{Events, Work};
@@ -41,7 +41,7 @@ impl State {
         let Some(record) = record else {
             return Vec::new();
         };
-        let mut found = self.told_to_owners(found);
+        let mut found = self.copy_to_port_owners(found);
         if !self.enforces_settings() {
             found.values_mut().flatten().for_each(|finding| finding.detail = None);
         }
@@ -70,14 +70,14 @@ impl State {
 
     /// Copies a shared port's findings, from sessions that matched no listener yet, to every Gateway and ListenerSet on
     /// the port.
-    fn told_to_owners(&self, found: &BTreeMap<Subject, Vec<Finding>>) -> BTreeMap<Subject, Vec<Finding>> {
-        let mut told = BTreeMap::new();
+    fn copy_to_port_owners(&self, found: &BTreeMap<Subject, Vec<Finding>>) -> BTreeMap<Subject, Vec<Finding>> {
+        let mut expanded = BTreeMap::new();
         for (subject, findings) in found {
             let Some(port) = subject.listener.shared_port() else {
-                told.insert(subject.clone(), findings.clone());
+                expanded.insert(subject.clone(), findings.clone());
                 continue;
             };
-            told.extend(self.sharing(port).into_iter().map(|owner| {
+            expanded.extend(self.sharing(port).into_iter().map(|owner| {
                 let subject = Subject {
                     listener: ListenerName::of(owner, &subject.listener.listener),
                     route: subject.route.clone(),
@@ -85,14 +85,14 @@ impl State {
                 (subject, findings.clone())
             }));
         }
-        told
+        expanded
     }
 
     /// The Gateways and ListenerSets that share a TLS port, on any address.
     fn sharing(&self, port: u16) -> BTreeSet<&ObjectKey> {
         let mut owners: BTreeMap<&SocketKey, BTreeSet<&ObjectKey>> = BTreeMap::new();
         for (socket, claim) in self.index.claims.iter() {
-            if socket.port == port && matches!(claim.takes, Takes::Name(_)) {
+            if socket.port == port && matches!(claim.scope, ClaimScope::Name(_)) {
                 owners.entry(socket).or_default().insert(&claim.rank.owner);
             }
         }
@@ -111,7 +111,7 @@ impl State {
         findings: Vec<(Subject, Vec<Finding>)>,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        self.check_start(node, incarnation)?;
+        self.check_incarnation(node, incarnation)?;
         if findings.len() > State::FINDINGS_AT_ONCE {
             return Err(Refusal::TooMany {
                 what: "subjects in one report of findings".to_owned(),
@@ -122,7 +122,7 @@ impl State {
             found.sort_by_key(|finding| finding.cause);
             found.dedup_by_key(|finding| finding.cause);
             let known = self.index.ours.contains(&subject.listener.owner());
-            let record = self.current_start(node, incarnation)?;
+            let record = self.current_incarnation(node, incarnation)?;
             let before = record.findings.get(&subject).cloned().unwrap_or_default();
             let full = before.is_empty() && record.findings.len() >= State::FINDINGS_KEPT;
             if before == found || (!found.is_empty() && (!known || full)) {
@@ -133,14 +133,14 @@ impl State {
             } else {
                 record.findings.insert(subject.clone(), found.clone());
             }
-            self.note_difference(node, &subject, &before, &found);
+            self.record_finding_events(node, &subject, &before, &found);
             events.subjects.insert(subject);
         }
         Ok(())
     }
 
     /// Records events for new and cleared causes.
-    fn note_difference(&mut self, node: NodeId, subject: &Subject, before: &[Finding], now: &[Finding]) {
+    fn record_finding_events(&mut self, node: NodeId, subject: &Subject, before: &[Finding], now: &[Finding]) {
         let Some((about, uid)) = self.about(subject) else {
             return;
         };
@@ -183,14 +183,14 @@ impl State {
     }
 
     /// Queues status updates for the objects of a listener-route pair.
-    pub(super) fn heed_subject(&self, subject: &Subject, work: &mut Work) {
+    pub(super) fn queue_subject(&self, subject: &Subject, work: &mut Work) {
         let owner = subject.listener.owner();
         let routes = self.index.routes_of_parent.iter_of(&owner);
         let concerned =
             routes.filter(|route| subject.route.is_empty() || Name::of_key(route).to_string() == subject.route);
-        work.restate.extend(concerned.cloned());
+        work.dirty_status.extend(concerned.cloned());
         if self.index.ours.contains(&owner) {
-            work.restate.insert(owner);
+            work.dirty_status.insert(owner);
         }
     }
 
@@ -205,7 +205,7 @@ impl State {
 
 impl Events {
     /// Marks a node's bind failures and findings for reconciliation, because they start or stop counting.
-    pub(super) fn said_by(&mut self, record: &NodeRecord) {
+    pub(super) fn mark_reports_of(&mut self, record: &NodeRecord) {
         self.subjects.extend(record.findings.keys().cloned());
         self.locality.extend(record.nonlocal_addresses.iter());
         let failed = record

@@ -100,7 +100,7 @@ impl State {
     /// Records a node's acknowledgement of the prepared generation. For the active generation, it means that a skipped
     /// node has caught up and holds all its pins. Any other generation is ignored.
     pub(super) fn prepared(&mut self, node: NodeId, incarnation: Incarnation, generation: u64) -> Result<(), Refusal> {
-        self.check_start(node, incarnation)?;
+        self.check_incarnation(node, incarnation)?;
         self.update_generations(|generations, cx| generations.acknowledge(cx, node, incarnation, generation));
         Ok(())
     }
@@ -207,7 +207,7 @@ impl Generations {
         };
         let before = self.active;
         self.active = preparation.generation;
-        self.note_behind(cx, &preparation, before);
+        self.record_lagging(cx, &preparation, before);
         for route in &preparation.pools {
             let Some(found) = cx.pools.records.get(route) else {
                 continue;
@@ -221,7 +221,7 @@ impl Generations {
             changed.active = next;
             changed.since = preparation.generation;
             if let Some(wanted) = changed.waiting.take() {
-                cx.pools.turn(route, changed, wanted, self.active);
+                cx.pools.set_desired(route, changed, wanted, self.active);
             }
             cx.pools.store(route, record, cx.pins);
         }
@@ -236,15 +236,15 @@ impl Generations {
     }
 
     /// Records the nodes that an activation skipped; `before` is the previous generation.
-    fn note_behind(&mut self, cx: &mut Context<'_>, preparation: &Preparation, before: u64) {
-        let mut has_come_up = false;
+    fn record_lagging(&mut self, cx: &mut Context<'_>, preparation: &Preparation, before: u64) {
+        let mut has_caught_up = false;
         for (node, ready) in &preparation.ready {
             let is_current = cx
                 .nodes
                 .get(node)
                 .is_some_and(|record| record.live && record.incarnation == Some(ready.incarnation));
             if !ready.passed_over {
-                has_come_up |= self.behind.remove(node).is_some();
+                has_caught_up |= self.behind.remove(node).is_some();
             } else if is_current && !self.is_behind(*node, ready.incarnation) {
                 let behind = Behind {
                     incarnation: ready.incarnation,
@@ -253,7 +253,7 @@ impl Generations {
                 self.behind.insert(*node, behind);
             }
         }
-        if has_come_up {
+        if has_caught_up {
             self.forget_past(cx);
         }
     }

@@ -23,10 +23,10 @@ pub(super) struct Grace {
 
 impl Grace {
     /// The maximum length of a grace period.
-    const LONGEST_MS: u64 = 60_000;
+    const MAX_GRACE_MS: u64 = 60_000;
 
     fn until(self) -> UnixMillis {
-        after(self.lost, Grace::LONGEST_MS)
+        after(self.lost, Grace::MAX_GRACE_MS)
     }
 }
 
@@ -45,7 +45,7 @@ impl State {
         graces.map(|(generation, grace)| (generation, grace.until()))
     }
 
-    /// The next timer for [`Command::Expire`](crate::Command::Expire), if any.
+    /// The next timer for `Command::Expire`, if any.
     pub fn next_expiry(&self) -> Option<UnixMillis> {
         let graces = self.generations.graces.values().map(|grace| grace.until());
         let orphans = self
@@ -65,7 +65,7 @@ impl State {
         let over = orphans.filter(|(pool, _, lost)| self.pools.orphan_until(*pool, *lost) <= before);
         let over: Vec<_> = over.map(|(pool, holder, _)| (pool, holder)).collect();
         for (pool, holder) in over {
-            self.pins.end_shelf(pool, holder);
+            self.pins.remove_holder(pool, holder);
         }
         self.expire_health(before, events);
         self.names.expire(before, events);
@@ -126,7 +126,7 @@ impl Generations {
     }
 
     pub(super) fn past_phases<'a>(&self, record: &'a PoolRecord, now: UnixMillis) -> Vec<(u64, &'a WeightedList)> {
-        let lasts = record.idle_ms.min(Grace::LONGEST_MS);
+        let lasts = record.idle_ms.min(Grace::MAX_GRACE_MS);
         let mut phases: Vec<(u64, &WeightedList)> = Vec::new();
         for (generation, grace) in &self.graces {
             if after(grace.lost, lasts) <= now {

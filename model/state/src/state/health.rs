@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Without a majority the status is unchanged. Only live incarnations vote. Losing a node removes its votes but changes
-//! no status at once: the rest are recounted after [`SETTLED_MS`], in case the loss is transient. A node that is marked
+//! no status at once: the rest are recounted after `RECOUNT_DELAY_MS`, in case the loss is transient. A node that is marked
 //! down may still report, and its votes count once it is live again.
 //!
 //! Flap damping: each time an endpoint goes down soon after coming up, its hold-down time doubles. So a flapping
@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use guideway_compiler::desired::DesiredPool;
 use guideway_compiler::record::{PoolRecord, names};
-use guideway_compiler::wants::Wants;
 use guideway_plan::health::Opinion;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{Incarnation, NodeId};
@@ -39,7 +39,7 @@ use crate::outcome::Refusal;
 pub use self::verdict::{Verdict, Vote};
 
 /// The delay between a node loss and the recount of votes.
-const SETTLED_MS: u64 = 5_000;
+const RECOUNT_DELAY_MS: u64 = 5_000;
 
 /// The replicated health state.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -156,7 +156,7 @@ impl State {
         changes: Vec<(Watched, Option<Opinion>)>,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        self.check_start(node, incarnation)?;
+        self.check_incarnation(node, incarnation)?;
         if changes.len() > State::HEALTH_CHANGES {
             return Err(Refusal::TooMany {
                 what: "changes in one report of health".to_owned(),
@@ -226,12 +226,12 @@ impl Health {
         let differing = concerned.into_iter().filter_map(|watched| {
             let verdict = self.verdict(watched);
             let vote = verdict.and_then(|verdict| verdict.votes.get(&node));
-            let said = vote
+            let recorded = vote
                 .filter(|vote| vote.incarnation == incarnation)
                 .map(|vote| vote.opinion.up);
             let is_down = verdict.is_some_and(|verdict| verdict.down);
             let found = finds(watched).filter(|opinion| is_down || !opinion.up);
-            let same = said == found.as_ref().map(|opinion| opinion.up);
+            let same = recorded == found.as_ref().map(|opinion| opinion.up);
             (!same).then(|| (watched.clone(), found))
         });
         differing.take(State::HEALTH_CHANGES).collect()
@@ -263,21 +263,21 @@ impl Health {
                 ),
                 None => verdict.votes.remove(&node),
             };
-            self.judge(cx, &watched, verdict, events);
+            self.count_votes(cx, &watched, verdict, events);
         }
     }
 
     /// Counts a target's votes and stores the resulting status.
-    fn judge(&mut self, cx: &mut Context<'_>, watched: &Watched, mut verdict: Verdict, events: &mut Events) {
+    fn count_votes(&mut self, cx: &mut Context<'_>, watched: &Watched, mut verdict: Verdict, events: &mut Events) {
         if let Some(before) = self.verdict(watched).and_then(|before| before.rises) {
             self.rising.remove(&(before, watched.clone()));
         }
         let down = verdict.down;
         verdict.rises = None;
         match cx.majority(&verdict) {
-            Some(reason) if !down => verdict.fall(cx.now, reason),
-            Some(_) if verdict.may_rise() <= cx.now => verdict.rise(cx.now),
-            Some(_) => verdict.rises = Some(verdict.may_rise()),
+            Some(reason) if !down => verdict.mark_down(cx.now, reason),
+            Some(_) if verdict.hold_down_end() <= cx.now => verdict.mark_up(cx.now),
+            Some(_) => verdict.rises = Some(verdict.hold_down_end()),
             None => {}
         }
         if verdict.down != down {
@@ -287,11 +287,11 @@ impl Health {
         if let Some(rises) = verdict.rises {
             self.rising.insert((rises, watched.clone()));
         }
-        self.keep(watched, verdict);
+        self.store(watched, verdict);
     }
 
     /// Stores a status, or removes it if it is the default.
-    fn keep(&mut self, watched: &Watched, verdict: Verdict) {
+    fn store(&mut self, watched: &Watched, verdict: Verdict) {
         if verdict == Verdict::default() {
             self.verdicts.remove(watched);
         } else {
@@ -309,7 +309,7 @@ impl Health {
                 continue;
             };
             verdict.votes.remove(&node);
-            self.keep(&watched, verdict);
+            self.store(&watched, verdict);
         }
         self.recount_votes(now);
     }
@@ -317,7 +317,7 @@ impl Health {
     /// Schedules a recount after the set of live nodes has changed.
     pub(super) fn recount_votes(&mut self, now: UnixMillis) {
         if !self.verdicts.is_empty() {
-            self.recount = Some(after(now, SETTLED_MS));
+            self.recount = Some(after(now, RECOUNT_DELAY_MS));
         }
     }
 
@@ -331,7 +331,7 @@ impl Health {
         due.extend(rising.map(|(_, watched)| watched.clone()));
         for watched in due {
             if let Some(verdict) = self.verdict(&watched).cloned() {
-                self.judge(cx, &watched, verdict, events);
+                self.count_votes(cx, &watched, verdict, events);
             }
         }
     }
@@ -386,11 +386,16 @@ impl Health {
 
     /// A route's endpoints that are down under all of its checks. A draining endpoint counts only if it is in `lost`,
     /// since its flows stay while no other is up.
-    pub(super) fn down_of(&self, route: &ObjectKey, wants: &Wants, lost: &BTreeSet<Watched>) -> Arc<[SocketAddr]> {
+    pub(super) fn down_of(
+        &self,
+        route: &ObjectKey,
+        desired: &DesiredPool,
+        lost: &BTreeSet<Watched>,
+    ) -> Arc<[SocketAddr]> {
         let watched = self.watched_by(route);
-        let is_spared =
-            |watched: &Watched| wants.draining.binary_search(&watched.endpoint).is_ok() && !lost.contains(watched);
-        let is_down = |watched: &Watched| self.is_down(watched) && !is_spared(watched);
+        let keeps_sessions =
+            |watched: &Watched| desired.draining.binary_search(&watched.endpoint).is_ok() && !lost.contains(watched);
+        let is_down = |watched: &Watched| self.is_down(watched) && !keeps_sessions(watched);
         let (down, up): (Vec<_>, Vec<_>) = watched.iter().partition(|watched| is_down(watched));
         let up: BTreeSet<SocketAddr> = up.into_iter().map(|watched| watched.endpoint).collect();
         let down: BTreeSet<SocketAddr> = down.into_iter().map(|watched| watched.endpoint).collect();
@@ -407,16 +412,16 @@ impl Health {
     }
 
     /// Records a pool's DOWN endpoints, given its exclusions.
-    pub(super) fn note_down(
+    pub(super) fn record_down(
         &self,
         route: &ObjectKey,
         record: &mut PoolRecord,
-        wants: &Wants,
+        desired: &DesiredPool,
         excluded: &BTreeSet<Watched>,
     ) {
-        let lost = wants.lost(excluded, |watched| self.is_down(watched));
-        record.health.down = self.down_of(route, wants, &lost);
-        record.health.closing = wants.closing(&lost);
+        let lost = desired.lost(excluded, |watched| self.is_down(watched));
+        record.health.down = self.down_of(route, desired, &lost);
+        record.health.closing = desired.closing(&lost);
     }
 }
 

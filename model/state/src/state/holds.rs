@@ -24,15 +24,15 @@ impl State {
     }
 
     /// Applies a pin batch. No hold is created for a removed pool or endpoint; the node will see the removal.
-    pub(super) fn take_pins(&mut self, batch: PinBatch) -> Result<(), Refusal> {
-        self.check_start(batch.node, batch.incarnation)?;
+    pub(super) fn apply_pin_batch(&mut self, batch: PinBatch) -> Result<(), Refusal> {
+        self.check_incarnation(batch.node, batch.incarnation)?;
         if batch.changes.len() > PinBatch::CHANGES {
             return Err(Refusal::TooMany {
                 what: "pins in one batch".to_owned(),
                 limit: PinBatch::CHANGES as u64,
             });
         }
-        if !self.pins.see(batch.node, batch.sequence) {
+        if !self.pins.record_sequence(batch.node, batch.sequence) {
             return Ok(());
         }
         let holder = Holder {
@@ -52,7 +52,7 @@ impl State {
     }
 
     /// Handles the loss of an incarnation: its pins become orphans, and its clients may fail over.
-    pub(super) fn lose(&mut self, node: NodeId, incarnation: Option<Incarnation>) {
+    pub(super) fn handle_node_loss(&mut self, node: NodeId, incarnation: Option<Incarnation>) {
         self.health.forget_votes(node, self.time);
         if let Some(incarnation) = incarnation {
             self.pins.orphan(Holder { node, incarnation }, self.time);

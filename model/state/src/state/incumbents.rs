@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use guideway_plan::node::{BindAddress, SocketKey};
 use guideway_resources::level;
 use guideway_resources::object::ObjectKey;
-use guideway_status::index::{Claim, Claims, HeldBack, Seniority, Takes};
+use guideway_status::index::{Claim, ClaimScope, Claims, HeldBack, Precedence};
 
 use super::State;
 
@@ -33,7 +33,7 @@ impl State {
         }
         let before = self.index.claims_of(owner);
         let is_new = |socket: &SocketKey, claim: &Claim| {
-            !(before.iter()).any(|(own, had)| (own, &had.takes, &had.rank) == (socket, &claim.takes, &claim.rank))
+            !(before.iter()).any(|(own, had)| (own, &had.scope, &had.rank) == (socket, &claim.scope, &claim.rank))
         };
         let blocked = wanted
             .iter()
@@ -70,7 +70,7 @@ impl State {
             None => self.held_back.iter().collect(),
         };
         let owners = waiting.into_iter().filter_map(|waiting| self.get(&waiting.owner));
-        let by_age: BTreeSet<Seniority> = owners.map(Seniority::of_object).collect();
+        let by_age: BTreeSet<Precedence> = owners.map(Precedence::of_object).collect();
         by_age.into_iter().map(|owner| owner.key).collect()
     }
 
@@ -79,9 +79,9 @@ impl State {
         let gateway = &claim.rank.gateway;
         let is_other = |other: &&Claim| other.rank.gateway != *gateway;
         let is_foreign = |other: &&Claim| other.rank.gateway.namespace != gateway.namespace;
-        let same_socket = match &claim.takes {
-            Takes::Port => self.index.claims.iter_of(socket).find(is_other),
-            Takes::Name(name) => {
+        let same_socket = match &claim.scope {
+            ClaimScope::Port => self.index.claims.iter_of(socket).find(is_other),
+            ClaimScope::Name(name) => {
                 let whole = self.index.holder(socket).filter(|holder| !holder.by_name);
                 let whole = whole.and_then(|holder| {
                     self.index

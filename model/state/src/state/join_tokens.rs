@@ -75,7 +75,7 @@ impl State {
     pub fn check_join_token(&self, id: &str, secret: &Digest, key: &Digest, now: UnixMillis) -> Result<(), TokenFault> {
         let token = self.join_tokens.get(id).filter(|token| token.secret == *secret);
         let token = token.ok_or(TokenFault::Unknown)?;
-        if token.is_used_up() && !token.users().any(|node| self.is_trying_again(node, key)) {
+        if token.is_used_up() && !token.users().any(|node| self.is_join_retry(node, key)) {
             Err(TokenFault::Used)
         } else if token.expires <= now {
             Err(TokenFault::Expired)
@@ -92,7 +92,7 @@ impl State {
         };
         let named = self.node_named(name);
         match token.users().find(|node| Some(*node) == named) {
-            Some(node) if !self.is_trying_again(node, key) => Err(Refusal::NodeNameTaken(name.to_owned())),
+            Some(node) if !self.is_join_retry(node, key) => Err(Refusal::NodeNameTaken(name.to_owned())),
             None if token.is_used_up() => Err(Refusal::JoinToken {
                 id: id.to_owned(),
                 fault: TokenFault::Used,
@@ -102,7 +102,7 @@ impl State {
     }
 
     /// Whether this member joined with this key and has not started yet, so it may have missed the response.
-    fn is_trying_again(&self, node: NodeId, key: &Digest) -> bool {
+    fn is_join_retry(&self, node: NodeId, key: &Digest) -> bool {
         let record = self.nodes.get(&node);
         record.is_some_and(|record| record.incarnation.is_none() && record.keys == [*key])
     }

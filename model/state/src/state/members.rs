@@ -89,7 +89,7 @@ impl State {
         let record = self.nodes.get_mut(&id).ok_or(Refusal::UnknownNode(id))?;
         // Conditions include the node's name, so a rename changes them too.
         if record.incarnation != Some(incarnation) || !record.live || record.facts.name != facts.name {
-            events.said_by(record);
+            events.mark_reports_of(record);
         }
         let before = record.clone();
         let is_renamed = before.facts.name != facts.name;
@@ -118,7 +118,7 @@ impl State {
         if is_restart {
             // The previous incarnation ended without being marked down.
             if before.live {
-                self.lose(id, before.incarnation);
+                self.handle_node_loss(id, before.incarnation);
             }
             self.pins.forget_sequence(id);
             self.health.forget_votes(id, self.time);
@@ -142,15 +142,15 @@ impl State {
         events: &mut Events,
     ) -> Result<(), Refusal> {
         let time = self.time;
-        let record = self.current_start(id, incarnation)?;
+        let record = self.current_incarnation(id, incarnation)?;
         if record.live {
             record.live = false;
             record.since = time;
             let name = record.facts.name.clone();
             events.members = true;
-            events.said_by(record);
+            events.mark_reports_of(record);
             self.note(Happening::NodeLost { node: id, name });
-            self.lose(id, Some(incarnation));
+            self.handle_node_loss(id, Some(incarnation));
             self.update_names(|names, cx| names.recount(cx, id, events));
         }
         Ok(())
@@ -160,9 +160,9 @@ impl State {
     pub(super) fn remove_node(&mut self, id: NodeId, events: &mut Events) -> Result<(), Refusal> {
         let record = self.nodes.remove(&id).ok_or(Refusal::UnknownNode(id))?;
         events.members = true;
-        events.said_by(&record);
+        events.mark_reports_of(&record);
         if record.live {
-            self.lose(id, record.incarnation);
+            self.handle_node_loss(id, record.incarnation);
         }
         self.pins.forget_sequence(id);
         self.health.forget_votes(id, self.time);
@@ -182,7 +182,7 @@ impl State {
             .into_iter()
             .filter(|(socket, result)| result.is_none() || self.is_wanted(socket))
             .collect();
-        let record = self.current_start(id, incarnation)?;
+        let record = self.current_incarnation(id, incarnation)?;
         for (socket, result) in wanted {
             if record.binds.get(&socket) == result.as_ref() {
                 continue;
@@ -218,7 +218,7 @@ impl State {
     }
 
     /// Checks that this is a node's current incarnation.
-    pub(super) fn check_start(&self, id: NodeId, incarnation: Incarnation) -> Result<(), Refusal> {
+    pub(super) fn check_incarnation(&self, id: NodeId, incarnation: Incarnation) -> Result<(), Refusal> {
         let record = self.nodes.get(&id).ok_or(Refusal::UnknownNode(id))?;
         if record.incarnation == Some(incarnation) {
             Ok(())
@@ -227,8 +227,12 @@ impl State {
         }
     }
 
-    pub(super) fn current_start(&mut self, id: NodeId, incarnation: Incarnation) -> Result<&mut NodeRecord, Refusal> {
-        self.check_start(id, incarnation)?;
+    pub(super) fn current_incarnation(
+        &mut self,
+        id: NodeId,
+        incarnation: Incarnation,
+    ) -> Result<&mut NodeRecord, Refusal> {
+        self.check_incarnation(id, incarnation)?;
         self.nodes.get_mut(&id).ok_or(Refusal::UnknownNode(id))
     }
 

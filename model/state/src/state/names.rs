@@ -42,7 +42,7 @@ pub(super) struct Names {
     /// The names with a non-empty record.
     pub(super) records: OrdMap<String, NameRecord>,
     /// Names with departed addresses, by next expiry. Derived from the records.
-    forgetting: OrdSet<(UnixMillis, String)>,
+    expiries: OrdSet<(UnixMillis, String)>,
 }
 
 /// The removal votes, errors and departed addresses of one name.
@@ -112,12 +112,12 @@ impl State {
                     .collect(),
                 problem: answer.problem.clone(),
             };
-            let said = self
+            let vote = self
                 .names
                 .records
                 .get(name)
                 .and_then(|record| record.objections.get(&node));
-            let (missed, failing) = said.map_or((&[][..], false), |said| (&said.missed, said.problem.is_some()));
+            let (missed, failing) = vote.map_or((&[][..], false), |vote| (&vote.missed, vote.problem.is_some()));
             let same = report.found.is_empty() && report.missed == missed && report.problem.is_some() == failing;
             (!same).then(|| (name.clone(), report))
         });
@@ -133,7 +133,7 @@ impl State {
         changes: Vec<(String, NameReport)>,
         events: &mut Events,
     ) -> Result<(), Refusal> {
-        self.check_start(node, incarnation)?;
+        self.check_incarnation(node, incarnation)?;
         if changes.len() > State::NAMES_AT_ONCE {
             return Err(Refusal::TooMany {
                 what: "names in one report of addresses".to_owned(),
@@ -171,9 +171,9 @@ impl NameRecord {
     /// Marks `left` as departed and drops its removal votes. `now` is the new address set.
     fn without(mut self, left: &[IpAddr], now: &BTreeSet<IpAddr>, until: UnixMillis) -> NameRecord {
         let objections = self.objections.into_iter();
-        let objections = objections.filter_map(|(node, mut said)| {
-            said.missed.retain(|address| now.contains(address));
-            (said.problem.is_some() || !said.missed.is_empty()).then_some((node, said))
+        let objections = objections.filter_map(|(node, mut vote)| {
+            vote.missed.retain(|address| now.contains(address));
+            (vote.problem.is_some() || !vote.missed.is_empty()).then_some((node, vote))
         });
         self.objections = objections.collect();
         self.departed.retain(|departed| !now.contains(&departed.address));
@@ -188,7 +188,7 @@ impl NameRecord {
     }
 
     /// The next expiry of a departed address.
-    fn forgets(&self) -> Option<UnixMillis> {
+    fn next_expiry(&self) -> Option<UnixMillis> {
         self.departed.iter().map(|departed| departed.until).min()
     }
 }
@@ -229,8 +229,8 @@ impl Names {
             } else {
                 record.objections.insert(node, objection);
             }
-            self.keep_name(&name, record);
-            self.agree_on(cx, &name, addresses, events);
+            self.store_name(&name, record);
+            self.apply_removal_votes(cx, &name, addresses, events);
             // Backend status lists the failing nodes.
             events.names.insert(name);
         }
@@ -238,22 +238,22 @@ impl Names {
 
     /// Recounts removal votes after a node's liveness or incarnation has changed.
     pub(super) fn recount(&mut self, cx: &mut Context<'_>, node: NodeId, events: &mut Events) {
-        let objecting = self.records.iter();
-        let objecting = objecting.filter(|(_, record)| !record.objections.is_empty());
-        let objecting: Vec<String> = objecting.map(|(name, _)| name.clone()).collect();
+        let voting = self.records.iter();
+        let voting = voting.filter(|(_, record)| !record.objections.is_empty());
+        let voting: Vec<String> = voting.map(|(name, _)| name.clone()).collect();
         let current = cx.nodes.get(&node).and_then(|record| record.incarnation);
-        for name in objecting {
+        for name in voting {
             if let Some(mut record) = self.records.get(&name).cloned()
                 && record
                     .objections
                     .get(&node)
-                    .is_some_and(|said| Some(said.incarnation) != current)
+                    .is_some_and(|vote| Some(vote.incarnation) != current)
             {
                 record.objections.remove(&node);
-                self.keep_name(&name, record);
+                self.store_name(&name, record);
             }
             let addresses = self.addresses_of_name(&name);
-            self.agree_on(cx, &name, addresses, events);
+            self.apply_removal_votes(cx, &name, addresses, events);
             events.names.insert(name);
         }
     }
@@ -270,7 +270,7 @@ impl Names {
             let addresses: BTreeSet<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
             let addresses: BTreeSet<IpAddr> = addresses.into_iter().take(State::ADDRESSES_PER_NAME).collect();
             if cx.index.backends_of_hostname.first(&name).is_some() {
-                self.stand_for(cx, &name, &addresses, events);
+                self.set_addresses(cx, &name, &addresses, events);
             }
         }
     }
@@ -298,14 +298,20 @@ impl Names {
     }
 
     /// Stores `addresses` for a name, except those that every voting node wants removed.
-    fn agree_on(&mut self, cx: &mut Context<'_>, name: &str, mut addresses: BTreeSet<IpAddr>, events: &mut Events) {
+    fn apply_removal_votes(
+        &mut self,
+        cx: &mut Context<'_>,
+        name: &str,
+        mut addresses: BTreeSet<IpAddr>,
+        events: &mut Events,
+    ) {
         let record = self.records.get(name).cloned().unwrap_or_default();
         let live = cx.nodes.iter().filter(|(_, node)| node.live);
-        let said = live.map(|(id, _)| record.objections.get(id));
+        let vote = live.map(|(id, _)| record.objections.get(id));
         // A node with a resolver error does not vote. A node without a record sees every address.
-        let answering = said.filter(|said| said.is_none_or(|said| said.problem.is_none()));
+        let answering = vote.filter(|vote| vote.is_none_or(|vote| vote.problem.is_none()));
         let missed: Option<BTreeSet<IpAddr>> = answering
-            .map(|said| said.map_or_else(BTreeSet::new, |said| said.missed.iter().copied().collect()))
+            .map(|vote| vote.map_or_else(BTreeSet::new, |vote| vote.missed.iter().copied().collect()))
             .reduce(|missed, other| missed.intersection(&other).copied().collect());
         let gone = missed.unwrap_or_default();
         if !gone.is_superset(&addresses) {
@@ -317,7 +323,7 @@ impl Names {
         }
         let left: Vec<IpAddr> = before.difference(&addresses).copied().collect();
         let until = after(cx.now, DEPARTED_MS);
-        self.keep_name(name, record.without(&left, &addresses, until));
+        self.store_name(name, record.without(&left, &addresses, until));
         let name = name.to_owned();
         let users = cx.index.backends_of_hostname.of(&name);
         let users = users
@@ -332,16 +338,16 @@ impl Names {
                 left,
             }),
         );
-        self.stand_for(cx, &name, &addresses, events);
+        self.set_addresses(cx, &name, &addresses, events);
     }
 
     /// Stores a name's record, or removes it if it is empty.
-    fn keep_name(&mut self, name: &str, record: NameRecord) {
-        if let Some(before) = self.records.get(name).and_then(NameRecord::forgets) {
-            self.forgetting.remove(&(before, name.to_owned()));
+    fn store_name(&mut self, name: &str, record: NameRecord) {
+        if let Some(before) = self.records.get(name).and_then(NameRecord::next_expiry) {
+            self.expiries.remove(&(before, name.to_owned()));
         }
-        if let Some(next) = record.forgets() {
-            self.forgetting.insert((next, name.to_owned()));
+        if let Some(next) = record.next_expiry() {
+            self.expiries.insert((next, name.to_owned()));
         }
         if record == NameRecord::default() {
             self.records.remove(name);
@@ -352,22 +358,22 @@ impl Names {
 
     /// Removes a name that no Backend uses any more.
     fn forget_name(&mut self, name: &str) {
-        self.keep_name(name, NameRecord::default());
+        self.store_name(name, NameRecord::default());
     }
 
     /// The next expiry of a departed address.
     pub(super) fn next_departed(&self) -> Option<UnixMillis> {
-        self.forgetting.get_min().map(|(until, _)| *until)
+        self.expiries.get_min().map(|(until, _)| *until)
     }
 
     /// Removes the departed addresses that expired by `before`.
     pub(super) fn expire(&mut self, before: UnixMillis, events: &mut Events) {
-        let due = self.forgetting.iter().take_while(|(until, _)| *until <= before);
+        let due = self.expiries.iter().take_while(|(until, _)| *until <= before);
         let due: Vec<String> = due.map(|(_, name)| name.clone()).collect();
         for name in due {
             if let Some(mut record) = self.records.get(&name).cloned() {
                 record.departed.retain(|departed| departed.until > before);
-                self.keep_name(&name, record);
+                self.store_name(&name, record);
             }
             events.names.insert(name);
         }
@@ -395,12 +401,12 @@ impl Names {
     /// Restores the DNS records from a snapshot.
     pub(super) fn restore(&mut self, records: BTreeMap<String, NameRecord>) {
         for (name, record) in records {
-            self.keep_name(&name, record);
+            self.store_name(&name, record);
         }
     }
 
     /// Stores the addresses of a name.
-    fn stand_for(&mut self, cx: &mut Context<'_>, name: &str, now: &BTreeSet<IpAddr>, events: &mut Events) {
+    fn set_addresses(&mut self, cx: &mut Context<'_>, name: &str, now: &BTreeSet<IpAddr>, events: &mut Events) {
         let addresses: Arc<[IpAddr]> = now.iter().copied().collect();
         if self.resolved.get(name) == Some(&addresses) {
             return;

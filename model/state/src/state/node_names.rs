@@ -1,6 +1,6 @@
 //! Replaces node IDs with node names in messages.
 //!
-//! Errors of the consensus layer and [`Refusal`](crate::Refusal) hold only IDs, and display one as `node ID`. They also nest, and
+//! Errors of the consensus layer and `Refusal` hold only IDs, and display one as `node ID`. They also nest, and
 //! arrive from peers as text, so the names are substituted in the finished message.
 
 use std::fmt::Display;

@@ -34,7 +34,7 @@ impl State {
                 limit: State::NONLOCAL_ADDRESSES_KEPT as u64,
             });
         }
-        let record = self.current_start(node, incarnation)?;
+        let record = self.current_incarnation(node, incarnation)?;
         events
             .locality
             .extend(record.nonlocal_addresses.symmetric_difference(&addresses));

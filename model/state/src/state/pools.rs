@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use guideway_compiler::desired::{DesiredPool, desired_pool};
 use guideway_compiler::record::{PoolHealth, PoolRecord, Ramp, WeightedList, endpoints};
-use guideway_compiler::wants::{Wants, wants};
 use guideway_maglev::Weighted;
 use guideway_plan::pin::{Pins, PoolNumber};
 use guideway_resources::meta::{UnixMillis, after};
@@ -27,7 +27,7 @@ use super::State;
 use super::health::Health;
 
 /// Steps pause after this many health changes per minute.
-const STEP_TURNS: usize = State::HEALTH_TURNS - 1;
+const MAX_STEP_CHANGES: usize = State::HEALTH_TURNS - 1;
 
 /// All pools.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -50,57 +50,57 @@ impl Pools {
         self.records.get(route).map(Arc::as_ref)
     }
 
-    fn want(&mut self, cx: &mut Context<'_>, route: &ObjectKey, wants: Wants) {
-        cx.health.watch(route, wants.watched());
+    fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
+        cx.health.watch(route, desired.watched());
         let Some(before) = self.records.get(route) else {
-            return self.add_pool(cx, route, wants);
+            return self.add_pool(cx, route, desired);
         };
         let mut record = Arc::clone(before);
         let changed = Arc::make_mut(&mut record);
-        changed.draining = Arc::clone(&wants.draining);
-        changed.idle_ms = wants.idle_ms;
-        let wanted = self.heal(cx, route, changed, &wants);
-        self.turn(route, changed, wanted, cx.generation);
+        changed.draining = Arc::clone(&desired.draining);
+        changed.idle_ms = desired.idle_ms;
+        let wanted = self.apply_health(cx, route, changed, &desired);
+        self.set_desired(route, changed, wanted, cx.generation);
         self.store(route, record, cx.pins);
     }
 
     /// The desired list after health exclusions. Health-only changes above the rate limit are deferred: DOWN endpoints
     /// are masked, and recovered ones wait.
-    fn heal(
+    fn apply_health(
         &mut self,
         cx: &mut Context<'_>,
         route: &ObjectKey,
         record: &mut PoolRecord,
-        wants: &Wants,
+        desired: &DesiredPool,
     ) -> WeightedList {
-        let excluded = wants.excluded(|watched| cx.health.is_down(watched));
-        let ramp = Ramp::at(cx.now, record, wants.windows(&excluded));
-        let due = wants.weighted(&excluded, &ramp);
+        let excluded = desired.excluded(|watched| cx.health.is_down(watched));
+        let ramp = Ramp::at(cx.now, record, desired.windows(&excluded));
+        let due = desired.weighted(&excluded, &ramp);
         let is_step = excluded == record.health.out;
-        let now = if is_step && ramp.weighs_same(&record.health.ramp) {
+        let now = if is_step && ramp.has_same_weights(&record.health.ramp) {
             due.clone()
         } else {
-            wants.weighted(&record.health.out, &record.health.ramp)
+            desired.weighted(&record.health.out, &record.health.ramp)
         };
         if let Some(next) = record.health.next() {
             self.damped.remove(&(next, route.clone()));
         }
         record.health.damped = None;
         record.health.masked = Arc::default();
-        cx.health.note_down(route, record, wants, &excluded);
+        cx.health.record_down(route, record, desired, &excluded);
         let for_health = due != now && now == *record.wanted();
-        let most = if is_step { STEP_TURNS } else { State::HEALTH_TURNS };
-        let can_wait = is_step || !wants.starves(&record.health.out, &excluded, |watched| cx.health.is_down(watched));
-        let damped = for_health && can_wait && !record.health.may_turn(cx.now, most);
+        let limit = if is_step { MAX_STEP_CHANGES } else { State::HEALTH_TURNS };
+        let can_wait = is_step || !desired.starves(&record.health.out, &excluded, |watched| cx.health.is_down(watched));
+        let damped = for_health && can_wait && !record.health.may_change(cx.now, limit);
         let wanted = if damped && is_step {
-            record.health.ramp.next = record.health.next_turn();
+            record.health.ramp.next = record.health.next_change_at();
             now
         } else if damped {
             record.health.damp(&now, &due);
             now
         } else {
             if for_health {
-                record.health.note_turn(cx.now);
+                record.health.record_change(cx.now);
             }
             record.health.out = excluded;
             record.health.ramp = ramp;
@@ -118,15 +118,15 @@ impl Pools {
         cx: &mut Context<'_>,
         route: &ObjectKey,
         record: &mut PoolRecord,
-        wants: &Wants,
+        desired: &DesiredPool,
     ) {
-        cx.health.watch(route, wants.watched());
-        let excluded = wants.excluded(|watched| cx.health.is_down(watched));
-        cx.health.note_down(route, record, wants, &excluded);
+        cx.health.watch(route, desired.watched());
+        let excluded = desired.excluded(|watched| cx.health.is_down(watched));
+        cx.health.record_down(route, record, desired, &excluded);
         if let Some(next) = record.health.next() {
             self.damped.insert((next, route.clone()));
         }
-        let now = wants.weighted(&record.health.out, &record.health.ramp);
+        let now = desired.weighted(&record.health.out, &record.health.ramp);
         if *record.wanted() != now {
             record.waiting = Some(now);
             self.waiting.insert(route.clone());
@@ -134,7 +134,13 @@ impl Pools {
     }
 
     /// Sets a pool's desired list, which takes effect at once or with the next generation.
-    pub(super) fn turn(&mut self, route: &ObjectKey, record: &mut PoolRecord, wanted: WeightedList, generation: u64) {
+    pub(super) fn set_desired(
+        &mut self,
+        route: &ObjectKey,
+        record: &mut PoolRecord,
+        wanted: WeightedList,
+        generation: u64,
+    ) {
         record.waiting = None;
         self.waiting.remove(route);
         if *record.prepared.as_ref().unwrap_or(&record.active) == wanted {
@@ -160,34 +166,34 @@ impl Pools {
         }
         let mut gone = pins.endpoints_of(record.number);
         gone.retain(|endpoint| !record.knows(*endpoint));
-        pins.end_endpoints(record.number, &gone);
+        pins.remove_endpoints(record.number, &gone);
         let same = self.records.get(route).is_some_and(|before| *before == record);
         if !same {
             self.records.insert(route.clone(), record);
         }
     }
 
-    fn add_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, wants: Wants) {
+    fn add_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
         // A thousand new routes a second would use the numbers up in fifty days.
         self.last = PoolNumber(self.last.0.saturating_add(1));
         let number = self.last;
         self.numbers.insert(number, route.clone());
-        let out = wants.excluded(|watched| cx.health.is_down(watched));
+        let out = desired.excluded(|watched| cx.health.is_down(watched));
         let mut record = PoolRecord {
             number,
             since: cx.generation,
-            active: wants.weighted(&out, &Ramp::default()),
+            active: desired.weighted(&out, &Ramp::default()),
             prepared: None,
             waiting: None,
             past: Vec::new(),
-            draining: Arc::clone(&wants.draining),
-            idle_ms: wants.idle_ms,
+            draining: Arc::clone(&desired.draining),
+            idle_ms: desired.idle_ms,
             health: PoolHealth {
                 out: out.clone(),
                 ..PoolHealth::default()
             },
         };
-        cx.health.note_down(route, &mut record, &wants, &out);
+        cx.health.record_down(route, &mut record, &desired, &out);
         self.records.insert(route.clone(), Arc::new(record));
     }
 
@@ -200,7 +206,7 @@ impl Pools {
                 self.damped.remove(&(next, route.clone()));
             }
             cx.health.watch(route, BTreeSet::new());
-            cx.pins.end_pool(record.number);
+            cx.pins.remove_pool(record.number);
         }
     }
 
@@ -254,10 +260,10 @@ impl State {
 
     /// Reconciles the pools of `routes` with the objects. New lists are prepared or queued, except that a pool with no
     /// sessions to move changes at once.
-    pub(super) fn settle_pools<'a>(&mut self, routes: impl IntoIterator<Item = &'a ObjectKey>) {
+    pub(super) fn reconcile_pools<'a>(&mut self, routes: impl IntoIterator<Item = &'a ObjectKey>) {
         for route in routes {
-            match self.wants_of(route) {
-                Some(wants) => self.update_pools(|pools, cx| pools.want(cx, route, wants)),
+            match self.desired_pool_of(route) {
+                Some(desired) => self.update_pools(|pools, cx| pools.reconcile_pool(cx, route, desired)),
                 None => {
                     self.update_pools(|pools, cx| pools.forget_pool(cx, route));
                     self.generations.forget_pool(route);
@@ -267,9 +273,9 @@ impl State {
     }
 
     /// The desired state of a route's pool; `None` if the route does not exist.
-    pub(super) fn wants_of(&self, route: &ObjectKey) -> Option<Wants> {
+    pub(super) fn desired_pool_of(&self, route: &ObjectKey) -> Option<DesiredPool> {
         let found = self.route(route)?;
-        Some(wants(self, &found, originates_tls(self, route)))
+        Some(desired_pool(self, &found, originates_tls(self, route)))
     }
 
     pub(super) fn update_pools(&mut self, update: impl FnOnce(&mut Pools, &mut Context<'_>)) {

@@ -3,7 +3,7 @@
 //! A listener claims only its own port, so claims, bind reports and plans do not grow with a range. The range is
 //! *reserved* if no other listener claims a port inside it; a listener that then asks for such a port is held back
 //! (`state::incumbents`). So a served port is never taken away. A reserved range is *in force* if it is within
-//! [`State::port_limit`].
+//! `State::port_limit`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl State {
     pub const PORT_RANGES: u32 = 7;
 
     /// Re-evaluates every range. Returns the Gateways and ListenerSets whose result changed.
-    pub(super) fn judge_port_ranges(&mut self) -> BTreeSet<ObjectKey> {
+    pub(super) fn evaluate_port_ranges(&mut self) -> BTreeSet<ObjectKey> {
         let verdicts = self.wanted_ranges(None).map(|(point, range)| {
             let verdict = self.range_verdict(&point, range);
             (point, verdict)

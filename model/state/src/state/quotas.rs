@@ -153,7 +153,7 @@ impl State {
     }
 
     /// Updates an object's usage, and queues status updates for the affected quotas.
-    pub(super) fn measure(&mut self, key: &ObjectKey, now: Option<&Object>, restate: &mut BTreeSet<ObjectKey>) {
+    pub(super) fn measure(&mut self, key: &ObjectKey, now: Option<&Object>, dirty_status: &mut BTreeSet<ObjectKey>) {
         if !key.kind.info().namespaced {
             return;
         }
@@ -165,24 +165,24 @@ impl State {
             Measure::RangePorts,
         ];
         for (measure, amount) in now.map_or(gone.map(|measure| (measure, 0)), measures) {
-            self.record(key, measure, amount, restate);
+            self.record(key, measure, amount, dirty_status);
         }
     }
 
     /// Updates the plan size of routes, and queues status updates for the affected quotas.
-    pub(super) fn measure_routes(&mut self, routes: &BTreeSet<ObjectKey>, restate: &mut BTreeSet<ObjectKey>) {
+    pub(super) fn measure_routes(&mut self, routes: &BTreeSet<ObjectKey>, dirty_status: &mut BTreeSet<ObjectKey>) {
         for key in routes
             .iter()
             .filter(|key| matches!(key.kind, Kind::TcpRoute | Kind::UdpRoute | Kind::TlsRoute))
         {
             let size = self.route(key).map_or(0, |route| self.plan_size(&route));
-            self.record(key, Measure::PlanSize, size, restate);
+            self.record(key, Measure::PlanSize, size, dirty_status);
         }
     }
 
-    fn record(&mut self, key: &ObjectKey, measure: Measure, amount: u64, restate: &mut BTreeSet<ObjectKey>) {
+    fn record(&mut self, key: &ObjectKey, measure: Measure, amount: u64, dirty_status: &mut BTreeSet<ObjectKey>) {
         if self.index.usage.set(key, measure, amount) {
-            restate.extend(
+            dirty_status.extend(
                 self.list(Kind::ResourceQuota, Some(&key.namespace), None)
                     .map(Object::key),
             );

@@ -5,15 +5,15 @@
 //! pools.
 
 mod addresses;
-mod certify;
+mod certificates;
+mod derive;
 mod merge;
 mod relink;
-mod stated;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use guideway_compiler::touched::Touched;
+use guideway_compiler::affected::Affected;
 use guideway_plan::diagnosis::Subject;
 use guideway_plan::node::SocketKey;
 use guideway_resources::kind::Kind;
@@ -25,7 +25,7 @@ use guideway_status::claims::claims;
 use guideway_status::drain::phase;
 use guideway_status::healthy::refusal_of;
 use guideway_status::host::HostKey;
-use guideway_status::index::{Holder, Seniority, Takes};
+use guideway_status::index::{ClaimScope, Holder, Precedence};
 use guideway_status::listener_set;
 use guideway_status::owner::Owner;
 use guideway_status::view::StateView;
@@ -67,19 +67,19 @@ pub(super) struct Events {
 #[derive(Debug, Default)]
 pub(super) struct Work {
     /// Gateways and ListenerSets whose spec, class, parent or existence has changed.
-    reclaim: BTreeSet<ObjectKey>,
+    dirty_claims: BTreeSet<ObjectKey>,
     /// Gateways and ListenerSets whose certificates may have changed.
-    recertify: BTreeSet<ObjectKey>,
+    dirty_certificates: BTreeSet<ObjectKey>,
     /// Routes whose attachments may have changed.
     reattach: BTreeSet<ObjectKey>,
     /// Whether port ranges must be re-evaluated.
     port_ranges: bool,
     /// Drains whose endpoints may have changed.
-    redrain: BTreeSet<ObjectKey>,
+    dirty_drains: BTreeSet<ObjectKey>,
     /// Objects whose status may change, in the order in which their changes are published.
-    pub(super) restate: BTreeSet<ObjectKey>,
+    pub(super) dirty_status: BTreeSet<ObjectKey>,
     /// Routes whose pools may have changed.
-    touched: Touched,
+    affected: Affected,
 }
 
 /// The changes to one socket group's claims.
@@ -92,7 +92,7 @@ struct Moved {
 
 impl State {
     /// Updates index and status for the objects in `batch` and for `events`.
-    pub(super) fn settle(&mut self, batch: &mut Batch, events: &Events) {
+    pub(super) fn reconcile(&mut self, batch: &mut Batch, events: &Events) {
         let mut work = Work::default();
         let drained = self.index.drained.clone();
         let changed = batch.touched();
@@ -103,62 +103,63 @@ impl State {
             self.update_names(|names, cx| names.forget_names(cx, before));
         }
         if events.finalized {
-            self.reconsider_all(&mut work);
+            self.queue_all(&mut work);
         }
         readdress(events, &mut work);
-        let (lost, freed) = self.reclaim(&mut work, Some(events));
+        let (lost, freed) = self.update_claims(&mut work, Some(events));
         for key in lost {
             self.reset_status(batch, &key);
         }
         self.forget_binds(&freed);
-        self.certify(&mut work);
+        self.index_certificates(&mut work);
         self.reattach(&mut work);
-        self.heed(batch, events, &mut work);
-        self.judge_sets(&mut work);
+        self.queue_dependents(batch, events, &mut work);
+        self.update_set_acceptance(&mut work);
         for drain in self.drains_due() {
-            work.redrain.insert(drain.clone());
-            work.restate.insert(drain);
+            work.dirty_drains.insert(drain.clone());
+            work.dirty_status.insert(drain);
         }
-        self.note_departed(batch, &work.redrain);
+        self.record_departed(batch, &work.dirty_drains);
         let now = self.time;
-        self.redrain(std::mem::take(&mut work.redrain), |drain| phase(drain, now));
+        self.reindex_drains(std::mem::take(&mut work.dirty_drains), |drain| phase(drain, now));
         for (key, before) in &changed {
-            work.touched.by_change(self, before.as_ref(), self.objects.get(key));
+            work.affected.by_change(self, before.as_ref(), self.objects.get(key));
         }
         for name in &events.names {
-            work.touched.by_name(self, name);
+            work.affected.by_name(self, name);
         }
         for address in drained.differing(&self.index.drained) {
-            work.touched.routes.extend(self.routes_of_endpoint(*address));
+            work.affected.routes.extend(self.routes_of_endpoint(*address));
         }
-        self.measure_routes(&work.touched.routes, &mut work.restate);
+        self.measure_routes(&work.affected.routes, &mut work.dirty_status);
         // Route status reports whether there is a ready endpoint.
-        work.restate.extend(work.touched.routes.iter().cloned());
-        self.restate_addresses(events, &freed, &mut work);
+        work.dirty_status.extend(work.affected.routes.iter().cloned());
+        self.queue_address_status(events, &freed, &mut work);
         // Gateways and ListenerSets come before routes, whose health depends on the status of their listeners.
-        while let Some(key) = work.restate.pop_first() {
+        while let Some(key) = work.dirty_status.pop_first() {
             let refusals = self.listener_refusals(&key);
-            self.restate(batch, &key);
+            self.update_status(batch, &key);
             if refusals != self.listener_refusals(&key) {
-                work.restate.extend(self.index.routes_of_parent.iter_of(&key).cloned());
+                work.dirty_status
+                    .extend(self.index.routes_of_parent.iter_of(&key).cloned());
             }
         }
         for watched in &events.health {
-            work.touched.routes.extend(self.routes_of_watched(watched).cloned());
+            work.affected.routes.extend(self.routes_of_watched(watched).cloned());
         }
-        work.touched.routes.extend(events.damped.iter().cloned());
-        self.settle_pools(&work.touched.routes);
+        work.affected.routes.extend(events.damped.iter().cloned());
+        self.reconcile_pools(&work.affected.routes);
     }
 
     /// Queues every object, because a new cluster level may change how any is interpreted.
-    fn reconsider_all(&self, work: &mut Work) {
+    fn queue_all(&self, work: &mut Work) {
         for (key, object) in &self.objects {
-            work.restate.insert(key.clone());
+            work.dirty_status.insert(key.clone());
             if object.as_route().is_some() {
-                work.touched.routes.insert(key.clone());
+                work.affected.routes.insert(key.clone());
             }
         }
-        work.reclaim.extend(self.index.ours.iter().cloned());
+        work.dirty_claims.extend(self.index.ours.iter().cloned());
     }
 
     /// The listeners of a Gateway or ListenerSet that refuse all traffic, each with the reason.
@@ -183,25 +184,25 @@ impl State {
         for (key, object) in self.objects.clone() {
             self.relink(&key, None, Some(&object), &mut work);
         }
-        self.reclaim(&mut work, None);
-        self.certify(&mut work);
+        self.update_claims(&mut work, None);
+        self.index_certificates(&mut work);
         let routes = work.reattach.clone();
-        self.measure_routes(&routes, &mut work.restate);
+        self.measure_routes(&routes, &mut work.dirty_status);
         self.reattach(&mut work);
-        self.judge_sets(&mut work);
+        self.update_set_acceptance(&mut work);
         // Use the stored phase: a deadline may have passed without a command having processed it.
-        self.redrain(work.redrain, |drain| drain.status.phase);
+        self.reindex_drains(work.dirty_drains, |drain| drain.status.phase);
     }
 
     /// Recomputes the claims of the Gateways and ListenerSets in `work`, and queues their dependents. Returns the
     /// owners that this controller no longer manages, and the socket groups that are no longer claimed.
     ///
     /// Without `events` the index is being rebuilt, and the stored held-back set is kept.
-    fn reclaim(&mut self, work: &mut Work, events: Option<&Events>) -> (Vec<ObjectKey>, BTreeSet<SocketKey>) {
+    fn update_claims(&mut self, work: &mut Work, events: Option<&Events>) -> (Vec<ObjectKey>, BTreeSet<SocketKey>) {
         let mut lost = Vec::new();
         let mut moved: BTreeMap<SocketKey, Moved> = BTreeMap::new();
         self.merge(work);
-        let mut round: Vec<ObjectKey> = std::mem::take(&mut work.reclaim).into_iter().collect();
+        let mut round: Vec<ObjectKey> = std::mem::take(&mut work.dirty_claims).into_iter().collect();
         // A listener that waits inside a port range does not know the range's first port, so retry all waiting
         // listeners.
         let has_ranges = events.is_some() && self.index.port_ranges.is_used();
@@ -219,15 +220,15 @@ impl State {
                     lost.push(key.clone());
                 }
                 work.reattach.extend(self.index.routes_of_parent.iter_of(&key).cloned());
-                self.restate_policies(&key, work);
-                work.recertify.insert(key.clone());
-                work.restate.insert(key);
+                self.queue_policy_status(&key, work);
+                work.dirty_certificates.insert(key.clone());
+                work.dirty_status.insert(key);
             }
             round = self.waiting_for((!has_ranges || ports.is_empty()).then_some(&ports));
         }
         work.port_ranges |= are_nodes_changed || !moved.is_empty();
         for (socket, moved) in &moved {
-            self.restate_claimants(socket, moved, work);
+            self.queue_claimant_status(socket, moved, work);
         }
         let freed = moved.into_keys();
         let freed = freed.filter(|socket| self.index.claims.first(socket).is_none());
@@ -253,7 +254,7 @@ impl State {
                 before: self.index.holder(socket),
                 names: BTreeSet::new(),
             });
-            if let Takes::Name(name) = &claim.takes {
+            if let ClaimScope::Name(name) = &claim.scope {
                 moved.names.insert(name.clone());
             }
             ports.push(socket.port);
@@ -262,15 +263,16 @@ impl State {
         ports
     }
 
-    fn restate_claimants(&self, socket: &SocketKey, moved: &Moved, work: &mut Work) {
+    fn queue_claimant_status(&self, socket: &SocketKey, moved: &Moved, work: &mut Work) {
         if self.index.holder(socket) != moved.before {
             let claims = self.index.claims.of(socket);
-            work.restate.extend(claims.map(|claim| claim.rank.owner.clone()));
+            work.dirty_status.extend(claims.map(|claim| claim.rank.owner.clone()));
             return;
         }
         for name in &moved.names {
             let concerned = self.index.concerned(socket, name).into_iter();
-            work.restate.extend(concerned.map(|claim| claim.rank.owner.clone()));
+            work.dirty_status
+                .extend(concerned.map(|claim| claim.rank.owner.clone()));
         }
     }
 
@@ -284,39 +286,39 @@ impl State {
             let points = route.map(|route| attach_points(self, &route)).unwrap_or_default();
             let before = self.index.attachments_of(&key);
             for pair in before.symmetric_difference(&points) {
-                let carrier = || self.index.carried.first(pair).cloned();
-                carriers.entry(pair.clone()).or_insert_with(carrier);
+                let winner = || self.index.carried.first(pair).cloned();
+                carriers.entry(pair.clone()).or_insert_with(winner);
             }
-            let seniority = object.as_ref().map(Seniority::of_object);
-            self.index.set_attachments(&key, seniority, points);
+            let precedence = object.as_ref().map(Precedence::of_object);
+            self.index.set_attachments(&key, precedence, points);
             if key.kind == Kind::TlsRoute {
                 // Whether one of its listeners terminates TLS may have changed.
-                work.touched.routes.insert(key.clone());
+                work.affected.routes.insert(key.clone());
             }
             if let Some(route) = route.filter(|_| key.kind == Kind::TlsRoute || self.enforces_settings()) {
-                self.restate_backend_policies(&route, work);
+                self.queue_backend_policy_status(&route, work);
             }
-            work.restate.insert(key);
+            work.dirty_status.insert(key);
         }
-        for (pair, carrier) in carriers {
-            if self.index.carried.first(&pair) != carrier.as_ref() {
+        for (pair, winner) in carriers {
+            if self.index.carried.first(&pair) != winner.as_ref() {
                 let routes = self.index.carried.of(&pair).map(|route| route.key.clone());
-                work.restate.extend(routes);
+                work.dirty_status.extend(routes);
             }
-            work.restate.insert(pair.0.owner);
+            work.dirty_status.insert(pair.0.owner);
         }
         // Last, because the limit of a range depends on the listener's route.
         if work.port_ranges {
-            for owner in self.judge_port_ranges() {
-                self.restate_policies(&owner, work);
+            for owner in self.evaluate_port_ranges() {
+                self.queue_policy_status(&owner, work);
             }
         }
     }
 
     /// Re-evaluates the acceptance of the ListenerSets in `work`, and queues the Gateways whose count changes.
-    fn judge_sets(&mut self, work: &mut Work) {
+    fn update_set_acceptance(&mut self, work: &mut Work) {
         let sets: Vec<ObjectKey> = work
-            .restate
+            .dirty_status
             .iter()
             .filter(|key| key.kind == Kind::ListenerSet)
             .cloned()
@@ -326,56 +328,60 @@ impl State {
             let accepted = owner.filter(|owner| listener_set::is_accepted(self, owner));
             let gateway = accepted.map(|owner| Name::of(&owner.gateway.metadata));
             let changed = self.index.set_accepted(&Name::of_key(&key), gateway);
-            work.restate
+            work.dirty_status
                 .extend(changed.iter().map(|gateway| gateway.key(Kind::Gateway)));
         }
     }
 
     /// Queues the dependents of changes other than object writes.
-    fn heed(&mut self, batch: &mut Batch, events: &Events, work: &mut Work) {
+    fn queue_dependents(&mut self, batch: &mut Batch, events: &Events, work: &mut Work) {
         let relocated = self.sockets_with_changed_locality(events);
         for socket in events.sockets.union(&relocated) {
             let is_failing = events.failing.contains(socket) || relocated.contains(socket);
             for claim in self.index.claims.of(socket) {
-                work.restate.insert(claim.rank.owner.clone());
+                work.dirty_status.insert(claim.rank.owner.clone());
                 if is_failing {
-                    work.restate.extend(self.attached_to(&claim.point()));
+                    work.dirty_status.extend(self.attached_to(&claim.point()));
                 }
             }
         }
         for subject in &events.subjects {
-            self.heed_subject(subject, work);
+            self.queue_subject(subject, work);
         }
         if events.members {
-            work.restate.extend(self.index.ours.iter().cloned());
+            work.dirty_status.extend(self.index.ours.iter().cloned());
             let drains = self.index.drains_of_node.iter();
-            work.restate.extend(drains.map(|(_, drain)| drain.key.clone()));
+            work.dirty_status.extend(drains.map(|(_, drain)| drain.key.clone()));
         }
         for ip in &events.addresses {
             let drains = self.index.drains_of_ip.of(ip);
-            work.restate.extend(drains.map(|drain| drain.key.clone()));
+            work.dirty_status.extend(drains.map(|drain| drain.key.clone()));
         }
         for name in &events.names {
             let backends: Vec<Name> = self.index.backends_of_hostname.of(name).cloned().collect();
             for backend in backends {
-                self.redrain_backend(&backend, work);
+                self.queue_backend_drains(&backend, work);
                 let key = backend.key(Kind::Backend);
                 // Resolved addresses are part of the Backend, so it gets a new version even if its status is unchanged.
                 self.force(batch, &key);
-                work.restate.insert(key);
+                work.dirty_status.insert(key);
             }
         }
     }
 
     /// Derives an object's status and stores it if it differs. Skips objects of other controllers.
-    fn restate(&mut self, batch: &mut Batch, key: &ObjectKey) {
-        if let Some(stated) = self.objects.get(key).and_then(|object| self.stated(object)) {
+    fn update_status(&mut self, batch: &mut Batch, key: &ObjectKey) {
+        if let Some(updated) = self
+            .objects
+            .get(key)
+            .and_then(|object| self.with_derived_status(object))
+        {
             if key.kind == Kind::Drain {
                 // A Drain's timers depend on its status.
-                self.index.relink(self.objects.get(key), Some(&stated));
+                self.index.relink(self.objects.get(key), Some(&updated));
             }
-            self.note_move(&stated);
-            self.put(batch, stated);
+            self.record_move(&updated);
+            self.put(batch, updated);
         }
     }
 }

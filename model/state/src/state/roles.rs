@@ -55,7 +55,7 @@ impl State {
 }
 
 /// Whether this kind affects authentication or authorization.
-pub(super) fn decides_access(kind: Kind) -> bool {
+pub(super) fn affects_access(kind: Kind) -> bool {
     matches!(
         kind,
         Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken

@@ -3,7 +3,7 @@
 //! The record order is: header, nodes, binds, join tokens, resolved names and their votes, objects in key order,
 //! objects with automatic address assignment, held-back listeners, generations, pools, pins, health statuses,
 //! revisions. Each record is a continuation byte followed by JSON, which is split so that no record exceeds
-//! [`RECORD_BYTES`].
+//! `RECORD_BYTES`.
 
 mod health;
 mod names;
@@ -35,7 +35,7 @@ const JOINED_BYTES: usize = 64 * 1024 * 1024;
 const GROUPED: usize = 128;
 
 const WHOLE: u8 = b'=';
-const GOES_ON: u8 = b'+';
+const CONTINUED: u8 = b'+';
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -220,7 +220,7 @@ fn encode(record: &Record) -> Vec<Vec<u8>> {
         .enumerate()
         .map(|(number, piece)| {
             let mut bytes = Vec::with_capacity(piece.len() + 1);
-            bytes.push(if number == last { WHOLE } else { GOES_ON });
+            bytes.push(if number == last { WHOLE } else { CONTINUED });
             bytes.extend_from_slice(piece);
             bytes
         })
@@ -246,17 +246,17 @@ impl Reader {
         }
         self.pending.extend_from_slice(piece);
         match *mark {
-            GOES_ON => Ok(()),
+            CONTINUED => Ok(()),
             WHOLE => {
                 let json = std::mem::take(&mut self.pending);
                 let record = serde_json::from_slice(&json).map_err(|error| describe(&json, &error))?;
-                self.place(record)
+                self.insert(record)
             }
             other => Err(format!("it starts with byte {other:#04x}, not '=' or '+'")),
         }
     }
 
-    fn place(&mut self, record: Record) -> Result<(), String> {
+    fn insert(&mut self, record: Record) -> Result<(), String> {
         match record {
             Record::Header(_) if self.header.is_some() => return Err("a second header".to_owned()),
             Record::Header(header) => {

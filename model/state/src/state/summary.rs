@@ -23,7 +23,7 @@ impl State {
                 for (address, weight) in self.endpoints_of_backend(backend) {
                     endpoints.insert(
                         address,
-                        weight > 0 && self.drainer(address).is_none() && !down.contains(&address),
+                        weight > 0 && self.drain_effect(address).is_none() && !down.contains(&address),
                     );
                 }
             }
@@ -69,9 +69,9 @@ impl State {
             endpoints.entry(*address).or_default();
         }
         if !pool.draining.is_empty()
-            && let Some(wants) = self.wants_of(route)
+            && let Some(desired) = self.desired_pool_of(route)
         {
-            for address in wants.standby() {
+            for address in desired.standby() {
                 *endpoints.entry(address).or_default() |= !down.contains(&address);
             }
         }

@@ -19,6 +19,6 @@ mod ramp;
 mod sealing;
 mod snapshots;
 mod status;
+pub(crate) mod strategies;
 mod tenancy;
 mod together;
-pub(crate) mod universe;

@@ -1,4 +1,4 @@
-//! Warnings about a write that depend on other objects. Those that the object alone decides are in [`crate::fields`].
+//! Warnings about a write that depend on other objects. Those that the object alone decides are in `guideway_resources::fields`.
 
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
@@ -36,14 +36,14 @@ impl State {
             Object::Gateway(gateway) => {
                 warnings.extend(
                     context
-                        .class_fault(gateway)
-                        .map(|fault| format!("spec.gatewayClassName: {fault}")),
+                        .class_error(gateway)
+                        .map(|error| format!("spec.gatewayClassName: {error}")),
                 );
             }
             Object::ListenerSet(set) => {
                 let parent = parent_of_set(set).map(|name| name.key(Kind::Gateway));
-                let fault = parent.and_then(|parent| context.parent_fault(&parent, &set.metadata.namespace));
-                warnings.extend(fault.map(|fault| format!("spec.parentRef: {fault}")));
+                let error = parent.and_then(|parent| context.parent_error(&parent, &set.metadata.namespace));
+                warnings.extend(error.map(|error| format!("spec.parentRef: {error}")));
             }
             Object::ClientTrafficPolicy(policy) => warnings.extend(context.unused_by_listeners(policy)),
             _ => {}
@@ -104,17 +104,17 @@ impl State {
 
 impl Context<'_> {
     fn get(&self, key: &ObjectKey) -> Option<&Object> {
-        let is_it = |object: &&Object| {
+        let is_match = |object: &&Object| {
             object.kind() == key.kind && object.meta().name == key.name && object.meta().namespace == key.namespace
         };
         self.together
             .iter()
             .copied()
-            .find(is_it)
+            .find(is_match)
             .or_else(|| self.state.get(key))
     }
 
-    fn class_fault(&self, gateway: &Gateway) -> Option<String> {
+    fn class_error(&self, gateway: &Gateway) -> Option<String> {
         let name = &gateway.spec.gateway_class_name;
         let problem = match self.get(&Name::new("", name).key(Kind::GatewayClass)) {
             Some(Object::GatewayClass(found)) if class::is_ours(found) => return None,
@@ -127,14 +127,14 @@ impl Context<'_> {
     }
 
     /// For a parent in another namespace, reveals only that it is missing, which the lack of a status would show too.
-    fn parent_fault(&self, parent: &ObjectKey, namespace: &str) -> Option<String> {
-        let class_fault = match self.get(parent) {
-            Some(Object::Gateway(gateway)) => Some(self.class_fault(gateway)?),
+    fn parent_error(&self, parent: &ObjectKey, namespace: &str) -> Option<String> {
+        let class_error = match self.get(parent) {
+            Some(Object::Gateway(gateway)) => Some(self.class_error(gateway)?),
             Some(_) => return None,
             None => None,
         };
-        Some(match class_fault.filter(|_| parent.namespace == namespace) {
-            Some(fault) => format!("{parent} carries no traffic: {fault}"),
+        Some(match class_error.filter(|_| parent.namespace == namespace) {
+            Some(error) => format!("{parent} carries no traffic: {error}"),
             None => format!(
                 "there is no {parent} that is served here, so nothing is attached; create it or correct the name"
             ),
@@ -144,8 +144,8 @@ impl Context<'_> {
     fn route(&self, route: &AnyRoute<'_>, warnings: &mut Vec<String>) {
         let namespace = &route.metadata.namespace;
         for (index, parent) in route.spec.parent_refs.iter().enumerate() {
-            let fault = parent_key(parent, namespace).and_then(|key| self.parent_fault(&key, namespace));
-            warnings.extend(fault.map(|fault| format!("spec.parentRefs[{index}]: {fault}")));
+            let error = parent_key(parent, namespace).and_then(|key| self.parent_error(&key, namespace));
+            warnings.extend(error.map(|error| format!("spec.parentRefs[{index}]: {error}")));
         }
         if route.spec.parent_refs.is_empty() {
             warnings.push("spec.parentRefs is empty, so the route carries no traffic; name a Gateway".to_owned());
@@ -251,7 +251,9 @@ impl Context<'_> {
             ("tls.startTLS", spec.tls.start_tls.is_some(), tls),
             (
                 "clientCertificate",
-                spec.client_certificate.as_ref().is_some_and(|asked| asked.optional),
+                spec.client_certificate
+                    .as_ref()
+                    .is_some_and(|settings| settings.optional),
                 terminating,
             ),
         ];

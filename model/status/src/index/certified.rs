@@ -57,22 +57,24 @@ impl Index {
             .filter(|(name, before)| self.leading(name) != *before);
         let mut concerned = BTreeSet::new();
         for (name, _) in led {
-            let claims = self.certified_alike(&name).map(|claim| claim.rank.owner.clone());
+            let claims = self
+                .overlapping_certificate_claims(&name)
+                .map(|claim| claim.rank.owner.clone());
             concerned.extend(claims);
         }
         concerned
     }
 
     /// Another listener on the socket whose certificate overlaps this name.
-    pub(crate) fn certified_too(&self, name: &CertifiedName, claim: &Claim) -> Option<&Claim> {
-        self.certified_alike(name).find(|other| *other != claim)
+    pub(crate) fn overlapping_certificate(&self, name: &CertifiedName, claim: &Claim) -> Option<&Claim> {
+        self.overlapping_certificate_claims(name).find(|other| *other != claim)
     }
 
     /// The claims of a name, of its covering wildcard, and of the names that it covers. Unlike a listener's wildcard, a
     /// certificate's matches exactly one label (RFC 9525, section 6.3).
-    fn certified_alike(&self, name: &CertifiedName) -> impl Iterator<Item = &Claim> {
+    fn overlapping_certificate_claims(&self, name: &CertifiedName) -> impl Iterator<Item = &Claim> {
         let (socket, key) = name;
-        let wider = key.beside().filter(|wider| wider != key);
+        let wider = key.parent_wildcard().filter(|wider| wider != key);
         let wider = wider
             .into_iter()
             .flat_map(move |wider| self.certified.iter_of(&(*socket, wider)));
@@ -83,7 +85,7 @@ impl Index {
             self.certified
                 .from(start)
                 .take_while(move |((other, name), _)| *other == socket && name.has_prefix(&prefix))
-                .filter(move |((_, name), _)| *name != own && name.beside().as_ref() == Some(&own))
+                .filter(move |((_, name), _)| *name != own && name.parent_wildcard().as_ref() == Some(&own))
                 .map(|(_, claim)| claim)
         });
         self.certified

@@ -12,7 +12,7 @@ use guideway_resources::resource::{
     ParentReference, PolicyTarget, ReferentReference, SecretReference,
 };
 
-use super::{Index, Seniority};
+use super::{Index, Precedence};
 
 /// An index edge that depends only on the object's own fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -24,12 +24,12 @@ enum Edge {
     Slice(Name, Name),
     Hostname(String, Name),
     Certificate(ObjectKey, ObjectKey),
-    Stranger(String, ObjectKey),
-    Target(ObjectKey, Seniority),
+    CrossNamespace(String, ObjectKey),
+    Target(ObjectKey, Precedence),
     Address(IpAddr, ObjectKey),
-    DrainedAddress(IpAddr, Seniority),
-    DrainedBackend(Name, Seniority),
-    DrainedNode(String, Seniority),
+    DrainedAddress(IpAddr, Precedence),
+    DrainedBackend(Name, Precedence),
+    DrainedNode(String, Precedence),
     DrainDue(UnixMillis, ObjectKey),
 }
 
@@ -59,7 +59,7 @@ impl Index {
             Edge::Slice(service, slice) => self.slices_of_service.insert(service, slice),
             Edge::Hostname(hostname, backend) => self.backends_of_hostname.insert(hostname, backend),
             Edge::Certificate(holder, user) => self.users_of_certificate.insert(holder, user),
-            Edge::Stranger(namespace, referrer) => self.strangers_of_namespace.insert(namespace, referrer),
+            Edge::CrossNamespace(namespace, referrer) => self.referrers_of_namespace.insert(namespace, referrer),
             Edge::Target(target, policy) => self.policies_of_target.insert(target, policy),
             Edge::Address(ip, holder) => self.holders_of_ip.insert(ip, holder),
             Edge::DrainedAddress(ip, drain) => self.drains_of_ip.insert(ip, drain),
@@ -78,7 +78,7 @@ impl Index {
             Edge::Slice(service, slice) => self.slices_of_service.remove(service, slice),
             Edge::Hostname(hostname, backend) => self.backends_of_hostname.remove(hostname, backend),
             Edge::Certificate(holder, user) => self.users_of_certificate.remove(holder, user),
-            Edge::Stranger(namespace, referrer) => self.strangers_of_namespace.remove(namespace, referrer),
+            Edge::CrossNamespace(namespace, referrer) => self.referrers_of_namespace.remove(namespace, referrer),
             Edge::Target(target, policy) => self.policies_of_target.remove(target, policy),
             Edge::Address(ip, holder) => self.holders_of_ip.remove(ip, holder),
             Edge::DrainedAddress(ip, drain) => self.drains_of_ip.remove(ip, drain),
@@ -186,7 +186,7 @@ fn authority_edges<'a>(references: impl Iterator<Item = &'a ReferentReference>, 
     for reference in references {
         let namespace = reference.namespace.as_deref().unwrap_or(&user.namespace);
         if namespace != user.namespace {
-            edges.push(Edge::Stranger(namespace.to_owned(), user.clone()));
+            edges.push(Edge::CrossNamespace(namespace.to_owned(), user.clone()));
         }
         let kind = Kind::by_name(&reference.group, &reference.kind);
         if let Some(kind) = kind.filter(|kind| matches!(kind, Kind::Secret | Kind::ConfigMap)) {
@@ -198,17 +198,17 @@ fn authority_edges<'a>(references: impl Iterator<Item = &'a ReferentReference>, 
 }
 
 fn drain_edges(drain: &Drain) -> Vec<Edge> {
-    let seniority = Seniority::of(Kind::Drain, &drain.metadata);
+    let precedence = Precedence::of(Kind::Drain, &drain.metadata);
     let target = drain.spec.target.drained().map(|target| match target {
-        Drained::Endpoint(address) => Edge::DrainedAddress(address.ip(), seniority.clone()),
-        Drained::Backend { namespace, name } => Edge::DrainedBackend(Name::new(namespace, name), seniority.clone()),
-        Drained::Node(name) => Edge::DrainedNode(name.to_owned(), seniority.clone()),
+        Drained::Endpoint(address) => Edge::DrainedAddress(address.ip(), precedence.clone()),
+        Drained::Backend { namespace, name } => Edge::DrainedBackend(Name::new(namespace, name), precedence.clone()),
+        Drained::Node(name) => Edge::DrainedNode(name.to_owned(), precedence.clone()),
     });
     let mut edges: Vec<Edge> = target.into_iter().collect();
     let deadline = drain.deadline().filter(|_| drain.status.phase == DrainPhase::Draining);
     let estimated = drain.status.estimated_end.map(UnixMillis::from);
     let times = deadline.into_iter().chain(estimated);
-    edges.extend(times.map(|time| Edge::DrainDue(time, seniority.key.clone())));
+    edges.extend(times.map(|time| Edge::DrainDue(time, precedence.key.clone())));
     edges
 }
 
@@ -216,7 +216,7 @@ fn target_edges(policy: &AnyPolicy<'_>, object: &Object) -> Vec<Edge> {
     let targets = policy.targets.iter();
     targets
         .filter_map(|target| target_key(target, &policy.metadata.namespace))
-        .map(|target| Edge::Target(target, Seniority::of_object(object)))
+        .map(|target| Edge::Target(target, Precedence::of_object(object)))
         .collect()
 }
 
@@ -230,7 +230,7 @@ fn secret_edges<'a>(references: impl IntoIterator<Item = &'a SecretReference>, o
     for reference in references {
         let secret = secret_name(reference, &owner.namespace);
         if secret.namespace != owner.namespace {
-            edges.push(Edge::Stranger(secret.namespace.clone(), owner.clone()));
+            edges.push(Edge::CrossNamespace(secret.namespace.clone(), owner.clone()));
         }
         if Kind::by_name(&reference.group, &reference.kind) == Some(Kind::Secret) {
             edges.push(Edge::Certificate(secret.key(Kind::Secret), owner.clone()));
@@ -251,7 +251,7 @@ fn route_edges(route: &AnyRoute<'_>, key: &ObjectKey) -> Vec<Edge> {
     for backend in route.spec.rules.iter().flat_map(|rule| &rule.backend_refs) {
         let namespace = backend.namespace_or(&key.namespace);
         if namespace != key.namespace {
-            edges.push(Edge::Stranger(namespace.to_owned(), key.clone()));
+            edges.push(Edge::CrossNamespace(namespace.to_owned(), key.clone()));
         }
         edges.extend(backend_key(backend, &key.namespace).map(|backend| Edge::Backend(backend, key.clone())));
     }

@@ -10,20 +10,20 @@ use std::sync::Arc;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
 
-use super::{Index, Seniority};
+use super::{Index, Precedence};
 
 /// A ListenerSet as a part of its Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MergedSet {
     /// The set's precedence among the Gateway's sets.
-    pub seniority: Seniority,
+    pub precedence: Precedence,
     /// How many listeners it has.
     pub listeners: usize,
 }
 
 /// The listener slots that ListenerSets use in one Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Places {
+pub(super) struct ListenerSlots {
     /// Listeners of all sets together.
     wanted: usize,
     /// The number of slots of each set; sets with none are omitted.
@@ -32,22 +32,22 @@ pub(super) struct Places {
 
 impl Index {
     /// The number of a ListenerSet's leading listeners that have a slot; `None` if no Gateway allows the set.
-    pub(crate) fn places_of(&self, set: &ObjectKey) -> Option<usize> {
+    pub(crate) fn slots_of(&self, set: &ObjectKey) -> Option<usize> {
         let (gateway, _) = self.merged_sets.get(set)?;
-        let places = self.places.get(gateway);
-        Some(places.and_then(|places| places.taken.get(set)).copied().unwrap_or(0))
+        let slots = self.slots.get(gateway);
+        Some(slots.and_then(|slots| slots.taken.get(set)).copied().unwrap_or(0))
     }
 
     /// The number of listeners without a slot.
     pub fn listeners_beyond(&self) -> usize {
-        let places = self.places.values();
-        places
-            .map(|places| places.wanted.saturating_sub(places.taken.values().sum()))
+        let slots = self.slots.values();
+        slots
+            .map(|slots| slots.wanted.saturating_sub(slots.taken.values().sum()))
             .sum()
     }
 
     /// Records which Gateway allows a ListenerSet, if any. Returns the Gateways whose slots must be
-    /// [reallocated](Index::give_places).
+    /// [reallocated](Index::allocate_slots).
     pub fn set_merged(&mut self, set: &ObjectKey, merged: Option<(Name, MergedSet)>) -> Vec<Name> {
         let before = match &merged {
             Some(merged) => self.merged_sets.insert(set.clone(), merged.clone()),
@@ -58,14 +58,14 @@ impl Index {
         }
         let mut concerned = Vec::new();
         if let Some((gateway, set)) = before {
-            let places = self.places.entry(gateway.clone()).or_default();
-            places.wanted = places.wanted.saturating_sub(set.listeners);
+            let slots = self.slots.entry(gateway.clone()).or_default();
+            slots.wanted = slots.wanted.saturating_sub(set.listeners);
             self.merged_of_gateway.remove(gateway.clone(), set);
             concerned.push(gateway);
         }
         if let Some((gateway, set)) = merged {
-            let places = self.places.entry(gateway.clone()).or_default();
-            places.wanted = places.wanted.saturating_add(set.listeners);
+            let slots = self.slots.entry(gateway.clone()).or_default();
+            slots.wanted = slots.wanted.saturating_add(set.listeners);
             self.merged_of_gateway.insert(gateway.clone(), set);
             concerned.push(gateway);
         }
@@ -74,26 +74,26 @@ impl Index {
 
     /// Allocates a Gateway's `free` slots to its ListenerSets, and returns the sets whose count changed. Linear in the
     /// sets that get a slot.
-    pub fn give_places(&mut self, gateway: &Name, mut free: usize) -> Vec<ObjectKey> {
+    pub fn allocate_slots(&mut self, gateway: &Name, mut free: usize) -> Vec<ObjectKey> {
         let mut taken = BTreeMap::new();
         for set in self.merged_of_gateway.iter_of(gateway) {
-            let places = set.listeners.min(free);
-            if places == 0 {
+            let slots = set.listeners.min(free);
+            if slots == 0 {
                 break;
             }
-            free -= places;
-            taken.insert(set.seniority.key.clone(), places);
+            free -= slots;
+            taken.insert(set.precedence.key.clone(), slots);
         }
-        let before = self.places.get(gateway).cloned().unwrap_or_default();
+        let before = self.slots.get(gateway).cloned().unwrap_or_default();
         let gone = before.taken.keys().filter(|set| !taken.contains_key(*set));
-        let differs = |(set, places): &(&ObjectKey, &usize)| before.taken.get(*set) != Some(*places);
+        let differs = |(set, slots): &(&ObjectKey, &usize)| before.taken.get(*set) != Some(*slots);
         let changed = taken.iter().filter(differs).map(|(set, _)| set);
         let changed = gone.chain(changed).cloned().collect();
         if before.wanted == 0 {
-            self.places.remove(gateway);
+            self.slots.remove(gateway);
         } else {
             let taken = Arc::new(taken);
-            self.places.insert(gateway.clone(), Places { taken, ..before });
+            self.slots.insert(gateway.clone(), ListenerSlots { taken, ..before });
         }
         changed
     }

@@ -10,24 +10,24 @@ use crate::host::HostKey;
 
 /// Gateway API precedence among objects of one kind: by age, then by namespace and name. The lowest wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Seniority {
+pub struct Precedence {
     created_seconds: u64,
     /// The object; breaks ties in age.
     pub key: ObjectKey,
 }
 
-impl Seniority {
-    /// The seniority of an object with this metadata.
-    pub fn of(kind: Kind, meta: &ObjectMeta) -> Seniority {
-        Seniority {
+impl Precedence {
+    /// The precedence of an object with this metadata.
+    pub fn of(kind: Kind, meta: &ObjectMeta) -> Precedence {
+        Precedence {
             created_seconds: created_seconds(meta),
             key: Name::of(meta).key(kind),
         }
     }
 
-    /// The seniority of an object.
-    pub fn of_object(object: &Object) -> Seniority {
-        Seniority::of(object.kind(), object.meta())
+    /// The precedence of an object.
+    pub fn of_object(object: &Object) -> Precedence {
+        Precedence::of(object.kind(), object.meta())
     }
 }
 
@@ -94,7 +94,7 @@ pub struct Claim {
     /// The listener's name.
     pub listener: String,
     /// The whole port, or one hostname on it.
-    pub takes: Takes,
+    pub scope: ClaimScope,
 }
 
 impl Claim {
@@ -109,7 +109,7 @@ impl Claim {
 
 /// The scope of a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Takes {
+pub enum ClaimScope {
     /// The whole port: protocols TCP and UDP.
     #[default]
     Port,

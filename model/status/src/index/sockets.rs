@@ -11,7 +11,7 @@
 use guideway_plan::node::SocketKey;
 use guideway_resources::object::ObjectKey;
 
-use super::{Claim, Index, Rank, Takes};
+use super::{Claim, ClaimScope, Index, Rank};
 use crate::host::HostKey;
 
 /// A socket group's mode, and the object that decided it.
@@ -56,10 +56,10 @@ impl Index {
     pub fn holder(&self, socket: &SocketKey) -> Option<Holder> {
         let mut claims = self.claims.of(socket).peekable();
         while let Some(first) = claims.next() {
-            let by_name = first.takes != Takes::Port;
+            let by_name = first.scope != ClaimScope::Port;
             let mut agree = true;
             while let Some(sibling) = claims.next_if(|other| other.rank == first.rank) {
-                agree &= by_name && sibling.takes != Takes::Port;
+                agree &= by_name && sibling.scope != ClaimScope::Port;
             }
             if agree {
                 return Some(Holder {
@@ -77,10 +77,10 @@ impl Index {
         let Some(holder) = holder.filter(|holder| holder.rank <= claim.rank) else {
             return Some(Conflict::Siblings(self.siblings(socket, claim)));
         };
-        match &claim.takes {
-            Takes::Port if !holder.by_name && holder.rank == claim.rank => None,
-            Takes::Name(name) if holder.by_name => self.name_conflict(socket, name, claim, holder),
-            Takes::Port | Takes::Name(_) => Some(Conflict::Protocol(holder.clone())),
+        match &claim.scope {
+            ClaimScope::Port if !holder.by_name && holder.rank == claim.rank => None,
+            ClaimScope::Name(name) if holder.by_name => self.name_conflict(socket, name, claim, holder),
+            ClaimScope::Port | ClaimScope::Name(_) => Some(Conflict::Protocol(holder.clone())),
         }
     }
 

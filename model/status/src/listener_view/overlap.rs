@@ -2,34 +2,38 @@
 
 use std::collections::BTreeSet;
 
-use super::Judged;
+use super::EvaluatedListener;
 use crate::condition::{Derived, OVERLAPPING_TLS_CONFIG, enumerate};
-use crate::index::Takes;
+use crate::index::ClaimScope;
 use crate::owner::Owner;
 use crate::view::StateView;
 use crate::wording;
 
 /// A listener's overlap condition, if any. If both reasons apply, the Gateway API prefers the one for certificates.
-pub(crate) fn overlapping(state: &dyn StateView, owner: &Owner<'_>, judged: &Judged<'_>) -> Option<Derived> {
-    if !judged.accepted.is_true() {
+pub(crate) fn overlapping(
+    state: &dyn StateView,
+    owner: &Owner<'_>,
+    evaluated: &EvaluatedListener<'_>,
+) -> Option<Derived> {
+    if !evaluated.accepted.is_true() {
         return None;
     }
-    let certificates = certificates(state, owner, judged);
+    let certificates = certificates(state, owner, evaluated);
     let reason = match certificates {
         Some(_) => "OverlappingCertificates",
         None => "OverlappingHostnames",
     };
-    let messages: Vec<String> = certificates.into_iter().chain(host_names(state, judged)).collect();
+    let messages: Vec<String> = certificates.into_iter().chain(host_names(state, evaluated)).collect();
     (!messages.is_empty()).then(|| Derived::holds(OVERLAPPING_TLS_CONFIG, reason, messages.join("; ")))
 }
 
 /// Describes the other listeners on the port with overlapping hostnames.
-fn host_names(state: &dyn StateView, judged: &Judged<'_>) -> Option<String> {
+fn host_names(state: &dyn StateView, evaluated: &EvaluatedListener<'_>) -> Option<String> {
     let mut others = BTreeSet::new();
-    for (socket, claim) in judged.claims() {
-        if let Takes::Name(name) = &claim.takes {
+    for (socket, claim) in evaluated.claims() {
+        if let ClaimScope::Name(name) = &claim.scope {
             for other in state.index().overlapping(socket, name) {
-                if let Takes::Name(name) = &other.takes {
+                if let ClaimScope::Name(name) = &other.scope {
                     others.insert(format!("{:?} of {} ({name})", other.listener, other.rank.owner));
                 }
             }
@@ -46,13 +50,13 @@ fn host_names(state: &dyn StateView, judged: &Judged<'_>) -> Option<String> {
 
 /// For each certificate name, describes one other listener on the port that overlaps it. That listener's own names are
 /// not revealed, since it may belong to another tenant.
-fn certificates(state: &dyn StateView, owner: &Owner<'_>, judged: &Judged<'_>) -> Option<String> {
+fn certificates(state: &dyn StateView, owner: &Owner<'_>, evaluated: &EvaluatedListener<'_>) -> Option<String> {
     let index = state.index();
     let certified = index.certified_of(&owner.key);
     let mut shared = BTreeSet::new();
-    for (_, claim) in judged.claims() {
+    for (_, claim) in evaluated.claims() {
         for name in certified.get(claim).into_iter().flatten() {
-            if let Some(other) = index.certified_too(name, claim) {
+            if let Some(other) = index.overlapping_certificate(name, claim) {
                 shared.insert(format!("{} ({:?} of {})", name.1, other.listener, other.rank.owner));
             }
         }

@@ -7,10 +7,10 @@ pub(super) fn explain(finding: &Finding) -> String {
     let Finding { seen, of, seconds, .. } = finding;
     if finding.cause == Cause::ForwardingLoop {
         let example = finding.endpoint.map(|endpoint| format!(", such as {endpoint},"));
-        let what = what_happened(finding.cause);
+        let what = describe_cause(finding.cause);
         return format!("{seen} of {of} endpoints{} {what}", example.unwrap_or_default());
     }
-    let things = match finding.cause.basis() {
+    let unit = match finding.cause.basis() {
         Basis::Sessions => "sessions",
         Basis::Attempts => "attempts to connect",
         Basis::Requests | Basis::FirstRequests => "datagrams to endpoints",
@@ -26,12 +26,12 @@ pub(super) fn explain(finding: &Finding) -> String {
         .map(|detail| format!(" ({detail})"))
         .unwrap_or_default();
     format!(
-        "{seen} of {of} {things} in {seconds} s {}{last}{detail}",
-        what_happened(finding.cause)
+        "{seen} of {of} {unit} in {seconds} s {}{last}{detail}",
+        describe_cause(finding.cause)
     )
 }
 
-fn what_happened(cause: Cause) -> &'static str {
+fn describe_cause(cause: Cause) -> &'static str {
     match cause {
         Cause::NoEndpoints => "were refused because no endpoint could be chosen",
         Cause::NoRoute => "were refused because no route is attached to the listener",

@@ -61,19 +61,19 @@ fn pool(active: &[u8]) -> Pool {
 impl Pool {
     fn add_phase(&mut self, generation: u64, numbers: &[u8]) -> Phase {
         let table = table(numbers);
-        let place = |target: &Target| {
+        let index = |target: &Target| {
             let found = self.entries.iter().position(|found| match (found, target) {
                 (Entry::Endpoint { address, .. }, Target::Endpoint(wanted)) => address == wanted,
                 (Entry::Reject { .. }, Target::Reject(_)) => true,
                 _ => false,
             });
-            let place = found.unwrap_or_else(|| {
+            let index = found.unwrap_or_else(|| {
                 self.entries.push(entry(*target));
                 self.entries.len() - 1
             });
-            u16::try_from(place).expect("few entries")
+            u16::try_from(index).expect("few entries")
         };
-        let entries = table.targets().iter().map(place).collect();
+        let entries = table.targets().iter().map(index).collect();
         self.places = self.clone().indexed().places;
         Phase {
             generation,
@@ -95,8 +95,8 @@ impl Pool {
     }
 
     fn standing_of(mut self, number: u8, standing: Standing) -> Pool {
-        let place = usize::from(self.entry(address(number)).expect("an endpoint"));
-        if let Entry::Endpoint { standing: stored, .. } = &mut self.entries[place] {
+        let index = usize::from(self.entry(address(number)).expect("an endpoint"));
+        if let Entry::Endpoint { standing: stored, .. } = &mut self.entries[index] {
             *stored = standing;
         }
         self

@@ -90,8 +90,8 @@ impl Pool {
     pub fn standby_candidates(&self, hash: u64) -> impl Iterator<Item = u16> {
         let candidates = self.standby.iter().flat_map(move |standby| {
             let hashed = standby.table.candidates(hash).map(usize::from);
-            let places = hashed.chain(standby.table.targets().len()..standby.entries.len());
-            places.filter_map(move |place| standby.entries.get(place).copied())
+            let indices = hashed.chain(standby.table.targets().len()..standby.entries.len());
+            indices.filter_map(move |index| standby.entries.get(index).copied())
         });
         candidates.filter(|entry| self.is_standby(*entry))
     }

@@ -10,7 +10,7 @@ use crate::plan::Why;
 use crate::session::{SessionQueryError, SessionState};
 
 /// Maximum terms in one selector.
-const TESTS: usize = 32;
+const MAX_TERMS: usize = 32;
 
 /// The error message for an unknown field.
 const FIELDS: &str = "must be one of node, listener, gateway, route, namespace, endpoint, client, protocol, state, sni, \
@@ -19,7 +19,7 @@ const FIELDS: &str = "must be one of node, listener, gateway, route, namespace, 
 pub(super) fn tests(selector: &str) -> Result<Vec<Test>, SessionQueryError> {
     let mut tests = Vec::new();
     for term in terms(selector) {
-        if tests.len() == TESTS {
+        if tests.len() == MAX_TERMS {
             return Err(fault("fieldSelector", selector, "must have at most 32 terms"));
         }
         tests.push(test(&term)?);
@@ -53,8 +53,8 @@ fn terms(selector: &str) -> Vec<String> {
 }
 
 fn test(term: &str) -> Result<Test, SessionQueryError> {
-    let place = term.find(['=', '!', '<', '>']);
-    let (name, rest) = term.split_at(place.unwrap_or(term.len()));
+    let index = term.find(['=', '!', '<', '>']);
+    let (name, rest) = term.split_at(index.unwrap_or(term.len()));
     let signs = [
         ("==", Operator::Equal),
         ("=>", Operator::More),

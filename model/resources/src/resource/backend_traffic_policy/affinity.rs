@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::format::is_label_value;
 use crate::meta::is_default;
 use crate::resource::TimeSpan;
-use crate::resource::time_span::SpanBounds;
+use crate::resource::time_span::DurationBounds;
 use crate::settings::{Affinity, AffinityKind, Replication};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// The default affinity timeout: three hours, as for a Kubernetes Service.
 const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
@@ -104,13 +104,13 @@ impl BackendAffinity {
         }
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         if let Some(client) = &self.client_ip {
-            SpanBounds::LAST.check(client.timeout.as_ref(), &format!("{path}.clientIP.timeout"), faults);
+            DurationBounds::LAST.check(client.timeout.as_ref(), &format!("{path}.clientIP.timeout"), errors);
             if let Some(group) = &client.group
                 && !is_label_value(group)
             {
-                faults.invalid_text(
+                errors.invalid_text(
                     format!("{path}.clientIP.group"),
                     group,
                     "must be letters, digits, '-', '_' and '.', starting and ending with a letter or digit",
@@ -121,13 +121,13 @@ impl BackendAffinity {
             return;
         }
         if !is_default(&self.client_ip) {
-            faults.forbidden(
+            errors.forbidden(
                 format!("{path}.clientIP"),
                 "must only be set when type is ClientIP, which keeps all sessions of a client together",
             );
         }
         if self.replication == AffinityReplication::Always {
-            faults.forbidden(
+            errors.forbidden(
                 format!("{path}.replication"),
                 "must only be Always when type is ClientIP: a single connection or flow has no affinity entry to replicate",
             );

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// The default queue length per endpoint, as in Envoy Gateway.
 const PENDING: u32 = 1024;
@@ -34,13 +34,13 @@ pub struct PerEndpointCircuitBreaker {
 impl CircuitBreaker {
     /// The per-endpoint connection limit, if any, and the queue length.
     pub(super) fn settings(&self) -> (Option<u32>, u32) {
-        let most = self.per_endpoint.as_ref().and_then(|each| each.max_connections);
-        (most, self.max_pending_requests.unwrap_or(PENDING))
+        let limit = self.per_endpoint.as_ref().and_then(|each| each.max_connections);
+        (limit, self.max_pending_requests.unwrap_or(PENDING))
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         if self.settings().0.is_none() && self.max_pending_requests.is_some() {
-            faults.forbidden(
+            errors.forbidden(
                 format!("{path}.maxPendingRequests"),
                 "must only be set together with perEndpoint.maxConnections: without that limit no connection is queued",
             );

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::meta::is_default;
 use crate::resource::{AffinityType, BackendTrafficPolicySpec, UdpMode};
 use crate::settings::Algorithm;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// How the endpoint of a new session is selected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -57,13 +57,13 @@ impl BackendTrafficPolicySpec {
         self.affinity.client_ip.as_ref()?.group.as_deref()
     }
 
-    /// Whether it has a field of [`State::BALANCING`](crate::State::BALANCING).
+    /// Whether it has a field of `State::BALANCING`.
     #[doc(hidden)]
     pub fn sets_balancing(&self) -> bool {
         !is_default(&self.load_balancer) || !is_default(&self.udp.balancing) || self.affinity_group().is_some()
     }
 
-    pub(super) fn check_balancing(&self, faults: &mut Faults) {
+    pub(super) fn check_balancing(&self, errors: &mut FieldErrors) {
         if self.udp.balancing == UdpBalancing::PerFlow {
             return;
         }
@@ -83,7 +83,7 @@ impl BackendTrafficPolicySpec {
             ),
         ] {
             if is_broken {
-                faults.forbidden("spec.udp.balancing", rule);
+                errors.forbidden("spec.udp.balancing", rule);
             }
         }
     }

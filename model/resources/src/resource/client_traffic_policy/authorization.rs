@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::resource::Cidr;
 use crate::settings::SourceFilter;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// Maximum CIDRs in all rules of a policy. About this many fit in the 3 MiB body limit.
-const NETWORKS: usize = 100_000;
+const MAX_CIDRS: usize = 100_000;
 
 /// Source address ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -75,31 +75,31 @@ impl Authorization {
         Arc::new(self.filter())
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         let count = self.rules.iter().map(|rule| rule.principal.client_cidrs.len()).sum();
-        if count > NETWORKS {
-            faults.too_many(format!("{path}.rules"), count, NETWORKS);
+        if count > MAX_CIDRS {
+            errors.too_many(format!("{path}.rules"), count, MAX_CIDRS);
             return;
         }
         let denies = self.rules.iter().all(|rule| rule.action == AuthorizationAction::Deny);
         if denies && self.default_action == AuthorizationAction::Deny {
-            faults.forbidden(
+            errors.forbidden(
                 format!("{path}.defaultAction"),
                 "must be Allow when every rule is Deny, or every client would be refused; to serve no client, delete the listener",
             );
         }
-        self.check_contradictions(path, faults);
+        self.check_contradictions(path, errors);
     }
 
     /// A CIDR cannot be both allowed and denied, since neither rule has the longer prefix.
-    fn check_contradictions(&self, path: &str, faults: &mut Faults) {
+    fn check_contradictions(&self, path: &str, errors: &mut FieldErrors) {
         let mut all: Vec<_> = self
             .rules
             .iter()
             .enumerate()
-            .flat_map(|(place, rule)| {
+            .flat_map(|(index, rule)| {
                 let cidrs = rule.principal.client_cidrs.iter().enumerate();
-                cidrs.map(move |(number, cidr)| (cidr.network().parts(), place, number))
+                cidrs.map(move |(number, cidr)| (cidr.network().parts(), index, number))
             })
             .collect();
         all.sort_unstable();
@@ -107,11 +107,11 @@ impl Authorization {
             let [(one, first, number), (other, second, again)] = pair else {
                 continue;
             };
-            let action = |place: usize| self.rules.get(place).map(|rule| rule.action);
+            let action = |index: usize| self.rules.get(index).map(|rule| rule.action);
             if one == other && action(*first) != action(*second) {
-                let entry = |place: usize, number: usize| format!("rules[{place}].principal.clientCIDRs[{number}]");
+                let entry = |index: usize, number: usize| format!("rules[{index}].principal.clientCIDRs[{number}]");
                 let (network, prefix) = one;
-                faults.forbidden(
+                errors.forbidden(
                     format!("{path}.{}", entry(*second, *again)),
                     format_args!(
                         "{network}/{prefix} must not be both allowed and denied: it is in {} too; remove one of them",

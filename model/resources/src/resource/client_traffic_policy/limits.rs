@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::meta::is_default;
 use crate::resource::TimeSpan;
-use crate::resource::time_span::SpanBounds;
+use crate::resource::time_span::DurationBounds;
 use crate::settings::{ClientPrefix, Rate};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// Connection and rate limits. Each node enforces them separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -149,17 +149,17 @@ impl ConnectionRate {
 }
 
 impl ClientConnection {
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         let limit = &self.connection_limit;
-        SpanBounds::LAST.check(
+        DurationBounds::LAST.check(
             limit.max_connection_duration.as_ref(),
             &format!("{path}.connectionLimit.maxConnectionDuration"),
-            faults,
+            errors,
         );
         if let (Some(all), Some(one)) = (limit.value, limit.per_client)
             && one > all
         {
-            faults.invalid(
+            errors.invalid(
                 format!("{path}.connectionLimit.perClient"),
                 &one.into(),
                 format_args!("must be at most value, {all}"),

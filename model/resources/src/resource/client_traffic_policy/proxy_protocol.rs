@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::meta::is_default;
 use crate::network::Network;
 use crate::resource::TimeSpan;
-use crate::resource::time_span::SpanBounds;
+use crate::resource::time_span::DurationBounds;
 use crate::settings::ProxyIn;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// The default timeout for a complete header, from accept.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,21 +46,21 @@ impl ClientProxyProtocol {
     /// Converts to the data plane's settings.
     pub fn settings(&self) -> Arc<ProxyIn> {
         let trusted = self.trusted_cidrs.iter();
-        let most = self.max_header_bytes.unwrap_or(MAX_HEADER_BYTES);
+        let limit = self.max_header_bytes.unwrap_or(MAX_HEADER_BYTES);
         Arc::new(ProxyIn {
             optional: self.optional,
             trusted: trusted.filter_map(|network| network.parse().ok()).collect(),
             timeout: self.timeout.as_ref().map_or(TIMEOUT, TimeSpan::length),
-            max_header_bytes: usize::try_from(most).unwrap_or(usize::MAX),
+            max_header_bytes: usize::try_from(limit).unwrap_or(usize::MAX),
         })
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         for (index, network) in self.trusted_cidrs.iter().enumerate() {
             if let Err(problem) = network.parse::<Network>() {
-                faults.invalid_text(format!("{path}.trustedCIDRs[{index}]"), network, problem);
+                errors.invalid_text(format!("{path}.trustedCIDRs[{index}]"), network, problem);
             }
         }
-        SpanBounds::WAIT.check(self.timeout.as_ref(), &format!("{path}.timeout"), faults);
+        DurationBounds::WAIT.check(self.timeout.as_ref(), &format!("{path}.timeout"), errors);
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::resource::rules::repeated;
 use crate::settings::StartTls;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// The longest protocol name (RFC 7301, 3.1).
 const NAME_BYTES: usize = 255;
@@ -25,12 +25,12 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         for (index, name) in self.alpn_protocols.iter().enumerate() {
             if !(1..=NAME_BYTES).contains(&name.len())
                 || !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
             {
-                faults.invalid_text(
+                errors.invalid_text(
                     format!("{path}.alpnProtocols[{index}]"),
                     name,
                     "must be one protocol name of 1 to 255 visible ASCII characters; list several as [h2, http/1.1]",
@@ -38,7 +38,7 @@ impl ClientTls {
             }
         }
         for (index, first) in repeated(&self.alpn_protocols) {
-            faults.duplicate(
+            errors.duplicate(
                 format!("{path}.alpnProtocols[{index}]"),
                 format_args!("it is {path}.alpnProtocols[{first}] too"),
             );

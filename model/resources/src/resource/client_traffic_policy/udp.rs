@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::meta::is_default;
 use crate::settings::{Amplification, DatagramBounds, Rate};
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 
 /// UDP limits, on each node. New flows over `maxFlows` or `maxFlowsPerClient` are refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -95,11 +95,11 @@ impl ClientUdp {
         }
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         if let (Some(all), Some(one)) = (self.max_flows, self.max_flows_per_client)
             && one > all
         {
-            faults.invalid(
+            errors.invalid(
                 format!("{path}.maxFlowsPerClient"),
                 &one.into(),
                 format_args!("must be at most maxFlows, {all}"),

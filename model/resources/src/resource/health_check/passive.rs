@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::probe::Passive;
 use crate::resource::TimeSpan;
-use crate::resource::time_span::SpanBounds;
-use crate::validation::Faults;
+use crate::resource::time_span::DurationBounds;
+use crate::validation::FieldErrors;
 
 /// The default number of consecutive failures.
 const CONSECUTIVE: u32 = 5;
@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// The default base ejection time.
 const EJECTION_TIME: Duration = Duration::from_secs(30);
 /// The default maximum ejection time.
-const LONGEST_EJECTION_TIME: Duration = Duration::from_secs(300);
+const MAX_EJECTION_TIME: Duration = Duration::from_secs(300);
 /// The default maximum percentage of ejected endpoints.
 const MAX_EJECTION_PERCENT: u8 = 50;
 
@@ -56,30 +56,30 @@ impl PassiveHealthCheck {
     pub(super) fn settings(&self, panic_threshold: Option<u8>) -> Passive {
         let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
         let ejection = length(&self.base_ejection_time).unwrap_or(EJECTION_TIME);
-        let longest = length(&self.max_ejection_time).unwrap_or(LONGEST_EJECTION_TIME);
-        let most = self.max_ejection_percent.unwrap_or(MAX_EJECTION_PERCENT);
+        let longest = length(&self.max_ejection_time).unwrap_or(MAX_EJECTION_TIME);
+        let limit = self.max_ejection_percent.unwrap_or(MAX_EJECTION_PERCENT);
         Passive {
             consecutive: self.consecutive_local_origin_failures.unwrap_or(CONSECUTIVE).max(1),
             failure_percent: self.failure_percentage_threshold,
             window: length(&self.interval).unwrap_or(INTERVAL),
             ejection,
             longest_ejection: longest.max(ejection),
-            most_percent: most.min(100u8.saturating_sub(panic_threshold.unwrap_or(0))),
+            most_percent: limit.min(100u8.saturating_sub(panic_threshold.unwrap_or(0))),
         }
     }
 
-    pub(super) fn check(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         for (field, span) in [
             ("interval", &self.interval),
             ("baseEjectionTime", &self.base_ejection_time),
             ("maxEjectionTime", &self.max_ejection_time),
         ] {
-            SpanBounds::CHECK.check(span.as_ref(), &format!("{path}.{field}"), faults);
+            DurationBounds::CHECK.check(span.as_ref(), &format!("{path}.{field}"), errors);
         }
         if let (Some(base), Some(longest)) = (&self.base_ejection_time, &self.max_ejection_time)
             && longest.length() < base.length()
         {
-            faults.invalid_text(
+            errors.invalid_text(
                 format!("{path}.maxEjectionTime"),
                 &longest.to_string(),
                 "must not be shorter than baseEjectionTime",

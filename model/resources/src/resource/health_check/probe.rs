@@ -7,7 +7,7 @@ use super::preset;
 use crate::meta::is_default;
 use crate::probe::{DnsProbe, Exchange, HttpProbe, Probe, TlsProbe, Trust};
 use crate::resource::{ActiveHealthCheck, BackendTlsValidation, Blob};
-use crate::validation::{Faults, ShownVariant};
+use crate::validation::{FieldErrors, ShownVariant};
 use crate::{format, pem};
 
 /// Type of a probe.
@@ -176,7 +176,7 @@ impl ActiveHealthCheck {
     }
 
     /// Validates the settings of the probe's type, and rejects those of other types.
-    pub(super) fn check_probe(&self, path: &str, faults: &mut Faults) {
+    pub(super) fn check_probe(&self, path: &str, errors: &mut FieldErrors) {
         for (field, present, needed) in [
             ("http", self.http.is_some(), ActiveHealthCheckType::HTTP),
             ("tcp", self.tcp.is_some(), ActiveHealthCheckType::TCP),
@@ -185,7 +185,7 @@ impl ActiveHealthCheck {
             ("dns", self.dns.is_some(), ActiveHealthCheckType::DNS),
         ] {
             if present && self.check_type != needed {
-                faults.forbidden(
+                errors.forbidden(
                     format!("{path}.{field}"),
                     format_args!(
                         "must only be set with type {}, the type is {}",
@@ -196,15 +196,15 @@ impl ActiveHealthCheck {
             }
         }
         if let Some(tcp) = &self.tcp {
-            check_payload(tcp.send.as_ref(), &format!("{path}.tcp.send"), faults);
-            check_payload(tcp.receive.as_ref(), &format!("{path}.tcp.receive"), faults);
+            check_payload(tcp.send.as_ref(), &format!("{path}.tcp.send"), errors);
+            check_payload(tcp.receive.as_ref(), &format!("{path}.tcp.receive"), errors);
         }
         if let Some(udp) = &self.udp {
-            check_payload(udp.send.as_ref(), &format!("{path}.udp.send"), faults);
-            check_payload(udp.receive.as_ref(), &format!("{path}.udp.receive"), faults);
+            check_payload(udp.send.as_ref(), &format!("{path}.udp.send"), errors);
+            check_payload(udp.receive.as_ref(), &format!("{path}.udp.receive"), errors);
         }
         if self.check_type == ActiveHealthCheckType::UDP && self.udp.as_ref().is_none_or(|udp| udp.send.is_none()) {
-            faults.required(
+            errors.required(
                 format!("{path}.udp.send"),
                 "must be set with type UDP: the probe needs a datagram to send",
             );
@@ -212,17 +212,17 @@ impl ActiveHealthCheck {
         if let Some(name) = self.dns.as_ref().and_then(|dns| dns.name.as_deref())
             && !format::labels_fit(name)
         {
-            faults.invalid_text(
+            errors.invalid_text(
                 format!("{path}.dns.name"),
                 name,
                 "must have at most 63 characters between dots (RFC 1123)",
             );
         }
         if let Some(http) = &self.http {
-            http.check(&format!("{path}.http"), faults);
+            http.check(&format!("{path}.http"), errors);
         }
         if let Some(tls) = &self.tls {
-            tls.check(&format!("{path}.tls"), faults);
+            tls.check(&format!("{path}.tls"), errors);
         }
     }
 }
@@ -243,17 +243,17 @@ impl TlsActiveHealthCheck {
         }
     }
 
-    fn check(&self, path: &str, faults: &mut Faults) {
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
         if let Some(pem) = &self.ca_certificates {
-            if let Err(fault) = pem::authorities_of_pem(pem.as_bytes()) {
-                faults.invalid_text(
+            if let Err(error) = pem::authorities_of_pem(pem.as_bytes()) {
+                errors.invalid_text(
                     format!("{path}.caCertificates"),
                     &format!("{} characters", pem.len()),
-                    format!("must be CA certificates in PEM: {fault}"),
+                    format!("must be CA certificates in PEM: {error}"),
                 );
             }
             if self.well_known_ca_certificates.is_some() {
-                faults.forbidden(
+                errors.forbidden(
                     format!("{path}.wellKnownCACertificates"),
                     "must not be set together with caCertificates",
                 );
@@ -262,7 +262,7 @@ impl TlsActiveHealthCheck {
         if let Some(known) = self.well_known_ca_certificates.as_deref()
             && known != BackendTlsValidation::SYSTEM
         {
-            faults.invalid_text(format!("{path}.wellKnownCACertificates"), known, "must be System");
+            errors.invalid_text(format!("{path}.wellKnownCACertificates"), known, "must be System");
         }
     }
 }
@@ -298,12 +298,12 @@ impl HttpActiveHealthCheck {
     }
 
     /// Rejects values that could inject text into other parts of the HTTP request.
-    fn check(&self, path: &str, faults: &mut Faults) {
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
         let visible = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
         if let Some(asked) = self.path.as_deref()
             && !(asked.starts_with('/') && visible(asked))
         {
-            faults.invalid_text(
+            errors.invalid_text(
                 format!("{path}.path"),
                 asked,
                 "must begin with '/' and have visible ASCII characters only (RFC 9112, 3.2.1)",
@@ -312,7 +312,7 @@ impl HttpActiveHealthCheck {
         if let Some(method) = self.method.as_deref()
             && !method.bytes().all(|byte| byte.is_ascii_uppercase())
         {
-            faults.invalid_text(
+            errors.invalid_text(
                 format!("{path}.method"),
                 method,
                 "must be capital letters, such as GET or HEAD",
@@ -321,7 +321,7 @@ impl HttpActiveHealthCheck {
         if let Some(hostname) = self.hostname.as_deref()
             && !visible(hostname)
         {
-            faults.invalid_text(
+            errors.invalid_text(
                 format!("{path}.hostname"),
                 hostname,
                 "must have visible ASCII characters only (RFC 9110, 7.2)",
@@ -330,7 +330,7 @@ impl HttpActiveHealthCheck {
         check_payload(
             self.expected_response.as_ref(),
             &format!("{path}.expectedResponse"),
-            faults,
+            errors,
         );
     }
 }
@@ -345,20 +345,20 @@ fn bytes(payload: Option<&HealthCheckPayload>) -> Vec<u8> {
     }
 }
 
-fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, faults: &mut Faults) {
+fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, errors: &mut FieldErrors) {
     let Some(payload) = payload else { return };
-    let (needed, wrong, is_there, is_wrong) = match payload.payload_type {
+    let (needed, wrong, exists, is_wrong) = match payload.payload_type {
         HealthCheckPayloadType::Text => ("text", "binary", payload.text.is_some(), payload.binary.is_some()),
         HealthCheckPayloadType::Binary => ("binary", "text", payload.binary.is_some(), payload.text.is_some()),
     };
-    if !is_there {
-        faults.required(
+    if !exists {
+        errors.required(
             format!("{path}.{needed}"),
             format_args!("must be set with type {}", ShownVariant(payload.payload_type)),
         );
     }
     if is_wrong {
-        faults.forbidden(
+        errors.forbidden(
             format!("{path}.{wrong}"),
             format_args!("must not be set with type {}", ShownVariant(payload.payload_type)),
         );
@@ -366,7 +366,7 @@ fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, faults: &mut 
     if let Some(blob) = &payload.binary
         && !(1..=PAYLOAD_BYTES).contains(&blob.0.len())
     {
-        faults.invalid_text(
+        errors.invalid_text(
             format!("{path}.binary"),
             &format!("{} bytes", blob.0.len()),
             "must be between 1 and 1024 bytes",

@@ -8,23 +8,23 @@ use serde_json::{Map, Value};
 
 use super::{Field, List, Shape, Text, TextFormat};
 use crate::resource::Blob;
-use crate::validation::Faults;
+use crate::validation::FieldErrors;
 use crate::{duration, format};
 
-/// Paths of fields that the type does not have; those beyond [`UNKNOWN_MOST`] are not listed.
+/// Paths of fields that the type does not have; those beyond [`MAX_UNKNOWN_FIELDS`] are not listed.
 pub(crate) type Unknown = Vec<String>;
 
 /// Maximum unknown fields to report; each becomes a cause or a `Warning:` header.
-const UNKNOWN_MOST: usize = 100;
+const MAX_UNKNOWN_FIELDS: usize = 100;
 
 impl Shape {
     /// Checks `value`, found at `path`, and drops its `null` fields and the fields that the shape does not have.
-    pub(crate) fn check(&self, value: &mut Value, path: &mut String, faults: &mut Faults, unknown: &mut Unknown) {
+    pub(crate) fn check(&self, value: &mut Value, path: &mut String, errors: &mut FieldErrors, unknown: &mut Unknown) {
         match (self, value) {
-            (Shape::Object(fields), Value::Object(map)) => check_object(fields, map, path, faults, unknown),
-            (Shape::Map { values, most }, Value::Object(map)) => {
-                if map.len() > *most {
-                    faults.too_many(path.as_str(), map.len(), *most);
+            (Shape::Object(fields), Value::Object(map)) => check_object(fields, map, path, errors, unknown),
+            (Shape::Map { values, max }, Value::Object(map)) => {
+                if map.len() > *max {
+                    errors.too_many(path.as_str(), map.len(), *max);
                 }
                 for (key, value) in map {
                     if value.is_null() && matches!(**values, Shape::Text(_)) {
@@ -32,31 +32,31 @@ impl Shape {
                     }
                     within(path, |path| {
                         join(path, key);
-                        values.check(value, path, faults, unknown);
+                        values.check(value, path, errors, unknown);
                     });
                 }
             }
-            (Shape::List(list), Value::Array(entries)) => check_list(list, entries, path, faults, unknown),
+            (Shape::List(list), Value::Array(entries)) => check_list(list, entries, path, errors, unknown),
             (Shape::Text(text), Value::String(found)) => {
                 text.normalize(found);
-                text.check(found, path, faults);
+                text.check(found, path, errors);
             }
             (Shape::Text(text), value @ Value::Number(_)) if text.pattern == Some(format::DURATION_INPUT) => {
-                faults.invalid(
+                errors.invalid(
                     path.as_str(),
                     value,
                     format_args!("must have a unit, such as {value}s or {value}ms"),
                 );
             }
-            (Shape::Integer { least, most }, value @ Value::Number(_)) => {
-                check_integer(*least, *most, value, path, faults);
+            (Shape::Integer { min, max }, value @ Value::Number(_)) => {
+                check_integer(*min, *max, value, path, errors);
             }
             (Shape::Boolean, Value::Bool(_)) | (Shape::IntegerOrText, Value::String(_)) | (Shape::Any, _) => {}
             (Shape::IntegerOrText, value @ Value::Number(_)) => {
-                check_integer(i64::from(i32::MIN), i64::from(i32::MAX), value, path, faults);
+                check_integer(i64::from(i32::MIN), i64::from(i32::MAX), value, path, errors);
             }
-            (shape, value) if shape.is_hidden() => faults.wrong_type_hidden(path.as_str(), shape.type_name(), value),
-            (shape, value) => faults.wrong_type(path.as_str(), shape.type_name(), value),
+            (shape, value) if shape.is_hidden() => errors.wrong_type_hidden(path.as_str(), shape.type_name(), value),
+            (shape, value) => errors.wrong_type(path.as_str(), shape.type_name(), value),
         }
     }
 
@@ -87,12 +87,12 @@ fn check_object(
     fields: &BTreeMap<String, Field>,
     map: &mut Map<String, Value>,
     path: &mut String,
-    faults: &mut Faults,
+    errors: &mut FieldErrors,
     unknown: &mut Unknown,
 ) {
     map.retain(|name, value| {
         if !fields.contains_key(name) {
-            if unknown.len() < UNKNOWN_MOST {
+            if unknown.len() < MAX_UNKNOWN_FIELDS {
                 within(path, |path| {
                     join(path, name);
                     unknown.push(path.clone());
@@ -106,41 +106,41 @@ fn check_object(
         within(path, |path| {
             join(path, name);
             match map.get_mut(name) {
-                Some(value) => field.shape.check(value, path, faults, unknown),
-                None if field.required => faults.required(path.as_str(), "must be set"),
+                Some(value) => field.shape.check(value, path, errors, unknown),
+                None if field.required => errors.required(path.as_str(), "must be set"),
                 None => {}
             }
         });
     }
 }
 
-fn check_list(list: &List, entries: &mut [Value], path: &mut String, faults: &mut Faults, unknown: &mut Unknown) {
-    if entries.len() < list.least {
-        faults.required(
+fn check_list(list: &List, entries: &mut [Value], path: &mut String, errors: &mut FieldErrors, unknown: &mut Unknown) {
+    if entries.len() < list.min {
+        errors.required(
             path.as_str(),
-            format_args!("{} entries: must be at least {}", entries.len(), list.least),
+            format_args!("{} entries: must be at least {}", entries.len(), list.min),
         );
     }
-    if entries.len() > list.most {
+    if entries.len() > list.max {
         // Entries beyond the limit are skipped, so an oversized list costs no more than a full one.
-        faults.too_many(path.as_str(), entries.len(), list.most);
+        errors.too_many(path.as_str(), entries.len(), list.max);
     }
-    for (index, entry) in entries.iter_mut().take(list.most).enumerate() {
+    for (index, entry) in entries.iter_mut().take(list.max).enumerate() {
         within(path, |path| {
             join_index(path, index);
-            list.entries.check(entry, path, faults, unknown);
+            list.entries.check(entry, path, errors, unknown);
         });
     }
     if !list.keys.is_empty() {
-        check_keys(list, entries, path, faults);
+        check_keys(list, entries, path, errors);
     }
 }
 
 /// Entries of a keyed list must differ in their keys; an absent key counts with its default.
-fn check_keys(list: &List, entries: &[Value], path: &mut String, faults: &mut Faults) {
+fn check_keys(list: &List, entries: &[Value], path: &mut String, errors: &mut FieldErrors) {
     let Shape::Object(fields) = &*list.entries else { return };
     let mut seen = BTreeMap::new();
-    for (index, entry) in entries.iter().take(list.most).enumerate() {
+    for (index, entry) in entries.iter().take(list.max).enumerate() {
         let key: Vec<String> = list
             .keys
             .iter()
@@ -156,7 +156,7 @@ fn check_keys(list: &List, entries: &[Value], path: &mut String, faults: &mut Fa
             within(path, |path| {
                 let text = format!("{key} is that of {path}[{first}] too");
                 join_index(path, index);
-                faults.duplicate(path.as_str(), text);
+                errors.duplicate(path.as_str(), text);
             });
         } else {
             seen.insert(key, index);
@@ -164,14 +164,14 @@ fn check_keys(list: &List, entries: &[Value], path: &mut String, faults: &mut Fa
     }
 }
 
-fn check_integer(least: i64, most: i64, value: &Value, path: &str, faults: &mut Faults) {
+fn check_integer(min: i64, max: i64, value: &Value, path: &str, errors: &mut FieldErrors) {
     match value.as_i64() {
-        Some(number) if (least..=most).contains(&number) => {}
-        None if value.is_f64() => faults.wrong_type(path, "integer", value),
+        Some(number) if (min..=max).contains(&number) => {}
+        None if value.is_f64() => errors.wrong_type(path, "integer", value),
         // Beyond i64, or out of bounds.
-        Some(_) | None if least == i64::MIN => faults.invalid(path, value, format_args!("must be at most {most}")),
-        Some(_) | None if most == i64::MAX => faults.invalid(path, value, format_args!("must be at least {least}")),
-        Some(_) | None => faults.invalid(path, value, format_args!("must be between {least} and {most}")),
+        Some(_) | None if min == i64::MIN => errors.invalid(path, value, format_args!("must be at most {max}")),
+        Some(_) | None if max == i64::MAX => errors.invalid(path, value, format_args!("must be at least {min}")),
+        Some(_) | None => errors.invalid(path, value, format_args!("must be between {min} and {max}")),
     }
 }
 
@@ -192,44 +192,40 @@ impl Text {
         }
     }
 
-    fn check(&self, found: &str, path: &str, faults: &mut Faults) {
-        if !self.words.is_empty() {
-            if !self.words.iter().any(|word| word == found) {
-                faults.not_supported(path, found, &self.words);
+    fn check(&self, found: &str, path: &str, errors: &mut FieldErrors) {
+        if !self.allowed_values.is_empty() {
+            if !self.allowed_values.iter().any(|value| value == found) {
+                errors.not_supported(path, found, &self.allowed_values);
             }
             return;
         }
         let length = found.chars().count();
-        if length > self.most {
-            faults.too_long(path, length, self.most, "characters");
-        } else if length < self.least {
+        if length > self.max {
+            errors.too_long(path, length, self.max, "characters");
+        } else if length < self.min {
             // An empty string also fails most patterns, so report only this error.
-            faults.invalid_text(
-                path,
-                found,
-                format_args!("must have at least {} characters", self.least),
-            );
+            errors.invalid_text(path, found, format_args!("must have at least {} characters", self.min));
         } else if self.pattern == Some(format::DURATION_INPUT) && !format::matches(format::DURATION, found) {
-            faults.invalid_text(path, found, duration::RULE);
+            errors.invalid_text(path, found, duration::RULE);
         } else if let Some(pattern) = self.pattern {
-            format::check(pattern, found, path, faults);
+            format::check(pattern, found, path, errors);
         } else {
-            self.check_format(found, path, faults);
+            self.check_format(found, path, errors);
         }
     }
 
-    fn check_format(&self, found: &str, path: &str, faults: &mut Faults) {
+    fn check_format(&self, found: &str, path: &str, errors: &mut FieldErrors) {
         match self.format {
             Some(TextFormat::Time) if found.parse::<jiff::Timestamp>().is_err() => {
-                faults.invalid_text(path, found, "must be an RFC 3339 time such as 2026-01-31T12:00:00Z");
+                errors.invalid_text(path, found, "must be an RFC 3339 time such as 2026-01-31T12:00:00Z");
             }
-            Some(TextFormat::Ip) if found.parse::<IpAddr>().is_err() => faults.invalid_text(
+            Some(TextFormat::Ip) if found.parse::<IpAddr>().is_err() => errors.invalid_text(
                 path,
                 found,
                 "must be an IPv4 or IPv6 address without port or prefix length",
             ),
             Some(TextFormat::Bytes) if Blob::from_base64(found).is_none() => {
-                faults.invalid_hidden(path, "must be base64 with padding (RFC 4648)");
+                errors.invalid_hidden(path, "must be base64 with padding (RFC 4648)");
             }
             Some(TextFormat::Time | TextFormat::Ip | TextFormat::Bytes | TextFormat::Hidden) | None => {}
         }

@@ -6,7 +6,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::{HostPattern, Listener, ListenerService, Plan, TlsHandling, TlsPort, Unmatched};
 use serde_json::{Value, json};
 
-use super::{carrier, compile_small, entries, to_s};
+use super::{compile_small, entries, serving_route, to_s};
 use crate::fixture::{
     World, gateway, listener_set, route, secret, service, slice, socket, tcp, terminate, tls, tls_route, udp, udp_route,
 };
@@ -226,7 +226,7 @@ fn udp_route_uses_only_udp_ports() {
     let by = |protocol| {
         let mut listeners = plan.listeners.iter().map(|listener| &**listener);
         let listener: Option<&Listener> = listeners.find(|listener| listener.socket.protocol == protocol);
-        let route = carrier(listener.expect("a listener")).expect("a route");
+        let route = serving_route(listener.expect("a listener")).expect("a route");
         (route.name.clone(), entries(&route.pool))
     };
     assert_eq!(

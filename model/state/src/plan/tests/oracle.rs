@@ -14,15 +14,15 @@ use proptest::prelude::*;
 
 use self::candidates::{Candidate, candidates};
 use self::names::{best, labels};
-use self::routes::{carrier, check_pool};
+use self::routes::{check_pool, serving_route};
 use super::compile_small;
 use crate::command::Proposal;
 use crate::fixture::preparations;
 use crate::state::State;
-use crate::state::tests::universe::{Step, fitting_steps, steps};
+use crate::state::tests::strategies::{Step, compatible_steps, steps};
 
 /// SNI values to look up.
-const ASKED: [Option<&str>; 8] = [
+const SERVER_NAMES: [Option<&str>; 8] = [
     None,
     Some("a.test"),
     Some("b.test"),
@@ -51,7 +51,7 @@ fn check(state: &State, plan: &Plan) {
             ListenerService::Opaque(opaque) => {
                 assert_eq!(here.len(), 1);
                 assert_eq!(opaque.name.listener, here[0].listener.name);
-                let expected = carrier(state, here[0], None);
+                let expected = serving_route(state, here[0], None);
                 let found = opaque.route.as_ref();
                 let name = |route: &AnyRoute<'_>| (route.metadata.namespace.clone(), route.metadata.name.clone());
                 let names = found.map(|found| (found.namespace.clone(), found.name.clone()));
@@ -65,13 +65,13 @@ fn check(state: &State, plan: &Plan) {
                     .iter()
                     .map(|winner| labels(winner.listener.hostname.as_ref()))
                     .collect();
-                for asked in ASKED {
-                    let chosen = best(patterns.iter().zip(&here), asked);
-                    let expected = chosen.map(|chosen| (chosen, carrier(state, chosen, asked)));
-                    match (port.find(asked), expected) {
+                for server_name in SERVER_NAMES {
+                    let chosen = best(patterns.iter().zip(&here), server_name);
+                    let expected = chosen.map(|chosen| (chosen, serving_route(state, chosen, server_name)));
+                    match (port.find(server_name), expected) {
                         (Err(Unmatched::Listener), None) => {}
-                        (Err(Unmatched::Route(place)), Some((chosen, None))) => {
-                            assert_eq!(port.listeners[place].name.listener, chosen.listener.name);
+                        (Err(Unmatched::Route(index)), Some((chosen, None))) => {
+                            assert_eq!(port.listeners[index].name.listener, chosen.listener.name);
                         }
                         (Ok((found, route)), Some((chosen, Some(expected)))) => {
                             assert_eq!(found.name.listener, chosen.listener.name);
@@ -79,7 +79,7 @@ fn check(state: &State, plan: &Plan) {
                             assert_eq!(name, (&expected.metadata.namespace, &expected.metadata.name));
                             check_pool(state, &expected, &route.pool);
                         }
-                        (found, expected) => panic!("{asked:?}: {found:?}, and not {:?}", expected.is_some()),
+                        (found, expected) => panic!("{server_name:?}: {found:?}, and not {:?}", expected.is_some()),
                     }
                 }
             }
@@ -126,7 +126,7 @@ proptest! {
     }
 
     #[test]
-    fn plans_match_reference_with_mostly_valid_objects(steps in fitting_steps(30, 90)) {
+    fn plans_match_reference_with_mostly_valid_objects(steps in compatible_steps(30, 90)) {
         check_all(steps);
     }
 }

@@ -14,7 +14,7 @@ use crate::fixture::{World, gateway, route, service, slice, tcp};
 fn world(addresses: &[&str]) -> World {
     let mut world = World::new();
     world.add_node("b");
-    world.by_hand = true;
+    world.manual_prepare = true;
     world.create(gateway("g", json!([tcp("pg", 5432)])));
     world.create(service("s", 80));
     world.create(route("r", "g", json!([{"name": "s", "port": 80}])));
@@ -22,7 +22,7 @@ fn world(addresses: &[&str]) -> World {
     world
 }
 
-fn lead_to(world: &mut World, addresses: &[&str]) {
+fn set_endpoints(world: &mut World, addresses: &[&str]) {
     world.replace(slice("s", "s", 80, addresses));
 }
 
@@ -52,17 +52,17 @@ fn hashes() -> impl Iterator<Item = u64> {
 }
 
 /// The distinct selection reasons for keys of this kind, and the number of keys that select `address`.
-fn whys(pool: &Pool, kind: KeyKind, address: &str) -> (Vec<Why>, usize) {
+fn selection_reasons(pool: &Pool, kind: KeyKind, address: &str) -> (Vec<Why>, usize) {
     let choices = hashes().map(|hash| pool.choose(kind, hash, None).expect("an endpoint"));
     let choices: Vec<Choice> = choices.collect();
     let there = choices
         .iter()
         .filter(|choice| Some(choice.entry) == pool.entry(at(address)));
     let there = there.count();
-    let mut whys: Vec<Why> = choices.iter().map(|choice| choice.why).collect();
-    whys.sort();
-    whys.dedup();
-    (whys, there)
+    let mut selection_reasons: Vec<Why> = choices.iter().map(|choice| choice.why).collect();
+    selection_reasons.sort();
+    selection_reasons.dedup();
+    (selection_reasons, there)
 }
 
 const OLD: &str = "10.0.0.2:80";
@@ -73,7 +73,7 @@ fn table_is_built_at_prepare_not_activation() {
     let mut world = world(&["10.0.0.1", "10.0.0.2"]);
     let mut plan = compile_small(&world.state, None);
     assert_eq!((plan.generation, plan.prepared, plan.tables_built(None)), (0, None, 1));
-    lead_to(&mut world, &["10.0.0.1", "10.0.0.3"]);
+    set_endpoints(&mut world, &["10.0.0.1", "10.0.0.3"]);
     assert_eq!(next(&world, &mut plan), 1);
     assert_eq!((plan.generation, plan.prepared), (0, Some(1)));
     let preparing = pool(&plan).clone();
@@ -91,7 +91,7 @@ fn table_is_built_at_prepare_not_activation() {
     assert_eq!(standing(&preparing, OLD), Some(Standing::Leaving));
     assert_eq!(standing(&preparing, NEW), Some(Standing::Ready));
     // A further change is queued, and builds nothing yet.
-    lead_to(&mut world, &["10.0.0.1", "10.0.0.3", "10.0.0.4"]);
+    set_endpoints(&mut world, &["10.0.0.1", "10.0.0.3", "10.0.0.4"]);
     assert_eq!(next(&world, &mut plan), 0);
     assert_eq!(standing(pool(&plan), "10.0.0.4:80"), Some(Standing::Ready));
     world.prepare();
@@ -112,12 +112,15 @@ fn table_is_built_at_prepare_not_activation() {
 fn removed_endpoint_is_skipped_from_commit() {
     let mut world = world(&["10.0.0.1", "10.0.0.2"]);
     let steady = compile_small(&world.state, None);
-    assert_eq!(whys(pool(&steady), KeyKind::Flow, OLD).0, [Why::Table]);
-    lead_to(&mut world, &["10.0.0.1", "10.0.0.3"]);
+    assert_eq!(selection_reasons(pool(&steady), KeyKind::Flow, OLD).0, [Why::Table]);
+    set_endpoints(&mut world, &["10.0.0.1", "10.0.0.3"]);
     let preparing = compile_small(&world.state, Some(&steady));
     let pool_now = pool(&preparing);
     for kind in [KeyKind::Relayed, KeyKind::Flow, KeyKind::Client] {
-        assert_eq!(whys(pool_now, kind, OLD), (vec![Why::Table, Why::Leaving], 0));
+        assert_eq!(
+            selection_reasons(pool_now, kind, OLD),
+            (vec![Why::Table, Why::Leaving], 0)
+        );
     }
     for hash in hashes() {
         let was = pool(&steady).by_tables(hash).expect("an endpoint").entry;
@@ -134,7 +137,7 @@ fn removed_endpoint_is_skipped_from_commit() {
         assert!(is_settled || Some(now.entry) == pool_now.entry(at("10.0.0.1:80")));
     }
     // The pool becomes empty.
-    lead_to(&mut world, &[]);
+    set_endpoints(&mut world, &[]);
     let emptied = compile_small(&world.state, Some(&preparing));
     let chosen = pool(&emptied).choose(KeyKind::Relayed, 1, None);
     assert_eq!(chosen, Err(NoChoice::NoEndpoint));
@@ -144,16 +147,16 @@ fn removed_endpoint_is_skipped_from_commit() {
 #[test]
 fn full_replacement_serves_before_its_generation() {
     let mut world = world(&["10.0.0.1"]);
-    lead_to(&mut world, &["10.0.0.1", "10.0.0.2"]);
-    lead_to(&mut world, &["10.0.0.3", "10.0.0.4"]);
+    set_endpoints(&mut world, &["10.0.0.1", "10.0.0.2"]);
+    set_endpoints(&mut world, &["10.0.0.3", "10.0.0.4"]);
     let plan = compile_small(&world.state, None);
     assert_eq!(
         (plan.generation, plan.prepared),
         (0, Some(1)),
         "an earlier generation is still prepared"
     );
-    let (whys, there) = whys(pool(&plan), KeyKind::Relayed, NEW);
-    assert_eq!(whys, [Why::Leaving]);
+    let (selection_reasons, there) = selection_reasons(pool(&plan), KeyKind::Relayed, NEW);
+    assert_eq!(selection_reasons, [Why::Leaving]);
     assert!((800..1200).contains(&there), "{there} of 2000");
 }
 
@@ -165,27 +168,27 @@ fn grace_table_appears_on_change_and_expires() {
     world.node_down(2, 1);
     assert_eq!(next(&world, &mut plan), 0);
     assert!(pool(&plan).past.is_empty(), "the lost node had the active table");
-    lead_to(&mut world, &["10.0.0.1", "10.0.0.2"]);
+    set_endpoints(&mut world, &["10.0.0.1", "10.0.0.2"]);
     world.prepare();
     assert_eq!(next(&world, &mut plan), 1);
-    lead_to(&mut world, &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+    set_endpoints(&mut world, &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     world.prepare();
     // The endpoints revert to those at the time of the loss.
     assert_eq!(next(&world, &mut plan), 0, "the grace table is reused");
     assert!(pool(&plan).past.is_empty());
-    lead_to(&mut world, &["10.0.0.2", "10.0.0.3", "10.0.0.4"]);
+    set_endpoints(&mut world, &["10.0.0.2", "10.0.0.3", "10.0.0.4"]);
     world.prepare();
     assert_eq!(next(&world, &mut plan), 1);
     let generations: Vec<u64> = pool(&plan).past.iter().map(|phase| phase.generation).collect();
     assert_eq!(generations, [0]);
     assert_eq!(standing(pool(&plan), "10.0.0.1:80"), Some(Standing::Leaving));
-    let (reasons, old) = whys(pool(&plan), pins, OLD);
+    let (reasons, old) = selection_reasons(pool(&plan), pins, OLD);
     assert_eq!(reasons, [Why::Table, Why::Grace]);
     assert!(
-        old > whys(pool(&plan), KeyKind::Relayed, OLD).1,
+        old > selection_reasons(pool(&plan), KeyKind::Relayed, OLD).1,
         "flows use the grace table"
     );
-    assert_eq!(whys(pool(&plan), KeyKind::Relayed, OLD).0, [Why::Table]);
+    assert_eq!(selection_reasons(pool(&plan), KeyKind::Relayed, OLD).0, [Why::Table]);
     let mut twice = world.clone();
     twice.wait(100);
     twice.apply(Command::JoinNode {
@@ -209,14 +212,14 @@ fn grace_table_appears_on_change_and_expires() {
 fn skipped_node_starts_grace_for_previous_table() {
     let mut world = world(&["10.0.0.1", "10.0.0.2"]);
     let mut plan = compile_small(&world.state, None);
-    lead_to(&mut world, &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
+    set_endpoints(&mut world, &["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     next(&world, &mut plan);
     world.prepared(1, 1);
     world.pass_over(2);
     assert_eq!(next(&world, &mut plan), 0);
     assert_eq!((plan.generation, pool(&plan).past.len()), (1, 1));
     assert!(world.state.node(NodeId(2)).is_some_and(|node| node.live));
-    let (reasons, _) = whys(pool(&plan), KeyKind::Flow, NEW);
+    let (reasons, _) = selection_reasons(pool(&plan), KeyKind::Flow, NEW);
     assert_eq!(reasons, [Why::Table, Why::Grace]);
     let pinned = hashes()
         .find(|hash| pool(&plan).table.choose(*hash) == Some(2))

@@ -10,7 +10,7 @@ use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AddressUser, FloatingAddress, GatewayAddress, PoolPurpose};
-use guideway_status::index::Seniority;
+use guideway_status::index::Precedence;
 use guideway_status::requests::Request;
 
 use super::address_key;
@@ -33,7 +33,7 @@ impl State {
             users.extend(self.index.allocations.waiting.iter().cloned());
         }
         let mut users: Vec<ObjectKey> = users.into_iter().collect();
-        users.sort_by_cached_key(|user| self.get(user).map(Seniority::of_object));
+        users.sort_by_cached_key(|user| self.get(user).map(Precedence::of_object));
         // Allocate requested addresses first, so that automatic assignment cannot take them.
         for exact in [true, false] {
             for user in &users {
@@ -45,7 +45,7 @@ impl State {
                 self.generate_for_service(batch, &user);
             }
             let was_waiting = self.index.allocations.waiting.remove(&user).is_some();
-            if self.note_waiting(&user) || was_waiting || events.finalized {
+            if self.update_waiting(&user) || was_waiting || events.finalized {
                 events.readdressed.insert(user);
             }
         }
@@ -186,7 +186,7 @@ impl State {
     }
 
     /// Marks a user as waiting if it lacks an address or a generated object, and returns whether it does.
-    fn note_waiting(&mut self, user: &ObjectKey) -> bool {
+    fn update_waiting(&mut self, user: &ObjectKey) -> bool {
         let waits = !self.match_requests(user).unmet.is_empty() || self.missing_generated(user).is_some();
         if waits {
             self.index.allocations.waiting.insert(user.clone());
@@ -208,7 +208,7 @@ impl State {
             }
         }
         for user in self.possible_users() {
-            self.note_waiting(&user);
+            self.update_waiting(&user);
         }
     }
 }

@@ -113,7 +113,7 @@ impl State {
         events: &mut Events,
     ) -> Result<(), Refusal> {
         reports.retain(|(address, report)| report.is_none() || self.is_announced(*address));
-        let record = self.current_start(node, incarnation)?;
+        let record = self.current_incarnation(node, incarnation)?;
         for (address, report) in reports {
             match report {
                 Some(report) => record.addresses.insert(address, report),

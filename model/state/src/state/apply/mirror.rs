@@ -48,7 +48,7 @@ impl State {
         }
         for key in &mirror.delete {
             if key.kind != Kind::Namespace && self.is_mirrored_from(key, &mirror.source) {
-                self.settled(batch, |state, own| {
+                self.with_reconcile(batch, |state, own| {
                     state.remove(own, key);
                     state.release_namespace(own, &key.namespace);
                 });
@@ -64,11 +64,11 @@ impl State {
     }
 
     /// Makes one change and updates the index, so that quotas count it when the next one is admitted.
-    fn settled<T>(&mut self, batch: &mut Batch, change: impl FnOnce(&mut State, &mut Batch) -> T) -> T {
+    fn with_reconcile<T>(&mut self, batch: &mut Batch, change: impl FnOnce(&mut State, &mut Batch) -> T) -> T {
         let (mut own, mut events) = (Batch::default(), Events::default());
         let result = change(self, &mut own);
         self.allocate_addresses(&mut own, &mut events);
-        self.settle(&mut own, &events);
+        self.reconcile(&mut own, &events);
         batch.absorb(own);
         result
     }
@@ -85,18 +85,18 @@ impl State {
         }
         match self.get(&key).map(|stored| stored.meta().uid == object.meta().uid) {
             Some(true) => {
-                return self.settled(batch, |state, own| {
+                return self.with_reconcile(batch, |state, own| {
                     state.replace(own, object, Part::Main, None, None).map(drop)
                 });
             }
             // It was deleted and created again in Kubernetes.
             Some(false) if self.is_mirrored_from(&key, source) => {
-                self.settled(batch, |state, own| state.remove(own, &key));
+                self.with_reconcile(batch, |state, own| state.remove(own, &key));
             }
             Some(false) => return Err(Refusal::AlreadyExists(key)),
             None => {}
         }
-        self.settled(batch, |state, own| {
+        self.with_reconcile(batch, |state, own| {
             let created = state.create_mirrored(own, source, object);
             if created.is_err() {
                 state.release_namespace(own, &key.namespace);

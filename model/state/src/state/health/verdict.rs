@@ -35,25 +35,25 @@ pub struct Vote {
 }
 
 /// Going down within this time of coming up counts as a flap.
-const CALM_MS: u64 = 60_000;
+const FLAP_WINDOW_MS: u64 = 60_000;
 
-/// The hold-down time after the first flap. It doubles with each flap, up to [`LONGEST_WAIT_MS`].
-const FIRST_WAIT_MS: u64 = 1_000;
+/// The hold-down time after the first flap. It doubles with each flap, up to [`MAX_HOLD_DOWN_MS`].
+const BASE_HOLD_DOWN_MS: u64 = 1_000;
 
 /// The maximum hold-down time.
-const LONGEST_WAIT_MS: u64 = 60_000;
+const MAX_HOLD_DOWN_MS: u64 = 60_000;
 
 impl Verdict {
-    pub(super) fn fall(&mut self, now: UnixMillis, reason: String) {
-        let relapsed = self.since.0 > 0 && now.0.saturating_sub(self.since.0) < CALM_MS;
-        self.relapses = if relapsed { self.relapses.saturating_add(1) } else { 0 };
+    pub(super) fn mark_down(&mut self, now: UnixMillis, reason: String) {
+        let flapped = self.since.0 > 0 && now.0.saturating_sub(self.since.0) < FLAP_WINDOW_MS;
+        self.relapses = if flapped { self.relapses.saturating_add(1) } else { 0 };
         self.down = true;
         self.since = now;
         self.reason = reason;
     }
 
     /// Marks the target up, and drops the up votes, which are now implicit.
-    pub(super) fn rise(&mut self, now: UnixMillis) {
+    pub(super) fn mark_up(&mut self, now: UnixMillis) {
         self.down = false;
         self.since = now;
         self.reason.clear();
@@ -62,12 +62,12 @@ impl Verdict {
     }
 
     /// The end of the hold-down time.
-    pub(super) fn may_rise(&self) -> UnixMillis {
+    pub(super) fn hold_down_end(&self) -> UnixMillis {
         let wait = match self.relapses.checked_sub(1) {
             None => 0,
-            Some(doublings) => FIRST_WAIT_MS
+            Some(doublings) => BASE_HOLD_DOWN_MS
                 .saturating_mul(1 << doublings.min(16))
-                .min(LONGEST_WAIT_MS),
+                .min(MAX_HOLD_DOWN_MS),
         };
         after(self.since, wait)
     }

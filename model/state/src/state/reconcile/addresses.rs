@@ -15,15 +15,15 @@ use crate::state::{Happening, State};
 pub(super) fn readdress(events: &Events, work: &mut Work) {
     for user in &events.readdressed {
         if user.kind == Kind::Gateway {
-            work.reclaim.insert(user.clone());
+            work.dirty_claims.insert(user.clone());
         }
-        work.restate.insert(user.clone());
+        work.dirty_status.insert(user.clone());
     }
 }
 
 impl State {
     /// Adds the FloatingAddresses whose status may change, and what depends on them and on generated Gateways.
-    pub(super) fn restate_addresses(&self, events: &Events, freed: &BTreeSet<SocketKey>, work: &mut Work) {
+    pub(super) fn queue_address_status(&self, events: &Events, freed: &BTreeSet<SocketKey>, work: &mut Work) {
         let all = &self.index.allocations.all;
         let mut addresses = events.floating.clone();
         if events.members {
@@ -38,18 +38,18 @@ impl State {
             }
         }
         if !addresses.is_empty() || !events.readdressed.is_empty() {
-            work.restate
+            work.dirty_status
                 .extend(self.index.drains_of_node.iter().map(|(_, drain)| drain.key.clone()));
         }
-        work.restate.extend(addresses.into_iter().map(address_key));
-        let gateways = work.restate.iter().filter(|key| key.kind == Kind::Gateway);
+        work.dirty_status.extend(addresses.into_iter().map(address_key));
+        let gateways = work.dirty_status.iter().filter(|key| key.kind == Kind::Gateway);
         let services = gateways.filter_map(|key| generated::generator(self.get(key)?.meta()));
-        work.restate.extend(services.collect::<Vec<ObjectKey>>());
+        work.dirty_status.extend(services.collect::<Vec<ObjectKey>>());
     }
 
     /// Records an event if the object is a FloatingAddress whose owner has changed.
-    pub(super) fn note_move(&mut self, stated: &Object) {
-        if let (Object::FloatingAddress(new), Some(Object::FloatingAddress(old))) = (stated, self.get(&stated.key()))
+    pub(super) fn record_move(&mut self, updated: &Object) {
+        if let (Object::FloatingAddress(new), Some(Object::FloatingAddress(old))) = (updated, self.get(&updated.key()))
             && new.status.last_move != old.status.last_move
         {
             self.note(Happening::AddressMoved(new.clone()));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
-use guideway_status::index::{MergedSet, Seniority};
+use guideway_status::index::{MergedSet, Precedence};
 use guideway_status::owner::Owner;
 use guideway_status::view::StateView;
 
@@ -17,14 +17,14 @@ impl State {
     /// changed.
     pub(super) fn merge(&mut self, work: &mut Work) {
         let keys = |work: &Work, kind| -> Vec<ObjectKey> {
-            let keys = work.reclaim.iter().filter(|key| key.kind == kind);
+            let keys = work.dirty_claims.iter().filter(|key| key.kind == kind);
             keys.cloned().collect()
         };
         let mut concerned = BTreeSet::new();
         for gateway in keys(work, Kind::Gateway) {
             let gateway = Name::of_key(&gateway);
             let sets = self.index.sets_of_gateway.iter_of(&gateway);
-            work.reclaim.extend(sets.map(|set| set.key(Kind::ListenerSet)));
+            work.dirty_claims.extend(sets.map(|set| set.key(Kind::ListenerSet)));
             concerned.insert(gateway);
         }
         for set in keys(work, Kind::ListenerSet) {
@@ -34,7 +34,7 @@ impl State {
         for gateway in concerned {
             let own = self.gateway(&gateway).map_or(0, |gateway| gateway.spec.listeners.len());
             let free = State::MERGED_LISTENERS.saturating_sub(own);
-            work.reclaim.extend(self.index.give_places(&gateway, free));
+            work.dirty_claims.extend(self.index.allocate_slots(&gateway, free));
         }
     }
 
@@ -42,7 +42,7 @@ impl State {
     fn merged(&self, set: &ObjectKey) -> Option<(Name, MergedSet)> {
         let owner = Owner::of(self, set).filter(|owner| owner.fault(self).is_none())?;
         let merged = MergedSet {
-            seniority: Seniority::of_object(self.get(set)?),
+            precedence: Precedence::of_object(self.get(set)?),
             listeners: owner.listeners.len(),
         };
         Some((Name::of(&owner.gateway.metadata), merged))

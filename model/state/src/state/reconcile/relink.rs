@@ -18,16 +18,16 @@ impl State {
     pub(super) fn relink(&mut self, key: &ObjectKey, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
         self.index.relink(before, now);
         work.port_ranges |= self.index.port_ranges.relink(key, now);
-        self.measure(key, now, &mut work.restate);
-        work.restate.insert(key.clone());
+        self.measure(key, now, &mut work.dirty_status);
+        work.dirty_status.insert(key.clone());
         let generation = |object: &Object| (object.meta().uid.clone(), object.meta().generation);
         let same_spec = before.map(generation) == now.map(generation);
-        self.restate_drains(before, now, work);
+        self.queue_drain_status(before, now, work);
         match key.kind {
             Kind::Namespace => {
                 let labels = |object: &Object| object.meta().labels.clone();
                 if before.map(labels) != now.map(labels) {
-                    self.regroup(&key.name, work);
+                    self.queue_namespace_dependents(&key.name, work);
                 }
             }
             Kind::EndpointSlice => {
@@ -35,25 +35,25 @@ impl State {
                     if let Object::EndpointSlice(slice) = object
                         && let Some(service) = slice.service_name()
                     {
-                        work.restate
+                        work.dirty_status
                             .insert(Name::new(&key.namespace, service).key(Kind::Service));
                     }
                 }
             }
             Kind::Endpoints => {
-                work.restate.insert(Name::of_key(key).key(Kind::Service));
+                work.dirty_status.insert(Name::of_key(key).key(Kind::Service));
             }
             // Status changes count too, because the phase decides whether sessions are closed.
             Kind::Drain => {
-                work.redrain.insert(key.clone());
+                work.dirty_drains.insert(key.clone());
             }
             _ if same_spec => {}
             Kind::Service | Kind::Backend => {
                 if key.kind == Kind::Backend {
-                    self.redrain_backend(&Name::of_key(key), work);
+                    self.queue_backend_drains(&Name::of_key(key), work);
                 }
-                work.restate.extend(self.index.routes_of_backend.of(key).cloned());
-                self.restate_policies(key, work);
+                work.dirty_status.extend(self.index.routes_of_backend.of(key).cloned());
+                self.queue_policy_status(key, work);
             }
             Kind::Secret | Kind::ConfigMap => {
                 let users = self.index.users_of_certificate.of(key);
@@ -61,29 +61,30 @@ impl State {
             }
             Kind::GatewayClass => {
                 let gateways = self.index.gateways_of_class.of(&key.name);
-                work.reclaim.extend(gateways.map(|gateway| gateway.key(Kind::Gateway)));
+                work.dirty_claims
+                    .extend(gateways.map(|gateway| gateway.key(Kind::Gateway)));
             }
             Kind::Gateway | Kind::ListenerSet => {
-                self.restate_sets(key, work);
-                work.reclaim.insert(key.clone());
+                self.queue_set_status(key, work);
+                work.dirty_claims.insert(key.clone());
             }
             Kind::TcpRoute | Kind::UdpRoute | Kind::TlsRoute => {
                 work.reattach.insert(key.clone());
-                self.restate_policies(key, work);
+                self.queue_policy_status(key, work);
                 for route in before.into_iter().chain(now).filter_map(Object::as_route) {
-                    self.restate_backend_policies(&route, work);
+                    self.queue_backend_policy_status(&route, work);
                 }
             }
             Kind::ReferenceGrant => {
-                let strangers = self.index.strangers_of_namespace.of(&key.namespace);
-                self.depend_on_certificate(strangers, work);
+                let referrers = self.index.referrers_of_namespace.of(&key.namespace);
+                self.depend_on_certificate(referrers, work);
             }
             Kind::BackendTlsPolicy | Kind::ClientTrafficPolicy | Kind::BackendTrafficPolicy => {
                 for policy in before.into_iter().chain(now).filter_map(Object::as_policy) {
                     let targets = policy.targets.iter();
                     for target in targets.filter_map(|target| target_key(target, &key.namespace)) {
-                        self.restate_policies(&target, work);
-                        self.restate_target(key.kind, target, work);
+                        self.queue_policy_status(&target, work);
+                        self.queue_target_status(key.kind, target, work);
                     }
                 }
             }
@@ -99,15 +100,15 @@ impl State {
     }
 
     /// Queues the Drains of a created, changed or deleted Backend.
-    pub(super) fn redrain_backend(&self, backend: &Name, work: &mut Work) {
+    pub(super) fn queue_backend_drains(&self, backend: &Name, work: &mut Work) {
         for drain in self.index.drains_of_backend.of(backend) {
-            work.redrain.insert(drain.key.clone());
-            work.restate.insert(drain.key.clone());
+            work.dirty_drains.insert(drain.key.clone());
+            work.dirty_status.insert(drain.key.clone());
         }
     }
 
     /// Queues the Drains of an object's old and new endpoints, whose status says whether the target exists.
-    fn restate_drains(&self, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
+    fn queue_drain_status(&self, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
         if self.index.drains_of_ip.iter().next().is_none() {
             return;
         }
@@ -126,31 +127,31 @@ impl State {
             };
             for ip in &addresses {
                 let drains = self.index.drains_of_ip.of(ip);
-                work.restate.extend(drains.map(|drain| drain.key.clone()));
+                work.dirty_status.extend(drains.map(|drain| drain.key.clone()));
             }
         }
     }
 
     /// Queues the objects that namespace selectors may treat differently after a label change.
-    fn regroup(&self, namespace: &str, work: &mut Work) {
+    fn queue_namespace_dependents(&self, namespace: &str, work: &mut Work) {
         let keys = |kind| self.list(kind, Some(namespace), None).map(Object::key);
         for kind in [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute] {
             work.reattach.extend(keys(kind));
         }
-        work.reclaim.extend(keys(Kind::ListenerSet));
+        work.dirty_claims.extend(keys(Kind::ListenerSet));
     }
 
     /// Queues the policies of `target`.
-    pub(super) fn restate_policies(&self, target: &ObjectKey, work: &mut Work) {
+    pub(super) fn queue_policy_status(&self, target: &ObjectKey, work: &mut Work) {
         let policies = self.index.policies_of_target.iter_of(target);
-        work.restate.extend(policies.map(|policy| policy.key.clone()));
+        work.dirty_status.extend(policies.map(|policy| policy.key.clone()));
     }
 
     /// Queues the policies of a route's backends, whose status lists the Gateways that use them.
-    pub(super) fn restate_backend_policies(&self, route: &AnyRoute<'_>, work: &mut Work) {
+    pub(super) fn queue_backend_policy_status(&self, route: &AnyRoute<'_>, work: &mut Work) {
         for backend in route.spec.backend_refs() {
             if let Some(backend) = backend_key(backend, &route.metadata.namespace) {
-                self.restate_policies(&backend, work);
+                self.queue_policy_status(&backend, work);
             }
         }
     }
@@ -159,7 +160,7 @@ impl State {
     fn depend_on_certificate<'a>(&self, users: impl Iterator<Item = &'a ObjectKey>, work: &mut Work) {
         for user in users {
             if matches!(user.kind, Kind::Gateway | Kind::ListenerSet) {
-                work.recertify.insert(user.clone());
+                work.dirty_certificates.insert(user.clone());
             }
             if let Some(policy) = self.get(user).and_then(Object::as_policy) {
                 for target in policy
@@ -167,32 +168,34 @@ impl State {
                     .iter()
                     .filter_map(|target| target_key(target, &user.namespace))
                 {
-                    self.restate_target(user.kind, target, work);
+                    self.queue_target_status(user.kind, target, work);
                 }
             }
-            self.restate_sets(user, work);
-            work.restate.insert(user.clone());
+            self.queue_set_status(user, work);
+            work.dirty_status.insert(user.clone());
         }
     }
 
     /// Queues the objects that fail closed if a policy of `kind` on `target` cannot be enforced.
-    fn restate_target(&self, kind: Kind, target: ObjectKey, work: &mut Work) {
+    fn queue_target_status(&self, kind: Kind, target: ObjectKey, work: &mut Work) {
         match kind {
             _ if !self.enforces_settings() => {}
             Kind::ClientTrafficPolicy => {
-                self.restate_sets(&target, work);
-                work.restate.insert(target);
+                self.queue_set_status(&target, work);
+                work.dirty_status.insert(target);
             }
-            Kind::BackendTlsPolicy => work.restate.extend(self.index.routes_of_backend.of(&target).cloned()),
+            Kind::BackendTlsPolicy => work
+                .dirty_status
+                .extend(self.index.routes_of_backend.of(&target).cloned()),
             _ => {}
         }
     }
 
     /// Queues a Gateway's ListenerSets, which inherit its `spec.tls` and its policies.
-    pub(super) fn restate_sets(&self, gateway: &ObjectKey, work: &mut Work) {
+    pub(super) fn queue_set_status(&self, gateway: &ObjectKey, work: &mut Work) {
         if self.enforces_settings() && gateway.kind == Kind::Gateway {
             let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(gateway));
-            work.restate.extend(sets.map(|set| set.key(Kind::ListenerSet)));
+            work.dirty_status.extend(sets.map(|set| set.key(Kind::ListenerSet)));
         }
     }
 }

@@ -288,8 +288,8 @@ impl PhasesReader {
 
 fn read_pool(state: &mut State, pool: PoolRecordV2) -> Result<(), String> {
     let route = pool.route;
-    let wants = state.wants_of(&route);
-    let wants = wants.ok_or_else(|| format!("a pool of {route}, which is not in the snapshot"))?;
+    let desired = state.desired_pool_of(&route);
+    let desired = desired.ok_or_else(|| format!("a pool of {route}, which is not in the snapshot"))?;
     let past = pool.past.into_iter().map(|past| {
         Ok(Past {
             since: past.since,
@@ -304,8 +304,8 @@ fn read_pool(state: &mut State, pool: PoolRecordV2) -> Result<(), String> {
         prepared: pool.prepared.map(read_list).transpose()?,
         waiting: None,
         past: past.collect::<Result<_, String>>()?,
-        draining: Arc::clone(&wants.draining),
-        idle_ms: wants.idle_ms,
+        draining: Arc::clone(&desired.draining),
+        idle_ms: desired.idle_ms,
         health: PoolHealth {
             out: pool.out.into_iter().collect(),
             turns: pool.turns,
@@ -315,7 +315,7 @@ fn read_pool(state: &mut State, pool: PoolRecordV2) -> Result<(), String> {
             ..PoolHealth::default()
         },
     };
-    state.update_pools(|pools, cx| pools.restore_health(cx, &route, &mut record, &wants));
+    state.update_pools(|pools, cx| pools.restore_health(cx, &route, &mut record, &desired));
     if !record.past.is_empty() {
         state.pools.past.insert(route.clone());
     }

@@ -202,8 +202,8 @@ fn backend_drain_follows_endpoint_changes() {
 #[test]
 fn departed_list_keeps_most_recent_endpoints() {
     let mut world = World::new();
-    let most = u8::try_from(State::DEPARTED_OF_DRAIN - 1).expect("256");
-    let endpoints = (0..=most).map(|last| json!({"ip": format!("10.0.1.{last}"), "port": 80}));
+    let limit = u8::try_from(State::DEPARTED_OF_DRAIN - 1).expect("256");
+    let endpoints = (0..=limit).map(|last| json!({"ip": format!("10.0.1.{last}"), "port": 80}));
     world.create(backend("b", endpoints.collect()));
     world.create(of_backend("d", "b"));
     world.replace(backend("b", json!([{"ip": "10.0.2.1", "port": 80}])));
@@ -319,11 +319,11 @@ fn draining_last_endpoint_needs_force() {
 
 /// The only node finds an endpoint down.
 fn fail(world: &mut World, endpoint: &str) {
-    let is_meant = |watched: &&Watched| watched.endpoint == address(endpoint);
+    let is_target = |watched: &&Watched| watched.endpoint == address(endpoint);
     let watched = world
         .state
         .watched()
-        .find(is_meant)
+        .find(is_target)
         .expect("a health-check target")
         .clone();
     let (up, reason) = (false, "connection refused".to_owned());

@@ -82,13 +82,13 @@ fn finding_sets_and_clears_healthy_condition() {
         report(&mut world, 2, own.clone(), &[Cause::ConnectTimeout]),
         Outcome::Done
     );
-    let told = condition(&world.parent("r").conditions, HEALTHY).clone();
+    let healthy = condition(&world.parent("r").conditions, HEALTHY).clone();
     assert_eq!(
-        (told.status, told.reason.as_str()),
+        (healthy.status, healthy.reason.as_str()),
         (ConditionStatus::False, "ConnectTimeout")
     );
-    for word in ["node \"b\"", "\"pg\"", "3 of 4", "10 s", "10.0.0.1:80", "firewall"] {
-        assert!(told.message.contains(word), "no {word:?} in {}", told.message);
+    for value in ["node \"b\"", "\"pg\"", "3 of 4", "10 s", "10.0.0.1:80", "firewall"] {
+        assert!(healthy.message.contains(value), "no {value:?} in {}", healthy.message);
     }
     assert_eq!(gateway_reason(&world), "ConnectTimeout");
     assert_eq!(
@@ -104,10 +104,10 @@ fn finding_sets_and_clears_healthy_condition() {
         own.clone(),
         &[Cause::EndpointSilent, Cause::ConnectRefused],
     );
-    let told = condition(&world.parent("r").conditions, HEALTHY).clone();
-    assert_eq!(told.reason, "ConnectRefused");
-    for word in ["node \"a\"", "node \"b\"", "ss -ltn", "firewall"] {
-        assert!(told.message.contains(word), "no {word:?} in {}", told.message);
+    let healthy = condition(&world.parent("r").conditions, HEALTHY).clone();
+    assert_eq!(healthy.reason, "ConnectRefused");
+    for value in ["node \"a\"", "node \"b\"", "ss -ltn", "firewall"] {
+        assert!(healthy.message.contains(value), "no {value:?} in {}", healthy.message);
     }
     report(&mut world, 1, own.clone(), &[]);
     assert_eq!(reason(&world, "r"), "ConnectTimeout");

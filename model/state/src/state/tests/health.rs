@@ -271,7 +271,7 @@ fn primary_failover_bypasses_rate_limit() {
 }
 
 /// Exhausts the rate limit by flapping a spare endpoint.
-fn use_up_turns(world: &mut World, last: u8) {
+fn exhaust_rate_limit(world: &mut World, last: u8) {
     let route = key(Kind::TcpRoute, "default", "r");
     let turns = |world: &World| world.state.pool(&route).expect("a pool").health.turns.len();
     let mut up = true;
@@ -302,7 +302,7 @@ fn backend_ref_is_not_starved_by_another() {
     for last in [2, 4] {
         all_vote(&mut world, last, false);
     }
-    use_up_turns(&mut world, 3);
+    exhaust_rate_limit(&mut world, 3);
     assert_eq!(ready(&world)[0], 1);
     all_vote(&mut world, 3, false);
     all_vote(&mut world, 1, false);
@@ -334,7 +334,7 @@ fn undrained_endpoint_returns_immediately() {
     let target = json!({"endpoint": {"ip": "10.0.0.1", "port": 80}});
     world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": target}}));
     all_vote(&mut world, 1, false);
-    use_up_turns(&mut world, 3);
+    exhaust_rate_limit(&mut world, 3);
     all_vote(&mut world, 1, true);
     assert!(!ready(&world).contains(&1));
     world.delete(Kind::Drain, "", "d");

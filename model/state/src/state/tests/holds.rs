@@ -115,7 +115,7 @@ fn unknown_pools_and_endpoints_cannot_be_pinned() {
 #[test]
 fn pins_are_removed_with_endpoint_or_pool() {
     let mut world = world();
-    world.by_hand = true;
+    world.manual_prepare = true;
     let (one, two) = (pin(&world, 1), pin(&world, 2));
     world.pins(1, 1, 1, &[(one, ONE), (two, TWO)]);
     world.replace(endpoints(&["10.0.0.2", "10.0.0.3"]));
@@ -137,7 +137,7 @@ fn pins_are_removed_with_endpoint_or_pool() {
 #[test]
 fn quickly_readded_endpoint_keeps_its_pins() {
     let mut world = world();
-    world.by_hand = true;
+    world.manual_prepare = true;
     let one = pin(&world, 1);
     world.pins(1, 1, 1, &[(one, ONE)]);
     world.replace(endpoints(&["10.0.0.2"]));

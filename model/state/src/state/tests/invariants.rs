@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use guideway_compiler::desired::DesiredPool;
 use guideway_compiler::record::{endpoints, names};
-use guideway_compiler::wants::Wants;
 use guideway_plan::node::NodeId;
 use guideway_plan::pin::Holder;
 use guideway_resources::kind::Kind;
@@ -64,14 +64,14 @@ fn check_pools(state: &State) {
     assert_eq!(pools, routes);
     assert_eq!(state.pools.numbers.len(), pools.len());
     for (route, record) in state.pool_records() {
-        let wants = state.wants_of(route).expect("a route");
+        let desired = state.desired_pool_of(route).expect("a route");
         assert_eq!(
             *record.wanted(),
-            wants.weighted(&record.health.out, &record.health.ramp),
+            desired.weighted(&record.health.out, &record.health.ramp),
             "the pool of {route} is stale"
         );
-        check_health_of(state, route, &wants);
-        assert_eq!((&record.draining, record.idle_ms), (&wants.draining, wants.idle_ms));
+        check_health_of(state, route, &desired);
+        assert_eq!((&record.draining, record.idle_ms), (&desired.draining, desired.idle_ms));
         assert_eq!(record.waiting.is_some(), state.pools.waiting.contains(route));
         assert_eq!(!record.past.is_empty(), state.pools.past.contains(route));
         let preparation = state.generations.prepared.as_ref();
@@ -101,18 +101,18 @@ fn check_pools(state: &State) {
 }
 
 /// A pool's health state is consistent with the health statuses and its rate limit.
-fn check_health_of(state: &State, route: &ObjectKey, wants: &Wants) {
+fn check_health_of(state: &State, route: &ObjectKey, desired: &DesiredPool) {
     let health = &state.pool(route).expect("a pool").health;
-    let excluded = wants.excluded(|watched| state.is_down(watched));
-    let [now, due] = [&health.out, &excluded].map(|out| wants.weighted(out, &health.ramp));
+    let excluded = desired.excluded(|watched| state.is_down(watched));
+    let [now, due] = [&health.out, &excluded].map(|out| desired.weighted(out, &health.ramp));
     assert_eq!(
         now != due,
         health.damped.is_some(),
         "{route}: exclusions are stale without damping"
     );
-    let lost = wants.lost(&excluded, |watched| state.is_down(watched));
-    assert_eq!(health.down, state.health.down_of(route, wants, &lost));
-    assert_eq!(health.closing, wants.closing(&lost));
+    let lost = desired.lost(&excluded, |watched| state.is_down(watched));
+    assert_eq!(health.down, state.health.down_of(route, desired, &lost));
+    assert_eq!(health.closing, desired.closing(&lost));
     assert!(health.turns.len() <= State::HEALTH_TURNS && health.turns.is_sorted());
     let masked = endpoints(&now).filter(|address| !names(&due, *address));
     assert_eq!(health.masked.to_vec(), masked.collect::<Vec<_>>());
@@ -123,7 +123,7 @@ fn check_health_of(state: &State, route: &ObjectKey, wants: &Wants) {
     );
     let next = health.next().map(|next| (next, route.clone()));
     assert!(next.is_none_or(|next| state.pools.damped.contains(&next)));
-    assert_eq!(*state.watched_by(route), wants.watched());
+    assert_eq!(*state.watched_by(route), desired.watched());
 }
 
 /// Every status has a target, and every vote is from a member's current incarnation.
@@ -166,8 +166,8 @@ fn check_pins(state: &State) {
     assert_eq!(holders, state.pins().holders().collect());
     for holder in holders {
         let node = state.node(holder.node);
-        let is_there = node.is_some_and(|node| node.live && node.incarnation == Some(holder.incarnation));
-        assert_eq!(state.pins().lost(holder).is_none(), is_there, "{holder:?}");
+        let exists = node.is_some_and(|node| node.live && node.incarnation == Some(holder.incarnation));
+        assert_eq!(state.pins().lost(holder).is_none(), exists, "{holder:?}");
     }
 }
 
@@ -182,7 +182,7 @@ pub(super) fn check_step(before: &State, command: &Command, outcome: &Outcome, a
             let current = after.node(node).and_then(|record| record.incarnation);
             ready.is_some_and(|ready| Some(ready.incarnation) == current)
         };
-        let says_so = |id: NodeId| match command {
+        let acknowledges = |id: NodeId| match command {
             Command::Prepared { node, .. } | Command::PassOver { node, .. } => *node == id,
             _ => false,
         };
@@ -191,7 +191,10 @@ pub(super) fn check_step(before: &State, command: &Command, outcome: &Outcome, a
             assert_eq!(is, was + 1, "generations must be consecutive");
         }
         for (id, _) in live {
-            assert!(ready(id) || says_so(id), "node {id} has not prepared generation {is}");
+            assert!(
+                ready(id) || acknowledges(id),
+                "node {id} has not prepared generation {is}"
+            );
         }
     }
     match command {
@@ -200,8 +203,8 @@ pub(super) fn check_step(before: &State, command: &Command, outcome: &Outcome, a
                 node: batch.node,
                 incarnation: batch.incarnation,
             };
-            for (place, change) in batch.changes.iter().enumerate() {
-                let later = &batch.changes[place + 1..];
+            for (index, change) in batch.changes.iter().enumerate() {
+                let later = &batch.changes[index + 1..];
                 if change.endpoint.is_none() && later.iter().all(|later| later.key != change.key) {
                     assert_eq!(after.pins().held(&change.key, holder), None);
                 }

@@ -15,12 +15,12 @@ use crate::plan::compile;
 use crate::state::State;
 
 /// Listeners of the Gateway itself.
-const OWN: usize = 30;
+const GATEWAY_LISTENERS: usize = 30;
 /// Enough sets to exceed the listener limit when most are large.
 const SETS: usize = 22;
 
 fn open_gateway() -> Value {
-    let own: Vec<Value> = (0..OWN)
+    let own: Vec<Value> = (0..GATEWAY_LISTENERS)
         .map(|number| tcp(&format!("own{number}"), port(SETS, number)))
         .collect();
     let mut json = gateway("g", own.into());
@@ -30,14 +30,14 @@ fn open_gateway() -> Value {
 
 fn set(number: usize, size: usize) -> Value {
     let listeners: Vec<Value> = (0..size)
-        .map(|place| tcp(&format!("l{place}"), port(number, place)))
+        .map(|index| tcp(&format!("l{index}"), port(number, index)))
         .collect();
     listener_set(&format!("x{number:02}"), "g", listeners.into())
 }
 
 /// No two listeners want the same port.
-fn port(set: usize, place: usize) -> u16 {
-    u16::try_from(1 + set * 64 + place).expect("value in range")
+fn port(set: usize, index: usize) -> u16 {
+    u16::try_from(1 + set * 64 + index).expect("value in range")
 }
 
 fn any_size() -> impl Strategy<Value = usize> {
@@ -79,14 +79,18 @@ fn expected(state: &State) -> BTreeMap<String, Vec<String>> {
         let meta = &set.metadata;
         (meta.creation_timestamp, meta.namespace.clone(), meta.name.clone())
     });
-    let is_there = state.get(&key(Kind::Gateway, "default", "g")).is_some();
+    let exists = state.get(&key(Kind::Gateway, "default", "g")).is_some();
     let merged = sets.iter().flat_map(|set| {
         let listeners = set.spec.listeners.iter();
         listeners.map(|listener| (set.metadata.name.clone(), listener.name.clone()))
     });
     let mut expected: BTreeMap<String, Vec<String>> =
         sets.iter().map(|set| (set.metadata.name.clone(), Vec::new())).collect();
-    for (set, listener) in merged.take(if is_there { State::MERGED_LISTENERS - OWN } else { 0 }) {
+    for (set, listener) in merged.take(if exists {
+        State::MERGED_LISTENERS - GATEWAY_LISTENERS
+    } else {
+        0
+    }) {
         expected.entry(set).or_default().push(listener);
     }
     expected
@@ -100,7 +104,7 @@ fn check(state: &State) {
     let placed: usize = expected.values().map(Vec::len).sum();
     let served = compile(state, None).listeners.len();
     let gateways = state.list(Kind::Gateway, None, None).count();
-    assert_eq!(served, placed + gateways * OWN);
+    assert_eq!(served, placed + gateways * GATEWAY_LISTENERS);
     let wanted: usize = state
         .list(Kind::ListenerSet, None, None)
         .map(|object| match object {
@@ -131,22 +135,22 @@ fn any_change() -> impl Strategy<Value = Change> {
 }
 
 fn delete(world: &mut World, kind: Kind, name: &str) -> bool {
-    let is_there = world.state.get(&key(kind, "default", name)).is_some();
-    if is_there {
+    let exists = world.state.get(&key(kind, "default", name)).is_some();
+    if exists {
         world.delete(kind, "default", name);
     }
-    is_there
+    exists
 }
 
 fn make(world: &mut World, change: Change, same_second: bool) {
     let command = match change {
         Change::Put { number, size } => {
             let json = set(number, size);
-            let is_there = world
+            let exists = world
                 .state
                 .get(&key(Kind::ListenerSet, "default", &format!("x{number:02}")))
                 .is_some();
-            if is_there {
+            if exists {
                 replacement(json)
             } else {
                 world.creation(json)
@@ -206,8 +210,8 @@ proptest! {
             straight.apply_in_same_second(command);
         }
         let commands = commands(&mut shuffled);
-        for place in order {
-            shuffled.apply_in_same_second(commands[place].clone());
+        for index in order {
+            shuffled.apply_in_same_second(commands[index].clone());
         }
         prop_assert_eq!(accepted(&straight.state), accepted(&shuffled.state));
         let served = |world: &World| -> Vec<SocketKey> {

@@ -86,7 +86,7 @@ fn standing(world: &World, wanted: Standing) -> Vec<IpAddr> {
     entries.collect()
 }
 
-fn told(world: &World) -> String {
+fn resolved_message(world: &World) -> String {
     let Some(Object::Backend(backend)) = world.state.get(&key(Kind::Backend, "default", "b")) else {
         panic!("no backend");
     };
@@ -152,12 +152,12 @@ fn failing_resolvers_do_not_vote() {
     let mut world = world();
     assert_eq!(find(&mut world, 1, &failing()), 1);
     assert_eq!(
-        told(&world),
+        resolved_message(&world),
         "no address was found for db.test (node a: no answer in time)"
     );
     find(&mut world, 2, &answer(&[1, 2], &[]));
     assert_eq!(
-        told(&world),
+        resolved_message(&world),
         "db.test is 10.0.0.1, 10.0.0.2 (node a: no answer in time)"
     );
     find(&mut world, 2, &answer(&[1], &[2]));
@@ -170,7 +170,7 @@ fn failing_resolvers_do_not_vote() {
     assert_eq!(known(&world), addresses(&[1]));
     find(&mut world, 1, &answer(&[1], &[]));
     assert_eq!(
-        told(&world),
+        resolved_message(&world),
         "db.test is 10.0.0.1 (node b: no answer in time; node c: no answer in time)"
     );
 }

@@ -12,7 +12,7 @@ use guideway_status::index::parent_of_set;
 use proptest::prelude::*;
 
 use super::invariants::{check_phases, check_step};
-use super::universe::{Step, moving_steps, steps};
+use super::strategies::{Step, churn_steps, steps};
 use crate::outcome::Outcome;
 use crate::plan::tests::compile_small;
 use crate::state::{State, subresources};
@@ -40,8 +40,8 @@ pub(super) fn check_derived(state: &State, settled: UnixMillis) {
         "the index differs from the one built from scratch"
     );
     for object in state.objects.values() {
-        assert_eq!(scratch.stated(object), None, "stale status: {object:?}");
-        check_status_from_nothing(&scratch, object);
+        assert_eq!(scratch.with_derived_status(object), None, "stale status: {object:?}");
+        check_status_from_scratch(&scratch, object);
     }
     for (_, node) in state.nodes() {
         assert!(
@@ -62,9 +62,9 @@ pub(super) fn check_derived(state: &State, settled: UnixMillis) {
 }
 
 /// Deriving status from scratch gives the same conditions, apart from timestamps.
-fn check_status_from_nothing(state: &State, object: &Object) {
+fn check_status_from_scratch(state: &State, object: &Object) {
     let bare = subresources::with_fresh_status(object.clone());
-    let derived = state.stated(&bare).unwrap_or(bare);
+    let derived = state.with_derived_status(&bare).unwrap_or(bare);
     if let (Some(derived), Some(object)) = (derived.as_route(), object.as_route()) {
         for (derived, stored) in derived.status.parents.iter().zip(&object.status.parents) {
             assert_eq!(derived.parent_ref, stored.parent_ref);
@@ -189,13 +189,13 @@ fn check_same(one: &State, other: &State) {
 }
 
 /// A plan does not depend on the previous plan, even one from another cluster.
-fn check_plan(state: &State, plan: &Plan, stranger: Option<&Plan>) {
+fn check_plan(state: &State, plan: &Plan, unrelated: Option<&Plan>) {
     assert_eq!(plan, &compile_small(state, None));
-    assert_eq!(plan, &compile_small(state, stranger));
+    assert_eq!(plan, &compile_small(state, unrelated));
 }
 
 fn any_steps() -> impl Strategy<Value = Vec<Step>> {
-    prop_oneof![steps(20, 100), moving_steps(20, 100)]
+    prop_oneof![steps(20, 100), churn_steps(20, 100)]
 }
 
 proptest! {
@@ -242,14 +242,14 @@ proptest! {
     }
 
     #[test]
-    fn incremental_plan_matches_full_compilation(steps in any_steps(), strange in moving_steps(20, 40)) {
+    fn incremental_plan_matches_full_compilation(steps in any_steps(), strange in churn_steps(20, 40)) {
         let mut time = START;
-        let mut stranger = State::default();
+        let mut unrelated = State::default();
         for step in strange {
-            let proposal = step.propose(&stranger, &mut time);
-            stranger.apply(proposal);
+            let proposal = step.propose(&unrelated, &mut time);
+            unrelated.apply(proposal);
         }
-        let stranger = compile_small(&stranger, None);
+        let unrelated = compile_small(&unrelated, None);
         let mut state = State::default();
         let mut plan: Option<Plan> = None;
         for (number, step) in steps.into_iter().enumerate() {
@@ -260,7 +260,7 @@ proptest! {
                 prop_assert!(next.generation >= plan.generation);
             }
             if number % 4 == 0 {
-                check_plan(&state, &next, Some(&stranger));
+                check_plan(&state, &next, Some(&unrelated));
             }
             plan = Some(next);
         }

@@ -15,7 +15,7 @@ use crate::state::State;
 fn idle() -> World {
     let mut world = World::new();
     world.add_node("b");
-    world.by_hand = true;
+    world.manual_prepare = true;
     world.create(gateway("g", json!([tcp("pg", 5432)])));
     for (route_name, service_name) in [("r", "s"), ("q", "t")] {
         world.create(service(service_name, 80));
@@ -42,7 +42,7 @@ fn waiting() -> World {
 }
 
 /// Summarizes the active and prepared generations, pending nodes, queued pools and grace periods.
-fn stand(state: &State) -> String {
+fn generation_summary(state: &State) -> String {
     let mut stand = format!("{} active", state.active_generation());
     if let Some(prepared) = state.prepared_generation() {
         let nodes: Vec<u64> = state.preparing_nodes().iter().map(|node| node.0).collect();
@@ -129,11 +129,11 @@ fn prepared_another(world: &mut World) {
     assert_eq!(outcome, Outcome::Done);
 }
 
-fn prepared_by_a_start_before(world: &mut World) {
+fn prepared_by_stale_incarnation(world: &mut World) {
     assert_eq!(refused(world.prepared(2, 9)), Refusal::StaleIncarnation(NodeId(2)));
 }
 
-fn prepared_by_a_stranger(world: &mut World) {
+fn prepared_by_non_member(world: &mut World) {
     assert_eq!(refused(world.prepared(9, 1)), Refusal::UnknownNode(NodeId(9)));
 }
 
@@ -224,12 +224,12 @@ const TABLE: [Row; 20] = [
     ("prepared another", prepared_another, [IDLE, PREPARING, WAITING]),
     (
         "prepared by a start before",
-        prepared_by_a_start_before,
+        prepared_by_stale_incarnation,
         [IDLE, PREPARING, WAITING],
     ),
     (
         "prepared by a stranger",
-        prepared_by_a_stranger,
+        prepared_by_non_member,
         [IDLE, PREPARING, WAITING],
     ),
     (
@@ -315,9 +315,9 @@ fn every_event_in_every_state() {
     for (event, happen, expected) in TABLE {
         for ((state, before), expected) in states.into_iter().zip([IDLE, PREPARING, WAITING]).zip(expected) {
             let mut world = state();
-            assert_eq!(stand(&world.state), before);
+            assert_eq!(generation_summary(&world.state), before);
             happen(&mut world);
-            assert_eq!(stand(&world.state), expected, "{event}, {before}");
+            assert_eq!(generation_summary(&world.state), expected, "{event}, {before}");
         }
     }
 }
@@ -327,23 +327,29 @@ fn skipped_node_must_prepare_after_restart() {
     let mut world = preparing();
     world.add_node("c");
     passed_over(&mut world);
-    assert_eq!(stand(&world.state), "0 active, 1 prepared but for [3], grace of 0");
+    assert_eq!(
+        generation_summary(&world.state),
+        "0 active, 1 prepared but for [3], grace of 0"
+    );
     world.node_up(2, 2, "b");
-    assert_eq!(stand(&world.state), "0 active, 1 prepared but for [2, 3], grace of 0");
+    assert_eq!(
+        generation_summary(&world.state),
+        "0 active, 1 prepared but for [2, 3], grace of 0"
+    );
     assert_eq!(world.prepared(3, 1), Outcome::Done);
     assert_eq!(world.prepared(2, 2), Outcome::Done);
-    assert_eq!(stand(&world.state), "1 active, grace of 0");
+    assert_eq!(generation_summary(&world.state), "1 active, grace of 0");
 }
 
 #[test]
 fn pool_without_endpoints_changes_at_once() {
     let mut world = idle();
     world.replace(slice("s", "s", 80, &[]));
-    assert_eq!(stand(&world.state), "0 active, 1 prepared but for [1, 2]");
+    assert_eq!(generation_summary(&world.state), "0 active, 1 prepared but for [1, 2]");
     world.prepare();
-    assert_eq!(stand(&world.state), "1 active");
+    assert_eq!(generation_summary(&world.state), "1 active");
     world.replace(slice("s", "s", 80, &["10.0.0.7"]));
-    assert_eq!(stand(&world.state), "1 active");
+    assert_eq!(generation_summary(&world.state), "1 active");
     let record = world.state.pool(&key(Kind::TcpRoute, "default", "r")).expect("a pool");
     assert_eq!((record.active.len(), record.since), (1, 1));
 }
@@ -366,19 +372,19 @@ fn pool_numbers_are_never_reused() {
     assert!(number(&world, "r") > Some(first));
     // The deleted route's prepared list was removed with it.
     world.prepare();
-    assert_eq!(stand(&world.state), "1 active");
+    assert_eq!(generation_summary(&world.state), "1 active");
 }
 
 #[test]
 fn oldest_grace_period_is_evicted() {
     let mut world = idle();
-    world.by_hand = false;
+    world.manual_prepare = false;
     for number in 0..6_u8 {
         world.node_up(2, u64::from(number) + 2, "b");
         world.replace(slice("s", "s", 80, &["10.0.0.1", &format!("10.0.1.{number}")]));
     }
     assert_eq!(
-        stand(&world.state),
+        generation_summary(&world.state),
         "6 active, grace of 5, grace of 4, grace of 3, grace of 2"
     );
     assert_eq!(world.state.graces_dropped(), 2);
@@ -393,11 +399,11 @@ fn oldest_grace_period_is_evicted() {
     assert_eq!(past(&world), [3, 4, 5], "the oldest of five was dropped");
     world.wait(20);
     world.expire();
-    assert_eq!(stand(&world.state), "6 active, grace of 6");
+    assert_eq!(generation_summary(&world.state), "6 active, grace of 6");
     assert_eq!(past(&world), [0; 0]);
     world.wait(60);
     world.expire();
-    assert_eq!(stand(&world.state), "6 active");
+    assert_eq!(generation_summary(&world.state), "6 active");
     assert_eq!(world.state.next_expiry(), None);
 }
 
@@ -405,10 +411,10 @@ fn oldest_grace_period_is_evicted() {
 fn lost_lagging_node_uses_its_old_tables() {
     let mut world = preparing();
     assert_eq!(world.pass_over(2), Outcome::Done);
-    assert_eq!(stand(&world.state), "1 active, grace of 0");
+    assert_eq!(generation_summary(&world.state), "1 active, grace of 0");
     assert!(world.state.is_behind(NodeId(2), Incarnation(1)));
     assert_eq!(world.node_down(2, 1), Outcome::Done);
-    assert_eq!(stand(&world.state), "1 active, grace of 0");
+    assert_eq!(generation_summary(&world.state), "1 active, grace of 0");
     assert!(
         !world.state.is_behind(NodeId(2), Incarnation(1)),
         "a lost node is no longer lagging"
@@ -426,12 +432,15 @@ fn lagging_node_tables_are_retained() {
     // Its grace period expires before it has caught up.
     world.wait(120);
     world.expire();
-    assert_eq!((stand(&world.state), lists(&world)), ("1 active".to_owned(), Some(1)));
+    assert_eq!(
+        (generation_summary(&world.state), lists(&world)),
+        ("1 active".to_owned(), Some(1))
+    );
     let mut other = preparing();
     other.state = world.state.clone();
     world.wait(1);
     world.node_down(2, 1);
-    assert_eq!(stand(&world.state), "1 active, grace of 0");
+    assert_eq!(generation_summary(&world.state), "1 active, grace of 0");
     let record = world.state.pool(&key(Kind::TcpRoute, "default", "r")).expect("a pool");
     assert_eq!(world.state.past_phases(record).len(), 1, "its flows use its old table");
     other.apply(Command::Prepared {
@@ -460,7 +469,7 @@ fn caught_up_node_uses_active_tables() {
     world.apply(prepared(1));
     assert!(!world.state.is_behind(node, incarnation));
     world.node_down(2, 1);
-    assert_eq!(stand(&world.state), "1 active, grace of 1, grace of 0");
+    assert_eq!(generation_summary(&world.state), "1 active, grace of 1, grace of 0");
 }
 
 #[test]
@@ -472,7 +481,7 @@ fn old_tables_are_released_per_node() {
     world.replace(slice("s", "s", 80, &["10.0.0.1", "10.0.0.4"]));
     world.prepared(2, 1);
     world.pass_over(1);
-    assert_eq!(stand(&world.state), "2 active, grace of 1");
+    assert_eq!(generation_summary(&world.state), "2 active, grace of 1");
     let record = world.state.pool(&key(Kind::TcpRoute, "default", "r")).expect("a pool");
     assert_eq!(record.past.iter().map(|past| past.through).collect::<Vec<_>>(), [1]);
 }

@@ -54,12 +54,12 @@ fn vote(world: &mut World, last: u8, up: bool) {
 fn rows(world: &World, last: u8) -> (usize, usize) {
     let plan = compile_small(&world.state, None);
     let pool = plan.listeners[0].service.routes()[0].pool.clone();
-    let place = pool.entries.iter().position(|entry| match entry {
+    let index = pool.entries.iter().position(|entry| match entry {
         Entry::Endpoint { address, .. } => *address == ([10, 0, 0, last], 80).into(),
         Entry::Reject { .. } => false,
     });
     let shares = pool.table.shares();
-    let own = place.and_then(|place| shares.get(place)).copied().unwrap_or_default();
+    let own = index.and_then(|index| shares.get(index)).copied().unwrap_or_default();
     (own, shares.iter().sum())
 }
 

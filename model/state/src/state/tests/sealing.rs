@@ -16,22 +16,22 @@ use crate::state::State;
 
 /// A fake cipher: inverts the bytes, and prepends a counter as nonce and the associated data.
 #[derive(Default)]
-struct Turner(std::sync::atomic::AtomicU32);
+struct FakeSealer(std::sync::atomic::AtomicU32);
 
-impl Sealer for Turner {
-    fn seal(&self, plain: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
+impl Sealer for FakeSealer {
+    fn seal(&self, plain: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault> {
         let number = self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let length = u32::try_from(place.len()).expect("short").to_be_bytes();
-        let turned: Vec<u8> = plain.iter().map(|byte| !byte).collect();
-        Ok([&number.to_be_bytes(), length.as_slice(), place, &turned].concat())
+        let length = u32::try_from(aad.len()).expect("short").to_be_bytes();
+        let inverted: Vec<u8> = plain.iter().map(|byte| !byte).collect();
+        Ok([&number.to_be_bytes(), length.as_slice(), aad, &inverted].concat())
     }
 
-    fn open(&self, envelope: &[u8], place: &[u8]) -> Result<Vec<u8>, SealerFault> {
-        let length = u32::try_from(place.len()).expect("short").to_be_bytes();
-        let head = [length.as_slice(), place].concat();
-        let turned = envelope.get(4..).and_then(|rest| rest.strip_prefix(head.as_slice()));
-        let turned = turned.ok_or_else(|| SealerFault("sealed elsewhere".to_owned()))?;
-        Ok(turned.iter().map(|byte| !byte).collect())
+    fn open(&self, envelope: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault> {
+        let length = u32::try_from(aad.len()).expect("short").to_be_bytes();
+        let head = [length.as_slice(), aad].concat();
+        let inverted = envelope.get(4..).and_then(|rest| rest.strip_prefix(head.as_slice()));
+        let inverted = inverted.ok_or_else(|| SealerFault("sealed elsewhere".to_owned()))?;
+        Ok(inverted.iter().map(|byte| !byte).collect())
     }
 }
 
@@ -52,14 +52,14 @@ fn plain(name: &str, text: &str, note: &str) -> Secret {
     inner(secret)
 }
 
-fn create(world: &mut World, secret: Secret, sealer: &Turner) -> Secret {
+fn create(world: &mut World, secret: Secret, sealer: &FakeSealer) -> Secret {
     let uid = Uid(format!("uid-of-{}", secret.metadata.name));
     let secret = seal(secret, &uid, None, sealer).expect("sealed");
     let object = Object::Secret(secret.into());
     inner(stored(world.apply(Command::Create { object, uid })))
 }
 
-fn replace(world: &mut World, secret: Secret, sealer: &Turner) -> Outcome {
+fn replace(world: &mut World, secret: Secret, sealer: &FakeSealer) -> Outcome {
     let key = key(Kind::Secret, "default", &secret.metadata.name);
     let before = inner(world.state.get(&key).expect("stored").clone());
     let uid = before.metadata.uid.clone();
@@ -74,14 +74,14 @@ fn replace(world: &mut World, secret: Secret, sealer: &Turner) -> Outcome {
 
 #[test]
 fn secret_is_encrypted_and_round_trips() {
-    let (mut world, sealer) = (World::new(), Turner::default());
+    let (mut world, sealer) = (World::new(), FakeSealer::default());
     let written = plain("s", "hunter2", "hunter2 too");
     let kept = create(&mut world, written.clone(), &sealer);
     let records: Vec<Vec<u8>> = world.state.snapshot_records().collect();
     // "hunter2" in plaintext, and in base64 at each of its three alignments.
     for text in ["hunter2", "aHVudGVyM", "h1bnRlcj", "odW50ZXIy"] {
-        let says = |bytes: &[u8]| bytes.windows(text.len()).any(|window| window == text.as_bytes());
-        assert!(!records.iter().any(|record| says(record)), "{text}");
+        let contains = |bytes: &[u8]| bytes.windows(text.len()).any(|window| window == text.as_bytes());
+        assert!(!records.iter().any(|record| contains(record)), "{text}");
     }
     assert_eq!(kept.metadata.labels, written.metadata.labels, "selectors need them");
     let opened = open(&kept, &sealer).expect("opened");
@@ -99,7 +99,7 @@ fn secret_is_encrypted_and_round_trips() {
 
 #[test]
 fn envelope_is_bound_to_its_object() {
-    let (mut world, sealer) = (World::new(), Turner::default());
+    let (mut world, sealer) = (World::new(), FakeSealer::default());
     let one = create(&mut world, plain("one", "1", ""), &sealer);
     let two = create(&mut world, plain("two", "2", ""), &sealer);
     let moved = Secret {
@@ -115,7 +115,7 @@ fn envelope_is_bound_to_its_object() {
 
 #[test]
 fn versions_track_plaintext_changes() {
-    let (mut world, sealer) = (World::new(), Turner::default());
+    let (mut world, sealer) = (World::new(), FakeSealer::default());
     let first = create(&mut world, plain("s", "a", "n"), &sealer);
     let version = |outcome| {
         let meta = inner(stored(outcome)).metadata;
@@ -145,7 +145,7 @@ fn versions_track_plaintext_changes() {
 
 #[test]
 fn immutable_secret_allows_only_metadata_changes() {
-    let (mut world, sealer) = (World::new(), Turner::default());
+    let (mut world, sealer) = (World::new(), FakeSealer::default());
     let fixed = |text, note| Secret {
         immutable: Some(true),
         ..plain("s", text, note)
@@ -161,7 +161,7 @@ fn immutable_secret_allows_only_metadata_changes() {
 
 #[test]
 fn only_serving_plans_need_the_key() {
-    let (mut world, sealer) = (World::new(), Turner::default());
+    let (mut world, sealer) = (World::new(), FakeSealer::default());
     world.create(gateway("g", json!([terminate("end", 443, "a.test", "cert")])));
     let written = inner(object(tls_secret("cert")));
     let kept = create(&mut world, written.clone(), &sealer);
@@ -181,8 +181,8 @@ fn only_serving_plans_need_the_key() {
         },
         other => panic!("{other:?}"),
     };
-    let shut = compile(&world.state, None);
-    assert_eq!(served(&shut), (0, Vec::new()));
+    let without_keys = compile(&world.state, None);
+    assert_eq!(served(&without_keys), (0, Vec::new()));
     let opened = compile_opened(&world.state, None, Means::ALONE, &sealer);
     assert_eq!(served(&opened), (1, written.data["tls.key"].0.clone()));
     assert_eq!(
@@ -217,7 +217,7 @@ const NOT_AFTER: &str = "2126-10-30T12:20:28Z";
 
 #[test]
 fn overlap_is_detected_for_encrypted_certificates() {
-    let (mut world, sealer) = (World::new(), Turner::default());
+    let (mut world, sealer) = (World::new(), FakeSealer::default());
     create(&mut world, inner(object(tls_secret("k"))), &sealer);
     let listeners = json!([terminate("a", 443, "a.test", "k"), terminate("b", 443, "b.test", "k"),]);
     world.create(gateway("g", listeners));

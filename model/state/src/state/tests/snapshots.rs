@@ -54,7 +54,7 @@ fn world_at(level: u32) -> World {
 /// A state with a prepared generation, pins, orphans, a grace period and a queued change.
 fn moving_world() -> World {
     let mut world = world_at(6);
-    world.by_hand = true;
+    world.manual_prepare = true;
     let at = |addresses: &[&str]| slice("s-1", "s", 15432, addresses);
     let hold = |world: &mut World, node, sequence, client: &str, endpoint: &str| {
         let route = key(Kind::TcpRoute, "default", "r");
@@ -169,14 +169,14 @@ fn corrupt_phase_records_are_rejected() {
         let records: Vec<Vec<u8>> = records.into_iter().map(String::into_bytes).collect();
         restore(&records).expect_err("corrupt snapshot").to_string()
     };
-    let replaced = |place: usize, from: &'static str, to: &'static str| {
-        let record = text[place].replace(from, to);
-        assert_ne!(record, text[place]);
-        problem(&move |records| records[place].clone_from(&record))
+    let replaced = |index: usize, from: &'static str, to: &'static str| {
+        let record = text[index].replace(from, to);
+        assert_ne!(record, text[index]);
+        problem(&move |records| records[index].clone_from(&record))
     };
-    let without = |place: usize| {
+    let without = |index: usize| {
         problem(&move |records| {
-            records.remove(place);
+            records.remove(index);
         })
     };
     assert!(without(phases).contains("no generations"));

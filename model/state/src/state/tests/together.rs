@@ -6,7 +6,7 @@ use guideway_resources::object::Object;
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::universe::{fitting_steps, writes_together};
+use super::strategies::{compatible_steps, writes_together};
 use crate::command::{Command, Part, Proposal};
 use crate::fixture::{World, backend, deletion, gateway, key, namespace, refused, replacement, route, stored, tcp};
 use crate::outcome::{Outcome, Refusal};
@@ -116,7 +116,7 @@ proptest! {
 
     #[test]
     fn batch_equals_sequential_commands_or_nothing(
-        steps in fitting_steps(5, 30),
+        steps in compatible_steps(5, 30),
         together in writes_together(),
     ) {
         let mut time = 1_000_000_000;

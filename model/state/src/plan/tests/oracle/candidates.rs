@@ -81,13 +81,13 @@ pub(super) fn candidates(state: &State) -> Vec<Candidate<'_>> {
             let named = (parent.kind.as_str(), parent.name.as_str()) == ("Gateway", own.name.as_str())
                 && parent.namespace.as_ref().unwrap_or(&metadata.namespace) == &own.namespace;
             let allowed = gateway.spec.allowed_listeners.clone().unwrap_or_default().namespaces;
-            let let_in = match allowed.from {
+            let is_allowed = match allowed.from {
                 ListenerNamespaceScope::All => true,
                 ListenerNamespaceScope::None => false,
                 ListenerNamespaceScope::Same => metadata.namespace == own.namespace,
                 ListenerNamespaceScope::Selector => selects(state, allowed.selector.as_ref(), &metadata.namespace),
             };
-            if named && let_in {
+            if named && is_allowed {
                 let since = seconds(metadata).max(seconds(own));
                 found.extend(set.spec.listeners.iter().map(|listener| Candidate {
                     kind: Kind::ListenerSet,
@@ -210,7 +210,7 @@ impl Candidate<'_> {
             RouteNamespaceScope::Same => *own == self.metadata.namespace,
             RouteNamespaceScope::Selector => selects(state, named.selector.as_ref(), own),
         };
-        let asked = route.spec.parent_refs.iter().any(|parent| {
+        let is_requested = route.spec.parent_refs.iter().any(|parent| {
             (parent.kind.as_str(), parent.name.as_str()) == (self.kind.info().name, self.metadata.name.as_str())
                 && parent.namespace.as_ref().unwrap_or(own) == &self.metadata.namespace
                 && parent
@@ -226,7 +226,10 @@ impl Candidate<'_> {
         });
         let kinds = &self.listener.allowed_routes.kinds;
         let is_allowed = kinds.is_empty() || kinds.iter().any(|kind| kind.kind == route.kind.info().name);
-        (route.kind == carried || (route.kind == Kind::TcpRoute && self.terminates())) && is_allowed && let_in && asked
+        (route.kind == carried || (route.kind == Kind::TcpRoute && self.terminates()))
+            && is_allowed
+            && let_in
+            && is_requested
     }
 
     /// Whether it has a valid certificate, or needs none.

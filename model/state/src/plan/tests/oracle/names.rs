@@ -20,13 +20,13 @@ pub(super) fn specificity(pattern: &[String]) -> (bool, usize) {
 }
 
 /// The item with the most specific matching pattern; the first wins ties.
-pub(super) fn best<'a, T>(items: impl Iterator<Item = (&'a Vec<String>, T)>, asked: Option<&str>) -> Option<T> {
-    let asked = asked.map(|name| labels(Some(&name.to_lowercase())));
-    let meant = items.filter(|(pattern, _)| match &asked {
-        Some(asked) => covers(pattern, asked),
+pub(super) fn best<'a, T>(items: impl Iterator<Item = (&'a Vec<String>, T)>, server_name: Option<&str>) -> Option<T> {
+    let server_name = server_name.map(|name| labels(Some(&name.to_lowercase())));
+    let matching = items.filter(|(pattern, _)| match &server_name {
+        Some(server_name) => covers(pattern, server_name),
         None => pattern.len() == 1 && pattern[0] == "*",
     });
-    let mut found: Vec<_> = meant.collect();
+    let mut found: Vec<_> = matching.collect();
     found.sort_by_key(|(pattern, _)| std::cmp::Reverse(specificity(pattern)));
     found.into_iter().next().map(|(_, item)| item)
 }

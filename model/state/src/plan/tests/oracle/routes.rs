@@ -39,7 +39,11 @@ pub(super) fn attached<'a>(state: &'a State, candidate: &Candidate<'_>) -> Vec<(
 }
 
 /// The route that a listener selects for an SNI value.
-pub(super) fn carrier<'a>(state: &'a State, candidate: &Candidate<'_>, asked: Option<&str>) -> Option<AnyRoute<'a>> {
+pub(super) fn serving_route<'a>(
+    state: &'a State,
+    candidate: &Candidate<'_>,
+    server_name: Option<&str>,
+) -> Option<AnyRoute<'a>> {
     if !candidate.has_certificate(state) || candidate.fails_closed(state) {
         return None;
     }
@@ -50,7 +54,7 @@ pub(super) fn carrier<'a>(state: &'a State, candidate: &Candidate<'_>, asked: Op
     let pairs = routes
         .iter()
         .flat_map(|(route, patterns)| patterns.iter().map(move |pattern| (pattern, *route)));
-    best(pairs, asked)
+    best(pairs, server_name)
 }
 
 /// The endpoints of a backendRef; empty if its share is rejected.

@@ -12,12 +12,12 @@ use crate::state::State;
 const FULL: u16 = 64;
 
 fn set(number: u16) -> Value {
-    let listeners = (0..FULL).map(|place| tcp(&format!("l{place}"), port(number, place)));
+    let listeners = (0..FULL).map(|index| tcp(&format!("l{index}"), port(number, index)));
     listener_set(&format!("x{number}"), "g", listeners.collect::<Vec<_>>().into())
 }
 
-fn port(set: u16, place: u16) -> u16 {
-    100 + set * FULL + place
+fn port(set: u16, index: u16) -> u16 {
+    100 + set * FULL + index
 }
 
 /// Gateway `g` with two listeners of its own, and so many full ListenerSets that the last has two listeners too many.
@@ -68,8 +68,8 @@ fn listeners_beyond_limit_are_rejected() {
         accepted.message
     );
     // The accepted listeners are programmed regardless.
-    for place in 0..FULL - 2 {
-        world.report(1, socket(port(last, place)), Some(BindResult::Bound));
+    for index in 0..FULL - 2 {
+        world.report(1, socket(port(last, index)), Some(BindResult::Bound));
     }
     assert_eq!(conditions(&world, last)[1], "Programmed=True/Programmed");
 

@@ -176,7 +176,7 @@ fn status_tracks_certificate_changes() {
 
 #[test]
 fn attachment_needs_intersecting_hostnames() {
-    for (served, asked, reason) in [
+    for (served, server_name, reason) in [
         ("a.test", &["a.test"][..], "Accepted=True/Accepted"),
         ("a.test", &["b.test"], "Accepted=False/NoMatchingListenerHostname"),
         ("*.test", &["test"], "Accepted=False/NoMatchingListenerHostname"),
@@ -188,8 +188,8 @@ fn attachment_needs_intersecting_hostnames() {
     ] {
         let mut world = World::new();
         world.create(gateway("g", json!([tls("pass", 443, served)])));
-        world.create(tls_route("r", "g", asked, no_refs()));
-        assert_eq!(accepted(&world, "r"), reason, "{served} {asked:?}");
+        world.create(tls_route("r", "g", server_name, no_refs()));
+        assert_eq!(accepted(&world, "r"), reason, "{served} {server_name:?}");
         let attached = i32::from(reason.starts_with("Accepted=True"));
         assert_eq!(world.listener("g", "pass").attached_routes, attached);
     }

@@ -29,7 +29,7 @@ pub(super) fn any_object() -> impl Strategy<Value = Object> {
 }
 
 /// Mostly compatible objects: Gateways of the built-in class that allow all namespaces, and their routes.
-pub(super) fn fitting_object() -> impl Strategy<Value = Object> {
+pub(super) fn compatible_object() -> impl Strategy<Value = Object> {
     let open = |mut json: Value| {
         for listener in json["spec"]["listeners"].as_array_mut().into_iter().flatten() {
             listener["allowedRoutes"] = json!({"namespaces": {"from": "All"}});

@@ -32,7 +32,7 @@ pub(super) fn served_objects() -> Vec<Value> {
     objects
 }
 
-pub(super) fn moving_object() -> impl Strategy<Value = Object> {
+pub(super) fn churn_object() -> impl Strategy<Value = Object> {
     let to_s1 = json!({"name": "s1", "port": 80});
     let to_b1 = json!({"group": "guideway.dev", "kind": "Backend", "name": "b1", "weight": 2});
     let refs = subsequence(vec![to_s1, to_b1, json!({"name": "s2", "port": 80})], 0..=3);
@@ -151,7 +151,7 @@ fn pin_change() -> impl Strategy<Value = PinChange> {
                 FlowKey::five_tuple(Protocol::Udp, 53, client)
             }
         });
-    let endpoint = prop::option::weighted(0.8, (0_u8..6).prop_map(place));
+    let endpoint = prop::option::weighted(0.8, (0_u8..6).prop_map(placeholder));
     (0_u32..6, flow, endpoint).prop_map(|(pool, flow, endpoint)| PinChange {
         key: PinKey {
             pool: PoolNumber(pool),
@@ -162,7 +162,7 @@ fn pin_change() -> impl Strategy<Value = PinChange> {
 }
 
 /// A placeholder for one of a pool's endpoints.
-fn place(number: u8) -> SocketAddr {
+fn placeholder(number: u8) -> SocketAddr {
     SocketAddr::from(([203, 0, 113, number], 9))
 }
 

@@ -18,8 +18,8 @@ use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use serde_json::json;
 
-use self::objects::{any_object, fitting_object, namespace_name};
-use self::phases::{aimed, moving_object, phase_command, served_objects};
+use self::objects::{any_object, compatible_object, namespace_name};
+use self::phases::{aimed, churn_object, phase_command, served_objects};
 use crate::command::{Command, Part, Proposal};
 use crate::fixture::{busy, facts, init_cluster, key, object, socket, socket_at};
 use crate::naming::NameReport;
@@ -96,7 +96,7 @@ fn beginning() -> Vec<Command> {
 }
 
 /// A bounded number of random commands after the fixed prefix.
-pub(crate) fn steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step>> {
+pub(crate) fn steps(minimum: usize, limit: usize) -> impl Strategy<Value = Vec<Step>> {
     let step =
         (later(), any::<bool>(), prop::bool::weighted(0.9), command()).prop_map(|(later, upsert, aimed, command)| {
             Step {
@@ -106,12 +106,12 @@ pub(crate) fn steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step
                 command,
             }
         });
-    behind_beginning(prop::collection::vec(step, least..most))
+    after_prefix(prop::collection::vec(step, minimum..limit))
 }
 
 /// Like `steps`, with mostly compatible objects.
-pub(crate) fn fitting_steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step>> {
-    let step = (0_u64..1500, fitting_object()).prop_map(|(later, object)| Step {
+pub(crate) fn compatible_steps(minimum: usize, limit: usize) -> impl Strategy<Value = Vec<Step>> {
+    let step = (0_u64..1500, compatible_object()).prop_map(|(later, object)| Step {
         later,
         upsert: true,
         aimed: false,
@@ -120,22 +120,22 @@ pub(crate) fn fitting_steps(least: usize, most: usize) -> impl Strategy<Value = 
             uid: Uid::default(),
         },
     });
-    behind_beginning(prop::collection::vec(step, least..most))
+    after_prefix(prop::collection::vec(step, minimum..limit))
 }
 
 /// Like `steps`, with commands that change tables and pins.
-pub(crate) fn moving_steps(least: usize, most: usize) -> impl Strategy<Value = Vec<Step>> {
+pub(crate) fn churn_steps(minimum: usize, limit: usize) -> impl Strategy<Value = Vec<Step>> {
     let create = |object| Command::Create {
         object,
         uid: Uid::default(),
     };
     let command = prop_oneof![
-        12 => moving_object().prop_map(create),
+        12 => churn_object().prop_map(create),
         20 => phase_command(),
         5 => node_command(),
         1 => resolved(),
         2 => named(),
-        1 => moving_object().prop_map(|object| Command::Delete {
+        1 => churn_object().prop_map(|object| Command::Delete {
             key: object.key(),
             expected: None,
             uid: None,
@@ -148,7 +148,7 @@ pub(crate) fn moving_steps(least: usize, most: usize) -> impl Strategy<Value = V
         aimed,
         command,
     });
-    prop::collection::vec(step, least..most).prop_map(move |steps| {
+    prop::collection::vec(step, minimum..limit).prop_map(move |steps| {
         let served = served_objects().into_iter().map(|json| Step {
             later: 0,
             upsert: true,
@@ -159,7 +159,7 @@ pub(crate) fn moving_steps(least: usize, most: usize) -> impl Strategy<Value = V
     })
 }
 
-fn behind_beginning(steps: impl Strategy<Value = Vec<Step>>) -> impl Strategy<Value = Vec<Step>> {
+fn after_prefix(steps: impl Strategy<Value = Vec<Step>>) -> impl Strategy<Value = Vec<Step>> {
     steps.prop_map(begun)
 }
 
@@ -182,8 +182,8 @@ fn identify(command: &mut Command, name: &str) {
     match command {
         Command::Create { uid, .. } => *uid = Uid(name.to_owned()),
         Command::Together(commands) => {
-            for (place, command) in commands.iter_mut().enumerate() {
-                identify(command, &format!("{name}-{place}"));
+            for (index, command) in commands.iter_mut().enumerate() {
+                identify(command, &format!("{name}-{index}"));
             }
         }
         _ => {}

@@ -12,24 +12,24 @@ use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::Certificate;
 use guideway_status::edges::Edges;
 use guideway_status::host::HostKey;
-use guideway_status::index::{AttachPoint, Claim, Drainer, Seniority, Verdicts};
+use guideway_status::index::{AttachPoint, Claim, DrainEffect, Precedence, Verdicts};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
+use crate::affected::Affected;
 use crate::draft::Filter;
 use crate::record::PoolRecord;
 use crate::tables::Known;
-use crate::touched::Touched;
 use crate::view::CompilerView;
 
 /// The inputs and outputs of a compilation. Inputs are shared with the state, so only object versions that the state
 /// has since dropped cost memory.
 #[derive(Clone)]
-pub(crate) struct Memory {
+pub(crate) struct CompileCache {
     pub(crate) size: TableSize,
     level: u32,
     /// Compiled pools by route.
-    pub(crate) made: OrdMap<ObjectKey, Made>,
+    pub(crate) pools: OrdMap<ObjectKey, CompiledPool>,
     pub(crate) tables: Known,
     /// Certificates by Secret.
     pub(crate) certificates: OrdMap<Name, Arc<Certificate>>,
@@ -40,25 +40,25 @@ pub(crate) struct Memory {
     records: OrdMap<ObjectKey, Arc<PoolRecord>>,
     claims: Edges<SocketKey, Claim>,
     port_ranges: Verdicts,
-    carried: Edges<(AttachPoint, HostKey), Seniority>,
-    drained: Edges<SocketAddr, Drainer>,
+    carried: Edges<(AttachPoint, HostKey), Precedence>,
+    drained: Edges<SocketAddr, DrainEffect>,
 }
 
 /// A compiled pool, with its inputs other than objects.
 #[derive(Clone)]
-pub(crate) struct Made {
+pub(crate) struct CompiledPool {
     pub(crate) pool: Arc<Pool>,
     /// Whether BackendTLSPolicies apply to its route.
     pub(crate) originates_tls: bool,
 }
 
-impl Memory {
+impl CompileCache {
     /// A cache with the inputs from `state` and no outputs yet.
-    pub(crate) fn of(state: &dyn CompilerView, size: TableSize) -> Memory {
-        Memory {
+    pub(crate) fn of(state: &dyn CompilerView, size: TableSize) -> CompileCache {
+        CompileCache {
             size,
             level: state.level(),
-            made: OrdMap::new(),
+            pools: OrdMap::new(),
             tables: Known::new(),
             certificates: OrdMap::new(),
             filters: OrdMap::new(),
@@ -79,72 +79,75 @@ impl Memory {
 
     /// Finds the parts that `state` may have changed. Correct for any state; for a descendant of the cached one, the
     /// cost is proportional to the difference.
-    pub(crate) fn touched(&self, state: &dyn CompilerView) -> Touched {
-        let mut touched = Touched::default();
+    pub(crate) fn affected(&self, state: &dyn CompilerView) -> Affected {
+        let mut affected = Affected::default();
         // The interpretation of objects depends on the cluster level.
         if self.level != state.level() {
-            touched.listeners = true;
-            touched.routes.extend(self.made.keys().cloned());
+            affected.listeners = true;
+            affected.routes.extend(self.pools.keys().cloned());
         }
         let mut may_regroup = false;
-        touched.listeners |= self.port_ranges != state.index().port_ranges.verdicts;
+        affected.listeners |= self.port_ranges != state.index().port_ranges.verdicts;
         for difference in self.objects.diff(state.objects()) {
             let (old, new) = match difference {
                 DiffItem::Add(_, new) => (None, Some(new)),
                 DiffItem::Remove(_, old) => (Some(old), None),
                 DiffItem::Update { old, new } => (Some(old.1), Some(new.1)),
             };
-            touched.by_change(state, old, new);
+            affected.by_change(state, old, new);
             may_regroup |= old.or(new).is_some_and(decides_groups);
         }
         // A pool lists the other pools of its affinity group.
-        if may_regroup && !touched.routes.is_empty() {
-            let grouped = self.made.iter().filter(|(_, made)| made.pool.group.is_some());
-            touched.routes.extend(grouped.map(|(route, _)| route.clone()));
+        if may_regroup && !affected.routes.is_empty() {
+            let grouped = self.pools.iter().filter(|(_, compiled)| compiled.pool.group.is_some());
+            affected.routes.extend(grouped.map(|(route, _)| route.clone()));
         }
         for difference in self.resolved.diff(state.all_resolved()) {
             let (DiffItem::Add(hostname, _)
             | DiffItem::Remove(hostname, _)
             | DiffItem::Update { new: (hostname, _), .. }) = difference;
-            touched.by_name(state, hostname);
+            affected.by_name(state, hostname);
         }
         for difference in self.records.diff(state.pool_records()) {
             let (DiffItem::Add(route, _) | DiffItem::Remove(route, _) | DiffItem::Update { new: (route, _), .. }) =
                 difference;
-            touched.routes.insert(route.clone());
+            affected.routes.insert(route.clone());
         }
         for route in state.pools_with_past() {
             if !self.has_past_of(state, route) {
-                touched.routes.insert(route.clone());
+                affected.routes.insert(route.clone());
             }
         }
         for route in state.pools_in_preparation() {
             if !self.has_prepared_of(state, route) {
-                touched.routes.insert(route.clone());
+                affected.routes.insert(route.clone());
             }
         }
         for address in self.drained.differing(&state.index().drained) {
-            touched.routes.extend(state.routes_of_endpoint(*address));
+            affected.routes.extend(state.routes_of_endpoint(*address));
         }
-        touched
+        affected
     }
 
     /// Whether a pool with an unchanged record has the same prepared generation. The record does not include that, and
     /// it may differ in an unrelated state.
     fn has_prepared_of(&self, state: &dyn CompilerView, route: &ObjectKey) -> bool {
-        let prepared = self.made.get(route).and_then(|made| made.pool.prepared.as_ref());
+        let prepared = self
+            .pools
+            .get(route)
+            .and_then(|compiled| compiled.pool.prepared.as_ref());
         prepared.is_none_or(|phase| Some(phase.generation) == state.prepared_generation())
     }
 
     /// Whether a pool with an unchanged record still has the right failover grace tables. They expire with time, and
     /// when another node is lost.
     fn has_past_of(&self, state: &dyn CompilerView, route: &ObjectKey) -> bool {
-        let Some((made, record)) = self.made.get(route).zip(state.pool(route)) else {
+        let Some((compiled, record)) = self.pools.get(route).zip(state.pool(route)) else {
             return true;
         };
         let phases = state.past_phases(record).into_iter();
-        let made = made.pool.past.iter().map(|phase| phase.generation);
-        phases.map(|(generation, _)| generation).eq(made)
+        let compiled = compiled.pool.past.iter().map(|phase| phase.generation);
+        phases.map(|(generation, _)| generation).eq(compiled)
     }
 }
 

@@ -7,7 +7,7 @@ pub fn explain(finding: &Finding) -> String {
     let Finding { seen, of, seconds, .. } = finding;
     if finding.cause == Cause::ForwardingLoop {
         let example = finding.endpoint.map(|endpoint| format!(", such as {endpoint},"));
-        let what = what_happened(finding.cause);
+        let what = describe_cause(finding.cause);
         return format!("{seen} of {of} endpoints{} {what}", example.unwrap_or_default());
     }
     if finding.cause.is_of_kernel_forwarding() {
@@ -20,9 +20,9 @@ pub fn explain(finding: &Finding) -> String {
             .as_ref()
             .map(|detail| format!(" ({detail})"))
             .unwrap_or_default();
-        return format!("{endpoint}{}{detail}", what_happened(finding.cause));
+        return format!("{endpoint}{}{detail}", describe_cause(finding.cause));
     }
-    let things = match finding.cause.basis() {
+    let unit = match finding.cause.basis() {
         Basis::Sessions => "sessions",
         Basis::Attempts => "connection attempts",
         Basis::Requests | Basis::FirstRequests => "datagrams to endpoints",
@@ -38,12 +38,12 @@ pub fn explain(finding: &Finding) -> String {
         .map(|detail| format!(" ({detail})"))
         .unwrap_or_default();
     format!(
-        "{seen} of {of} {things} in {seconds} s {}{last}{detail}",
-        what_happened(finding.cause)
+        "{seen} of {of} {unit} in {seconds} s {}{last}{detail}",
+        describe_cause(finding.cause)
     )
 }
 
-fn what_happened(cause: Cause) -> &'static str {
+fn describe_cause(cause: Cause) -> &'static str {
     match cause {
         Cause::NoEndpoints => "were refused because no endpoint was available",
         Cause::NoRoute => "were refused because no route is attached to the listener",

@@ -15,19 +15,19 @@ pub(super) fn name_of(name: &ListenerName) -> String {
     format!("{:?} of {kind} {}/{owner}", name.listener, name.namespace)
 }
 
-pub(super) fn protocol_word(protocol: Protocol) -> &'static str {
+pub(super) fn protocol_label(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp => "TCP",
         Protocol::Udp => "UDP",
     }
 }
 
-pub(super) fn socket_words(socket: SocketKey) -> String {
+pub(super) fn describe_socket(socket: SocketKey) -> String {
     let at = match socket.address {
         BindAddress::NodeDefault => String::new(),
         BindAddress::Exactly(address) => format!(" at {address}"),
     };
-    format!("{} port {}{at}", protocol_word(socket.protocol), socket.port)
+    format!("{} port {}{at}", protocol_label(socket.protocol), socket.port)
 }
 
 /// The route kind of a TCP or UDP listener.

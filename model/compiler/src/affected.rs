@@ -12,14 +12,14 @@ use crate::view::CompilerView;
 
 /// The parts of a plan that need recompiling.
 #[derive(Debug, Default)]
-pub struct Touched {
+pub struct Affected {
     /// Routes whose pool may have changed.
     pub routes: BTreeSet<ObjectKey>,
     /// Whether any listener's settings may have changed.
     pub listeners: bool,
 }
 
-impl Touched {
+impl Affected {
     /// Marks the dependents of a changed object.
     pub fn by_change(&mut self, state: &dyn CompilerView, old: Option<&Object>, new: Option<&Object>) {
         // Do not compare generations: the other state may be from another cluster.
@@ -69,7 +69,7 @@ impl Touched {
             }
             Object::Drain(drain) => self.routes.extend(state.routes_of_drain(drain)),
             Object::ReferenceGrant(_) => {
-                for referrer in state.index().strangers_of_namespace.of(&key.namespace) {
+                for referrer in state.index().referrers_of_namespace.of(&key.namespace) {
                     self.by_user(state, referrer);
                 }
             }

@@ -49,8 +49,8 @@ pub(super) fn secrets() -> impl Strategy<Value = Value> {
 }
 
 fn policy(kind: &'static str, targets: Vec<Value>, spec: Vec<Value>) -> impl Strategy<Value = Value> {
-    let most = targets.len().min(3);
-    let targets = subsequence(targets, 1..=most);
+    let limit = targets.len().min(3);
+    let targets = subsequence(targets, 1..=limit);
     (namespace_name(), select(vec!["p1", "p2"]), targets, select(spec)).prop_map(
         move |(namespace, name, targets, mut spec)| {
             spec["targetRefs"] = json!(targets);

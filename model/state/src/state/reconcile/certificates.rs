@@ -11,10 +11,10 @@ use crate::state::State;
 
 impl State {
     /// Reindexes the Gateways and ListenerSets in `work`, and queues those with overlapping certificates.
-    pub(super) fn certify(&mut self, work: &mut Work) {
-        for key in std::mem::take(&mut work.recertify) {
+    pub(super) fn index_certificates(&mut self, work: &mut Work) {
+        for key in std::mem::take(&mut work.dirty_certificates) {
             let certified = self.certified(&key);
-            work.restate.extend(self.index.set_certified(&key, certified));
+            work.dirty_status.extend(self.index.set_certified(&key, certified));
         }
     }
 
@@ -24,7 +24,7 @@ impl State {
             return certified;
         };
         let claims = self.index.claims_of(key);
-        for listener in owner.placed(self) {
+        for listener in owner.listeners_with_slots(self) {
             let own = claims.iter().filter(|(_, claim)| claim.listener == listener.name);
             let mut own = own.peekable();
             if own.peek().is_none() {

@@ -19,8 +19,8 @@ use crate::view::CompilerView;
 const UDP_IDLE: Duration = Duration::from_secs(60);
 
 /// The desired state of a pool.
-pub struct Wants {
-    refs: Vec<Wanted>,
+pub struct DesiredPool {
+    refs: Vec<DesiredShare>,
     /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub draining: Arc<[SocketAddr]>,
     /// The idle timeout of pinned flows and affinity entries, in milliseconds.
@@ -28,7 +28,7 @@ pub struct Wants {
 }
 
 /// The desired state of one backendRef.
-struct Wanted {
+struct DesiredShare {
     weight: u64,
     targets: Vec<(Target, u64)>,
     /// Draining and standby endpoints: they are checked too.
@@ -39,7 +39,7 @@ struct Wanted {
     window_ms: Option<u64>,
 }
 
-impl Wants {
+impl DesiredPool {
     /// The pool's health-check targets.
     pub fn watched(&self) -> BTreeSet<Watched> {
         let mut watched = BTreeSet::new();
@@ -158,7 +158,7 @@ impl Wants {
     }
 }
 
-impl Wanted {
+impl DesiredShare {
     /// Whether any endpoint that accepts new sessions is up.
     fn has_up(&self, is_down: impl Fn(&Watched) -> bool) -> bool {
         let mut weighted = self.targets.iter().filter(|(_, weight)| self.weight > 0 && *weight > 0);
@@ -228,14 +228,14 @@ fn takes(excluded: &BTreeSet<Watched>, health: Option<&Exclusion>, target: Targe
 }
 
 /// The desired state of the pool of a route's first rule. `originates_tls` says whether BackendTLSPolicies apply.
-pub fn wants(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_tls: bool) -> Wants {
+pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_tls: bool) -> DesiredPool {
     let mut shares = shares(state, route, originates_tls, None);
     for share in &mut shares {
         share.draining.extend(share.standby.addresses());
     }
     let draining: BTreeSet<SocketAddr> = shares.iter().flat_map(|share| share.draining.iter().copied()).collect();
     let idle = idle(affinity(state, route), &shares).as_millis();
-    let refs = shares.into_iter().map(|share| Wanted {
+    let refs = shares.into_iter().map(|share| DesiredShare {
         weight: share.weight,
         targets: share.targets,
         draining: share.draining,
@@ -243,7 +243,7 @@ pub fn wants(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_tls: boo
         health: share.health,
         window_ms: share.window_ms,
     });
-    Wants {
+    DesiredPool {
         refs: refs.collect(),
         draining: draining.into_iter().collect(),
         idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::NamespacePhase;
-use guideway_status::condition::Moment;
+use guideway_status::condition::Stamp;
 use guideway_status::owner::Owner;
 use guideway_status::{
     backend, backend_tls, backend_traffic, class, client_traffic, drain, floating_address, gateway, listener_set,
@@ -29,8 +29,8 @@ macro_rules! replaced {
 
 impl State {
     /// The object with its derived status, if that differs from the one it has.
-    pub(crate) fn stated(&self, object: &Object) -> Option<Object> {
-        let moment = Moment {
+    pub(crate) fn with_derived_status(&self, object: &Object) -> Option<Object> {
+        let stamp = Stamp {
             generation: object.meta().generation,
             now: Timestamp::from(self.time()),
         };
@@ -40,44 +40,42 @@ impl State {
                 status.phase = Some(NamespacePhase::Active);
                 replaced!(Namespace, namespace, status)
             }
-            Object::Service(service) => replaced!(Service, service, service::derive(self, service, moment)),
+            Object::Service(service) => replaced!(Service, service, service::derive(self, service, stamp)),
             Object::GatewayClass(class) if class::is_ours(class) => {
-                replaced!(GatewayClass, class, class::derive(self, class, moment))
+                replaced!(GatewayClass, class, class::derive(self, class, stamp))
             }
             Object::Gateway(gateway) => {
                 let owner = Owner::of(self, &object.key())?;
-                replaced!(Gateway, gateway, gateway::derive(self, &owner, moment))
+                replaced!(Gateway, gateway, gateway::derive(self, &owner, stamp))
             }
             Object::ListenerSet(set) => {
                 let owner = Owner::of(self, &object.key())?;
-                replaced!(ListenerSet, set, listener_set::derive(self, set, &owner, moment))
+                replaced!(ListenerSet, set, listener_set::derive(self, set, &owner, stamp))
             }
-            Object::Backend(backend) => replaced!(Backend, backend, backend::derive(self, backend, moment)),
-            Object::Drain(drain) => replaced!(Drain, drain, drain::derive(self, drain, moment)),
+            Object::Backend(backend) => replaced!(Backend, backend, backend::derive(self, backend, stamp)),
+            Object::Drain(drain) => replaced!(Drain, drain, drain::derive(self, drain, stamp)),
             Object::BackendTlsPolicy(policy) => {
-                replaced!(BackendTlsPolicy, policy, backend_tls::derive(self, policy, moment))
+                replaced!(BackendTlsPolicy, policy, backend_tls::derive(self, policy, stamp))
             }
             Object::ClientTrafficPolicy(policy) => {
-                replaced!(
-                    ClientTrafficPolicy,
-                    policy,
-                    client_traffic::derive(self, policy, moment)
-                )
+                replaced!(ClientTrafficPolicy, policy, client_traffic::derive(self, policy, stamp))
             }
             Object::BackendTrafficPolicy(policy) => {
                 replaced!(
                     BackendTrafficPolicy,
                     policy,
-                    backend_traffic::derive(self, policy, moment)
+                    backend_traffic::derive(self, policy, stamp)
                 )
             }
             Object::ResourceQuota(quota) => replaced!(ResourceQuota, quota, self.quota_status(quota)),
             Object::IpAddressPool(pool) => replaced!(IpAddressPool, pool, floating_address::derive_pool(self, pool)),
             Object::FloatingAddress(stored) => {
-                let derived = floating_address::derive(self, stored, moment)?;
+                let derived = floating_address::derive(self, stored, stamp)?;
                 (derived != **stored).then(|| Object::FloatingAddress(Arc::new(derived)))
             }
-            Object::TcpRoute(_) | Object::UdpRoute(_) | Object::TlsRoute(_) => self.stated_route(object, moment),
+            Object::TcpRoute(_) | Object::UdpRoute(_) | Object::TlsRoute(_) => {
+                self.route_with_derived_status(object, stamp)
+            }
             Object::Secret(_)
             | Object::ConfigMap(_)
             | Object::KubernetesSource(_)
@@ -94,15 +92,15 @@ impl State {
         }
     }
 
-    fn stated_route(&self, object: &Object, moment: Moment) -> Option<Object> {
+    fn route_with_derived_status(&self, object: &Object, stamp: Stamp) -> Option<Object> {
         let route = object.as_route()?;
-        let status = route::derive(self, &route, moment);
+        let status = route::derive(self, &route, stamp);
         if status == *route.status {
             return None;
         }
-        let mut stated = object.clone();
-        *stated.route_status_mut()? = status;
-        Some(stated)
+        let mut updated = object.clone();
+        *updated.route_status_mut()? = status;
+        Some(updated)
     }
 
     /// Resets the status of a Gateway or ListenerSet that this controller no longer manages.
