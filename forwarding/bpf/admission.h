@@ -10,7 +10,7 @@ INLINE int is_admitted(struct scratch *s)
 		return 0;
 	s->key = (struct key){ .address = s->mapping.client.source };
 	/* The entries are the addresses at which the verdict flips. */
-	return (search(PACKET, s->listener.acl) ^ s->table.admits) & 1;
+	return (search(s, PACKET, s->listener.acl) ^ s->table.admits) & 1;
 }
 
 GLOBAL int is_at_limit(u32 kind, u32 limit)

@@ -19,7 +19,8 @@ typedef u32 be32;
 #define GLOBAL __attribute__((noinline))
 #define swap16(value) ((u16)__builtin_bswap16(value))
 #define swap32(value) ((u32)__builtin_bswap32(value))
-/* Stops the compiler from dropping a bounds check or mask that only the verifier needs. */
+/* Hides a value from the optimizer, which would otherwise drop a bounds check that only the verifier needs, or turn a choice between
+ * values into arithmetic on pointers. docs/bpf.md has the verifiers' rules. */
 #define opaque(value) asm volatile("" : "+r"(value))
 
 struct __sk_buff {

@@ -257,9 +257,11 @@ struct {
 	struct table *values[];
 } tables SECTION(".maps");
 
+/* The key is the low half of a whole stack slot, because older verifiers refuse some narrower stores. */
 INLINE void *element(void *array, u32 index)
 {
-	return map_lookup(array, &index);
+	u64 key = index;
+	return map_lookup(array, &key);
 }
 
 /* Array lookups cannot fail, but the verifier requires the check. */
