@@ -6,6 +6,7 @@ mod listing;
 mod merge;
 mod peers;
 mod probes;
+mod problems;
 mod program;
 mod routes;
 mod services;
@@ -33,6 +34,7 @@ use crate::host;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
+use crate::problem::HostProblem;
 use crate::session::Report;
 use crate::settings::{Cluster, Config};
 use crate::stream::Log;
@@ -63,6 +65,8 @@ pub(crate) struct Engine {
     pub(crate) is_standing_by: bool,
     /// The flow table of the previous process.
     pub(crate) inherited: Option<Slots>,
+    /// As of the last tick.
+    pub(crate) problems: BTreeMap<HostProblem, String>,
     metrics: Metrics,
 }
 
@@ -76,8 +80,10 @@ pub(crate) struct Running {
     session: u64,
     index_key: [u64; 10],
     record_key: [u64; 2],
-    /// Whether the routing rule for second chances is in place.
-    delivers_locally: bool,
+    /// The result of adding the routing rule for second chances.
+    local_delivery: Option<Result<(), String>>,
+    /// Why the maps or filters could not be updated.
+    update_error: Option<String>,
     /// By slot.
     tracked: Vec<Tracked>,
     /// Sessions that this node carries.
@@ -134,6 +140,7 @@ impl Engine {
             is_stale: false,
             is_standing_by: false,
             inherited: None,
+            problems: BTreeMap::new(),
             metrics: Metrics::register(),
         }
     }
@@ -173,20 +180,23 @@ impl Engine {
         }
     }
 
+    fn needs_load(&self) -> bool {
+        self.wanted_slots() > self.running.as_ref().map(|running| running.kernel.slots.len())
+    }
+
     /// Loads the program if that is needed, and writes its maps. After a failure to load, only `may_retry` tries again.
     pub(crate) fn reconcile(&mut self, may_retry: bool) {
-        let loaded = self.running.as_ref().map_or(0, |running| running.kernel.slots.len());
         if let Some(slots) = self
             .wanted_slots()
-            .filter(|slots| *slots > loaded && (may_retry || self.error.is_none()))
+            .filter(|_| self.needs_load() && (may_retry || self.error.is_none()))
         {
-            let error = self.load(slots).err().map(|error| error.to_string());
-            if let Some(error) = error.as_ref().filter(|error| self.error.as_ref() != Some(error)) {
+            let error = self.load(slots).err();
+            if let (Some(LoadError::Prerequisite(missing)), None) = (&error, &self.error) {
                 tracing::warn!(
-                    "{error}; no route is forwarded in the kernel, and moving an address resets its proxied connections"
+                    "{missing}; no route is forwarded in the kernel, and moving an address resets its proxied connections"
                 );
             }
-            self.error = error;
+            self.error = error.map(|error| error.to_string());
         }
         let Some(running) = self.running.as_mut().filter(|_| self.is_stale) else {
             return;
@@ -195,10 +205,8 @@ impl Engine {
         let result = running.program(&self.inputs).map_err(LoadError::from);
         let result = result.and_then(|()| if self.is_standing_by { Ok(()) } else { running.attach() });
         self.is_stale = false;
-        if let Err(error) = result {
-            tracing::error!(%error, "failed to update kernel forwarding; retrying");
-            running.programmed.has_failed = true;
-        }
+        running.programmed.has_failed |= result.is_err();
+        running.update_error = result.err().map(|error| error.to_string());
     }
 
     fn load(&mut self, slots: u32) -> Result<(), LoadError> {
@@ -210,7 +218,8 @@ impl Engine {
             session: random(),
             index_key: random(),
             record_key: random(),
-            delivers_locally: false,
+            local_delivery: None,
+            update_error: None,
             tracked: Tracked::table(slots),
             carried: 0,
             needs_full_sweep: true,
@@ -253,6 +262,7 @@ impl Engine {
     pub(crate) fn tick(&mut self) {
         self.is_stale |= !self.is_standing_by && self.inputs.update_connections(now());
         self.reconcile(false);
+        self.update_problems();
         let Some(running) = &mut self.running else { return };
         running.programmed.has_failed |= running.renew(&self.inputs).is_err();
         running.log.trim(now());
@@ -284,11 +294,9 @@ impl Running {
     }
 
     fn attach(&mut self) -> Result<(), LoadError> {
-        if !self.delivers_locally {
+        if self.local_delivery != Some(Ok(())) {
             let added = host::set_local_delivery(&self.routes.netlink, true);
-            self.delivers_locally = added
-                .inspect_err(|error| tracing::warn!(%error, "failed to add a routing rule; moving an address resets its proxied connections"))
-                .is_ok();
+            self.local_delivery = Some(added.map_err(|error| error.to_string()));
         }
         self.attachments.update(&mut self.kernel, &self.routes.host)
     }

@@ -23,6 +23,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::engine::{Engine, Services, Sweep, now};
 use crate::kernel::{LoadError, Slots, TestRun};
+use crate::problem::HostProblem;
 use crate::session::{Observer, Reason};
 use crate::settings::{Cluster, Config};
 use crate::stream;
@@ -44,6 +45,8 @@ pub struct Forwarder {
 struct Shared {
     engine: Mutex<Engine>,
     sessions: AtomicU64,
+    /// A copy of the engine's, which can be read while the program is being loaded.
+    problems: Mutex<BTreeMap<HostProblem, String>>,
     is_stopping: Mutex<bool>,
     stopped: Condvar,
 }
@@ -66,6 +69,7 @@ impl Forwarder {
         let shared = Arc::new(Shared {
             engine: Mutex::new(Engine::new(config)),
             sessions: AtomicU64::new(0),
+            problems: Mutex::default(),
             is_stopping: Mutex::new(false),
             stopped: Condvar::new(),
         });
@@ -172,6 +176,15 @@ impl Forwarder {
     /// The forwarded listeners that this node cannot serve, with the reason and remedy.
     pub fn failures(&self) -> BTreeMap<SocketKey, String> {
         self.shared.engine().failures()
+    }
+
+    /// The faults of the host, each with its effect and remedy. Does not block.
+    pub fn host_problems(&self) -> BTreeMap<HostProblem, String> {
+        self.shared
+            .problems
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// What else keeps forwarded routes from working.
@@ -311,7 +324,7 @@ impl Shared {
             self.with_reports(observer, Engine::handle_events);
             if Instant::now() >= next_sweep {
                 (next_sweep, sweeps) = (Instant::now() + SWEEP_INTERVAL, sweeps.wrapping_add(1));
-                self.engine().tick();
+                self.tick();
                 let mut sweep = Sweep::new(sweeps.is_multiple_of(CENSUS_SWEEPS));
                 while self.with_reports(observer, |engine| engine.sweep(&mut sweep)) {
                     // The lock is not fair, and callers wait for it.
@@ -331,6 +344,12 @@ impl Shared {
                 None => {}
             }
         }
+    }
+
+    fn tick(&self) {
+        let mut engine = self.engine();
+        engine.tick();
+        (self.problems.lock().unwrap_or_else(PoisonError::into_inner)).clone_from(&engine.problems);
     }
 
     /// Does some work under the lock, then hands its reports to the observer.

@@ -1,13 +1,14 @@
 //! The machine's interfaces and routes, and the routing rule that second chances need.
 
+mod offload;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub(crate) use guideway_netlink::LOOPBACK;
-use guideway_netlink::{Netlink, Route};
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
-use netlink_packet_route::link::{LinkAttribute, LinkLayerType, LinkMessage};
+use guideway_netlink::{Link, Netlink, Route};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -30,6 +31,9 @@ pub(crate) struct Interface {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
     pub(crate) interfaces: BTreeMap<u32, Interface>,
+    /// The NICs below them that have large receive offload.
+    pub(crate) lro: Vec<String>,
+    pub(crate) has_vrf: bool,
 }
 
 /// How packets reach an address.
@@ -42,36 +46,35 @@ pub(crate) struct Path {
     pub(crate) own: Option<IpAddr>,
 }
 
+/// The NICs with large receive offload through which this machine receives IP traffic. Needs no privileges.
+///
+/// # Errors
+/// The interfaces cannot be listed.
+pub fn interfaces_with_lro() -> io::Result<Vec<String>> {
+    Ok(Host::scan(&Netlink::open()?)?.lro)
+}
+
 impl Host {
     pub(crate) fn scan(netlink: &Netlink) -> io::Result<Host> {
-        let addresses = netlink.addresses()?;
+        let (addresses, links) = (netlink.addresses()?, netlink.links()?);
         let mut interfaces = BTreeMap::new();
-        let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
-        netlink.request(request, NLM_F_DUMP, |message| {
-            let RouteNetlinkMessage::NewLink(link) = message else {
-                return;
-            };
-            let own = || addresses.iter().filter(|own| own.interface == link.header.index);
-            let is_port = (link.attributes.iter()).any(|attribute| matches!(attribute, LinkAttribute::Controller(_)));
+        for link in links.iter().filter(|link| link.is_ethernet) {
+            let own = || addresses.iter().filter(|own| own.interface == link.index);
             let lasting = own().filter(|own| !own.is_lease && !is_link_local(own.address));
-            let mut interface = Interface {
-                name: String::new(),
-                mtu: 0,
+            let interface = Interface {
+                name: link.name.clone(),
+                mtu: link.mtu,
                 addresses: lasting.map(|own| own.address).collect(),
             };
-            for attribute in &link.attributes {
-                match attribute {
-                    LinkAttribute::IfName(name) => interface.name.clone_from(name),
-                    LinkAttribute::Mtu(mtu) => interface.mtu = *mtu,
-                    _ => {}
-                }
+            if !interface.addresses.is_empty() || (link.controller.is_none() && own().next().is_some()) {
+                interfaces.insert(link.index, interface);
             }
-            let is_addressed = !interface.addresses.is_empty() || (!is_port && own().next().is_some());
-            if link.header.link_layer_type == LinkLayerType::Ether && is_addressed {
-                interfaces.insert(link.header.index, interface);
-            }
-        })?;
-        Ok(Host { interfaces })
+        }
+        Ok(Host {
+            lro: offload::nics_with_lro(netlink, &links, |index| interfaces.contains_key(&index)),
+            has_vrf: links.iter().any(Link::is_vrf),
+            interfaces,
+        })
     }
 
     /// The path to another machine, if it leads through an Ethernet interface.

@@ -2,6 +2,7 @@
 
 mod attach;
 mod mirror;
+mod probe;
 mod slots;
 
 use std::error::Error;
@@ -11,16 +12,18 @@ use std::time::Duration;
 
 use aya::maps::{Array, ArrayOfMaps, Map, MapData, MapError, PerCpuArray, RingBuf};
 use aya::programs::{ProgramError, SchedClassifier, TestRun as _, TestRunOptions};
-use aya::util::KernelVersion;
 use aya::{Ebpf, EbpfError, EbpfLoader, VerifierLogLevel};
 use rustix::thread::{CapabilitySet, capabilities};
 
 pub(crate) use self::attach::Attachments;
 pub(crate) use self::mirror::Mirror;
+pub use self::probe::{Privileges, probe};
 pub(crate) use self::slots::{Slot, Slots};
 use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Operation};
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));
+
+const PROGRAMS: [&str; 4] = ["forward", "transmit", "inject", "control"];
 
 const ETHERNET_HEADER: usize = 14;
 /// `BPF_F_INNER_MAP`: the tables may differ in length.
@@ -35,7 +38,7 @@ pub(crate) type Chunk = [u8; CHUNK_BYTES];
 /// Why the program cannot run on this node.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The kernel or the process's capabilities do not suffice; see [`missing_prerequisite`].
+    /// The process lacks a capability; see [`missing_prerequisite`].
     #[error("{0}")]
     Prerequisite(String),
     /// The maps could not be created.
@@ -45,7 +48,7 @@ pub enum LoadError {
     #[error("failed to use a BPF map: {}", causes(.0))]
     Map(#[from] MapError),
     /// The kernel refused the program, or did not attach it.
-    #[error("failed to load or attach the BPF program: {}", causes(.0))]
+    #[error("failed to load or attach the BPF program: {}", program_error(.0))]
     Program(#[from] ProgramError),
     /// The object lacks a map or program.
     #[error("the BPF object has no {0}")]
@@ -66,11 +69,8 @@ pub struct TestRun {
     pub duration: Duration,
 }
 
-/// What this process or kernel lacks for kernel forwarding, with the remedy.
+/// The capabilities that this process lacks for kernel forwarding, with the remedy. [`probe`] tests the kernel.
 pub fn missing_prerequisite() -> Option<String> {
-    if KernelVersion::current().is_ok_and(|version| version < KernelVersion::new(6, 1, 0)) {
-        return Some("kernel forwarding needs Linux 6.1 or later; upgrade the kernel".to_owned());
-    }
     let held = capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.effective);
     let needs = [
         (CapabilitySet::BPF | CapabilitySet::SYS_ADMIN, "CAP_BPF"),
@@ -91,6 +91,27 @@ fn causes(error: &dyn Error) -> String {
     let chain = std::iter::successors(Some(error), |error| (*error).source());
     let lines = chain.map(|error| error.to_string().lines().next().unwrap_or_default().to_owned());
     lines.collect::<Vec<String>>().join(": ")
+}
+
+/// The verifier's verdict is at the end of its log, before the statistics.
+fn program_error(error: &ProgramError) -> String {
+    const STATISTICS: [&str; 4] = ["verification time", "stack depth", "insns processed", "processed "];
+    const VERDICT_LINES: usize = 3;
+    let ProgramError::LoadError { io_error, verifier_log } = error else {
+        return causes(error);
+    };
+    let log = verifier_log.to_string();
+    let is_progress = |line: &str| line.starts_with("Func#") || STATISTICS.iter().any(|start| line.starts_with(start));
+    let lines: Vec<&str> = log.lines().filter(|line| !is_progress(line)).collect();
+    let function = lines.iter().rposition(|line| line.starts_with("Validating "));
+    let verdict = &lines[function.unwrap_or(0).max(lines.len().saturating_sub(VERDICT_LINES))..];
+    if verdict.is_empty() {
+        return format!("{io_error}; allow the bpf system call in the seccomp filter and the security module");
+    }
+    format!(
+        "the kernel's verifier refused it: {} ({io_error}); use a kernel that docs/kernels.md lists as tested",
+        verdict.join(" ")
+    )
 }
 
 pub(crate) struct Kernel {
@@ -132,7 +153,7 @@ impl Kernel {
             .map_max_entries("fragments", scaled(RECENT / 8))
             .load(OBJECT)
             .map_err(Box::new)?;
-        for name in ["forward", "transmit", "inject", "control"] {
+        for name in PROGRAMS {
             program(&mut object, name)?.load()?;
         }
         let mut take = |name| object.take_map(name).ok_or(LoadError::Missing(name));

@@ -12,6 +12,7 @@ mod kernel;
 mod lifetime;
 pub mod metrics;
 mod packets;
+mod problem;
 mod session;
 mod settings;
 mod stream;
@@ -19,6 +20,8 @@ pub mod support;
 mod tables;
 
 pub use self::forwarder::{Forwarder, Pull};
-pub use self::kernel::{LoadError, TestRun, missing_prerequisite};
+pub use self::host::interfaces_with_lro;
+pub use self::kernel::{LoadError, Privileges, TestRun, missing_prerequisite, probe};
+pub use self::problem::HostProblem;
 pub use self::session::{Event, Failure, Observer, Reason, Report};
 pub use self::settings::{Cluster, Config, FloatingAddress, Member};

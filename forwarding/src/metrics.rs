@@ -3,6 +3,7 @@
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
 use crate::abi;
+use crate::problem::HostProblem;
 
 /// Describes every metric to the recorder.
 pub fn describe_metrics() {
@@ -25,6 +26,10 @@ pub fn describe_metrics() {
     describe_gauge!(
         "guideway_forwarding_peers_synchronized",
         "Other nodes whose flows this node has and follows"
+    );
+    describe_gauge!(
+        "guideway_forwarding_host_problem",
+        "1 while a fault of the host impairs kernel forwarding or second chances; `guideway status` has the details (labels: reason)"
     );
     describe_counter!(
         "guideway_forwarding_nat_ports_exhausted_total",
@@ -63,6 +68,7 @@ pub(crate) struct Metrics {
     pub(crate) half_open: Gauge,
     pub(crate) ports_used: Gauge,
     pub(crate) synchronized: Gauge,
+    pub(crate) problems: [(HostProblem, Gauge); HostProblem::ALL.len()],
     pub(crate) repairs: Counter,
     pub(crate) snapshots: Counter,
     /// Each with the program's counter that it follows, and that counter's last value.
@@ -95,6 +101,12 @@ impl Metrics {
             half_open: gauge!("guideway_forwarding_half_open_flows"),
             ports_used: gauge!("guideway_forwarding_nat_ports_used_ratio"),
             synchronized: gauge!("guideway_forwarding_peers_synchronized"),
+            problems: HostProblem::ALL.map(|problem| {
+                (
+                    problem,
+                    gauge!("guideway_forwarding_host_problem", "reason" => problem.reason()),
+                )
+            }),
             repairs: counter!("guideway_forwarding_repairs_total"),
             snapshots: counter!("guideway_forwarding_snapshots_total"),
             kernel: kernel.chain([exhausted]).collect(),

@@ -2,9 +2,11 @@
 //! may hold for seconds.
 #![forbid(unsafe_code)]
 
+mod link;
+
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
@@ -12,6 +14,8 @@ use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, Ro
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType};
+
+pub use self::link::Link;
 
 /// The index of the loopback interface in every network namespace.
 pub const LOOPBACK: u32 = 1;
@@ -63,6 +67,12 @@ pub struct Route {
 /// A netlink socket. Reading needs no privileges.
 #[derive(Debug)]
 pub struct Netlink(OwnedFd);
+
+impl AsFd for Netlink {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
 
 impl Netlink {
     /// Fails where `AF_NETLINK` is forbidden.

@@ -2,6 +2,7 @@
 
 pub(crate) mod netlink;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
@@ -53,11 +54,17 @@ pub(crate) struct Host {
     pub(crate) interfaces: Vec<Interface>,
     /// The addresses that something else has configured.
     pub(crate) addresses: Vec<InterfaceAddress>,
+    /// The name of the VRF of each interface that is in one.
+    vrfs: BTreeMap<u32, String>,
 }
 
 impl Host {
     pub(crate) fn scan(netlink: &Netlink) -> io::Result<Host> {
+        let mut may_have_vrf = false;
         let interfaces = nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
+            may_have_vrf |= entry
+                .flags
+                .contains(InterfaceFlags::IFF_MASTER | InterfaceFlags::IFF_NOARP);
             let link = *entry.address?.as_link_addr().filter(|link| link.hatype() == ETHERNET)?;
             Some(Interface {
                 index: u32::try_from(link.ifindex()).ok()?,
@@ -74,6 +81,7 @@ impl Host {
         Ok(Host {
             interfaces: interfaces.collect(),
             addresses,
+            vrfs: if may_have_vrf { vrfs(netlink)? } else { BTreeMap::new() },
         })
     }
 
@@ -94,6 +102,13 @@ impl Host {
                 best.map(|(_, interface)| interface)
             }
         };
+        if let Some((interface, vrf)) = found.and_then(|found| Some((&found.name, self.vrfs.get(&found.index)?))) {
+            let message = format!(
+                "interface {interface} is in the VRF {vrf}, and listeners serve only the default VRF; take it out of the VRF, or \
+                 set spec.interface of the pool to another"
+            );
+            return Err(problem(ProblemKind::NoInterface, message));
+        }
         match found {
             Some(interface) if interface.has_carrier => Ok(interface),
             Some(Interface { name, .. }) => Err(problem(
@@ -111,6 +126,15 @@ impl Host {
             )),
         }
     }
+}
+
+fn vrfs(netlink: &Netlink) -> io::Result<BTreeMap<u32, String>> {
+    let links = netlink.links()?;
+    let members = links.iter().filter(|link| link.is_vrf()).flat_map(|vrf| {
+        let ports = links.iter().filter(|link| link.controller == Some(vrf.index));
+        ports.map(|port| (port.index, vrf.name.clone()))
+    });
+    Ok(members.collect())
 }
 
 pub(crate) fn problem(kind: ProblemKind, message: String) -> AddressProblem {

@@ -122,7 +122,11 @@ impl Engine {
 
     /// Whether every other node would pass this one the packets of its proxied connections.
     pub(crate) fn has_second_chance(&mut self) -> bool {
-        let Some(running) = self.running.as_mut().filter(|running| running.delivers_locally) else {
+        let Some(running) = self
+            .running
+            .as_mut()
+            .filter(|running| running.local_delivery == Some(Ok(())))
+        else {
             return false;
         };
         let families: BTreeSet<bool> = self.inputs.local.iter().map(IpAddr::is_ipv4).collect();

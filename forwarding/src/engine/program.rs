@@ -54,6 +54,7 @@ impl Programmed {
 /// Why the kernel cannot forward a listener's packets to an endpoint of its address family.
 pub(super) fn path_problem(routes: &mut Routes, service: &Service, endpoint: SocketAddr) -> Option<&'static str> {
     match routes.path(endpoint.ip()) {
+        None if routes.host.has_vrf => Some("the node has no route to it through an Ethernet interface outside a VRF"),
         None => Some("the node has no route to it through an Ethernet interface, or it is the node itself"),
         Some(path) if service.mode == ForwardingMode::DirectReturn && !path.is_on_link => {
             Some("it is behind a router, and DirectReturn needs it on the node's segment")

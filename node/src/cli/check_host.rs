@@ -47,7 +47,7 @@ impl Report {
         items.push(clock::item());
         items.extend(disk::items(&config.data_dir, config.store.free_space_mark));
         items.extend(floating::items(config).await);
-        items.push(forwarding::item());
+        items.extend(forwarding::items());
         Report { items }
     }
 
@@ -82,7 +82,7 @@ pub(crate) fn explain() -> String {
         .chain([&clock::CLOCK])
         .chain(disk::subjects())
         .chain(floating::SUBJECTS)
-        .chain([&forwarding::FORWARDING]);
+        .chain(forwarding::SUBJECTS);
     let mut text = "| check | recommended | why | fix |\n|---|---|---|---|\n".to_owned();
     for subject in all {
         let set = subject.set.replace('|', "\\|");
