@@ -26,6 +26,7 @@ mod floating_failover;
 mod flood;
 mod forwarding_diagnosis;
 mod forwarding_packets;
+mod forwarding_parity;
 mod forwarding_policies;
 mod forwarding_second_chance;
 mod forwarding_sessions;

@@ -91,7 +91,7 @@ struct entry {
 enum { ENTRIES_PER_CHUNK = 128, ROWS_PER_CHUNK = 2048, ROW_INDEX = 0x3fff, ROW_REJECTED = 0x3ffe, NO_TABLE = 0 };
 
 struct table_header {
-	u32 entries, rows, first_row_chunk, admits, primary_tries, last_primary;
+	u32 entries, rows, first_row_chunk, admits, primary_tries, last_primary, turns;
 };
 
 union chunk {
@@ -112,7 +112,7 @@ struct floating {
 	struct hop second_chance;
 };
 
-enum { MAX_SOURCES = 64, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096 };
+enum { MAX_SOURCES = 64, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096, MAX_TABLES = 16384 };
 
 struct sources {
 	u64 count;
@@ -220,6 +220,7 @@ MAP(hops, MAP_HASH, union address, struct hop, 65536, BPF_F_NO_PREALLOC);
 MAP(mtus, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
 MAP(sources, MAP_ARRAY, u32, struct sources, 2, 0);
 MAP(cursors, MAP_ARRAY, u32, u64, CURSORS, 0);
+MAP(turns, MAP_ARRAY, u32, u64, MAX_TABLES, 0);
 MAP(peers, MAP_ARRAY, u32, struct peer, MAX_PEERS, 0);
 MAP(senders, MAP_HASH, u32, struct sender, MAX_PEERS, BPF_F_NO_PREALLOC);
 MAP(windows, MAP_HASH, u32, struct window, MAX_PEERS, BPF_F_NO_PREALLOC);
@@ -252,7 +253,7 @@ struct table {
 };
 
 struct {
-	MAP_FIELDS(MAP_ARRAY_OF_MAPS, 16384, 0);
+	MAP_FIELDS(MAP_ARRAY_OF_MAPS, MAX_TABLES, 0);
 	u32 *key;
 	struct table *values[];
 } tables SECTION(".maps");

@@ -1,4 +1,7 @@
-//! The types that user space shares with the program; `bpf/maps.h` declares the same. The loader checks their sizes.
+//! The types that user space shares with the program; `bpf/maps.h` declares the same. A test compares every offset and size.
+
+#[cfg(test)]
+mod tests;
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -22,7 +25,14 @@ macro_rules! shared {
 
         // SAFETY: the derived `bytemuck::Pod` has checked that the type has no padding and no invalid bit pattern.
         unsafe impl aya::Pod for $name {}
-    )*};
+    )*
+        #[cfg(test)]
+        const LAYOUTS: &[tests::Layout] = &[$(tests::Layout {
+            name: stringify!($name),
+            size: size_of::<$name>(),
+            fields: &[$((stringify!($field), std::mem::offset_of!($name, $field), size_of::<$type>()),)*],
+        },)*];
+    };
 }
 
 /// An IPv6 or IPv4-mapped address.
@@ -145,6 +155,8 @@ shared! {
         /// Tries after which a flow goes on with the fallback of `last_primary`.
         primary_tries: u32,
         last_primary: u32,
+        /// The length of the round robin schedule, which follows the rows.
+        turns: u32,
     }
 
     /// An interface and a next hop on it. With a family of zero the kernel routes the packet.

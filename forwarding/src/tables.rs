@@ -2,10 +2,12 @@
 //!
 //! Each row holds what the proxy would select for it, after drains, health and this node's routes, so the program needs one lookup.
 
+mod schedule;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_model::plan::{Choice, Entry, KeyKind, NoChoice, Pool, SourceFilter, Standing, Why};
+use guideway_model::plan::{Algorithm, Choice, Entry, KeyKind, NoChoice, Pool, SourceFilter, Standing, Why};
 
 use crate::abi::{self, CHUNK_BYTES, TableHeader, endpoint_flag};
 use crate::kernel::Chunk;
@@ -87,7 +89,29 @@ pub(crate) fn of_pool(pool: &Pool, reach: &Reach) -> Vec<Chunk> {
     } else {
         &chain[..chain.len().min(1)]
     };
-    encode(header, &entries, &rows(pool, reach.kind, takers, &indexes))
+    encode(
+        header,
+        &entries,
+        &rows(pool, reach.kind, takers, &indexes),
+        &turns(pool, &chain[..primaries], &indexes),
+    )
+}
+
+/// The round robin schedule over the healthy endpoints; empty for Maglev.
+fn turns(pool: &Pool, healthy: &[u16], indexes: &[u16]) -> Vec<u16> {
+    if pool.balancing.algorithm == Algorithm::Maglev {
+        return Vec::new();
+    }
+    let healthy: BTreeSet<&u16> = healthy.iter().collect();
+    let weights = pool
+        .balancing
+        .weights
+        .iter()
+        .filter(|(entry, weight)| *weight > 0 && healthy.contains(entry));
+    let weights: Vec<(u16, u64)> = weights
+        .map(|(entry, weight)| (indexes[usize::from(*entry)], *weight))
+        .collect();
+    schedule::round_robin(&weights)
 }
 
 fn encode_endpoint(pool: &Pool, reach: &Reach, address: SocketAddr, entry: u16) -> abi::Entry {
@@ -161,23 +185,25 @@ pub(crate) fn of_acl(filter: &SourceFilter, is_ipv4: bool) -> Vec<Chunk> {
         admits: admits.into(),
         ..TableHeader::default()
     };
-    encode(header, &entries.collect::<Vec<abi::Entry>>(), &[])
+    encode(header, &entries.collect::<Vec<abi::Entry>>(), &[], &[])
 }
 
 /// A table that selects and admits nothing.
 pub(crate) fn empty() -> Vec<Chunk> {
-    encode(TableHeader::default(), &[], &[])
+    encode(TableHeader::default(), &[], &[], &[])
 }
 
-fn encode(header: TableHeader, entries: &[abi::Entry], rows: &[u16]) -> Vec<Chunk> {
+fn encode(header: TableHeader, entries: &[abi::Entry], rows: &[u16], turns: &[u16]) -> Vec<Chunk> {
     let entry_bytes: &[u8] = bytemuck::cast_slice(entries);
     let header = TableHeader {
         entries: length(entries.len()),
         rows: length(rows.len()),
+        turns: length(turns.len()),
         first_row_chunk: 1 + length(entry_bytes.len().div_ceil(CHUNK_BYTES)),
         ..header
     };
-    let sections = [bytemuck::bytes_of(&header), entry_bytes, bytemuck::cast_slice(rows)];
+    let rows = [rows, turns].concat();
+    let sections = [bytemuck::bytes_of(&header), entry_bytes, bytemuck::cast_slice(&rows)];
     let parts = sections.into_iter().flat_map(|section| section.chunks(CHUNK_BYTES));
     let padded = parts.map(|part| {
         let mut chunk = [0; CHUNK_BYTES];

@@ -124,7 +124,7 @@ fn an_endpoint_that_fails_this_node_s_checks_gets_no_flow() {
 
 #[test]
 fn round_robin_and_least_connections_follow_the_weights() {
-    for (algorithm, tolerance) in [(Algorithm::LeastConnections, 0), (Algorithm::RoundRobin, 60)] {
+    for algorithm in [Algorithm::LeastConnections, Algorithm::RoundRobin] {
         let mut pool = nat(true, &[1, 3]);
         (pool.balancing.algorithm, pool.balancing.weights) = (algorithm, vec![(0, 1), (1, 3)]);
         let node = Node::serving(socket(true, Protocol::Tcp), pool, ClientSettings::default());
@@ -134,13 +134,7 @@ fn round_robin_and_least_connections_follow_the_weights() {
                 .entry(connect(&node, client(true, number), vip(true)).1)
                 .or_default() += 1
         });
-        assert!(
-            counts
-                .values()
-                .next()
-                .is_some_and(|light| light.abs_diff(100) <= tolerance),
-            "{algorithm:?}: {counts:?}"
-        );
+        assert_eq!(counts.into_values().collect::<Vec<_>>(), [100, 300], "{algorithm:?}");
     }
 }
 

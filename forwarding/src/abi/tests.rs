@@ -1,0 +1,76 @@
+//! Has the C compiler check the Rust layouts and constants against the program's source.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use super::*;
+
+pub(super) struct Layout {
+    pub(super) name: &'static str,
+    pub(super) size: usize,
+    /// Name, offset and size.
+    pub(super) fields: &'static [(&'static str, usize, usize)],
+}
+
+fn snake_case(name: &str) -> String {
+    let letters = name.char_indices().flat_map(|(index, letter)| {
+        (index > 0 && letter.is_uppercase())
+            .then_some('_')
+            .into_iter()
+            .chain(letter.to_lowercase())
+    });
+    letters.collect()
+}
+
+/// `NAME == value` for constants that have the same name in both languages.
+macro_rules! constants {
+    ($($module:ident: $($name:ident)*;)*) => {
+        [$($(format!("{} == {}", stringify!($name), $module::$name),)*)*]
+    };
+}
+
+#[test]
+fn layouts_and_constants_match_the_program() {
+    let mut claims = Vec::from(constants! {
+        self: MAX_SOURCES MAX_PEERS MAX_TABLES WINDOW OPERATIONS MARK_LOCAL FIRST_PORT FROM_CLIENT FROM_ENDPOINT PROXIED_KEY;
+        flag: ENDPOINT_FIRST HALF_OPEN REFUSED CLOSED ABORTED STICKY USED CHANGED UNLINKED REDISPATCHED;
+        listener_flag: SAME_PORT DROP_REFUSED HAS_PINS HAS_PROXIED ANY_PORT;
+        endpoint_flag: READY DRAINING WAITS STANDBY AVOIDED;
+        address_flag: FORWARDED SOURCE LOCAL;
+    });
+    claims.push(format!(
+        "sizeof(union chunk) == {CHUNK_BYTES} && COUNTERS == {}",
+        Counter::ALL.len()
+    ));
+    for (counter, _) in Counter::ALL {
+        claims.push(format!(
+            "{} == {}",
+            snake_case(&format!("{counter:?}")).to_uppercase(),
+            counter as u32
+        ));
+    }
+    for layout in LAYOUTS {
+        let name = format!("struct {}", snake_case(layout.name));
+        claims.push(format!("sizeof({name}) == {}", layout.size));
+        for (field, offset, size) in layout.fields {
+            // In C these are in the kernel's `struct bpf_redir_neigh`.
+            let path = if layout.name == "Hop" && *offset > 0 {
+                "next."
+            } else {
+                ""
+            };
+            claims.push(format!(
+                "__builtin_offsetof({name}, {path}{field}) == {offset} && sizeof((({name} *)0)->{path}{field}) == {size}"
+            ));
+        }
+    }
+    let program = concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.c");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-fsyntax-only", "-w", "-include", program, "-xc", "-"]);
+    let mut compiler = compiler.stdin(Stdio::piped()).spawn().expect("a C compiler");
+    for claim in claims {
+        let input = compiler.stdin.as_mut().expect("a pipe");
+        writeln!(input, "_Static_assert({claim}, {claim:?});").expect("the compiler reads");
+    }
+    assert!(compiler.wait().expect("it exits").success());
+}
