@@ -134,6 +134,16 @@ impl Boxes {
         ip(&["netns", "exec", &self.switch(), "sh", "-ec", line]);
     }
 
+    /// Starts a program with its arguments on the switch.
+    pub fn start_on_switch(&self, command: Vec<String>) -> Process {
+        Process::start(
+            "ip",
+            ["netns".to_owned(), "exec".to_owned(), self.switch()]
+                .into_iter()
+                .chain(command),
+        )
+    }
+
     /// Runs `ip` with these arguments in a box, and returns its output.
     pub fn ip(&self, number: u8, arguments: &str) -> String {
         program::must(

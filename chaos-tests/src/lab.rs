@@ -7,6 +7,7 @@
 pub mod bgp;
 mod binaries;
 pub mod clients;
+pub mod guest_node;
 pub mod load;
 pub mod measure;
 pub mod route;
@@ -24,6 +25,7 @@ use serde_json::{Value, json};
 
 use crate::api::Api;
 use crate::boxes::Boxes;
+use crate::guest::Guest;
 use crate::hardware::Hardware;
 use crate::process::Process;
 use crate::{binary, credentials, manifest, program, unit, unprivileged, wait};
@@ -79,6 +81,7 @@ impl Default for Layout {
 #[derive(Debug)]
 pub struct Lab {
     running: BTreeMap<u8, Process>,
+    guest: Option<Guest>,
     hardware: BTreeMap<u8, Hardware>,
     /// What stands before `run` in a node's command line.
     program: String,
@@ -111,6 +114,7 @@ impl Lab {
         boxes.enter(OUTSIDE);
         let mut lab = Lab {
             running: BTreeMap::new(),
+            guest: None,
             hardware: BTreeMap::new(),
             program: "guideway".to_owned(),
             setup: setup.clone(),
@@ -151,6 +155,7 @@ impl Lab {
                 .insert(node, Hardware::make(&folder.join("hardware"), &folder.join("data")));
         }
         self.enrol(node);
+        credentials::read(&self.kubeconfig(node));
         if matches!(self.setup, Setup::Sandboxed(_)) {
             unprivileged::own(&folder);
         }
@@ -189,7 +194,6 @@ impl Lab {
                 ),
             );
         }
-        credentials::read(&self.kubeconfig(node));
     }
 
     /// The nodes that have joined.
@@ -236,15 +240,22 @@ impl Lab {
     }
 
     /// Runs shell commands in a box, and returns their output.
+    pub fn try_run(&self, number: u8, lines: &str) -> Result<String, String> {
+        match self.guest(number) {
+            Some(guest) => guest.run(lines),
+            None => self.boxes.run(number, lines, &[]),
+        }
+    }
+
+    /// [`Lab::try_run`]; panics if a command fails.
     pub fn must(&self, number: u8, lines: &str) -> String {
-        let ran = self.boxes.run(number, lines, &[]);
+        let ran = self.try_run(number, lines);
         ran.unwrap_or_else(|failure| panic!("box {number}: {failure}"))
     }
 
     /// Runs `guideway` on a node against that node; returns standard output and standard error.
     pub fn guideway(&self, node: u8, arguments: &str) -> Result<String, String> {
-        self.boxes
-            .run(node, &format!("guideway {arguments} --config {FILE} 2>&1"), &[])
+        self.try_run(node, &format!("guideway {arguments} --config {FILE} 2>&1"))
     }
 
     /// Starts the process of a node, without waiting for it.
@@ -279,6 +290,9 @@ impl Lab {
 
     /// Takes both links down and kills the process, so that the node says nothing more.
     pub fn cut_power(&mut self, node: u8) {
+        if let Some(guest) = self.guest.take_if(|_| node == guest_node::GUEST) {
+            return guest.cut_power();
+        }
         self.process(node).signal(Signal::STOP);
         self.boxes
             .on_switch(&format!("ip link set port{node} down; ip link set second{node} down"));
@@ -339,7 +353,10 @@ impl Lab {
     pub fn holders(&self, address: IpAddr) -> Vec<u8> {
         NODES
             .into_iter()
-            .filter(|node| self.boxes.has_address(*node, address))
+            .filter(|node| match self.guest(*node) {
+                Some(guest) => !guest.must(&format!("ip -o addr show to {address}")).is_empty(),
+                None => self.boxes.has_address(*node, address),
+            })
             .collect()
     }
 
@@ -380,7 +397,9 @@ impl Lab {
     pub fn move_to(&self, address: IpAddr, node: u8) {
         wait::until(&format!("{address} moves to box {node}"), || {
             self.settled(address);
-            self.guideway(node, &format!("address move {address} --to {}", name(node)))?;
+            // Starting the CLI takes seconds in a guest.
+            let from = if self.guest(node).is_some() { 1 } else { node };
+            self.guideway(from, &format!("address move {address} --to {}", name(node)))?;
             (self.settled(address).0 == node)
                 .then_some(())
                 .ok_or("it is elsewhere".to_owned())

@@ -23,6 +23,7 @@ pub mod datagrams;
 pub mod descriptors;
 pub mod endpoint;
 pub mod fleet;
+pub mod guest;
 pub mod haproxy;
 pub mod hardware;
 pub mod healths;

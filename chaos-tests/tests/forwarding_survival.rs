@@ -3,7 +3,7 @@
 //!
 //! Needs root, which makes network namespaces, and BIRD, and PostgreSQL, and systemd, and the tools: ethtool, ip, nft.
 
-mod database;
+pub(crate) mod database;
 
 use std::net::SocketAddr;
 use std::time::Duration;

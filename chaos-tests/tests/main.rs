@@ -42,6 +42,7 @@ mod import_haproxy;
 mod in_place_upgrade;
 mod in_place_upgrade_floating;
 mod in_place_upgrade_tls;
+mod kernels;
 mod key_rotation;
 mod kubectl;
 mod kubernetes;

@@ -10,6 +10,7 @@ use super::bgp::{self, Speakers};
 use super::route::Mode;
 use super::{Lab, Layout, NODES, OUTSIDE, Setup, name};
 use crate::api::path_of;
+use crate::guest::Guest;
 use crate::{descriptors, manifest, samples, wait};
 
 /// The boxes that are configured for DirectReturn.
@@ -298,7 +299,8 @@ impl Drop for Site {
             return;
         }
         let mut report = self.lab.output();
-        for node in self.lab.running() {
+        report.extend(self.lab.guest.as_ref().map(Guest::log));
+        for &node in self.lab.members() {
             let page = self.metrics(node);
             let lines = page
                 .lines()

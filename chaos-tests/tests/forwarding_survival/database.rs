@@ -13,14 +13,14 @@ use rustix::process::Signal;
 const CLIENTS: &str = "select client_addr from pg_stat_activity \
     where application_name = 'pgbench' or state = 'idle in transaction'";
 
-pub(super) struct Database {
+pub(crate) struct Database {
     server: Postgres,
     /// Bypasses the nodes.
     direct: SocketAddr,
     route: Route,
 }
 
-pub(super) struct Workload {
+pub(crate) struct Workload {
     transaction: PsqlSession,
     pgbench: Process,
     database: Database,
@@ -28,7 +28,7 @@ pub(super) struct Workload {
 
 impl Database {
     /// Applies the route without waiting for it. With NAT nothing is changed on the database host.
-    pub(super) fn start(site: &Site, mode: Mode) -> Database {
+    pub(crate) fn start(site: &Site, mode: Mode) -> Database {
         let host = if mode == Mode::Nat { UNCONFIGURED } else { ENDPOINTS[0] };
         let mut route = Route::without_servers(site, "TCP", mode);
         route.set_weights(site, &[(host, 1)]);
@@ -44,7 +44,13 @@ impl Database {
         Database { server, direct, route }
     }
 
-    pub(super) fn begin_work(self) -> Workload {
+    pub(crate) fn wait_until_programmed(&self, site: &Site) {
+        site.lab
+            .api(1)
+            .wait_condition(&self.route.gateway(), "Programmed", "True");
+    }
+
+    pub(crate) fn begin_work(self) -> Workload {
         let target = self.route.target(IPV4);
         let arguments = ["--no-vacuum", "--client=2", "--rate=20", "--time=3600"];
         let pgbench = self.server.start_pgbench(target, &arguments);
@@ -71,7 +77,7 @@ impl Database {
 
 impl Workload {
     /// Checks that `pgbench` has lost no connection, and commits the transaction.
-    pub(super) fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         let Database { server, direct, route } = &self.database;
         assert!(
             self.pgbench.exited().is_none(),

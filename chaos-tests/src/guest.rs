@@ -1,0 +1,199 @@
+//! A Debian machine under QEMU, with a distribution kernel, systemd as PID 1, and the package of this build installed.
+//!
+//! Its NICs are taps in the network namespace of a lab's switch, so it has no way out. Emulation is the default, because nested KVM
+//! hangs on some hosts; `GUEST_ACCEL=kvm` selects KVM.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::boxes::Boxes;
+use crate::process::Process;
+use crate::{binary, program, repository, wait};
+
+/// The limit for booting and for each command.
+const TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Never add `mitigations=off`: it also disables checks of the BPF verifier that users have.
+const KERNEL_ARGUMENTS: &str = "console=ttyS0 quiet panic=-1 net.ifnames=0 cryptomgr.notests no_timer_check nopti nokaslr \
+    spectre_v2=off init_on_alloc=0 systemd.unit=agent.service";
+
+/// The hardware and kernel of a guest.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    /// `6.1` or `6.12`.
+    pub kernel: &'static str,
+    /// CPUs, and queues of each virtio NIC.
+    pub cpus: u8,
+    /// Its NICs.
+    pub nics: Vec<Nic>,
+    /// Files that appear in `/root`.
+    pub files: Vec<PathBuf>,
+}
+
+/// An emulated network card.
+#[derive(Clone, Copy, Debug)]
+pub struct Nic {
+    /// Its name in the guest. The tap on the switch is `tap-NAME`.
+    pub name: &'static str,
+    /// The guest's driver: `virtio_net`, `e1000e` or `vmxnet3`.
+    pub driver: &'static str,
+}
+
+/// A running guest. Dropping it ends QEMU.
+#[derive(Debug)]
+pub struct Guest {
+    agent: Mutex<BufReader<UnixStream>>,
+    qemu: Process,
+    _directory: TempDir,
+}
+
+impl Machine {
+    /// One CPU, and no NIC.
+    pub fn new(kernel: &'static str) -> Machine {
+        Machine {
+            kernel,
+            cpus: 1,
+            nics: Vec::new(),
+            files: Vec::new(),
+        }
+    }
+
+    fn qemu_arguments(&self, image: &str, directory: &Path) -> Vec<String> {
+        let accelerator = std::env::var("GUEST_ACCEL").unwrap_or_else(|_| "tcg".to_owned());
+        let (cpus, directory) = (self.cpus, directory.display());
+        let mut options = vec![
+            ("-accel", accelerator),
+            ("-smp", cpus.to_string()),
+            ("-kernel", format!("{image}/vmlinuz")),
+            ("-initrd", format!("{image}/initrd")),
+            ("-append", KERNEL_ARGUMENTS.to_owned()),
+            (
+                "-drive",
+                format!("file={image}/root.ext4,format=raw,if=virtio,snapshot=on"),
+            ),
+            ("-drive", format!("file={directory}/files.tar,format=raw,if=virtio")),
+            ("-serial", "stdio".to_owned()),
+            ("-serial", format!("unix:{directory}/agent")),
+        ];
+        for (index, Nic { name, driver }) in self.nics.iter().enumerate() {
+            let (device, queues) = match *driver {
+                "virtio_net" => (
+                    format!("virtio-net-pci,mq=on,vectors={},speed=1000,duplex=full", 2 * cpus + 2),
+                    cpus,
+                ),
+                other => (other.to_owned(), 1),
+            };
+            options.extend([
+                (
+                    "-netdev",
+                    format!("tap,id={name},ifname=tap-{name},script=no,downscript=no,queues={queues}"),
+                ),
+                ("-device", format!("{device},netdev={name},romfile=,mac={}", mac(index))),
+            ]);
+        }
+        let fixed = "qemu-system-x86_64 -nodefaults -no-reboot -display none -m 2G -cpu max,la57=off".split(' ');
+        let options = options.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
+        fixed.map(str::to_owned).chain(options).collect()
+    }
+}
+
+impl Guest {
+    /// Boots a machine and installs the package. Its NICs and their taps are down.
+    pub fn boot(boxes: &Boxes, machine: &Machine) -> Guest {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let image = program::must(script("scripts/guest/image.sh").arg(machine.kernel));
+        pack_files(directory.path(), &machine.files);
+        let listener = UnixListener::bind(directory.path().join("agent")).expect("a new socket");
+        listener.set_nonblocking(true).expect("a socket option");
+        let qemu = boxes.start_on_switch(machine.qemu_arguments(image.trim(), directory.path()));
+        let (agent, _) = wait::until("QEMU starts", || listener.accept().map_err(|_| qemu.tail()));
+        agent.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
+        let mut agent = BufReader::new(agent);
+        read_response(&mut agent).unwrap_or_else(|error| panic!("the guest did not boot: {error}\n{}", qemu.tail()));
+        let guest = Guest {
+            agent: Mutex::new(agent),
+            qemu,
+            _directory: directory,
+        };
+        let system = guest.must("echo $(</proc/1/comm) $(uname -r)");
+        assert!(system.starts_with(&format!("systemd {}.", machine.kernel)), "{system}");
+        for (index, Nic { name, driver }) in machine.nics.iter().enumerate() {
+            guest.must(&format!(
+                "modprobe {driver}; cd /sys/class/net; file=$(grep -l {} */address); ip link set ${{file%/*}} name {name}",
+                mac(index)
+            ));
+        }
+        guest.must("cd /root; tar -xf /dev/vdb; dpkg --force-unsafe-io --install guideway_*.deb");
+        guest
+    }
+
+    /// Runs shell commands as root, and returns standard output and standard error.
+    pub fn run(&self, lines: &str) -> Result<String, String> {
+        let mut agent = self.agent.lock().unwrap_or_else(PoisonError::into_inner);
+        writeln!(agent.get_mut(), "{}", BASE64_STANDARD.encode(lines)).map_err(|error| error.to_string())?;
+        read_response(&mut *agent).map_err(|error| format!("{lines}: {error}"))
+    }
+
+    /// [`Guest::run`]; panics if a command fails.
+    #[track_caller]
+    pub fn must(&self, lines: &str) -> String {
+        self.run(lines)
+            .unwrap_or_else(|error| panic!("guest: {error}\n{}", self.log()))
+    }
+
+    /// The end of the console's output and of the node's log.
+    pub fn log(&self) -> String {
+        let journal = self.run("journalctl --unit guideway --lines 40 --output cat --no-pager");
+        format!("{}\n{}", self.qemu.tail(), journal.unwrap_or_else(|error| error))
+    }
+
+    /// Stops the machine at once.
+    pub fn cut_power(mut self) {
+        self.qemu.end(Signal::KILL);
+    }
+}
+
+/// Not `program::command`: apt may need a proxy, and the first download takes long.
+fn script(path: &str) -> Command {
+    Command::new(repository::root().join(path))
+}
+
+fn mac(index: usize) -> String {
+    format!("52:54:00:00:00:{:02x}", index + 1)
+}
+
+/// Writes `files.tar`, with the package and further files.
+fn pack_files(directory: &Path, files: &[PathBuf]) {
+    let mut package = script("scripts/package.sh");
+    package
+        .env("GUIDEWAY_BINARY", binary::guideway())
+        .env("PACKAGE_DIR", directory);
+    let built = program::must(package.env("PACKAGE_GZIP_LEVEL", "1"));
+    let mut tar = program::command("tar");
+    tar.args(["--transform", "s#.*/##", "-cf"])
+        .arg(directory.join("files.tar"));
+    program::must(tar.args(built.lines().next()).args(files));
+}
+
+fn read_response(agent: &mut impl BufRead) -> Result<String, String> {
+    let mut line = String::new();
+    agent.read_line(&mut line).map_err(|error| error.to_string())?;
+    let (code, output) = line.split_once(' ').ok_or("the guest has stopped")?;
+    let output = BASE64_STANDARD
+        .decode(output.trim())
+        .map_err(|error| format!("{line:?}: {error}"))?;
+    let output = String::from_utf8_lossy(&output).into_owned();
+    if code == "0" {
+        Ok(output)
+    } else {
+        Err(format!("exit code {code}: {output}"))
+    }
+}

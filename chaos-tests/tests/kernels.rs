@@ -1,0 +1,164 @@
+//! Promise: the package works on Debian's kernels. A PostgreSQL transaction survives the power cut of a node that runs under systemd, on a
+//! bond with a VLAN.
+//!
+//! Needs root, and QEMU, and PostgreSQL, and the packaging programs, and the tools: ip. Runs alone, because emulation is slow.
+
+mod matrix;
+
+use std::time::Duration;
+
+use guideway_chaos_tests::binary;
+use guideway_chaos_tests::boxes::Boxes;
+use guideway_chaos_tests::guest::{Guest, Machine};
+use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
+use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::servers::BULK;
+use guideway_chaos_tests::lab::site::{FAMILIES, Site, Topology};
+use guideway_chaos_tests::lab::{Layout, Setup};
+use serde_json::Value;
+
+use crate::forwarding_survival::database::Database;
+
+const CHECK_HOST: &str = "guideway check-host --json 2>/dev/null || true";
+const RECORDS: &str = "guideway_forwarding_records_total";
+const STALL_TIMEOUT: Duration = Duration::from_secs(80);
+
+/// A quarter of the verifier's limit, since kernels that are not tested may explore more paths.
+const INSTRUCTION_BUDGET: u32 = 250_000;
+
+/// A site whose addresses are on the guest, with a TCP and a UDP route of each mode.
+struct GuestSite {
+    proxied: Vec<Route>,
+    forwarded: Vec<Route>,
+    site: Site,
+}
+
+impl GuestSite {
+    fn start(machine: Machine, driver: &'static str, wiring: Wiring, layout: Layout) -> GuestSite {
+        let mut site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout.for_guest());
+        let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, mode));
+        let (proxied, forwarded) = (
+            routes(Mode::Proxy).into(),
+            Mode::FORWARDED.into_iter().flat_map(routes).collect(),
+        );
+        site.lab.join_guest(machine, driver, wiring);
+        site.wait_for_members();
+        site.gather_on(GUEST);
+        GuestSite {
+            proxied,
+            forwarded,
+            site,
+        }
+    }
+
+    /// Opens sessions of every mode, protocol and family, and checks that the guest carries them.
+    fn assert_serves(&self) {
+        for (route, family) in self
+            .proxied
+            .iter()
+            .chain(&self.forwarded)
+            .flat_map(|route| FAMILIES.map(|family| (route, family)))
+        {
+            let carrier = |client| route.session(&self.site, client)["spec"]["node"].take();
+            if route.protocol == "UDP" {
+                let mut flow = route.flow(family);
+                // Fragmented, unless frames are jumbo.
+                flow.assert_kept(4000);
+                assert_eq!(carrier(flow.client), "box-3", "{}", route.name);
+            } else {
+                let mut connection = route.connect(family);
+                connection.assert_echoes(BULK.bytes);
+                assert_eq!(carrier(connection.client), "box-3", "{}", route.name);
+            }
+        }
+    }
+
+    /// Opens long-lived sessions on the forwarded routes.
+    fn forwarded_load(&self) -> Load {
+        let mut load = Load::new(STALL_TIMEOUT);
+        load.add(&self.forwarded, 4);
+        load.assert_progress("at the start");
+        load
+    }
+
+    /// Moves the addresses away and back, so that the guest both receives and passes on second chances, and receives records.
+    fn assert_survives_moves(&self) {
+        let connect = || FAMILIES.map(|family| self.proxied[0].connect(family));
+        let mut on_guest = connect();
+        self.site.gather_on(1);
+        on_guest
+            .iter_mut()
+            .for_each(|connection| connection.assert_echoes(BULK.bytes));
+        let (mut on_peer, mut load) = (connect(), self.forwarded_load());
+        self.site.wait_sample(&[GUEST], RECORDS, &[("result", "accepted")], 1.0);
+        self.site.gather_on(GUEST);
+        on_peer
+            .iter_mut()
+            .for_each(|connection| connection.assert_echoes(BULK.bytes));
+        load.assert_progress("after the move");
+        load.finish();
+    }
+
+    fn assert_survives_power_cut(&mut self) {
+        let accepted = self.site.sample(&[1], RECORDS, &[("result", "accepted")]);
+        let mut load = self.forwarded_load();
+        self.site
+            .wait_sample(&[1], RECORDS, &[("result", "accepted")], accepted + 1.0);
+        self.site.wait_for_takeover(&[GUEST]);
+        self.site.lab.cut_power(GUEST);
+        self.site.wait_for_takeover(&[1, 2]);
+        load.assert_progress("after the power cut");
+        load.finish();
+    }
+}
+
+/// The verdict and the finding of one check in the output of [`CHECK_HOST`].
+pub(crate) fn host_check(report: &str, name: &str) -> [String; 2] {
+    let report: Value = serde_json::from_str(report).unwrap_or_else(|error| panic!("{error}: {report}"));
+    let mut items = report["items"].as_array().into_iter().flatten();
+    let item = items.find(|item| item["name"] == name).expect("the check exists");
+    ["verdict", "found"].map(|field| item[field].as_str().unwrap_or_default().to_owned())
+}
+
+/// Also leaves the verifier's figures beside the binary, where `make test` prints them.
+fn assert_program_loads(kernel: &str, report: &str) {
+    let [verdict, found] = host_check(report, "kernel forwarding");
+    assert!(verdict == "ok" && found.contains("as root"), "{found}");
+    let counts: Vec<u32> = found.split(['(', ' ']).filter_map(|word| word.parse().ok()).collect();
+    assert!(
+        counts.len() == 2 && counts.iter().all(|count| *count < INSTRUCTION_BUDGET),
+        "{found}"
+    );
+    let path = binary::endpoint().with_file_name(format!("verifier-{kernel}.txt"));
+    std::fs::write(path, format!("Linux {kernel}: {found}\n")).expect("the target directory is writable");
+}
+
+#[test]
+fn program_loads_on_linux_6_12() {
+    let boxes = Boxes::make(0);
+    let guest = Guest::boot(&boxes, &Machine::new("6.12"));
+    assert_program_loads("6.12", &guest.must(CHECK_HOST));
+}
+
+#[test]
+fn transaction_survives_power_cut_on_linux_6_1() {
+    let mut lab = GuestSite::start(
+        Machine::new("6.1"),
+        "virtio_net",
+        Wiring::Bond("802.3ad"),
+        Site::layout(),
+    );
+    assert_program_loads("6.1", &lab.site.lab.must(GUEST, CHECK_HOST));
+    let databases = Mode::FORWARDED.map(|mode| Database::start(&lab.site, mode));
+    databases
+        .iter()
+        .for_each(|database| database.wait_until_programmed(&lab.site));
+    lab.site.gather_on(GUEST);
+    lab.assert_serves();
+    let workloads = databases.map(Database::begin_work);
+    lab.assert_survives_power_cut();
+    for workload in workloads {
+        workload.finish();
+    }
+}

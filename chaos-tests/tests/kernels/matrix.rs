@@ -1,0 +1,196 @@
+//! NIC drivers, bonds, bridges and bad links under Debian's kernels.
+//!
+//! Needs root, and QEMU, and test-kernels, the make target that runs these. Runs alone.
+
+use guideway_chaos_tests::boxes::Boxes;
+use guideway_chaos_tests::guest::{Guest, Machine};
+use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
+use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site};
+use guideway_chaos_tests::wait;
+
+use super::{CHECK_HOST, GuestSite, STALL_TIMEOUT, host_check};
+
+/// With one CPU, and the proxy on this driver.
+fn start(kernel: &'static str, nic: &'static str, wiring: Wiring, proxy: &'static str) -> GuestSite {
+    start_on(Machine::new(kernel), nic, wiring, proxy)
+}
+
+fn start_on(machine: Machine, nic: &'static str, wiring: Wiring, proxy: &'static str) -> GuestSite {
+    let mut layout = Site::layout();
+    layout.settings.insert("data.driver", proxy);
+    let lab = GuestSite::start(machine, nic, wiring, layout);
+    lab.assert_serves();
+    lab
+}
+
+const EPOLL: &str = "\"epoll\"";
+const IO_URING: &str = "\"io_uring\"";
+
+/// Checks that sessions of all modes survive a change.
+fn assert_survives(lab: &GuestSite, what: &str, change: impl FnOnce()) {
+    let mut proxied = Load::new(STALL_TIMEOUT);
+    proxied.add(&lab.proxied, 2);
+    let forwarded = lab.forwarded_load();
+    change();
+    for mut load in [proxied, forwarded] {
+        load.assert_progress(&format!("after {what}"));
+        load.finish();
+    }
+}
+
+fn fail_each_bond_member(lab: &GuestSite) {
+    for port in [1, 2] {
+        let set = |state| {
+            lab.site.lab.must(
+                GUEST,
+                &format!("ip link set eno{port} {state} & ip -n switch link set swp{port} {state}; wait"),
+            )
+        };
+        assert_survives(lab, &format!("the loss of eno{port}"), || drop(set("down")));
+        set("up");
+        wait::until("both members are in the bond", || {
+            let bond = lab.site.lab.must(GUEST, "cat /proc/net/bonding/bond0");
+            // With LACP: collecting and distributing at both ends.
+            let is_waiting =
+                |line: &str| line.contains("Status: down") || (line.contains("port state") && !line.ends_with("63"));
+            if bond.lines().any(is_waiting) {
+                Err(bond)
+            } else {
+                Ok(())
+            }
+        });
+    }
+}
+
+fn upgrade_in_place(lab: &GuestSite) {
+    let pid = || {
+        lab.site
+            .lab
+            .must(GUEST, "systemctl show --value --property MainPID guideway")
+    };
+    let before = pid();
+    assert_survives(lab, "the upgrade", || {
+        drop(lab.site.lab.must(GUEST, "guideway upgrade --timeout 60s"))
+    });
+    assert_ne!(pid(), before);
+    lab.assert_serves();
+}
+
+fn wait_for_status(lab: &GuestSite, text: &str, is_expected: bool) {
+    wait::until(&format!("{text:?} in the status: {is_expected}"), || {
+        let status = lab.site.lab.guideway(1, "status")?;
+        if status.contains(text) == is_expected {
+            Ok(())
+        } else {
+            Err(status)
+        }
+    });
+}
+
+#[test]
+fn lacp_bond_on_e1000e_loses_members() {
+    let mut lab = start("6.12", "e1000e", Wiring::Bond("802.3ad"), IO_URING);
+    fail_each_bond_member(&lab);
+    lab.assert_survives_moves();
+    lab.assert_survives_power_cut();
+}
+
+#[test]
+fn active_backup_bond_loses_members() {
+    let mut lab = start("6.1", "virtio_net", Wiring::Bond("active-backup"), EPOLL);
+    fail_each_bond_member(&lab);
+    lab.assert_survives_moves();
+    lab.assert_survives_power_cut();
+}
+
+#[test]
+fn bridge_with_jumbo_frames_and_a_lossy_link() {
+    let mut lab = start("6.12", "virtio_net", Wiring::Bridge, EPOLL);
+    let site = &lab.site;
+    site.lab
+        .must(GUEST, "ip link set eno1 mtu 9000; ip link set br0 mtu 9000");
+    site.lab
+        .boxes()
+        .on_switch("for port in $(ls /sys/class/net/switch/brif); do ip link set $port mtu 9000; done");
+    for number in (1..=REMOTE).filter(|number| *number != GUEST) {
+        site.lab.must(number, "ip link set eth0 mtu 9000");
+    }
+    upgrade_in_place(&lab);
+    for route in lab.forwarded.iter().filter(|route| route.protocol == "TCP") {
+        for family in FAMILIES {
+            let mut connection = route.connect(family);
+            connection.assert_echoes(60_000);
+            let mss = socket2::SockRef::from(&connection.stream)
+                .tcp_mss()
+                .expect("a socket option");
+            assert!(mss > 8000, "{}: the MSS is {mss}", route.name);
+        }
+    }
+    assert_survives(&lab, "delay, loss and reordering", || {
+        site.lab.must(
+            GUEST,
+            "tc qdisc add dev eno1 root netem delay 10ms 5ms loss 2% reorder 20%",
+        );
+        wait::until("netem has dropped packets", || {
+            site.lab
+                .try_run(GUEST, "tc -s qdisc show dev eno1 | grep -E 'dropped [0-9]{2}'")
+        });
+    });
+    lab.assert_survives_power_cut();
+}
+
+#[test]
+fn two_cpus_with_several_queues_upgrade_in_place() {
+    let mut lab = start_on(
+        Machine {
+            cpus: 2,
+            ..Machine::new("6.1")
+        },
+        "virtio_net",
+        Wiring::Plain,
+        IO_URING,
+    );
+    upgrade_in_place(&lab);
+    let busy = lab
+        .site
+        .lab
+        .must(GUEST, "ethtool -S eno1 | grep -c 'rx_queue_._packets: [1-9]'");
+    assert_eq!(busy.trim(), "2", "both receive queues have had packets");
+    lab.assert_survives_power_cut();
+}
+
+#[test]
+fn lro_and_vrf_are_reported_by_name() {
+    let lab = GuestSite::start(Machine::new("6.1"), "vmxnet3", Wiring::Plain, Site::layout());
+    let run = |lines| lab.site.lab.must(GUEST, lines);
+    // The driver enables LRO by default.
+    assert_eq!(
+        host_check(&run(CHECK_HOST), "large receive offload"),
+        ["change", "on for eno1"]
+    );
+    wait_for_status(&lab, "ethtool -K eno1 lro off", true);
+    run("ethtool -K eno1 lro off");
+    wait_for_status(&lab, "LargeReceiveOffload", false);
+
+    run("ip link add blue up type vrf table 10; ip link set eno1 master blue");
+    wait_for_status(&lab, "eno1 is in the VRF blue", true);
+    lab.site.wait_for_takeover(&[1, 2]);
+    lab.forwarded_load().finish();
+}
+
+/// The tests of `forwarding/tests/`, which compare the program's output byte by byte.
+#[test]
+fn packet_tests_pass_on_linux_6_1() {
+    let tests = std::env::var_os("FORWARDING_TESTS").expect("make test-kernels names the executable");
+    let boxes = Boxes::make(0);
+    let guest = Guest::boot(
+        &boxes,
+        &Machine {
+            files: vec![tests.into()],
+            ..Machine::new("6.1")
+        },
+    );
+    let output = guest.must("/root/forwarding-* packets:: replication::");
+    assert!(output.contains("packets::") && output.contains(" 0 failed"), "{output}");
+}
