@@ -123,7 +123,6 @@ build() {
 
 # Tests build these programs themselves if they must; here they are built while the Rust build leaves a core idle.
 build_clients() {
-  cargo build --locked --quiet --manifest-path api/tests/clients/rust/Cargo.toml --target-dir "$target/tmp/client-kube" || return
   [[ -n ${GO:-} ]] || return 0
   scripts/gateway-api.sh >/dev/null && (cd api/tests/clients/go && "$GO" build -o /dev/null .) || return
   [[ $(id -u) -ne 0 ]] || scripts/conformance.sh --prepare
