@@ -10,7 +10,7 @@ mod bed;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use guideway_model::session::SessionRow;
+use guideway_plan::session::SessionRow;
 
 use bed::datagrams::{Server, UdpPort, ask, bed, client, client_on};
 use bed::{DRIVERS, config};

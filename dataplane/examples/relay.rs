@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use guideway_dataplane::{AccessLogTarget, Config, DataPlane, Driver, Observer};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-use guideway_model::Plan;
-use guideway_model::meta::Uid;
-use guideway_model::node::{BindAddress, BindResult, Protocol, SocketKey};
-use guideway_model::plan::{
+use guideway_plan::Plan;
+use guideway_plan::meta::Uid;
+use guideway_plan::node::{BindAddress, BindResult, Protocol, SocketKey};
+use guideway_plan::plan::{
     Entry, HostPattern, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route, Standing,
     TlsHandling, TlsListener, TlsPort,
 };

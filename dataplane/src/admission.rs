@@ -13,8 +13,8 @@ pub(crate) mod flow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_model::node::Protocol;
-use guideway_model::plan::{ClientPrefix, GuardSettings, PoolId, Refusal, SourceFilter, TlsListener};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ClientPrefix, GuardSettings, PoolId, Refusal, SourceFilter, TlsListener};
 
 use crate::core::bucket::{Bucket, Full, lesser, together};
 use crate::core::client_limits::{Allowance, Booker, Denied};

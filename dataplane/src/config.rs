@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use guideway_model::node::{Incarnation, NodeId};
+use guideway_plan::node::{Incarnation, NodeId};
 
 use crate::core::selection::TryLimits;
 

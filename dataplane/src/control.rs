@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use guideway_model::Plan;
-use guideway_model::node::{BindResult, Protocol, SocketKey};
+use guideway_plan::Plan;
+use guideway_plan::node::{BindResult, Protocol, SocketKey};
 
 use crate::control::pin_scan::Scan;
 use crate::control::plane::{Observer, ShutdownReport};

@@ -1,4 +1,4 @@
-//! The layer-4 relay: accepts sessions on the sockets of a [`Plan`](guideway_model::Plan), chooses an endpoint for
+//! The layer-4 relay: accepts sessions on the sockets of a [`Plan`](guideway_plan::Plan), chooses an endpoint for
 //! each, and carries bytes both ways until both sides have ended.
 //!
 //! [`core`] is pure: session machine, selection, timer wheel and slab, with no socket, clock or thread in it.

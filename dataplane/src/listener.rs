@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 use guideway_accounting::{ListenerCounters, Names};
 use guideway_maglev::Seed;
-use guideway_model::health::Watched;
-use guideway_model::node::{Protocol, SocketKey};
-use guideway_model::pin::PinKey;
-use guideway_model::plan::{
+use guideway_plan::health::Watched;
+use guideway_plan::node::{Protocol, SocketKey};
+use guideway_plan::pin::PinKey;
+use guideway_plan::plan::{
     BackendSettings, BackendTls, ClientSettings, Entry, KeyKind, ListenerName, OpaqueListener, Pool, PoolId, Refusal,
     Why,
 };
-use guideway_model::session::TablePlace;
+use guideway_plan::session::TablePlace;
 
 use crate::admission::{ListenerGuard, Permit, fair_share};
 use crate::core::close_reason::CloseReason;

@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use guideway_accounting::{Accounting, ExternalSessions};
-use guideway_model::Plan;
-use guideway_model::health::Watched;
-use guideway_model::node::{BindResult, SocketKey};
-use guideway_model::pin::{Holder, PinKey, Pins};
-use guideway_model::plan::ListenerName;
+use guideway_plan::Plan;
+use guideway_plan::health::Watched;
+use guideway_plan::node::{BindResult, SocketKey};
+use guideway_plan::pin::{Holder, PinKey, Pins};
+use guideway_plan::plan::ListenerName;
 use rustix::event::EventfdFlags;
 
 use crate::config::Config;

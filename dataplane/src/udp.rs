@@ -71,7 +71,7 @@ pub(crate) struct Flows {
     recv_batch: RecvBatch,
     /// Reused between calls of [`Flows::collect`].
     completions: Vec<Completion>,
-    plan: Option<Arc<guideway_model::Plan>>,
+    plan: Option<Arc<guideway_plan::Plan>>,
     quiescing: bool,
     /// The event loop iteration count.
     round: u32,

@@ -15,8 +15,8 @@ use bed::recorder::recorded;
 use bed::{DRIVERS, TestBed, dial, eventually, plans, read_to_end};
 use guideway_dataplane::{Config, Driver};
 use guideway_maglev::Target;
-use guideway_model::diagnosis::Cause;
-use guideway_model::plan::{ClientSettings, UdpSettings};
+use guideway_plan::diagnosis::Cause;
+use guideway_plan::plan::{ClientSettings, UdpSettings};
 
 /// Fits an MTU of 1500 in both families, and one of 1400 in neither.
 const LARGE: [u8; 1450] = [7; 1450];

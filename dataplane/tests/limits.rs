@@ -15,7 +15,7 @@ use bed::endpoint::Endpoint;
 use bed::recorder::recorded;
 use bed::{DRIVERS, Port, TestBed, dial, eventually, plans, read_exactly};
 use guideway_dataplane::{AccessLogTarget, Config, DataPlane, Driver, Observer};
-use guideway_model::node::{BindResult, SocketKey};
+use guideway_plan::node::{BindResult, SocketKey};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
 /// Selects the child's role; unset in the parent.
@@ -336,7 +336,7 @@ fn limit_descriptors(most: u64) {
     setrlimit(Resource::Nofile, limit).expect("limit");
 }
 
-fn panic_in_the_observer(config: Config, plan: guideway_model::Plan) -> ! {
+fn panic_in_the_observer(config: Config, plan: guideway_plan::Plan) -> ! {
     struct Panics;
     impl Observer for Panics {
         fn binds_changed(&self, _: &BTreeMap<SocketKey, BindResult>) {}

@@ -10,7 +10,7 @@ use bed::datagrams::{self, Server, UdpPort, ask, client};
 use bed::endpoint::Endpoint;
 use bed::{TestBed, config, dial, eventually, pattern, read_exactly};
 use guideway_dataplane::{Config, Driver};
-use guideway_model::plan::UdpSettings;
+use guideway_plan::plan::UdpSettings;
 
 const MIB: usize = 1 << 20;
 

@@ -15,7 +15,7 @@ use bed::watched::Watched;
 use bed::{DRIVERS, TestBed, config, eventually, read_exactly, read_to_end, reset};
 use guideway_dataplane::{AccessLogTarget, Config, Driver};
 use guideway_maglev::Target;
-use guideway_model::node::{BindAddress, SocketKey};
+use guideway_plan::node::{BindAddress, SocketKey};
 
 fn connected(driver: Driver, change: impl FnOnce(&mut Config)) -> (Watched, Endpoint, Connections) {
     let (endpoint, connections) = Endpoint::handing_over();

@@ -10,7 +10,7 @@ use crate::bed::recorder::recorded;
 use crate::bed::watched::Watched;
 use crate::bed::{DRIVERS, End, TIMEOUT, dial, read_exactly, read_to_end};
 use guideway_dataplane::{Config, Driver};
-use guideway_model::plan::{BackendSettings, ClientSettings};
+use guideway_plan::plan::{BackendSettings, ClientSettings};
 use rustix::net::sockopt;
 
 const SHORT: Duration = Duration::from_millis(100);

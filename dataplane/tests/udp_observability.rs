@@ -13,7 +13,7 @@ use bed::recorder::recorded;
 use bed::{DRIVERS, TestBed, config, eventually};
 use guideway_dataplane::{AccessLogConfig, AccessLogTarget, Config, Driver};
 use guideway_maglev::Target;
-use guideway_model::plan::{ClientSettings, UdpSettings};
+use guideway_plan::plan::{ClientSettings, UdpSettings};
 use serde_json::{Value, json};
 
 /// A data plane whose metrics and log lines are identified by its port.

@@ -14,9 +14,9 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fs};
 
-use guideway_model::node::Protocol;
-use guideway_model::plan::ClientSettings;
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ClientSettings;
+use guideway_plan::resource::ForwardingMode;
 
 use self::tests::bed::frames::{IN, syn, tcp};
 use self::tests::bed::{Node, client, mode, plan, pool, socket, until, vip};

@@ -6,8 +6,8 @@ mod tests;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use bytemuck::{Pod, Zeroable};
-use guideway_model::flow::FlowKey;
-use guideway_model::node::Protocol;
+use guideway_plan::flow::FlowKey;
+use guideway_plan::node::Protocol;
 
 /// Declares structs without padding, which maps can hold.
 macro_rules! shared {

@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use guideway_model::NodeId;
-use guideway_model::pin::Pins;
-use guideway_model::plan::{ListenerName, PoolId};
+use guideway_plan::NodeId;
+use guideway_plan::pin::Pins;
+use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
 
 use self::findings::Shortages;

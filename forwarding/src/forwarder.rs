@@ -13,12 +13,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use guideway_model::diagnosis::{Finding, Subject};
-use guideway_model::node::SocketKey;
-use guideway_model::pin::Pins;
-use guideway_model::plan::{ListenerName, PoolId};
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
-use guideway_model::{NodeId, Plan};
+use guideway_plan::diagnosis::{Finding, Subject};
+use guideway_plan::node::SocketKey;
+use guideway_plan::pin::Pins;
+use guideway_plan::plan::{ListenerName, PoolId};
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::{NodeId, Plan};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::engine::{Engine, Services, Sweep, now};

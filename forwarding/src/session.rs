@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::node::SocketKey;
-use guideway_model::plan::Pool;
-use guideway_model::session::SessionRow;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::Pool;
+use guideway_plan::session::SessionRow;
 
 /// Receives reports in batches, on the forwarder's thread. It must not block for long: flows do not end meanwhile.
 pub trait Observer: Send + Sync {

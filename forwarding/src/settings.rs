@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 /// What is fixed for the life of a process.
 #[derive(Clone, Debug)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use guideway_model::node::{BindAddress, Protocol};
-use guideway_model::plan::{ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, Upstream};
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::node::{BindAddress, Protocol};
+use guideway_plan::plan::{ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, Upstream};
+use guideway_plan::resource::ForwardingMode;
 
 use crate::tables::MAX_ENDPOINTS;
 

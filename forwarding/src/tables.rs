@@ -7,7 +7,7 @@ mod schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_model::plan::{Algorithm, Choice, Entry, KeyKind, NoChoice, Pool, SourceFilter, Standing, Why};
+use guideway_plan::plan::{Algorithm, Choice, Entry, KeyKind, NoChoice, Pool, SourceFilter, Standing, Why};
 
 use crate::abi::{self, CHUNK_BYTES, TableHeader, endpoint_flag};
 use crate::kernel::Chunk;

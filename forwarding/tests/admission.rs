@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_forwarding::{Event, Reason};
-use guideway_model::diagnosis::Cause;
-use guideway_model::node::Protocol;
-use guideway_model::plan::{BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::diagnosis::Cause;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
+use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, syn, tcp, udp};
 use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};

@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 
 use guideway_forwarding::{Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, Report, TestRun};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-use guideway_model::meta::Uid;
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::plan::{
+use guideway_plan::meta::Uid;
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::plan::{
     BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId,
     Route, Standing, Upstream,
 };
-use guideway_model::resource::ForwardingMode;
-use guideway_model::session::SessionRow;
-use guideway_model::{NodeId, Plan};
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::session::SessionRow;
+use guideway_plan::{NodeId, Plan};
 use rustix::net::{AddressFamily, RecvFlags, SocketType, eth};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 

@@ -4,10 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use etherparse::{Ipv4Header, SlicedPacket, TransportSlice};
 use guideway_forwarding::{Event, Reason};
-use guideway_model::node::Protocol;
-use guideway_model::plan::ClientSettings;
-use guideway_model::resource::ForwardingMode;
-use guideway_model::session::SessionState;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ClientSettings;
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::session::SessionState;
 
 use crate::bed::frames::{IN, OUT, ends, ip, syn, tcp, udp};
 use crate::bed::{DROP, Node, PASS, client, host, mode, pool, socket, vip};

@@ -11,10 +11,10 @@ use std::os::fd::AsFd;
 use aya::maps::{Array, IterableMap, Map, MapData};
 use guideway_forwarding::Reason;
 use guideway_maglev::Seed;
-use guideway_model::node::Protocol;
-use guideway_model::plan::ClientSettings;
-use guideway_model::resource::ForwardingMode;
-use guideway_model::{NodeId, Plan};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ClientSettings;
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::{NodeId, Plan};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Deserialize;
 

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use guideway_forwarding::{Event, Reason};
-use guideway_model::node::Protocol;
-use guideway_model::plan::ClientSettings;
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ClientSettings;
+use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, REDIRECT, client, host, mode, plan, pool, socket, until, vip};

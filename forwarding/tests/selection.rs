@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_forwarding::{Event, Failure};
-use guideway_model::node::Protocol;
-use guideway_model::pin::Pins;
-use guideway_model::plan::{AffinityKind, Algorithm, ClientSettings, Entry, Pool, Standing, Why};
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::node::Protocol;
+use guideway_plan::pin::Pins;
+use guideway_plan::plan::{AffinityKind, Algorithm, ClientSettings, Entry, Pool, Standing, Why};
+use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, SEED, client, mode, plan, pool, socket, vip};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 
-use guideway_model::resource::PortRange;
+use guideway_plan::resource::PortRange;
 use serde_json::{Value, json};
 
 use crate::backend::Backend;

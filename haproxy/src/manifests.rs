@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use guideway_model::object::FieldValidation;
-use guideway_model::{Kind, Object};
+use guideway_plan::object::FieldValidation;
+use guideway_plan::{Kind, Object};
 use serde_json::{Value, json};
 
 use crate::backend::Backend;

@@ -8,8 +8,8 @@ mod listeners;
 use std::io;
 
 use guideway_haproxy::{Host, Import, import};
-use guideway_model::object::FieldValidation;
-use guideway_model::{Kind, Object};
+use guideway_plan::object::FieldValidation;
+use guideway_plan::{Kind, Object};
 use serde_json::Value;
 
 const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_health::{Config, Prober};
-use guideway_model::health::{Check, Exchange, Probe, Watched};
+use guideway_plan::health::{Check, Exchange, Probe, Watched};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 /// The default health check interval.

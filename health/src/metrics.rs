@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use guideway_model::health::Watched;
+use guideway_plan::health::Watched;
 use metrics::{Counter, Gauge, Unit};
 
 use crate::core::schedule::Found;

@@ -11,8 +11,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use guideway_model::health::{Check, Probe, Watched};
-use guideway_model::plan::ProxyVersion;
+use guideway_plan::health::{Check, Probe, Watched};
+use guideway_plan::plan::ProxyVersion;
 use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use guideway_model::health::{LastProbe, Opinion, Watched};
+use guideway_plan::health::{LastProbe, Opinion, Watched};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

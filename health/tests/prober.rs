@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_health::{Config, Prober};
-use guideway_model::health::{Check, DnsProbe, Exchange, HttpProbe, Opinion, Probe, Watched};
-use guideway_model::resource::{ActiveHealthCheck, ActiveHealthCheckType};
+use guideway_plan::health::{Check, DnsProbe, Exchange, HttpProbe, Opinion, Probe, Watched};
+use guideway_plan::resource::{ActiveHealthCheck, ActiveHealthCheckType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 

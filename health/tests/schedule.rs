@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_health::core::schedule::{Found, Schedule, Turn};
-use guideway_model::health::{Check, Probe, Watched};
+use guideway_plan::health::{Check, Probe, Watched};
 
 fn watched(last: u8, interval_ms: u64) -> Watched {
     Watched {

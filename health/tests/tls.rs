@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_health::{Config, Prober};
-use guideway_model::health::{Check, Probe, TlsProbe, Trust, Watched};
+use guideway_plan::health::{Check, Probe, TlsProbe, Trust, Watched};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;

@@ -18,8 +18,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use guideway_model::floating::{AddressProblem, AddressReport, Assignment};
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::floating::{AddressProblem, AddressReport, Assignment};
+use guideway_plan::{Incarnation, NodeId};
 use rustix::event::{EventfdFlags, eventfd};
 
 use self::handover::Handover;

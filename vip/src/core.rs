@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_model::floating::{AddressReport, Assignment, MoveReason};
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::floating::{AddressReport, Assignment, MoveReason};
+use guideway_plan::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use self::address::{Address, Context};

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
-use guideway_model::floating::{AddressProblem, ProblemKind};
 pub(crate) use guideway_netlink::LOOPBACK;
+use guideway_plan::floating::{AddressProblem, ProblemKind};
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::LinkAddr;
 use rustix::thread::{CapabilitySet, capabilities};

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use guideway_model::NodeId;
-use guideway_model::floating::{AddressReport, MoveReason};
+use guideway_plan::NodeId;
+use guideway_plan::floating::{AddressReport, MoveReason};
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
 use crate::View;

@@ -166,8 +166,8 @@ pub fn parse_icmp6(message: &[u8], source: Ipv6Addr) -> Option<Neighbour> {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::floating::MoveReason;
-    use guideway_model::{Incarnation, NodeId};
+    use guideway_plan::floating::MoveReason;
+    use guideway_plan::{Incarnation, NodeId};
 
     use super::*;
     use crate::core::{Echo, Record, Role};

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use guideway_model::diagnosis::{Basis, Cause};
-use guideway_model::node::SocketKey;
-use guideway_model::plan::ListenerName;
+use guideway_plan::diagnosis::{Basis, Cause};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::ListenerName;
 use metrics::{Counter, Gauge, Histogram};
 
 use crate::close_reason::CloseReason;

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use guideway_model::node::SocketKey;
-use guideway_model::plan::ListenerName;
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::ListenerName;
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use crate::access_log::Batch;
 use crate::access_log::line::{Closing, Line};

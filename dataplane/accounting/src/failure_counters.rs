@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
-use guideway_model::node::Protocol;
+use guideway_plan::diagnosis::{Basis, Cause, Counts, Subject};
+use guideway_plan::node::Protocol;
 use metrics::Counter;
 
 use crate::counters::Names;
@@ -209,8 +209,8 @@ impl FailureCounts {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::node::{BindAddress, SocketKey};
-    use guideway_model::plan::ListenerName;
+    use guideway_plan::node::{BindAddress, SocketKey};
+    use guideway_plan::plan::ListenerName;
 
     use super::*;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use guideway_model::NodeId;
-use guideway_model::diagnosis::{Counts, Subject};
-use guideway_model::session::SessionRow;
-use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
+use guideway_plan::NodeId;
+use guideway_plan::diagnosis::{Counts, Subject};
+use guideway_plan::session::SessionRow;
+use guideway_plan::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
 use metrics::Counter;
 
 use crate::access_log::config::AccessLogConfig;

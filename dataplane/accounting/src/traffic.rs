@@ -16,9 +16,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use guideway_model::NodeId;
-use guideway_model::meta::UnixMillis;
-use guideway_model::traffic::{ClosedQuery, ClosedSession, Key, RouteName, Stats, StatsQuery};
+use guideway_plan::NodeId;
+use guideway_plan::meta::UnixMillis;
+use guideway_plan::traffic::{ClosedQuery, ClosedSession, Key, RouteName, Stats, StatsQuery};
 use metrics::Counter;
 
 use self::closed::{ClosedLog, ClosedRecord, PendingRecords};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use guideway_model::session::SessionRow;
+use guideway_plan::session::SessionRow;
 use metrics::Counter;
 
 use crate::close_reason::CloseReason;
@@ -162,9 +162,9 @@ impl Drop for SessionWatch {
 mod tests {
     use std::net::SocketAddr;
 
-    use guideway_model::node::Protocol;
-    use guideway_model::plan::ListenerName;
-    use guideway_model::session::{LocalSessionId, SessionState};
+    use guideway_plan::node::Protocol;
+    use guideway_plan::plan::ListenerName;
+    use guideway_plan::session::{LocalSessionId, SessionState};
 
     use super::*;
 

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use guideway_accounting::ListenerCounters;
-use guideway_model::node::Protocol;
+use guideway_plan::node::Protocol;
 
 use crate::state::Shared;
 use crate::state::descriptors::{PER_FLOW, PER_SESSION};

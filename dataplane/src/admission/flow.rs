@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
-use guideway_model::plan::{Amplification as AmplificationBound, DatagramBounds};
+use guideway_plan::plan::{Amplification as AmplificationBound, DatagramBounds};
 
 use crate::admission::{ListenerGuard, Permit};
 use crate::core::amplification::Amplification;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
-use guideway_model::node::{BindAddress, BindFailure, Protocol, SocketKey};
+use guideway_plan::node::{BindAddress, BindFailure, Protocol, SocketKey};
 use rustix::io::Errno;
 
 use crate::config::Config;

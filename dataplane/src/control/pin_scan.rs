@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use guideway_model::Plan;
+use guideway_plan::Plan;
 
 use crate::control::Control;
 use crate::core::affinity::Pools;

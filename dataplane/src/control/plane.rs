@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use guideway_accounting::Accounting;
-use guideway_model::Plan;
-use guideway_model::diagnosis::{Counts, Subject};
-use guideway_model::health::{Ejection, Watched};
-use guideway_model::node::{BindResult, SocketKey};
-use guideway_model::pin::{PinKey, Pins};
+use guideway_plan::Plan;
+use guideway_plan::diagnosis::{Counts, Subject};
+use guideway_plan::health::{Ejection, Watched};
+use guideway_plan::node::{BindResult, SocketKey};
+use guideway_plan::pin::{PinKey, Pins};
 use rustix::io::Errno;
 
 use crate::config::Config;

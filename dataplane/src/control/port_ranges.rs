@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use guideway_model::Plan;
-use guideway_model::node::{BindResult, SocketKey};
-use guideway_model::plan::Listener;
+use guideway_plan::Plan;
+use guideway_plan::node::{BindResult, SocketKey};
+use guideway_plan::plan::Listener;
 
 use crate::listener::service::opaque_listener;
 

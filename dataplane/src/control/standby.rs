@@ -7,8 +7,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use guideway_model::Plan;
-use guideway_model::node::{BindResult, Protocol, SocketKey};
+use guideway_plan::Plan;
+use guideway_plan::node::{BindResult, Protocol, SocketKey};
 
 use super::{Control, Group, group};
 use crate::core::affinity::Pools;

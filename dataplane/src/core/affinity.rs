@@ -18,8 +18,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::pin::{PinKey, PoolNumber};
-use guideway_model::plan::{AffinityKind, Choice, KeyKind, NoChoice, Pool, Why};
+use guideway_plan::pin::{PinKey, PoolNumber};
+use guideway_plan::plan::{AffinityKind, Choice, KeyKind, NoChoice, Pool, Why};
 
 use crate::core::desired_pins::{Move, PROVEN};
 use crate::core::flow_table::FlowTable;

@@ -6,7 +6,7 @@
 //! If endpoints validate clients themselves, the limit can be lifted after a number of exchanges, which are datagrams
 //! that follow a reply. Exchanges alone prove nothing, because a spoofer can keep sending without seeing replies.
 
-use guideway_model::plan::Amplification as Bound;
+use guideway_plan::plan::Amplification as Bound;
 
 /// One flow's request and reply counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ pub fn whole(room: u64, bytes: usize, segment: Option<u16>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::resource::AmplificationGuard;
+    use guideway_plan::resource::AmplificationGuard;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //! Taking tokens advances that time by their refill time, up to one burst ahead of now. A single number needs no lock,
 //! and orders clients by how much of their allowance they have used.
 
-use guideway_model::plan::Rate;
+use guideway_plan::plan::Rate;
 
 use crate::core::time::Micros;
 

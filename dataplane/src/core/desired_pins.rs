@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_model::pin::PinKey;
+use guideway_plan::pin::PinKey;
 
 use crate::core::time::Micros;
 
@@ -154,9 +154,9 @@ impl Wanted {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::flow::FlowKey;
-    use guideway_model::node::Protocol;
-    use guideway_model::pin::PoolNumber;
+    use guideway_plan::flow::FlowKey;
+    use guideway_plan::node::Protocol;
+    use guideway_plan::pin::PoolNumber;
 
     use super::*;
 

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use guideway_model::health::{EjectionCause, Passive};
+use guideway_plan::health::{EjectionCause, Passive};
 
 use crate::core::time::Micros;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use guideway_model::diagnosis::Cause;
+use guideway_plan::diagnosis::Cause;
 
 use crate::core::close_reason::CloseReason;
 use crate::core::selection::ConnectFailure;

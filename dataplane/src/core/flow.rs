@@ -21,7 +21,7 @@
 
 use std::time::Duration;
 
-use guideway_model::plan::UdpSettings;
+use guideway_plan::plan::UdpSettings;
 
 use crate::core::close_reason::CloseReason;
 use crate::core::time::Micros;

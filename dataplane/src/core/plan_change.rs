@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use guideway_model::Plan;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{ListenerService, OpaqueListener};
+use guideway_plan::Plan;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{ListenerService, OpaqueListener};
 
 /// A plan and its difference from the previous one.
 #[derive(Debug)]

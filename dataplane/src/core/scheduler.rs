@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_model::plan::{Algorithm, Choice, NoChoice, Pool, Why};
+use guideway_plan::plan::{Algorithm, Choice, NoChoice, Pool, Why};
 
 use crate::core::selection::{self, Attempt};
 use crate::core::time::Micros;

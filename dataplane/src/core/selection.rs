@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_model::plan::{Choice, Entry, KeyKind, NoChoice, Pool, Why};
+use guideway_plan::plan::{Choice, Entry, KeyKind, NoChoice, Pool, Why};
 
 use crate::core::close_reason::CloseReason;
 
@@ -232,8 +232,8 @@ mod tests {
     use std::sync::Arc;
 
     use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-    use guideway_model::meta::Uid;
-    use guideway_model::plan::{Phase, PoolId, Standing};
+    use guideway_plan::meta::Uid;
+    use guideway_plan::plan::{Phase, PoolId, Standing};
 
     use super::*;
 

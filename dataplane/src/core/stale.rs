@@ -11,8 +11,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_model::pin::{Holder, PinKey, Pins};
-use guideway_model::plan::{KeyKind, Pool, Standing};
+use guideway_plan::pin::{Holder, PinKey, Pins};
+use guideway_plan::plan::{KeyKind, Pool, Standing};
 
 /// An entry whose client has sent within this time is in use, whatever other nodes hold.
 pub const QUIET: Duration = Duration::from_secs(1);

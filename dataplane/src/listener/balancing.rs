@@ -4,9 +4,9 @@ use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::flow::FlowKey;
-use guideway_model::pin::PinKey;
-use guideway_model::plan::{Algorithm, Choice, KeyKind, Pool, Why};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::pin::PinKey;
+use guideway_plan::plan::{Algorithm, Choice, KeyKind, Pool, Why};
 
 use super::{ListenerState, Selection, avoided, skip_unhealthy};
 use crate::core::close_reason::CloseReason;

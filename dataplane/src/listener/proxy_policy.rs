@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use guideway_model::plan::{BackendSettings, ClientSettings, ProxyIn};
+use guideway_plan::plan::{BackendSettings, ClientSettings, ProxyIn};
 
 use crate::core::expiry::Timeouts;
 use crate::listener::settings::SessionSettings;

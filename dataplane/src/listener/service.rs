@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use guideway_accounting::ListenerCounters;
-use guideway_model::Plan;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{ListenerService, OpaqueListener};
+use guideway_plan::Plan;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{ListenerService, OpaqueListener};
 
 use crate::core::plan_change::service;
 use crate::io::sockets::tuning::Tuning;

@@ -1,8 +1,8 @@
 //! Session IDs and PROXY protocol versions, as TCP and UDP share them.
 
-use guideway_model::node::Protocol;
-use guideway_model::plan::{ProxyOut, ProxyVersion};
-use guideway_model::session::{LocalSessionId, SessionId};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ProxyOut, ProxyVersion};
+use guideway_plan::session::{LocalSessionId, SessionId};
 
 use crate::core::proxy_protocol::Version;
 use crate::core::slab::Key;

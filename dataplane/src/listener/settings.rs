@@ -1,6 +1,6 @@
 //! Effective session settings for one listener and endpoint.
 
-use guideway_model::plan::{BackendSettings, ClientSettings, ProxyOut};
+use guideway_plan::plan::{BackendSettings, ClientSettings, ProxyOut};
 
 use crate::core::expiry::Timeouts;
 use crate::io::sockets::tuning::Tuning;
@@ -43,7 +43,7 @@ impl SessionSettings {
 mod tests {
     use std::time::Duration;
 
-    use guideway_model::plan::Keepalive;
+    use guideway_plan::plan::Keepalive;
 
     use super::*;
 

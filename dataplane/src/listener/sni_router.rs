@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use guideway_accounting::{ListenerCounters, Names};
 use guideway_maglev::Seed;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{
     BackendSettings, ClientSettings, ListenerName, OpaqueListener, ProxyIn, Route, TlsHandling, TlsListener, TlsPort,
     Unmatched,
 };

@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use guideway_model::flow::FlowKey;
-use guideway_model::plan::{Choice, NoChoice, Pool};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::plan::{Choice, NoChoice, Pool};
 
 use crate::core::affinity::handover::AffinityEntry;
 use crate::core::affinity::{Affinities, Asker, Pools};

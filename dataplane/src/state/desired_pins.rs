@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use guideway_model::pin::PinKey;
+use guideway_plan::pin::PinKey;
 
 use crate::core::desired_pins::{Move, Needs as Shard};
 
@@ -92,9 +92,9 @@ fn shard_index(key: &PinKey) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::flow::FlowKey;
-    use guideway_model::node::Protocol;
-    use guideway_model::pin::PoolNumber;
+    use guideway_plan::flow::FlowKey;
+    use guideway_plan::node::Protocol;
+    use guideway_plan::pin::PoolNumber;
 
     use super::*;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender};
 
-use guideway_model::node::SocketKey;
+use guideway_plan::node::SocketKey;
 
 use self::format::{BufferId, Descriptor, Payload, WorkerState};
 use crate::state::Shared;

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use crate::core::close_reason::CloseReason;
 use crate::state::{Shared, WorkerCommand};

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use guideway_accounting::FairShare;
-use guideway_model::plan::ClientPrefix;
+use guideway_plan::plan::ClientPrefix;
 
 use crate::state::limits::clients::SourceTable;
 use crate::state::limits::endpoint_slots::Endpoints;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use guideway_model::plan::PoolId;
+use guideway_plan::plan::PoolId;
 
 use crate::core::scheduler::Scheduler;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::health::{Check, Watched};
-use guideway_model::plan::Entry;
+use guideway_plan::health::{Check, Watched};
+use guideway_plan::plan::Entry;
 
 /// Unhealthy endpoints with their failing checks. Read once per new session.
 #[derive(Debug, Default)]
@@ -43,8 +43,8 @@ impl FromIterator<Watched> for UnhealthySet {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::health::Probe;
-    use guideway_model::plan::{Standing, Upstream};
+    use guideway_plan::health::Probe;
+    use guideway_plan::plan::{Standing, Upstream};
 
     use super::*;
 

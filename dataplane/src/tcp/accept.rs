@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use guideway_model::plan::Refusal;
+use guideway_plan::plan::Refusal;
 
 use crate::admission::fair_share;
 use crate::core::close_reason::CloseReason;

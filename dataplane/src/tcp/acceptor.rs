@@ -8,8 +8,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::Plan;
-use guideway_model::node::SocketKey;
+use guideway_plan::Plan;
+use guideway_plan::node::SocketKey;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
 

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::node::Protocol;
-use guideway_model::session::{SessionDetail, SessionRow, SessionState};
+use guideway_plan::node::Protocol;
+use guideway_plan::session::{SessionDetail, SessionRow, SessionState};
 
 use crate::core::close_reason::CloseReason;
 use crate::core::session::{Half, Side, State};

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_accounting::Outcome;
-use guideway_model::certificate::ClientIdentity;
+use guideway_plan::certificate::ClientIdentity;
 use guideway_x509::Violation;
 use rustls::ProtocolVersion;
 use rustls::server::Accepted;

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 
-use guideway_model::plan::ProxyOut;
+use guideway_plan::plan::ProxyOut;
 use rustix::net::SendFlags;
 
 use crate::core::client_hello::Version as TlsVersion;
@@ -65,7 +65,7 @@ impl Upstream<'_> {
         let record = &mut *self.record;
         let out = record.session_settings.proxy?;
         record.stats.header_sent = NonZeroU64::new(self.now.0);
-        let id = local_id(guideway_model::node::Protocol::Tcp, self.worker_index, self.key);
+        let id = local_id(guideway_plan::node::Protocol::Tcp, self.worker_index, self.key);
         let name = session_name(self.shared, id);
         let mut bytes = Vec::with_capacity(256);
         write(record, self.shared.config.data_address, out, &name, &mut bytes);

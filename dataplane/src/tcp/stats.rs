@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use guideway_accounting::{Batch, ClosedRecord, Closing, HeaderKind, Line, ListenerCounters, Outcome, TlsInfo};
-use guideway_model::certificate::ClientIdentity;
-use guideway_model::diagnosis::{Basis, Cause};
-use guideway_model::node::Protocol;
-use guideway_model::plan::Why;
-use guideway_model::session::TablePlace;
+use guideway_plan::certificate::ClientIdentity;
+use guideway_plan::diagnosis::{Basis, Cause};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::Why;
+use guideway_plan::session::TablePlace;
 use rustix::io::Errno;
 
 use crate::core::client_hello::Hello;

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
-use guideway_model::health::{Ejection, EjectionCause, Passive};
-use guideway_model::plan::{Entry, Pool, PoolId, Standing};
+use guideway_plan::health::{Ejection, EjectionCause, Passive};
+use guideway_plan::plan::{Entry, Pool, PoolId, Standing};
 
 use crate::core::ejection::{Event, Machine};
 use crate::core::time::Micros;

@@ -8,8 +8,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use guideway_maglev::Seed;
-use guideway_model::Plan;
-use guideway_model::plan::{
+use guideway_plan::Plan;
+use guideway_plan::plan::{
     BackendTls, Certificate, ClientSettings, Entry, ListenerService, Roots, Route, TlsHandling, TlsListener,
 };
 use guideway_x509::ServerVerifier;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use guideway_model::plan::{ClientSettings, ClientTrust};
+use guideway_plan::plan::{ClientSettings, ClientTrust};
 use guideway_x509::ClientVerifier;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;

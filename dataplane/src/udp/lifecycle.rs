@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use guideway_model::plan::Why;
+use guideway_plan::plan::Why;
 
 use super::{Arrival, Flows};
 use crate::admission::flow::FlowGuard;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use guideway_accounting::DatagramCounters;
 use guideway_maglev::Seed;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{Entry, OpaqueListener};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{Entry, OpaqueListener};
 
 use crate::core::flow::Terms;
 use crate::listener::ListenerState;

@@ -4,8 +4,8 @@
 //! single request. If the pool's only table chose the endpoint, only a conflicting pin of another node makes a pin
 //! necessary.
 
-use guideway_model::pin::PinKey;
-use guideway_model::plan::Why;
+use guideway_plan::pin::PinKey;
+use guideway_plan::plan::Why;
 
 use crate::core::desired_pins::{Move, PROVEN, is_proven};
 use crate::core::flow::State;

@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use guideway_model::node::SocketKey;
+use guideway_plan::node::SocketKey;
 
 use super::Flows;
 use crate::core::close_reason::CloseReason;

@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use guideway_model::node::Protocol;
-use guideway_model::plan::ProxyVersion;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ProxyVersion;
 
 use crate::core::proxy_protocol::{self, Addresses, Message, Transport, Version};
 use crate::core::slab::Key;

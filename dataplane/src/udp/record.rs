@@ -3,8 +3,8 @@
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use guideway_model::plan::ClientPrefix;
-use guideway_model::session::TablePlace;
+use guideway_plan::plan::ClientPrefix;
+use guideway_plan::session::TablePlace;
 
 use crate::admission::flow::FlowGuard;
 use crate::core::flow::Flow;

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use guideway_model::node::Protocol;
+use guideway_plan::node::Protocol;
 
 use crate::core::flow::Event;
 use crate::core::stale::{self, FlowEntry, QUIET};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use guideway_accounting::{Batch, ClosedRecord, Closing, Line, UdpCounters};
-use guideway_model::diagnosis::{Basis, Cause};
-use guideway_model::node::Protocol;
+use guideway_plan::diagnosis::{Basis, Cause};
+use guideway_plan::node::Protocol;
 use rustix::io::Errno;
 
 use crate::core::close_reason::CloseReason;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
-use guideway_model::node::{Protocol, SocketKey};
+use guideway_plan::node::{Protocol, SocketKey};
 
 use super::{IDLE_HEARTBEAT, POLL_INTERVAL, Worker};
 use crate::state::handover::format::{self, BufferId, Payload, WorkerState};

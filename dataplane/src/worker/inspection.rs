@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::node::Protocol;
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::node::Protocol;
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use crate::core::close_reason::CloseReason;
 use crate::core::session::Event;

@@ -2,10 +2,10 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-use guideway_model::Plan;
-use guideway_model::meta::Uid;
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::plan::{
+use guideway_plan::Plan;
+use guideway_plan::meta::Uid;
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::plan::{
     Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route, Standing,
 };
 

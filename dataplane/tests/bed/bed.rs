@@ -19,8 +19,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use guideway_dataplane::{Config, DataPlane, Driver, Observer};
-use guideway_model::Plan;
-use guideway_model::node::{BindFailure, BindResult, SocketKey};
+use guideway_plan::Plan;
+use guideway_plan::node::{BindFailure, BindResult, SocketKey};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 

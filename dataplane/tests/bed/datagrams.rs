@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::plan::{BackendSettings, ClientSettings, Entry, Listener, ListenerService, UdpSettings, Upstream};
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::plan::{BackendSettings, ClientSettings, Entry, Listener, ListenerService, UdpSettings, Upstream};
 
 use super::{Config, TIMEOUT, TestBed, plans};
 

@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-use guideway_model::Plan;
-use guideway_model::meta::Uid;
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::pin::PoolNumber;
-use guideway_model::plan::{
+use guideway_plan::Plan;
+use guideway_plan::meta::Uid;
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::pin::PoolNumber;
+use guideway_plan::plan::{
     Affinity, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, OpaqueListener, Phase,
     Pool, PoolId, Route, Standing, Upstream,
 };

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use guideway_dataplane::Config;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{
     BackendSettings, BackendTls, Certificate, ClientSettings, ClientTrust, Entry, HostPattern, Listener, ListenerName,
     ListenerService, Pool, Roots, Route, TlsHandling, TlsListener, TlsPort, Upstream,
 };

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
 
 use guideway_dataplane::{AccessLogConfig, AccessLogTarget, Config, Driver};
-use guideway_model::node::SocketKey;
-use guideway_model::plan::Listener;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::Listener;
 
 use super::plans::{self, Share};
 use super::recorder::recorded;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use guideway_dataplane::Config;
-use guideway_model::node::BindResult;
+use guideway_plan::node::BindResult;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use crate::bed::endpoint::Endpoint;

@@ -4,13 +4,13 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use guideway_model::plan::{BackendSettings, ClientSettings, GuardSettings, Listener, Rate, SourceFilter};
+use guideway_plan::plan::{BackendSettings, ClientSettings, GuardSettings, Listener, Rate, SourceFilter};
 use rustix::net::{AddressFamily, SocketType};
 
 use crate::bed::plans::{self, Share};
 use crate::bed::recorder::recorded;
 use crate::bed::{TIMEOUT, dial_by, eventually};
-use guideway_model::node::SocketKey;
+use guideway_plan::node::SocketKey;
 
 /// The outcome of an echo attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

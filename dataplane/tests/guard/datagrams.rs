@@ -4,8 +4,8 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use guideway_dataplane::Driver;
-use guideway_model::plan::{Amplification, DatagramBounds, GuardSettings, Rate, UdpSettings};
-use guideway_model::resource::AmplificationGuard;
+use guideway_plan::plan::{Amplification, DatagramBounds, GuardSettings, Rate, UdpSettings};
+use guideway_plan::resource::AmplificationGuard;
 
 use super::clients::{expect_closed, filter, settings, source};
 use crate::bed::datagrams::{Server, UdpPort, client, client_on, listener, mirror};

@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use guideway_dataplane::{Config, Driver};
-use guideway_model::diagnosis::Cause;
-use guideway_model::plan::Listener;
+use guideway_plan::diagnosis::Cause;
+use guideway_plan::plan::Listener;
 
 use crate::bed::datagrams::{UdpPort, client};
 use crate::bed::endpoint::Endpoint;

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use guideway_model::plan::{GuardSettings, Rate};
+use guideway_plan::plan::{GuardSettings, Rate};
 
 use super::clients::{EchoOutcome, dial_from, listener, source, try_echo};
 use crate::bed::endpoint::Endpoint;

@@ -2,7 +2,7 @@
 
 use std::net::TcpStream;
 
-use guideway_model::plan::{ClientPrefix, ClientSettings, GuardSettings, Refusal, UdpSettings};
+use guideway_plan::plan::{ClientPrefix, ClientSettings, GuardSettings, Refusal, UdpSettings};
 
 use super::clients::{EchoOutcome, at_once, dial_from, expect_closed, listener, settings, source, try_echo};
 use crate::bed::datagrams::{Server, UdpPort, answers, client_on, listener as udp_listener, mirror};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use guideway_dataplane::Driver;
-use guideway_model::plan::{BackendSettings, ClientSettings};
+use guideway_plan::plan::{BackendSettings, ClientSettings};
 
 use super::clients::{EchoOutcome, expect_closed, expect_reset, expect_silence, try_echo};
 use crate::bed::endpoint::Endpoint;

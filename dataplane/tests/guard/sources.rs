@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use guideway_model::diagnosis::{Basis, Cause};
-use guideway_model::plan::{GuardSettings, Refusal, UdpSettings};
+use guideway_plan::diagnosis::{Basis, Cause};
+use guideway_plan::plan::{GuardSettings, Refusal, UdpSettings};
 
 use super::clients::{
     EchoOutcome, dial_from, expect_closed, expect_reset, expect_silence, filter, listener, settings, source, try_echo,

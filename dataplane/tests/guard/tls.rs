@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use guideway_dataplane::{Config, Driver};
-use guideway_model::plan::{GuardSettings, TlsHandling, TlsListener};
+use guideway_plan::plan::{GuardSettings, TlsHandling, TlsListener};
 
 use super::clients::{at_once, dial_from, expect_reset, filter, is_reset, settings, source};
 use crate::bed::endpoint::Endpoint;

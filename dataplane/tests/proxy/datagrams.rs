@@ -4,7 +4,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use guideway_dataplane::core::proxy_protocol::{Parsed, Transport, parse, tlv};
-use guideway_model::plan::{ClientSettings, ProxyOut, ProxyVersion};
+use guideway_plan::plan::{ClientSettings, ProxyOut, ProxyVersion};
 
 use super::fixture::{V2, outgoing};
 use crate::bed::datagrams::{Server, UdpPort, client};

@@ -8,8 +8,8 @@ use guideway_dataplane::Driver;
 use guideway_dataplane::core::proxy_protocol::{
     Addresses, Header, HeaderReader, Message, Reading, Transport, Version, encode,
 };
-use guideway_model::plan::{BackendSettings, ClientSettings, ProxyIn, ProxyOut, ProxyVersion};
-use guideway_model::session::SessionRow;
+use guideway_plan::plan::{BackendSettings, ClientSettings, ProxyIn, ProxyOut, ProxyVersion};
+use guideway_plan::session::SessionRow;
 
 use crate::bed::plans::Share;
 use crate::bed::{Port, TIMEOUT, TestBed, config, eventually, plans};

@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use guideway_dataplane::core::proxy_protocol::Version;
-use guideway_model::plan::{
+use guideway_plan::plan::{
     Affinity, AffinityKind, BackendSettings, ClientSettings, GuardSettings, Listener, ListenerService, Replication,
 };
 

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::Shutdown;
 
 use guideway_dataplane::core::proxy_protocol::{Version, tlv};
-use guideway_model::plan::{ClientSettings, ProxyOut};
+use guideway_plan::plan::{ClientSettings, ProxyOut};
 
 use super::fixture::{DIALLED, SOURCE, V1, V2, bed, header, incoming, only_session, outgoing, read_header};
 use crate::bed::endpoint::Endpoint;

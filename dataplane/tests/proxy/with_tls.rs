@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use guideway_dataplane::core::proxy_protocol::{Version, tlv};
-use guideway_model::plan::{ClientSettings, Entry, HostPattern, Pool, Route, TlsHandling, Upstream};
+use guideway_plan::plan::{ClientSettings, Entry, HostPattern, Pool, Route, TlsHandling, Upstream};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ServerConnection, StreamOwned};
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use guideway_dataplane::Config;
-use guideway_model::plan::{Affinity, AffinityKind, Replication, Standing, Why};
+use guideway_plan::plan::{Affinity, AffinityKind, Replication, Standing, Why};
 use rustix::net::{AddressFamily, SocketType};
 
 use super::fixture::client_ip;

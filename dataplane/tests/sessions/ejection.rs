@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use guideway_maglev::Target;
-use guideway_model::health::{EjectionCause, Passive};
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{Entry, Listener, ListenerService};
+use guideway_plan::health::{EjectionCause, Passive};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{Entry, Listener, ListenerService};
 
 use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, client};
 use crate::bed::endpoint::{Blackhole, Endpoint};

@@ -5,9 +5,9 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use guideway_dataplane::Config;
-use guideway_model::node::SocketKey;
-use guideway_model::pin::PinKey;
-use guideway_model::plan::{Affinity, AffinityKind, Entry, Pool, Replication};
+use guideway_plan::node::SocketKey;
+use guideway_plan::pin::PinKey;
+use guideway_plan::plan::{Affinity, AffinityKind, Entry, Pool, Replication};
 
 use crate::bed::TestBed;
 use crate::bed::datagrams::{Reflection, Server, UdpPort, client, mirror};

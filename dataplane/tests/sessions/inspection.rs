@@ -5,9 +5,9 @@ use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};
 
 use guideway_dataplane::{CloseReason, SessionEvent};
-use guideway_model::node::Protocol;
-use guideway_model::plan::{Pool, Why};
-use guideway_model::session::{LocalSessionId, SessionRow, SessionState, TablePlace};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{Pool, Why};
+use guideway_plan::session::{LocalSessionId, SessionRow, SessionState, TablePlace};
 
 use crate::bed::datagrams::{Server, UdpPort, ask, client, mirror};
 use crate::bed::endpoint::{Blackhole, Endpoint};

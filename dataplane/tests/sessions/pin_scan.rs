@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use guideway_model::node::SocketKey;
-use guideway_model::pin::PinKey;
+use guideway_plan::node::SocketKey;
+use guideway_plan::pin::PinKey;
 
 use super::fixture::{Fixture, by_table, client_ip, key, name, needs};
 use crate::bed::datagrams::{client_on, mirror};
@@ -122,7 +122,7 @@ fn flows_with_one_key_share_pin() {
         let (bed, phases) = (&fixture.bed, growing(&fixture));
         let mut second = fixture.udp_port.key();
         let other: SocketAddr = ([127, 0, 0, 3], fixture.udp_port.port()).into();
-        second.address = guideway_model::node::BindAddress::Exactly(other.ip());
+        second.address = guideway_plan::node::BindAddress::Exactly(other.ip());
         let with = |generation, sockets: &[SocketKey]| {
             let listeners: Vec<_> = sockets.iter().map(|socket| phases.listener(*socket)).collect();
             let mut plan = crate::bed::plans::plan(generation, &listeners);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_dataplane::CloseReason;
-use guideway_model::pin::{PinKey, Pins};
-use guideway_model::plan::Standing;
+use guideway_plan::pin::{PinKey, Pins};
+use guideway_plan::plan::Standing;
 
 use super::fixture::{Fixture, by_table, client_ip, key};
 use crate::bed::datagrams::client;

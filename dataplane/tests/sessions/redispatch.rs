@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use guideway_maglev::Target;
-use guideway_model::plan::{Standing, TlsHandling, UdpSettings};
+use guideway_plan::plan::{Standing, TlsHandling, UdpSettings};
 
 use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, bed, client};
 use crate::bed::endpoint::{Blackhole, Endpoint};

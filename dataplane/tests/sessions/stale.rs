@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use guideway_dataplane::core::stale::QUIET;
 use guideway_dataplane::{Config, Driver};
-use guideway_model::pin::Pins;
-use guideway_model::plan::{Affinity, Standing};
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::pin::Pins;
+use guideway_plan::plan::{Affinity, Standing};
+use guideway_plan::{Incarnation, NodeId};
 
 use super::fixture::{Fixture, client_ip};
 use crate::bed::datagrams::Reflection;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guideway_dataplane::Driver;
 use guideway_dataplane::core::proxy_protocol::{HeaderReader, Reading, tlv};
-use guideway_model::plan::{BackendSettings, ClientSettings, Entry, ProxyOut, ProxyVersion, Upstream};
+use guideway_plan::plan::{BackendSettings, ClientSettings, Entry, ProxyOut, ProxyVersion, Upstream};
 
 use crate::bed::endpoint::Endpoint;
 use crate::bed::tls::{self, Authority, Client, TlsTestBed, VERSIONS, listener, route, terminate};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_dataplane::{Config, Driver};
-use guideway_model::plan::{ClientSettings, TlsHandling};
+use guideway_plan::plan::{ClientSettings, TlsHandling};
 
 use crate::bed::endpoint::Endpoint;
 use crate::bed::tls::{Authority, TlsTestBed, VERSIONS, client_hello, listener, route};

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use guideway_maglev::Target;
-use guideway_model::plan::TlsHandling;
+use guideway_plan::plan::TlsHandling;
 
 use crate::bed::endpoint::Endpoint;
 use crate::bed::tls::{self, Authority, TlsTestBed, VERSIONS, client_hello, listener, route};

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::time::Duration;
 
 use guideway_dataplane::Config;
-use guideway_model::plan::{BackendTls, ListenerService};
+use guideway_plan::plan::{BackendTls, ListenerService};
 
 use super::terminate::exchange;
 use crate::bed::endpoint::{Blackhole, Endpoint};

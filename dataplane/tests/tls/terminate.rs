@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use std::sync::Arc;
 
 use guideway_dataplane::Driver;
-use guideway_model::plan::TlsHandling;
+use guideway_plan::plan::TlsHandling;
 use rustls::version::{TLS12, TLS13};
 use rustls::{HandshakeKind, NamedGroup, ProtocolVersion, SupportedProtocolVersion};
 
@@ -184,7 +184,7 @@ fn unusable_certificate_fails_handshakes() {
     let authority = Authority::new();
     for driver in DRIVERS {
         let mut broken =
-            guideway_model::plan::Certificate::clone(&authority.identity(&["a.test"]).secret("test/x", "1"));
+            guideway_plan::plan::Certificate::clone(&authority.identity(&["a.test"]).secret("test/x", "1"));
         broken.key = b"nothing".to_vec();
         let endpoint = Endpoint::echo();
         let route = route("", &[endpoint.share()], None);

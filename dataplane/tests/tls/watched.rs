@@ -6,7 +6,7 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use guideway_dataplane::{Config, Driver};
-use guideway_model::plan::{Certificate, TlsHandling, TlsListener};
+use guideway_plan::plan::{Certificate, TlsHandling, TlsListener};
 use rustls::ClientConfig;
 use rustls::version::TLS12;
 

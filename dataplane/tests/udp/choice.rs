@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
 
 use guideway_maglev::Target;
-use guideway_model::flow::FlowKey;
-use guideway_model::node::Protocol;
-use guideway_model::plan::{BackendSettings, Entry, UdpSettings};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{BackendSettings, Entry, UdpSettings};
 
 use crate::bed::datagrams::{ClosedPort, Server, UdpPort, answers, ask, bed, client, mirror};
 use crate::bed::{DRIVERS, config, plans};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use guideway_model::plan::UdpSettings;
+use guideway_plan::plan::UdpSettings;
 
 use crate::bed::datagrams::{Server, UdpPort, bed, client, mirror};
 use crate::bed::{DRIVERS, TIMEOUT, config, eventually};

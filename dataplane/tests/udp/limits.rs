@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use guideway_dataplane::Config;
-use guideway_model::plan::{ClientSettings, UdpSettings};
+use guideway_plan::plan::{ClientSettings, UdpSettings};
 
 use crate::bed::datagrams::{Server, UdpPort, answers, bed, client, client_on, listener, mirror};
 use crate::bed::{DRIVERS, TestBed, config, plans};

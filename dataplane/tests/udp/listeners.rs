@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 
-use guideway_model::plan::UdpSettings;
+use guideway_plan::plan::UdpSettings;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use crate::bed::datagrams::{Server, UdpPort, bed, client, exactly, mirror};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use guideway_model::plan::{ClientSettings, UdpSettings};
+use guideway_plan::plan::{ClientSettings, UdpSettings};
 
 use crate::bed::datagrams::{Reflection, Server, UdpPort, answers, bed, client, listener, mirror};
 use crate::bed::{DRIVERS, config, plans};

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::sync_channel;
 
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::plan::UdpSettings;
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::plan::UdpSettings;
 
 use crate::bed::datagrams::{Server, UdpPort, ask, bed, client, client_on, echo, exactly, free_port};
 use crate::bed::{DRIVERS, TIMEOUT, TestBed, config, pattern, plans};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::diagnosis::Cause;
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::diagnosis::Cause;
+use guideway_plan::resource::ForwardingMode;
 
 use super::{Engine, Inputs, Running, listing, now};
 use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, event, flag, mode};

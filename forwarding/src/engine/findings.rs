@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::diagnosis::{Cause, Finding, Subject};
-use guideway_model::node::SocketKey;
-use guideway_model::plan::Pool;
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::Pool;
+use guideway_plan::resource::ForwardingMode;
 
 use super::program::{endpoints, path_problem};
 use super::services::Service;

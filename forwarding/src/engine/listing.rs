@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::resource::ForwardingMode;
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow, SessionState};
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow, SessionState};
 
 use super::peers::is_open;
 use super::services::{Names, Service};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use aya::maps::MapError;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};

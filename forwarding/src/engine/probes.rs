@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::resource::ForwardingMode;
 
 use super::program::endpoints;
 use super::{Inputs, Running, now, random};

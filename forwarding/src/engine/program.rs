@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use aya::maps::MapError;
-use guideway_model::node::{Protocol, SocketKey};
-use guideway_model::pin::{PinKey, Pins, PoolNumber};
-use guideway_model::plan::{self, AffinityKind, Algorithm, ListenerName, Pool, Refusal, SourceFilter};
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::node::{Protocol, SocketKey};
+use guideway_plan::pin::{PinKey, Pins, PoolNumber};
+use guideway_plan::plan::{self, AffinityKind, Algorithm, ListenerName, Pool, Refusal, SourceFilter};
+use guideway_plan::resource::ForwardingMode;
 
 use super::services::{Service, scope};
 use super::{Inputs, Routes, Running, now, number};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use guideway_model::Plan;
-use guideway_model::diagnosis::Subject;
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::plan::{
+use guideway_plan::Plan;
+use guideway_plan::diagnosis::Subject;
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::plan::{
     AffinityKind, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, Pool, Route,
 };
-use guideway_model::resource::{ForwardingMode, PortRange};
+use guideway_plan::resource::{ForwardingMode, PortRange};
 
 use super::Inputs;
 use crate::abi::{Flow, MAX_TABLES, Tuple, mode};

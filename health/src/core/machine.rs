@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use guideway_model::health::Check;
+use guideway_plan::health::Check;
 
 /// An endpoint's health status on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use guideway_model::health::Probe;
+    use guideway_plan::health::Probe;
 
     fn check() -> Check {
         Check {

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use guideway_model::health::{Opinion, Watched};
+use guideway_plan::health::{Opinion, Watched};
 
 use super::machine::{MIN_INTERVAL, Machine, Standing};
 use super::random::Random;

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use guideway_model::health::{DnsProbe, Exchange};
+use guideway_plan::health::{DnsProbe, Exchange};
 use tokio::net::UdpSocket;
 
 use super::send_expect::end_of_expected;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use guideway_model::health::HttpProbe;
+use guideway_plan::health::HttpProbe;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

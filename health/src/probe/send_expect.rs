@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use guideway_model::health::Exchange;
+use guideway_plan::health::Exchange;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

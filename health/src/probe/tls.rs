@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
-use guideway_model::health::{TlsProbe, Trust};
+use guideway_plan::health::{TlsProbe, Trust};
 use guideway_x509::{Roots, ServerVerifier, Violation};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use guideway_model::floating::AddressReport;
+use guideway_plan::floating::AddressReport;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_model::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
-use guideway_model::resource::Announce;
+use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
+use guideway_plan::resource::Announce;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::handover::{Handover, HandoverState, LinkState, monotonic};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
-use guideway_model::floating::AddressProblem;
+use guideway_plan::floating::AddressProblem;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::Config;

@@ -16,8 +16,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use guideway_model::NodeId;
-use guideway_model::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
+use guideway_plan::NodeId;
+use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
 use serde::{Deserialize, Serialize};
 
 use super::heartbeat::{Echo, Record, Role, Support};

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use guideway_model::floating::MoveReason;
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::floating::MoveReason;
+use guideway_plan::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// One node's state on one segment.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::address::snapshot::AddressSnapshot;

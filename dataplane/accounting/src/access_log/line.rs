@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use guideway_model::certificate::ClientIdentity;
-use guideway_model::node::Protocol;
+use guideway_plan::certificate::ClientIdentity;
+use guideway_plan::node::Protocol;
 use serde::{Serialize, Serializer};
 
 use crate::close_reason::CloseReason;
@@ -187,8 +187,8 @@ fn listener<S: Serializer>(names: &&Names, serializer: S) -> Result<S::Ok, S::Er
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::node::{BindAddress, SocketKey};
-    use guideway_model::plan::ListenerName;
+    use guideway_plan::node::{BindAddress, SocketKey};
+    use guideway_plan::plan::ListenerName;
 
     use super::*;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use guideway_model::Plan;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{ListenerName, ListenerService};
+use guideway_plan::Plan;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{ListenerName, ListenerService};
 
 use crate::counters::Names;
 

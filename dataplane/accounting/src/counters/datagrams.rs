@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use guideway_model::diagnosis::{Basis, Cause};
+use guideway_plan::diagnosis::{Basis, Cause};
 use metrics::{Counter, Label};
 
 use crate::counters::{Names, add, count, listener_labels};
@@ -190,8 +190,8 @@ fn labelled(names: &Names, label: &'static str, value: &'static str) -> Vec<Labe
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::node::{BindAddress, Protocol, SocketKey};
-    use guideway_model::plan::ListenerName;
+    use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+    use guideway_plan::plan::ListenerName;
 
     use super::*;
 

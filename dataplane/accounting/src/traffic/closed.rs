@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use guideway_model::NodeId;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::Protocol;
-use guideway_model::plan::ListenerName;
-use guideway_model::traffic::{ClosedId, ClosedSession, Outcome};
+use guideway_plan::NodeId;
+use guideway_plan::meta::UnixMillis;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ListenerName;
+use guideway_plan::traffic::{ClosedId, ClosedSession, Outcome};
 
 use super::outcome::{is_error, outcome};
 use super::{lock, now};

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use guideway_model::node::Protocol;
-use guideway_model::traffic::{Latencies, Outcome};
+use guideway_plan::node::Protocol;
+use guideway_plan::traffic::{Latencies, Outcome};
 
 use super::outcome::{is_error, outcome};
 use crate::close_reason::CloseReason;
 
 const REASONS: usize = CloseReason::ALL.len();
 
-/// What has happened between two flushes. [`Stats`](guideway_model::traffic::Stats) describes the fields.
+/// What has happened between two flushes. [`Stats`](guideway_plan::traffic::Stats) describes the fields.
 #[derive(Debug)]
 pub(crate) struct Delta {
     pub(crate) totals: Totals,

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use guideway_model::meta::UnixMillis;
-use guideway_model::traffic::{History, Rates, Resolution};
+use guideway_plan::meta::UnixMillis;
+use guideway_plan::traffic::{History, Rates, Resolution};
 
 use super::delta::Totals;
 

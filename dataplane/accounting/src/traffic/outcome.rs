@@ -1,7 +1,7 @@
 //! Classifies close reasons.
 
-use guideway_model::node::Protocol;
-use guideway_model::traffic::Outcome;
+use guideway_plan::node::Protocol;
+use guideway_plan::traffic::Outcome;
 
 use crate::close_reason::CloseReason;
 

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::plan::ListenerName;
-use guideway_model::traffic::{ClosedField, NameMatch};
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::plan::ListenerName;
+use guideway_plan::traffic::{ClosedField, NameMatch};
 
 use super::closed::CAPACITY;
 use super::*;

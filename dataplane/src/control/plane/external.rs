@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use guideway_accounting::{Accounting, ExternalEvent, ExternalSession, ExternalSessions};
-use guideway_model::health::Watched;
-use guideway_model::plan::{Entry, Pool};
-use guideway_model::session::SessionRow;
+use guideway_plan::health::Watched;
+use guideway_plan::plan::{Entry, Pool};
+use guideway_plan::session::SessionRow;
 
 use super::DataPlane;
 use crate::core::close_reason::CloseReason;

@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_accounting::SessionWatch;
-use guideway_model::resource::ForwardingMode;
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use super::DataPlane;
 use crate::core::close_reason::CloseReason;

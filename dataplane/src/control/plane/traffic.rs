@@ -1,6 +1,6 @@
 //! Traffic statistics and closed sessions of the running data plane.
 
-use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
+use guideway_plan::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
 
 use super::DataPlane;
 

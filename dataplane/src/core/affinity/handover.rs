@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::flow::FlowKey;
-use guideway_model::pin::{PinKey, PoolNumber};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::pin::{PinKey, PoolNumber};
 use serde::{Deserialize, Serialize};
 
 use super::{Affinities, Client, Disputes, Pools};

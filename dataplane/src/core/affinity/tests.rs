@@ -1,8 +1,8 @@
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-use guideway_model::flow::FlowKey;
-use guideway_model::meta::Uid;
-use guideway_model::node::Protocol;
-use guideway_model::plan::{Affinity, Entry, Phase, PoolId, Replication, Standing};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::meta::Uid;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{Affinity, Entry, Phase, PoolId, Replication, Standing};
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use guideway_model::plan::Rate;
+use guideway_plan::plan::Rate;
 
 use super::*;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-use guideway_model::meta::Uid;
-use guideway_model::plan::{Entry, KeyKind, PoolId, Standby, Standing};
-use guideway_model::resource::Failback;
+use guideway_plan::meta::Uid;
+use guideway_plan::plan::{Entry, KeyKind, PoolId, Standby, Standing};
+use guideway_plan::resource::Failback;
 
 use super::*;
 use crate::core::selection::{ConnectFailure, Sources, TryLimits};

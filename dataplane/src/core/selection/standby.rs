@@ -1,6 +1,6 @@
 //! Redispatch to standby endpoints, which does not wait for a health verdict.
 
-use guideway_model::plan::{Pool, Why};
+use guideway_plan::plan::{Pool, Why};
 
 use super::{Attempt, ConnectFailure, TryLimits, along_to};
 

@@ -1,6 +1,6 @@
 //! Every pair of state and event, against explicit tables.
 
-use guideway_model::plan::Why;
+use guideway_plan::plan::Why;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use guideway_model::session::TcpFacts;
+use guideway_plan::session::TcpFacts;
 
 /// Bytes in the send queue: those that the peer's machine has not acknowledged (tcp(7), `SIOCOUTQ`). A FIN counts as
 /// one.

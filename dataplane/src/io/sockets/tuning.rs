@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use guideway_model::Plan;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{ClientSettings, Keepalive, ListenerService};
+use guideway_plan::Plan;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{ClientSettings, Keepalive, ListenerService};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use guideway_model::node::SocketKey;
-use guideway_model::plan::ClientPrefix;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::ClientPrefix;
 
 use crate::state::limits::masked;
 
@@ -110,7 +110,7 @@ impl Registry {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use guideway_model::node::{BindAddress, Protocol};
+    use guideway_plan::node::{BindAddress, Protocol};
 
     use super::*;
 

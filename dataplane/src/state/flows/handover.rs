@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Mutex, PoisonError};
 
-use guideway_model::node::SocketKey;
+use guideway_plan::node::SocketKey;
 
 use crate::core::flow_id::FlowId;
 
@@ -52,7 +52,7 @@ impl HandoverQueue {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::node::{BindAddress, Protocol};
+    use guideway_plan::node::{BindAddress, Protocol};
 
     use super::*;
 

@@ -7,9 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{ListenerName, Why};
-use guideway_model::session::TablePlace;
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{ListenerName, Why};
+use guideway_plan::session::TablePlace;
 use serde::{Deserialize, Serialize};
 
 use crate::core::affinity::handover::AffinityEntry;

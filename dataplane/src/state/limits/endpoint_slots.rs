@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use guideway_model::plan::{BackendSettings, PoolId};
+use guideway_plan::plan::{BackendSettings, PoolId};
 
 use crate::state::Shared;
 

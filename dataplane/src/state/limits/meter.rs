@@ -73,7 +73,7 @@ fn take_whole(full: &AtomicU64, bucket: &Bucket, now: Micros, (bytes, segment): 
 mod tests {
     use std::time::Duration;
 
-    use guideway_model::plan::Rate;
+    use guideway_plan::plan::Rate;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{ListenerName, PoolId};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{ListenerName, PoolId};
 
 use crate::core::bucket::Bucket;
 use crate::core::time::Micros;
@@ -85,8 +85,8 @@ impl Scopes {
 mod tests {
     use std::time::Duration;
 
-    use guideway_model::meta::Uid;
-    use guideway_model::plan::Rate;
+    use guideway_plan::meta::Uid;
+    use guideway_plan::plan::Rate;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::node::SocketKey;
+use guideway_plan::node::SocketKey;
 use rustix::event::epoll;
 
 use super::Acceptors;

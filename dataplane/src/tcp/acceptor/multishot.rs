@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use guideway_model::node::SocketKey;
+use guideway_plan::node::SocketKey;
 use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
 

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_accounting::{ListenerCounters, Names};
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{BackendSettings, Choice, ClientSettings, Why};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{BackendSettings, Choice, ClientSettings, Why};
 
 use super::{SSL_REQUESTS, TLS_VERSIONS};
 use crate::core::client_hello::{Hello, Version};

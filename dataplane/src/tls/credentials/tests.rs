@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use guideway_model::node::{BindAddress, Protocol, SocketKey};
-use guideway_model::plan::{HostPattern, Listener, ListenerName, TlsPort};
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::plan::{HostPattern, Listener, ListenerName, TlsPort};
 use rcgen::{CertificateParams, KeyPair};
 
 use super::*;

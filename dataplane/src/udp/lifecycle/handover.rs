@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use guideway_model::plan::Choice;
+use guideway_plan::plan::Choice;
 
 use crate::admission::flow::FlowGuard;
 use crate::core::flow::{Event, Flow, State};

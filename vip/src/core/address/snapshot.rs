@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use guideway_model::NodeId;
-use guideway_model::floating::Ownership;
+use guideway_plan::NodeId;
+use guideway_plan::floating::Ownership;
 use serde::{Deserialize, Serialize};
 
 use super::{Address, Phase, Seen};
