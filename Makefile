@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui docs package check test test-kubernetes bench-kubernetes test-upgrade soak chaos simulate bench bench-micro bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package check test test-kernels test-kubernetes bench-kubernetes test-upgrade soak chaos simulate bench bench-micro bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -23,10 +23,13 @@ check: ## Format, lints and unit tests: the quick check before a commit
 test: ## Install what the tests need and run all of them
 	@scripts/test.sh
 
+test-kernels: ## As root: NIC drivers, bonds and bad links under Debian's kernels in QEMU; takes FILTER (docs/kernels.md)
+	@scripts/test-kernels.sh
+
 test-kubernetes: ## As root: test against a real Kubernetes control plane, installed with micromamba
 	@scripts/test-kubernetes.sh
 
-test-upgrade: ## Upgrade a real cluster from the previous release, built from git or named by PREVIOUS
+test-upgrade: ## Upgrade a real cluster from each release, built from git or named by PREVIOUS; as root also in place
 	@scripts/test-upgrade.sh
 
 soak: ## The long versions of the tests

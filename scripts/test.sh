@@ -2,7 +2,7 @@
 # Installs what the tests need, checks the house, runs every test, and prints the seconds of each step.
 # Without root it installs nothing, runs what the machine can run, says what was left out, and exits 3; make, whose own
 # status is 2 for every failure, shows it as "Error 3".
-# With --list it says what would be run and left out, and runs nothing.
+# With --list it says what would be run and left out, and runs nothing. With --prepare it only installs and builds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/steps.sh
@@ -13,7 +13,8 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
 packages=(bind9 bind9-dnsutils bird2 chromium curl frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
   postgresql prometheus python3 python3-venv redis-server shellcheck
-  clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump)
+  clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
+  busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils)
 
 # What each test says it needs, beside root and kubectl. NEED: the programs that a test has in mind whose first lines say "Needs NEED".
 declare -A programs=(
@@ -30,6 +31,7 @@ declare -A programs=(
   [Python]=python3
   [PostgreSQL]='postgres pgbench psql'
   [Prometheus]='prometheus promtool'
+  [QEMU]='busybox cpio depmod mke2fs qemu-system-x86_64 xzcat'
   [Redis]='redis-server redis-cli'
   [shellcheck]=shellcheck
   [systemd]=systemd-analyze
@@ -39,8 +41,8 @@ declare -A programs=(
 list_only=
 [[ ${1:-} == --list ]] && list_only=yes
 left_out=()
-# `make test-kubernetes` runs the tests that need it.
-missing=(Kubernetes)
+# `make test-kubernetes` and `make test-kernels` run the tests that need these.
+missing=(Kubernetes test-kernels)
 
 # Debian keeps servers off the PATH of ordinary users, and PostgreSQL's in a folder for each version.
 have() {
@@ -174,6 +176,10 @@ else
   step 'dashboard' scripts/ui.sh
   start 'build' build
   [[ $(id -u) -ne 0 ]] || finish 'packages'
+  if [[ ${1:-} == --prepare ]]; then
+    finish 'build'
+    exit
+  fi
   look_around
   step 'kubectl and Go' find_tools
   start 'test clients' when_idle build_clients
@@ -182,6 +188,7 @@ else
   start 'other lints, generated files, dashboard checks' when_idle lint_others
   finish 'test clients'
   step 'Rust tests' tests
+  [[ $(id -u) -ne 0 ]] || step 'BPF verifiers' cat "$target"/debug/verifier-*.txt
   [[ $(id -u) -ne 0 ]] || start 'conformance' scripts/conformance.sh --built
   if [[ -z $(lacking Chromium) && -n ${KUBECTL:-} ]]; then
     step 'dashboard in a browser' scripts/ui.sh --e2e
