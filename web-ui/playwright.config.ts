@@ -15,8 +15,8 @@ export default defineConfig({
   reporter: [["list"]],
   testIgnore: [
     ...(soak ? [] : ["**/huge-table.spec.ts", "**/many-sessions.spec.ts", "**/ten-dashboards.spec.ts"]),
-    // `make test-kubernetes` runs it.
-    ...(process.env.GUIDEWAY_DASHBOARD ? [] : ["**/kubernetes.spec.ts"]),
+    // Rust tests start the clusters for these, and run them.
+    ...(process.env.GUIDEWAY_DASHBOARD ? [] : ["**/kubernetes.spec.ts", "**/host-problems.spec.ts"]),
   ],
   use: {
     actionTimeout: 60_000,

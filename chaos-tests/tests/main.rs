@@ -37,6 +37,7 @@ mod health;
 mod health_lost_servers;
 mod health_servers;
 mod history;
+mod host_problems;
 mod house;
 mod import_haproxy;
 mod in_place_upgrade;

@@ -249,3 +249,17 @@ tests:
             exp_annotations:
               summary: The certificate of node a expires within 7 days.
               runbook_url: docs/runbook.md#guidewaynodecertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_forwarding_host_problem{job="guideway",instance="a",reason="ProgramNotLoaded"}'
+        values: 0x19 1x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayHostProblem, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayHostProblem
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, instance: "a", reason: ProgramNotLoaded}
+            exp_annotations:
+              summary: The host of node a impairs forwarding or failover (ProgramNotLoaded).
+              runbook_url: docs/runbook.md#guidewayhostproblem

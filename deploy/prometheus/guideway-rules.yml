@@ -108,6 +108,14 @@ groups:
           summary: Node {{ $labels.instance }} dropped new connections because it had no free NAT port.
           runbook_url: docs/runbook.md#guidewaynatportsexhausted
 
+      - alert: GuidewayHostProblem
+        expr: guideway_forwarding_host_problem == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The host of node {{ $labels.instance }} impairs forwarding or failover ({{ $labels.reason }}).
+          runbook_url: docs/runbook.md#guidewayhostproblem
+
       - alert: GuidewayDiskSpaceLow
         expr: guideway_consensus_free_bytes < 512 * 1024 * 1024
         for: 5m

@@ -128,9 +128,13 @@ impl DataPath {
         })
     }
 
-    /// Fills in the session count, the plan generation and the I/O driver.
+    /// Fills in the session count, the host's problems, the plan generation and the I/O driver.
     pub(crate) fn fill_stats(&self, stats: &mut NodeFigures) {
         stats.sessions = self.forwarded_sessions();
+        let problems = self.forwarding.forwarder.host_problems().into_iter();
+        stats.host_problems = problems
+            .map(|(problem, message)| (problem.reason().to_owned(), message))
+            .collect();
         if let Some(data_plane) = self.data_plane().as_ref() {
             let (traffic, running) = (data_plane.figures(), data_plane.driver());
             stats.sessions += traffic.sessions;

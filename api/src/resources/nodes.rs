@@ -18,7 +18,9 @@ use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
 use crate::resources::types;
-use crate::resources::types::node::{NodeAddress, NodeBody, NodeCondition, NodeDrain, NodeDriver, NodeStatus};
+use crate::resources::types::node::{
+    NodeAddress, NodeBody, NodeCondition, NodeDrain, NodeDriver, NodeHostProblem, NodeStatus,
+};
 
 /// Handles `GET` on one node.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
@@ -89,6 +91,9 @@ fn status(node: &NodeView, state: &State) -> NodeStatus {
             .map(|stats| stats.old_process_sessions)
             .filter(|sessions| *sessions > 0),
         source_addresses: stats.map(|stats| stats.source_addresses.clone()),
+        host_problems: (stats.iter().flat_map(|stats| stats.host_problems.clone()))
+            .map(|(reason, message)| NodeHostProblem { reason, message })
+            .collect(),
         driver: driver.map(|driver| NodeDriver {
             name: driver.name.clone(),
             reason: driver.reason.clone(),

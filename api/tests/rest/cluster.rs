@@ -228,6 +228,7 @@ impl Cluster for MemoryCluster {
                     active_generation: 1,
                     prepared_generation: None,
                     old_process_sessions: 0,
+                    host_problems: Vec::new(),
                     driver: None,
                     source_addresses: vec![[10, 0, 0, 1].into(), [10, 0, 0, 2].into()],
                 }),

@@ -262,6 +262,18 @@ impl Site {
         });
     }
 
+    /// Waits until `guideway status` on node 1 has, or lacks, a text. Returns its output.
+    pub fn wait_for_status(&self, text: &str, is_expected: bool) -> String {
+        wait::until(&format!("{text:?} in the status: {is_expected}"), || {
+            let status = self.lab.guideway(1, "status")?;
+            if status.contains(text) == is_expected {
+                Ok(status)
+            } else {
+                Err(status)
+            }
+        })
+    }
+
     fn metrics(&self, node: u8) -> String {
         self.lab
             .api(node)

@@ -77,17 +77,6 @@ fn upgrade_in_place(lab: &GuestSite) {
     lab.assert_serves();
 }
 
-fn wait_for_status(lab: &GuestSite, text: &str, is_expected: bool) {
-    wait::until(&format!("{text:?} in the status: {is_expected}"), || {
-        let status = lab.site.lab.guideway(1, "status")?;
-        if status.contains(text) == is_expected {
-            Ok(())
-        } else {
-            Err(status)
-        }
-    });
-}
-
 #[test]
 fn lacp_bond_on_e1000e_loses_members() {
     let mut lab = start("6.12", "e1000e", Wiring::Bond("802.3ad"), IO_URING);
@@ -169,12 +158,12 @@ fn lro_and_vrf_are_reported_by_name() {
         host_check(&run(CHECK_HOST), "large receive offload"),
         ["change", "on for eno1"]
     );
-    wait_for_status(&lab, "ethtool -K eno1 lro off", true);
+    lab.site.wait_for_status("ethtool -K eno1 lro off", true);
     run("ethtool -K eno1 lro off");
-    wait_for_status(&lab, "LargeReceiveOffload", false);
+    lab.site.wait_for_status("LargeReceiveOffload", false);
 
     run("ip link add blue up type vrf table 10; ip link set eno1 master blue");
-    wait_for_status(&lab, "eno1 is in the VRF blue", true);
+    lab.site.wait_for_status("eno1 is in the VRF blue", true);
     lab.site.wait_for_takeover(&[1, 2]);
     lab.forwarded_load().finish();
 }

@@ -141,6 +141,9 @@ pub struct NodeFigures {
     /// Addresses from which it connects to endpoints.
     #[serde(default)]
     pub source_addresses: Vec<IpAddr>,
+    /// Faults of its host, each as a reason and a message with the remedy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_problems: Vec<(String, String)>,
 }
 
 /// A node's I/O driver.

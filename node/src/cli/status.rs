@@ -81,7 +81,12 @@ impl Report {
                     node.name
                 );
             }
-            // The better one needs no explanation.
+            for problem in &node.host_problems {
+                let [reason, message] =
+                    ["reason", "message"].map(|field| terminal::field(problem[field].as_str().unwrap_or_default()));
+                text += &format!("{} has a host problem ({reason}): {message}.\n", node.name);
+            }
+            // The default driver needs no explanation.
             if let Some(driver) = node
                 .driver
                 .as_ref()

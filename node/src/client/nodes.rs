@@ -33,6 +33,9 @@ pub(crate) struct NodeRow {
     pub(crate) old_process_sessions: Option<u64>,
     /// The node's I/O driver and why it was chosen; `None` if the node did not respond.
     pub(crate) driver: Option<DriverFacts>,
+    /// Each with a `reason` and a `message`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) host_problems: Vec<Value>,
     /// Phase of its Drain; `None` if there is none.
     pub(crate) drain: Option<String>,
 }
@@ -54,6 +57,7 @@ impl NodeRow {
             sessions: status["sessions"].as_u64(),
             old_process_sessions: status["oldProcessSessions"].as_u64(),
             driver: serde_json::from_value(status["driver"].clone()).ok(),
+            host_problems: status["hostProblems"].as_array().cloned().unwrap_or_default(),
             drain: status["drain"]["phase"].as_str().map(str::to_owned),
         }
     }

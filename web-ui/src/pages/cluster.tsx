@@ -54,6 +54,13 @@ export function ClusterPage() {
           are lost; clients that reconnect reach the same endpoints through the other nodes.
         </div>
       )}
+      {all.flatMap((node) =>
+        (node.status?.hostProblems ?? []).map((problem) => (
+          <div className="said bad" role="alert" key={`${node.metadata?.name}/${problem.reason}`}>
+            <strong>{node.metadata?.name}</strong> has a host problem ({problem.reason}): {problem.message}.
+          </div>
+        )),
+      )}
       <TrafficTiles>
         {nodes.data && (
           <Stat label="Nodes" bad={ready.length < all.length || !leader} note={lost.length > 0 ? `${lost.length} down` : silent.length > 0 ? `${silent.length} unreachable` : leader ? "all reachable" : "no leader: writes are unavailable"}>

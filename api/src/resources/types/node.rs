@@ -69,6 +69,9 @@ pub(crate) struct NodeStatus {
     /// Source addresses of the node's connections to endpoints; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_addresses: Option<Vec<IpAddr>>,
+    /// Faults of the node's host that impair kernel forwarding or second chances; absent if none is known.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) host_problems: Vec<NodeHostProblem>,
     /// I/O driver of the data plane; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) driver: Option<NodeDriver>,
@@ -107,6 +110,15 @@ pub(crate) struct NodeAddress {
     pub(crate) kind: &'static str,
     /// IP address.
     pub(crate) address: IpAddr,
+}
+
+/// A fault of a node's host.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct NodeHostProblem {
+    /// The cause, such as ProgramNotLoaded or LargeReceiveOffload.
+    pub(crate) reason: String,
+    /// Its effect and the remedy.
+    pub(crate) message: String,
 }
 
 /// An I/O driver.
