@@ -24,7 +24,7 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
     ("health", &["plan", "x509"]),
     ("netlink", &[]),
     ("vip", &["netlink", "plan"]),
-    ("forwarding", &["netlink", "plan"]),
+    ("forwarding", &["accounting", "netlink", "plan"]),
     ("kubernetes", &["model"]),
     ("haproxy", &["plan"]),
     ("duties", &["model"]),

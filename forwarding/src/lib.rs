@@ -5,6 +5,7 @@
 //! `lifetime` and `tables` are pure. [`Forwarder`] is the entry point.
 
 mod abi;
+mod accounting;
 mod engine;
 mod forwarder;
 mod host;

@@ -90,3 +90,11 @@ pub enum Reason {
     PortsExhausted,
     Overload,
 }
+
+/// Reports to both observers, in order.
+impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
+    fn report(&self, reports: &[Report]) {
+        self.0.report(reports);
+        self.1.report(reports);
+    }
+}

@@ -51,7 +51,7 @@ impl Forwarding {
         let reporter = data_plane.external_reporter();
         let reports = Arc::new(Reports::new(reporter.clone()));
         let forwarding = Arc::new(Forwarding {
-            forwarder: Forwarder::start(config, reports.clone())?,
+            forwarder: Forwarder::start(config, Arc::new((reports.clone(), data_plane.accounting())))?,
             failures: watch::Sender::default(),
             reporter,
             reports,

@@ -1,15 +1,13 @@
-//! Turns the forwarder's reports into the data plane's counters, access log, watch events and health checks, and into symptoms.
+//! Feeds the forwarder's reports to passive health checks and to the diagnosis.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use guideway_dataplane::core::selection::ConnectFailure;
-use guideway_dataplane::{CloseReason, ExternalEvent, ExternalReporter, ExternalSession};
+use guideway_dataplane::ExternalReporter;
 use guideway_forwarding::{Event, Failure, Observer, Reason, Report};
 use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use guideway_model::plan::ListenerName;
-use guideway_model::resource::ForwardingMode;
 
 type Symptoms = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
 
@@ -55,15 +53,18 @@ impl Reports {
         self.symptoms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn notify(&self, report: &Report) {
+    fn note_attempt(&self, report: &Report) {
         let row = &report.row;
         let was_accepted = match report.event {
-            Event::Opened | Event::Resumed => return self.reporter.tell_watchers(row, None),
-            Event::Closed(reason) => return self.reporter.tell_watchers(row, Some(close_reason(reason))),
             Event::Connected(_) => true,
             Event::Transferred([_, replies]) if replies > 0 && row.id.protocol == Protocol::Udp => true,
             Event::AttemptFailed(_) | Event::Redispatched(_) => false,
-            Event::Transferred(_) | Event::Refused(_) | Event::Released => return,
+            Event::Transferred(_)
+            | Event::Refused(_)
+            | Event::Opened
+            | Event::Resumed
+            | Event::Closed(_)
+            | Event::Released => return,
         };
         if let Some((pool, endpoint)) = report.pool.as_ref().zip(row.endpoint) {
             self.reporter.note_attempt((&row.route, pool), endpoint, was_accepted);
@@ -83,52 +84,8 @@ impl Observer for Reports {
             }
         }
         drop(symptoms);
-        reports.iter().for_each(|report| self.notify(report));
-        let events = reports
-            .iter()
-            .filter_map(|report| Some((session(report), event(report)?)));
-        self.reporter.count(&events.collect::<Vec<_>>());
+        reports.iter().for_each(|report| self.note_attempt(report));
     }
-}
-
-fn session(report: &Report) -> ExternalSession {
-    ExternalSession {
-        socket: report.socket,
-        listener: Arc::clone(&report.row.listener),
-        route: Arc::clone(&report.row.route),
-        client: report.row.client,
-        local: report.local,
-        source: report.source,
-        endpoint: report.row.endpoint,
-    }
-}
-
-fn event(report: &Report) -> Option<ExternalEvent> {
-    let row = &report.row;
-    let replies = |bytes: u64| (row.id.forwarding() == ForwardingMode::Nat).then_some(bytes);
-    Some(match report.event {
-        Event::Opened => ExternalEvent::Opened,
-        Event::Connected(took) => ExternalEvent::Connected { took: took? },
-        // The session's end counts it.
-        Event::AttemptFailed(_) => return None,
-        Event::Redispatched(Failure::Refused) => ExternalEvent::Redispatched(ConnectFailure::Refused),
-        Event::Redispatched(Failure::TimedOut) => ExternalEvent::Redispatched(ConnectFailure::TimedOut),
-        Event::Transferred([to_endpoint, to_client]) => ExternalEvent::Transferred {
-            to_endpoint,
-            to_client: replies(to_client),
-        },
-        Event::Closed(reason) => ExternalEvent::Closed {
-            reason: close_reason(reason),
-            duration: row.age,
-            to_endpoint: row.bytes[0],
-            to_client: replies(row.bytes[1]),
-        },
-        Event::Refused(reason) => ExternalEvent::Denied {
-            reason: close_reason(reason),
-        },
-        Event::Resumed => ExternalEvent::Resumed,
-        Event::Released => ExternalEvent::Released,
-    })
 }
 
 fn count_symptom(counts: &mut Counts, report: &Report) {
@@ -163,32 +120,5 @@ fn cause_of(refusal: Reason) -> Option<Cause> {
         Reason::ConnectionLimit | Reason::FlowLimit => Some(Cause::SessionLimit),
         Reason::EndpointLimit => Some(Cause::EndpointLimit),
         _ => None,
-    }
-}
-
-fn close_reason(reason: Reason) -> CloseReason {
-    match reason {
-        Reason::ClientFin => CloseReason::ClientFin,
-        Reason::BackendFin => CloseReason::BackendFin,
-        Reason::ClientRst => CloseReason::ClientRst,
-        Reason::BackendRst => CloseReason::BackendRst,
-        Reason::IdleTimeout => CloseReason::IdleTimeout,
-        Reason::MaxDuration => CloseReason::MaxDuration,
-        Reason::ConnectFailed => CloseReason::ConnectFailed,
-        Reason::RepliesDone => CloseReason::RepliesDone,
-        Reason::EndpointGone => CloseReason::EndpointGone,
-        Reason::ListenerClosed => CloseReason::ListenerClosed,
-        Reason::Drained => CloseReason::Drained,
-        Reason::EndpointDown => CloseReason::EndpointDown,
-        Reason::Killed => CloseReason::Killed,
-        Reason::NoEndpoint => CloseReason::NoEndpoint,
-        Reason::RejectedShare => CloseReason::RejectedShare,
-        Reason::AclDenied => CloseReason::AclDenied,
-        Reason::RateLimited => CloseReason::RateLimited,
-        Reason::ConnectionLimit => CloseReason::ConnectionLimit,
-        Reason::EndpointLimit => CloseReason::EndpointLimit,
-        Reason::FlowLimit => CloseReason::FlowLimit,
-        Reason::PortsExhausted => CloseReason::PortsExhausted,
-        Reason::Overload => CloseReason::Overload,
     }
 }

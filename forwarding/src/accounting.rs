@@ -1,0 +1,92 @@
+//! Reports forwarded sessions to the metrics, statistics, watches and access log that the proxy also uses.
+
+use std::sync::Arc;
+
+use guideway_accounting::{Accounting, CloseReason, ConnectFailure, ExternalEvent, ExternalSession};
+use guideway_plan::resource::ForwardingMode;
+
+use crate::session::{Event, Failure, Observer, Reason, Report};
+
+impl Observer for Accounting {
+    fn report(&self, reports: &[Report]) {
+        for report in reports {
+            let reason = match report.event {
+                Event::Opened | Event::Resumed => None,
+                Event::Closed(reason) => Some(close_reason(reason)),
+                _ => continue,
+            };
+            self.publish(reason, || Some(report.row.clone()));
+        }
+        let events = reports
+            .iter()
+            .filter_map(|report| Some((session(report), event(report)?)));
+        Accounting::report(self, &events.collect::<Vec<_>>());
+    }
+}
+
+fn session(report: &Report) -> ExternalSession {
+    ExternalSession {
+        socket: report.socket,
+        listener: Arc::clone(&report.row.listener),
+        route: Arc::clone(&report.row.route),
+        client: report.row.client,
+        local: report.local,
+        source: report.source,
+        endpoint: report.row.endpoint,
+    }
+}
+
+fn event(report: &Report) -> Option<ExternalEvent> {
+    let row = &report.row;
+    let replies = |bytes: u64| (row.id.forwarding() == ForwardingMode::Nat).then_some(bytes);
+    Some(match report.event {
+        Event::Opened => ExternalEvent::Opened,
+        Event::Connected(took) => ExternalEvent::Connected { took: took? },
+        // The session's end counts it.
+        Event::AttemptFailed(_) => return None,
+        Event::Redispatched(Failure::Refused) => ExternalEvent::Redispatched(ConnectFailure::Refused),
+        Event::Redispatched(Failure::TimedOut) => ExternalEvent::Redispatched(ConnectFailure::TimedOut),
+        Event::Transferred([to_endpoint, to_client]) => ExternalEvent::Transferred {
+            to_endpoint,
+            to_client: replies(to_client),
+        },
+        Event::Closed(reason) => ExternalEvent::Closed {
+            reason: close_reason(reason),
+            duration: row.age,
+            to_endpoint: row.bytes[0],
+            to_client: replies(row.bytes[1]),
+        },
+        Event::Refused(reason) => ExternalEvent::Denied {
+            reason: close_reason(reason),
+        },
+        Event::Resumed => ExternalEvent::Resumed,
+        Event::Released => ExternalEvent::Released,
+    })
+}
+
+fn close_reason(reason: Reason) -> CloseReason {
+    match reason {
+        Reason::ClientFin => CloseReason::ClientFin,
+        Reason::BackendFin => CloseReason::BackendFin,
+        Reason::ClientRst => CloseReason::ClientRst,
+        Reason::BackendRst => CloseReason::BackendRst,
+        Reason::IdleTimeout => CloseReason::IdleTimeout,
+        Reason::MaxDuration => CloseReason::MaxDuration,
+        Reason::ConnectFailed => CloseReason::ConnectFailed,
+        Reason::RepliesDone => CloseReason::RepliesDone,
+        Reason::EndpointGone => CloseReason::EndpointGone,
+        Reason::ListenerClosed => CloseReason::ListenerClosed,
+        Reason::Drained => CloseReason::Drained,
+        Reason::EndpointDown => CloseReason::EndpointDown,
+        Reason::Killed => CloseReason::Killed,
+        Reason::NoEndpoint => CloseReason::NoEndpoint,
+        Reason::RejectedShare => CloseReason::RejectedShare,
+        Reason::AclDenied => CloseReason::AclDenied,
+        Reason::RateLimited => CloseReason::RateLimited,
+        Reason::ConnectionLimit => CloseReason::ConnectionLimit,
+        Reason::EndpointLimit => CloseReason::EndpointLimit,
+        Reason::FlowLimit => CloseReason::FlowLimit,
+        Reason::PortsExhausted => CloseReason::PortsExhausted,
+        Reason::Overload => CloseReason::Overload,
+    }
+}
