@@ -96,7 +96,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/compiler",
-        "record workers tables view draft group share touched memory wants pool compile",
+        "record workers tables view draft group share affected cache desired pool compile",
     ),
     (
         "model/state",
