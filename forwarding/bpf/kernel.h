@@ -25,7 +25,7 @@ typedef u32 be32;
 
 struct __sk_buff {
 	u32 len, pkt_type, mark, queue_mapping, protocol, vlan_present, vlan_tci, vlan_proto, priority, ingress_ifindex, ifindex;
-	u32 unused[30];
+	u32 tc_index, cb[5], unused[24];
 	u32 gso_segs;
 	u64 sk;
 	u32 gso_size;
@@ -42,13 +42,13 @@ struct bpf_redir_neigh {
 };
 
 enum { TC_ACT_UNSPEC = -1, TC_ACT_SHOT = 2 };
-enum { MAP_HASH = 1, MAP_ARRAY = 2, MAP_PERCPU_ARRAY = 6, MAP_LRU_HASH = 9, MAP_ARRAY_OF_MAPS = 12, MAP_STACK = 23, MAP_RINGBUF = 27 };
+enum { MAP_HASH = 1, MAP_ARRAY = 2, MAP_PERCPU_ARRAY = 6, MAP_LRU_HASH = 9, MAP_LPM_TRIE = 11, MAP_ARRAY_OF_MAPS = 12, MAP_STACK = 23, MAP_RINGBUF = 27 };
 enum { BPF_F_NO_PREALLOC = 1, BPF_F_MMAPABLE = 1 << 10, BPF_F_INNER_MAP = 1 << 12 };
-enum { BPF_ANY = 0, BPF_NOEXIST = 1 };
+enum { BPF_ANY = 0, BPF_NOEXIST = 1, BPF_F_INGRESS = 1 };
 enum { BPF_F_PSEUDO_HDR = 1 << 4, BPF_F_MARK_MANGLED_0 = 1 << 5 };
 enum { BPF_ADJ_ROOM_MAC = 1, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 = 1 << 1, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6 = 1 << 2 };
 enum { BPF_F_CURRENT_NETNS = -1, BPF_TCP_LISTEN = 10, PACKET_HOST = 0, AF_INET = 2, AF_INET6 = 10, LOOPBACK = 1 };
-enum { ETH_HLEN = 14, ETH_P_IP = 0x0800, ETH_P_IPV6 = 0x86dd };
+enum { ETH_HLEN = 14, ETH_P_IP = 0x0800, ETH_P_IPV6 = 0x86dd, VLAN_ID_MASK = 0xfff };
 enum { ICMP = 1, TCP = 6, UDP = 17, ICMPV6 = 58 };
 enum { TCP_FIN = 1, TCP_SYN = 2, TCP_RST = 4, TCP_ACK = 16 };
 
@@ -62,9 +62,11 @@ HELPER(9, long, store_bytes, struct __sk_buff *skb, u32 offset, const void *from
 HELPER(10, long, l3_csum_replace, struct __sk_buff *skb, u32 offset, u64 from, u64 to, u64 size);
 HELPER(11, long, l4_csum_replace, struct __sk_buff *skb, u32 offset, u64 from, u64 to, u64 flags);
 HELPER(13, long, clone_redirect, struct __sk_buff *skb, u32 ifindex, u64 flags);
+HELPER(19, long, vlan_pop, struct __sk_buff *skb);
 HELPER(26, long, load_bytes, const struct __sk_buff *skb, u32 offset, void *to, u32 length);
 HELPER(38, long, change_tail, struct __sk_buff *skb, u32 length, u64 flags);
 HELPER(50, long, adjust_room, struct __sk_buff *skb, s32 bytes, u32 mode, u64 flags);
+HELPER(85, struct bpf_sock *, sk_lookup_udp, struct __sk_buff *skb, void *tuple, u32 size, u64 netns, u64 flags);
 HELPER(86, long, sk_release, void *socket);
 HELPER(87, long, map_push, void *map, const void *value, u64 flags);
 HELPER(88, long, map_pop, void *map, void *value);

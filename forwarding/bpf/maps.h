@@ -59,7 +59,7 @@ struct rate {
 	u64 interval_ns, burst_ns;
 };
 
-enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16 };
+enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16, UNBOUND = 32 };
 enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
 struct listener {
@@ -112,7 +112,7 @@ struct floating {
 	struct hop second_chance;
 };
 
-enum { MAX_SOURCES = 64, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096, MAX_TABLES = 16384 };
+enum { MAX_SOURCES = 64, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096, MAX_TABLES = 16384, MAX_ROUTES = 16384 };
 
 struct sources {
 	u64 count;
@@ -132,13 +132,25 @@ struct window {
 	u64 sequences[WINDOW];
 };
 
+struct route {
+	u32 ifindex, is_ipv6;
+	union address destination;
+};
+
+struct route_key {
+	u32 prefix, ifindex, is_ipv6;
+	be32 destination[4];
+};
+
+enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2 };
+
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];
 	union address own;
 	u32 node, peers, max_half_open, min_mtu;
 	be16 port;
-	u8 max_tries, padding;
-	u32 first_turn;
+	u8 max_tries, flags;
+	u32 first_turn, default_ifindex[2];
 };
 
 struct state {
@@ -192,6 +204,7 @@ struct scratch {
 	struct entry entry;
 	struct key key;
 	struct hop hop;
+	struct route_key route;
 	struct peer peer;
 	struct record record;
 	struct event event;
@@ -218,6 +231,9 @@ MAP(state, MAP_ARRAY, u32, struct state, 1, 0);
 MAP(addresses, MAP_HASH, union address, struct floating, 2048, BPF_F_NO_PREALLOC);
 MAP(hops, MAP_HASH, union address, struct hop, 65536, BPF_F_NO_PREALLOC);
 MAP(mtus, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
+MAP(routes, MAP_LPM_TRIE, struct route_key, u32, MAX_ROUTES, BPF_F_NO_PREALLOC);
+/* The interfaces whose probe has not arrived yet (src/engine/bypass.rs). */
+MAP(pending_probes, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
 MAP(sources, MAP_ARRAY, u32, struct sources, 2, 0);
 MAP(cursors, MAP_ARRAY, u32, u64, CURSORS, 0);
 MAP(turns, MAP_ARRAY, u32, u64, MAX_TABLES, 0);
@@ -280,6 +296,13 @@ INLINE int drop(u32 reason)
 {
 	count(reason);
 	return TC_ACT_SHOT;
+}
+
+/* Removes a priority tag (VLAN ID 0) from a packet that leaves the node, as routing it would. */
+INLINE void untag(struct __sk_buff *skb)
+{
+	if (skb->vlan_present)
+		vlan_pop(skb);
 }
 
 INLINE int is_ipv4(const union address *address)

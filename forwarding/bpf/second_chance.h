@@ -2,7 +2,7 @@
 #pragma once
 #include "rewrite.h"
 
-/* A routing rule delivers packets with this mark locally, also on a node that no longer has the address (src/host.rs). */
+/* A routing rule delivers packets with this mark locally, on a node that no longer has the address (src/host/delivery.rs). */
 enum { MARK_LOCAL = 0x67770003 };
 
 INLINE int deliver(struct __sk_buff *skb, u32 address_flags)
@@ -12,25 +12,39 @@ INLINE int deliver(struct __sk_buff *skb, u32 address_flags)
 	return TC_ACT_UNSPEC;
 }
 
-/* Whether this node has a socket for the packet's connection. */
-GLOBAL int has_socket(struct __sk_buff *skb)
+/* The state of the local socket that would receive `scratch.packet`, or 0 if there is none. A UDP socket counts as listening. */
+GLOBAL int socket_state(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
 	const struct tuple *tuple = &s->packet.tuple;
-	struct bpf_sock *socket;
+	u64 size = 36;
 	if (s->packet.is_ipv6) {
-		socket = skc_lookup_tcp(skb, &s->packet.tuple, 36, BPF_F_CURRENT_NETNS, 0);
+		__builtin_memcpy(s->buffer.words, tuple, 36);
 	} else {
 		s->buffer.words[0] = tuple->source.word[3];
 		s->buffer.words[1] = tuple->destination.word[3];
 		s->buffer.words[2] = *(const u32 *)&tuple->source_port;
-		socket = skc_lookup_tcp(skb, s->buffer.words, 12, BPF_F_CURRENT_NETNS, 0);
+		size = 12;
 	}
+	if (tuple->protocol == UDP) {
+		struct bpf_sock *bound = sk_lookup_udp(skb, s->buffer.words, size, BPF_F_CURRENT_NETNS, 0);
+		if (!bound)
+			return 0;
+		sk_release(bound);
+		return BPF_TCP_LISTEN;
+	}
+	struct bpf_sock *socket = skc_lookup_tcp(skb, s->buffer.words, size, BPF_F_CURRENT_NETNS, 0);
 	if (!socket)
 		return 0;
-	int is_connected = socket->state != BPF_TCP_LISTEN;
+	int state = socket->state;
 	sk_release(socket);
-	return is_connected;
+	return state;
+}
+
+INLINE int has_connection(struct __sk_buff *skb)
+{
+	int state = socket_state(skb);
+	return state && state != BPF_TCP_LISTEN;
 }
 
 /* Passes the packet to the next node that may have its connection. The nodes form a ring, and the TTL is the hop limit: the packet
@@ -40,6 +54,7 @@ INLINE int pass_on(struct __sk_buff *skb, struct scratch *s, struct floating *ad
 	u32 ttl = s->packet.ttl - 1;
 	if (set_ttl(skb, s, ttl < address->candidates + 1 ? ttl : address->candidates + 1))
 		return drop(MALFORMED);
+	untag(skb);
 	count(SECOND_CHANCES);
 	return redirect_neigh(address->second_chance.ifindex, &address->second_chance.next, sizeof(address->second_chance.next), 0);
 }

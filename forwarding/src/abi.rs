@@ -195,6 +195,13 @@ shared! {
         floor: u64,
     }
 
+    /// A prefix that is routed through an interface, or with an index of zero, one of the main routing table.
+    struct Route {
+        ifindex: u32,
+        is_ipv6: u32,
+        destination: Address,
+    }
+
     /// The program's settings.
     struct Config {
         index_key: [u64; 10],
@@ -209,9 +216,11 @@ shared! {
         min_mtu: u32,
         port: Port,
         max_tries: u8,
-        padding: u8,
+        flags: u8,
         /// Where the cursors of NAT ports begin, so that a restarted node does not reuse its last ports first.
         first_turn: u32,
+        /// The interfaces of the IPv4 and IPv6 default routes, through which replies need no route lookup.
+        default_ifindex: [u32; 2],
     }
 
     /// The program's own counters.
@@ -249,6 +258,7 @@ shared! {
 pub(crate) const MAX_SOURCES: usize = 64;
 pub(crate) const MAX_PEERS: usize = 15;
 pub(crate) const MAX_TABLES: u32 = 16_384;
+pub(crate) const MAX_ROUTES: usize = 16_384;
 pub(crate) const WINDOW: usize = 1024;
 pub(crate) const CHUNK_BYTES: usize = 4096;
 pub(crate) const OPERATIONS: usize = 32;
@@ -307,6 +317,15 @@ pub(crate) mod listener_flag {
     pub(crate) const HAS_PINS: u8 = 4;
     pub(crate) const HAS_PROXIED: u8 = 8;
     pub(crate) const ANY_PORT: u8 = 16;
+    /// The proxy has no socket on the port, so a service of the host may have one.
+    pub(crate) const UNBOUND: u8 = 32;
+}
+
+pub(crate) mod config_flag {
+    /// The map of routes is complete.
+    pub(crate) const HAS_ROUTES: u8 = 1;
+    /// Other nodes hold this node's NAT source addresses too.
+    pub(crate) const SHARES_SOURCES: u8 = 2;
 }
 
 pub(crate) mod endpoint_flag {
@@ -320,6 +339,7 @@ pub(crate) mod endpoint_flag {
 pub(crate) mod address_flag {
     pub(crate) const FORWARDED: u32 = 1;
     pub(crate) const SOURCE: u32 = 2;
+    /// The node no longer holds it, but may have proxied connections on it.
     pub(crate) const LOCAL: u32 = 4;
 }
 

@@ -1,5 +1,6 @@
 //! The forwarder's state: what the node has told it, and the program that it runs accordingly.
 
+mod bypass;
 mod events;
 mod findings;
 mod listing;
@@ -18,10 +19,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_plan::NodeId;
+use guideway_plan::node::SocketKey;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
 
+use self::bypass::BypassProbes;
 use self::findings::Shortages;
 use self::peers::Peer;
 use self::probes::Probes;
@@ -30,7 +33,7 @@ pub(crate) use self::routes::Routes;
 pub(crate) use self::services::Services;
 pub(crate) use self::sweep::Sweep;
 use self::tracked::Tracked;
-use crate::host;
+use crate::host::LocalDelivery;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
@@ -39,7 +42,7 @@ use crate::session::Report;
 use crate::settings::{Cluster, Config};
 use crate::stream::Log;
 
-/// What the node and its peers have said.
+/// The desired state, from the node and its peers.
 pub(crate) struct Inputs {
     pub(crate) config: Config,
     pub(crate) cluster: Cluster,
@@ -51,6 +54,8 @@ pub(crate) struct Inputs {
     pub(crate) proxied: BTreeSet<(Arc<ListenerName>, SocketAddr)>,
     /// The addresses that this node holds, or has held and may have proxied connections on.
     pub(crate) local: BTreeSet<IpAddr>,
+    /// Listeners whose ports the proxy could not bind. They get no new flows.
+    pub(crate) unbound: BTreeSet<SocketKey>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -80,8 +85,8 @@ pub(crate) struct Running {
     session: u64,
     index_key: [u64; 10],
     record_key: [u64; 2],
-    /// The result of adding the routing rule for second chances.
-    local_delivery: Option<Result<(), String>>,
+    local_delivery: LocalDelivery,
+    bypass: BypassProbes,
     /// Why the maps or filters could not be updated.
     update_error: Option<String>,
     /// By slot.
@@ -133,6 +138,7 @@ impl Engine {
                 avoided: BTreeSet::new(),
                 proxied: BTreeSet::new(),
                 local: BTreeSet::new(),
+                unbound: BTreeSet::new(),
                 peers: BTreeMap::new(),
             },
             running: None,
@@ -203,7 +209,13 @@ impl Engine {
         };
         running.needs_full_sweep = true;
         let result = running.program(&self.inputs).map_err(LoadError::from);
-        let result = result.and_then(|()| if self.is_standing_by { Ok(()) } else { running.attach() });
+        let result = result.and_then(|()| {
+            if self.is_standing_by {
+                Ok(())
+            } else {
+                running.attach(&self.inputs)
+            }
+        });
         self.is_stale = false;
         running.programmed.has_failed |= result.is_err();
         running.update_error = result.err().map(|error| error.to_string());
@@ -218,7 +230,8 @@ impl Engine {
             session: random(),
             index_key: random(),
             record_key: random(),
-            local_delivery: None,
+            local_delivery: LocalDelivery::default(),
+            bypass: BypassProbes::default(),
             update_error: None,
             tracked: Tracked::table(slots),
             carried: 0,
@@ -238,7 +251,7 @@ impl Engine {
             running.import(inherited);
         }
         if !self.is_standing_by {
-            running.attach()?;
+            running.attach(&self.inputs)?;
         }
         tracing::info!(max_flows = (slots > 1).then_some(slots), "loaded the BPF program");
         self.running = Some(running);
@@ -254,11 +267,11 @@ impl Engine {
         running.attachments = Attachments::default();
         // The other program creates flows until the moment that it is replaced.
         inherited.iter().for_each(|slots| running.import(slots));
-        self.is_stale = running.attach().is_err();
+        self.is_stale = running.attach(&self.inputs).is_err();
         inherited.iter().for_each(|slots| running.import(slots));
     }
 
-    /// What must happen a few times a second.
+    /// Periodic work: leases, probes and peer timeouts.
     pub(crate) fn tick(&mut self) {
         self.is_stale |= !self.is_standing_by && self.inputs.update_connections(now());
         self.reconcile(false);
@@ -268,6 +281,37 @@ impl Engine {
         running.log.trim(now());
         if !self.is_standing_by {
             running.probe(&self.inputs);
+            self.metrics
+                .order_repairs
+                .increment(running.probe_interfaces(&self.inputs));
+        }
+    }
+
+    /// Takes the result of a survey, and restores the filters, rules and routes that something else has removed.
+    pub(crate) fn repair_host(&mut self, found: Option<Routes>) {
+        let Some(running) = &mut self.running else { return };
+        self.is_stale |= found.is_some_and(|found| running.routes.update(found)) | running.take_failure();
+        self.reconcile(false);
+        let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) else {
+            return;
+        };
+        let netlink = &running.routes.netlink;
+        let routing = running.local_delivery.restore(netlink);
+        let filters = running
+            .attachments
+            .restore(&mut running.kernel, netlink)
+            .unwrap_or_else(|error| {
+                (running.update_error, running.programmed.has_failed) = (Some(error.to_string()), true);
+                0
+            });
+        self.metrics.routing_repairs.increment(routing);
+        self.metrics.filter_repairs.increment(filters);
+        if routing + filters > 0 {
+            tracing::warn!(
+                filters,
+                routing,
+                "restored tc filters or policy routing that another program removed"
+            );
         }
     }
 
@@ -276,9 +320,7 @@ impl Engine {
         self.inputs.services = None;
         if let Some(mut running) = self.running.take().filter(|_| !self.is_standing_by) {
             running.attachments.detach();
-            if let Err(error) = host::set_local_delivery(&running.routes.netlink, false) {
-                tracing::debug!(%error, "failed to remove the routing rule for second chances");
-            }
+            running.local_delivery.remove(&running.routes.netlink);
         }
     }
 }
@@ -293,11 +335,11 @@ impl Running {
         std::mem::take(&mut self.programmed.has_failed)
     }
 
-    fn attach(&mut self) -> Result<(), LoadError> {
-        if self.local_delivery != Some(Ok(())) {
-            let added = host::set_local_delivery(&self.routes.netlink, true);
-            self.local_delivery = Some(added.map_err(|error| error.to_string()));
-        }
-        self.attachments.update(&mut self.kernel, &self.routes.host)
+    fn attach(&mut self, inputs: &Inputs) -> Result<(), LoadError> {
+        let Routes { netlink, host, .. } = &self.routes;
+        self.local_delivery.set_addresses(netlink, inputs.local.clone());
+        self.attachments.update(&mut self.kernel, host)?;
+        let mut used = self.routes.used_interfaces().into_keys();
+        used.try_for_each(|index| self.attachments.mark_used(&mut self.kernel, netlink, index))
     }
 }

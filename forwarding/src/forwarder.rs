@@ -1,7 +1,8 @@
 //! The forwarder of a node.
 //!
 //! Two threads live here, and end when the [`Forwarder`] is dropped. One renews the program's lease, answers its events and sweeps the
-//! flow table. The other rereads interfaces and routes, which can block on the kernel's rtnl lock. They and all callers share one lock,
+//! flow table. The other rereads interfaces and routes, which can block on the kernel's rtnl lock, and repairs the host.
+//! They and all callers share one lock,
 //! which is held for a slice of the table at most. Packets never wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +14,15 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use guideway_netlink::Monitor;
 use guideway_plan::diagnosis::{Finding, Subject};
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 use guideway_plan::{NodeId, Plan};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::engine::{Engine, Services, Sweep, now};
 use crate::kernel::{LoadError, Slots, TestRun};
@@ -49,6 +52,8 @@ struct Shared {
     problems: Mutex<BTreeMap<HostProblem, String>>,
     is_stopping: Mutex<bool>,
     stopped: Condvar,
+    /// Becomes readable at the same time, for the thread that polls.
+    stop_event: OwnedFd,
 }
 
 /// A request of the replication stream, for [`Forwarder::answer`] on a peer.
@@ -72,6 +77,7 @@ impl Forwarder {
             problems: Mutex::default(),
             is_stopping: Mutex::new(false),
             stopped: Condvar::new(),
+            stop_event: eventfd(0, EventfdFlags::CLOEXEC)?,
         });
         let (sweeper, surveyor) = (Arc::clone(&shared), Arc::clone(&shared));
         let mut forwarder = Forwarder {
@@ -138,6 +144,30 @@ impl Forwarder {
         let mut engine = self.shared.engine();
         engine.is_stale |= engine.inputs.proxied != flows;
         engine.inputs.proxied = flows;
+    }
+
+    /// Replaces the listeners whose ports the proxy could not bind. They get no new flows, because a service of the host may use the port.
+    pub fn set_unbound(&self, sockets: BTreeSet<SocketKey>) {
+        let mut engine = self.shared.engine();
+        if engine.inputs.unbound != sockets {
+            (engine.inputs.unbound, engine.is_stale) = (sockets, true);
+        }
+    }
+
+    /// The addresses of the other nodes' interfaces, as far as they are known.
+    pub fn peer_addresses(&self) -> BTreeSet<IpAddr> {
+        self.shared.engine().inputs.peer_addresses()
+    }
+
+    /// The endpoints of the sessions that no peer is known to list: this node's, and those whose node has failed or lost its address.
+    pub fn endpoints_in_use(&self) -> BTreeSet<SocketAddr> {
+        let (mut endpoints, mut next) = (BTreeSet::new(), Some(0));
+        while let Some(first) = next {
+            let rows;
+            (rows, next) = self.shared.engine().unclaimed_rows(first);
+            endpoints.extend(rows.iter().filter_map(|row| row.endpoint));
+        }
+        endpoints
     }
 
     /// The addresses that this node no longer holds, but for which it still gets second chances.
@@ -295,6 +325,7 @@ impl Drop for Forwarder {
     fn drop(&mut self) {
         *self.shared.is_stopping.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.shared.stopped.notify_all();
+        let _waits_for_timeout = rustix::io::write(&self.shared.stop_event, &1_u64.to_ne_bytes()).is_err();
         for thread in self.threads.drain(..) {
             // The panic hook has already reported it.
             let _panicked = thread.join().is_err();
@@ -371,21 +402,29 @@ impl Shared {
         result
     }
 
-    /// Also retries what failed to be written.
+    /// Surveys the host after each change that the kernel announces, and on a timer. Also retries what failed to be written.
     fn follow_routes(&self) {
-        let mut pause = SURVEY_INTERVAL;
+        let (mut monitor, mut pause) = (None, Duration::ZERO);
         while self.pause(pause) {
             let Some(survey) = self.engine().running.as_ref().map(|running| running.routes.survey()) else {
+                pause = SWEEP_INTERVAL;
                 continue;
             };
-            let started = Instant::now();
+            monitor = monitor.or_else(|| Monitor::open().ok());
+            monitor.iter().for_each(Monitor::clear);
+            let started = thread_cpu_time();
             let found = survey().inspect_err(|error| tracing::debug!(%error, "failed to read the routes"));
-            // With thousands of endpoints this takes at most a twentieth of a core.
-            pause = SURVEY_INTERVAL.max(20 * started.elapsed()).min(15 * SURVEY_INTERVAL);
-            let engine = &mut *self.engine();
-            if let Some(running) = &mut engine.running {
-                engine.is_stale |= found.is_ok_and(|found| running.routes.update(found)) | running.take_failure();
-            }
+            self.engine().repair_host(found.ok());
+            // With thousands of endpoints or a stream of changes, this takes at most a twentieth of a core.
+            let next = Instant::now() + (20 * (thread_cpu_time() - started)).min(15 * SURVEY_INTERVAL);
+            let mut sources = vec![PollFd::new(&self.stop_event, PollFlags::IN)];
+            sources.extend(monitor.iter().map(|monitor| PollFd::new(monitor, PollFlags::IN)));
+            let _interrupted = poll(&mut sources, Timespec::try_from(SURVEY_INTERVAL).ok().as_ref()).is_err();
+            pause = next.saturating_duration_since(Instant::now());
         }
     }
+}
+
+fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

@@ -1,5 +1,6 @@
-//! The machine's interfaces and routes, and the routing rule that second chances need.
+//! The machine's interfaces and routes.
 
+mod delivery;
 mod offload;
 
 use std::collections::BTreeMap;
@@ -7,23 +8,17 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub(crate) use guideway_netlink::LOOPBACK;
-use guideway_netlink::{Link, Netlink, Route};
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
-use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use guideway_netlink::{Link, Netlink, Route, RouteEntry};
 
-use crate::abi::{Hop, MARK_LOCAL};
-
-/// The routing table and rule priority for packets with [`MARK_LOCAL`].
-const LOCAL_TABLE: u32 = 26_487;
-const RULE_PRIORITY: u32 = 25;
+pub(crate) use self::delivery::LocalDelivery;
+use crate::abi::{Hop, MAX_ROUTES};
 
 /// An Ethernet interface with an IP address. The ports of a bond or bridge have none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Interface {
     pub(crate) name: String,
     pub(crate) mtu: u32,
+    pub(crate) has_carrier: bool,
     /// Without floating and link-local addresses.
     pub(crate) addresses: Vec<IpAddr>,
 }
@@ -34,6 +29,8 @@ pub(crate) struct Host {
     /// The NICs below them that have large receive offload.
     pub(crate) lro: Vec<String>,
     pub(crate) has_vrf: bool,
+    /// Empty if there are more than the program can hold.
+    pub(crate) routes: Vec<RouteEntry>,
 }
 
 /// How packets reach an address.
@@ -64,6 +61,7 @@ impl Host {
             let interface = Interface {
                 name: link.name.clone(),
                 mtu: link.mtu,
+                has_carrier: link.has_carrier,
                 addresses: lasting.map(|own| own.address).collect(),
             };
             if !interface.addresses.is_empty() || (link.controller.is_none() && own().next().is_some()) {
@@ -72,6 +70,7 @@ impl Host {
         }
         Ok(Host {
             lro: offload::nics_with_lro(netlink, &links, |index| interfaces.contains_key(&index)),
+            routes: Netlink::open()?.into_routes(MAX_ROUTES / 2)?.unwrap_or_default(),
             has_vrf: links.iter().any(Link::is_vrf),
             interfaces,
         })
@@ -114,43 +113,4 @@ impl Host {
 
 fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
-}
-
-/// Adds or removes `from all fwmark MARK lookup TABLE`, and `local default` in that table. Unlike an address on an interface, this
-/// never makes the node answer ARP or NDP, and no routing daemon exports it.
-pub(crate) fn set_local_delivery(netlink: &Netlink, is_wanted: bool) -> io::Result<()> {
-    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-        let mut route = RouteMessage::default();
-        route.header.address_family = family;
-        (route.header.kind, route.header.scope) = (RouteType::Local, RouteScope::Host);
-        route.header.protocol = RouteProtocol::Static;
-        route.attributes = vec![RouteAttribute::Table(LOCAL_TABLE), RouteAttribute::Oif(LOOPBACK)];
-        let mut rule = RuleMessage::default();
-        (rule.header.family, rule.header.action) = (family, RuleAction::ToTable);
-        rule.attributes = vec![
-            RuleAttribute::Priority(RULE_PRIORITY),
-            RuleAttribute::FwMark(MARK_LOCAL),
-            RuleAttribute::Table(LOCAL_TABLE),
-        ];
-        let (requests, flags) = match is_wanted {
-            true => (
-                [RouteNetlinkMessage::NewRoute(route), RouteNetlinkMessage::NewRule(rule)],
-                NLM_F_CREATE | NLM_F_EXCL,
-            ),
-            false => (
-                [RouteNetlinkMessage::DelRule(rule), RouteNetlinkMessage::DelRoute(route)],
-                0,
-            ),
-        };
-        for request in requests {
-            match netlink.request(request, NLM_F_ACK | flags, drop) {
-                // A machine without IPv6 has no such connections.
-                Err(error) if error.kind() != io::ErrorKind::AlreadyExists && family == AddressFamily::Inet => {
-                    return Err(error);
-                }
-                Ok(()) | Err(_) => {}
-            }
-        }
-    }
-    Ok(())
 }

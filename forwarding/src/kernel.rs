@@ -3,6 +3,7 @@
 mod attach;
 mod mirror;
 mod probe;
+mod routes;
 mod slots;
 
 use std::error::Error;
@@ -18,12 +19,13 @@ use rustix::thread::{CapabilitySet, capabilities};
 pub(crate) use self::attach::Attachments;
 pub(crate) use self::mirror::Mirror;
 pub use self::probe::{Privileges, probe};
+use self::routes::RouteTrie;
 pub(crate) use self::slots::{Slot, Slots};
 use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Operation};
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));
 
-const PROGRAMS: [&str; 4] = ["forward", "transmit", "inject", "control"];
+const PROGRAMS: [&str; 5] = ["forward", "transmit", "inject", "probe", "control"];
 
 const ETHERNET_HEADER: usize = 14;
 /// `BPF_F_INNER_MAP`: the tables may differ in length.
@@ -93,18 +95,23 @@ fn causes(error: &dyn Error) -> String {
     lines.collect::<Vec<String>>().join(": ")
 }
 
-/// The verifier's verdict is at the end of its log, before the statistics.
+/// The verifier's verdict follows the last function that it has accepted, and precedes its statistics.
 fn program_error(error: &ProgramError) -> String {
-    const STATISTICS: [&str; 4] = ["verification time", "stack depth", "insns processed", "processed "];
-    const VERDICT_LINES: usize = 3;
+    const VERDICT_LINES: usize = 4;
     let ProgramError::LoadError { io_error, verifier_log } = error else {
         return causes(error);
     };
     let log = verifier_log.to_string();
-    let is_progress = |line: &str| line.starts_with("Func#") || STATISTICS.iter().any(|start| line.starts_with(start));
-    let lines: Vec<&str> = log.lines().filter(|line| !is_progress(line)).collect();
-    let function = lines.iter().rposition(|line| line.starts_with("Validating "));
-    let verdict = &lines[function.unwrap_or(0).max(lines.len().saturating_sub(VERDICT_LINES))..];
+    let before_statistics = log.split("verification time").next().unwrap_or_default();
+    let refused_function = before_statistics
+        .rsplit("that match its prototype")
+        .next()
+        .unwrap_or_default();
+    let lines = refused_function
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with("Func#"));
+    let verdict: Vec<&str> = lines.take(VERDICT_LINES).collect();
     if verdict.is_empty() {
         return format!("{io_error}; allow the bpf system call in the seccomp filter and the security module");
     }
@@ -123,6 +130,8 @@ pub(crate) struct Kernel {
     pub(crate) addresses: Mirror<abi::Address, abi::Floating>,
     pub(crate) hops: Mirror<abi::Address, Hop>,
     pub(crate) mtus: Mirror<u32, u32>,
+    pub(crate) routes: RouteTrie,
+    pub(crate) pending_probes: aya::maps::HashMap<MapData, u32, u32>,
     pub(crate) senders: Mirror<u32, abi::Sender>,
     pub(crate) windows: aya::maps::HashMap<MapData, u32, [u64; abi::WINDOW]>,
     pub(crate) listeners: Mirror<abi::Key, abi::Listener>,
@@ -168,6 +177,8 @@ impl Kernel {
             addresses: Mirror::new(take("addresses")?)?,
             hops: Mirror::new(take("hops")?)?,
             mtus: Mirror::new(take("mtus")?)?,
+            routes: RouteTrie::new(take("routes")?)?,
+            pending_probes: take("pending_probes")?.try_into()?,
             senders: Mirror::new(take("senders")?)?,
             windows: take("windows")?.try_into()?,
             listeners: Mirror::new(take("listeners")?)?,

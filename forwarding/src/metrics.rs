@@ -32,6 +32,10 @@ pub fn describe_metrics() {
         "1 while a fault of the host impairs kernel forwarding or second chances; `guideway status` has the details (labels: reason)"
     );
     describe_counter!(
+        "guideway_forwarding_host_repairs_total",
+        "Times that the node restored a tc filter, a rule or route, or its place ahead of other tc programs (labels: object)"
+    );
+    describe_counter!(
         "guideway_forwarding_nat_ports_exhausted_total",
         "Packets that found no free NAT source port"
     );
@@ -69,6 +73,9 @@ pub(crate) struct Metrics {
     pub(crate) ports_used: Gauge,
     pub(crate) synchronized: Gauge,
     pub(crate) problems: [(HostProblem, Gauge); HostProblem::ALL.len()],
+    pub(crate) filter_repairs: Counter,
+    pub(crate) routing_repairs: Counter,
+    pub(crate) order_repairs: Counter,
     pub(crate) repairs: Counter,
     pub(crate) snapshots: Counter,
     /// Each with the program's counter that it follows, and that counter's last value.
@@ -107,6 +114,9 @@ impl Metrics {
                     gauge!("guideway_forwarding_host_problem", "reason" => problem.reason()),
                 )
             }),
+            filter_repairs: counter!("guideway_forwarding_host_repairs_total", "object" => "filter"),
+            routing_repairs: counter!("guideway_forwarding_host_repairs_total", "object" => "routing"),
+            order_repairs: counter!("guideway_forwarding_host_repairs_total", "object" => "order"),
             repairs: counter!("guideway_forwarding_repairs_total"),
             snapshots: counter!("guideway_forwarding_snapshots_total"),
             kernel: kernel.chain([exhausted]).collect(),

@@ -12,14 +12,20 @@ pub enum HostProblem {
     SecondChanceUnavailable,
     /// A NIC merges received segments into packets that cannot be forwarded.
     LargeReceiveOffload,
+    /// Another tc program keeps packets from this one.
+    ProgramBypassed,
+    /// A peer's replication records do not arrive.
+    RecordsLost,
 }
 
 impl HostProblem {
-    pub(crate) const ALL: [HostProblem; 4] = [
+    pub(crate) const ALL: [HostProblem; 6] = [
         HostProblem::ProgramNotLoaded,
         HostProblem::ProgramNotAttached,
         HostProblem::SecondChanceUnavailable,
         HostProblem::LargeReceiveOffload,
+        HostProblem::ProgramBypassed,
+        HostProblem::RecordsLost,
     ];
 
     /// Its name in the API and in metrics.
@@ -29,6 +35,8 @@ impl HostProblem {
             HostProblem::ProgramNotAttached => "ProgramNotAttached",
             HostProblem::SecondChanceUnavailable => "SecondChanceUnavailable",
             HostProblem::LargeReceiveOffload => "LargeReceiveOffload",
+            HostProblem::ProgramBypassed => "ProgramBypassed",
+            HostProblem::RecordsLost => "RecordsLost",
         }
     }
 }

@@ -3,6 +3,8 @@
 #![forbid(unsafe_code)]
 
 mod link;
+mod monitor;
+mod routes;
 
 use std::io;
 use std::net::IpAddr;
@@ -16,6 +18,8 @@ use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType};
 
 pub use self::link::Link;
+pub use self::monitor::Monitor;
+pub use self::routes::RouteEntry;
 
 /// The index of the loopback interface in every network namespace.
 pub const LOOPBACK: u32 = 1;
@@ -149,6 +153,19 @@ impl Netlink {
         flags: u16,
         mut take: impl FnMut(RouteNetlinkMessage),
     ) -> io::Result<()> {
+        self.request_while(request, flags, |message| {
+            take(message);
+            true
+        })
+    }
+
+    /// [`Netlink::request`], until `take` returns false. Responses may then be left in the socket.
+    fn request_while(
+        &self,
+        request: RouteNetlinkMessage,
+        flags: u16,
+        mut take: impl FnMut(RouteNetlinkMessage) -> bool,
+    ) -> io::Result<()> {
         let mut message = NetlinkMessage::from(request);
         message.header.flags = NLM_F_REQUEST | flags;
         message.finalize();
@@ -163,7 +180,11 @@ impl Netlink {
             while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length) as usize) {
                 // A message with attributes that the library does not know is skipped.
                 match NetlinkMessage::<RouteNetlinkMessage>::deserialize(rest).map(|message| message.payload) {
-                    Ok(NetlinkPayload::InnerMessage(message)) => take(message),
+                    Ok(NetlinkPayload::InnerMessage(message)) => {
+                        if !take(message) {
+                            return Ok(());
+                        }
+                    }
                     Ok(NetlinkPayload::Error(error)) if error.code.is_some() => return Err(error.to_io()),
                     Ok(NetlinkPayload::Error(_) | NetlinkPayload::Done(_)) => return Ok(()),
                     Ok(_) | Err(_) => {}

@@ -1,10 +1,11 @@
-//! Network interfaces and how they are stacked.
+//! Network interfaces, how they are stacked, and their tc filters.
 
 use std::io;
 
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage};
+use netlink_packet_route::tc::{TcHandle, TcMessage};
 
 use crate::Netlink;
 
@@ -66,6 +67,27 @@ impl Link {
 }
 
 impl Netlink {
+    /// The priority and the minor number of the handle of each tc filter at an interface's ingress or egress.
+    pub fn filters(&self, interface: u32, is_egress: bool) -> io::Result<Vec<(u16, u16)>> {
+        let mut request = TcMessage::with_index(interface.cast_signed());
+        let minor = if is_egress {
+            TcHandle::MIN_EGRESS
+        } else {
+            TcHandle::MIN_INGRESS
+        };
+        request.header.parent = TcHandle {
+            minor,
+            ..TcHandle::CLSACT
+        };
+        let mut filters = Vec::new();
+        self.request(RouteNetlinkMessage::GetTrafficFilter(request), NLM_F_DUMP, |message| {
+            if let RouteNetlinkMessage::NewTrafficFilter(TcMessage { header, .. }) = message {
+                filters.push((TcHandle::from(header.info).major, header.handle.minor));
+            }
+        })?;
+        Ok(filters)
+    }
+
     /// All interfaces.
     pub fn links(&self) -> io::Result<Vec<Link>> {
         let mut links = Vec::new();

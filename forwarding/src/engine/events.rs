@@ -34,9 +34,9 @@ impl Engine {
 impl Running {
     fn handle(&mut self, inputs: &Inputs, event: &abi::Event) {
         let (sender, receiver) = (event.tuple.source(), event.tuple.destination());
-        let back = Hop::new(event.ifindex, None);
+        let back = self.kernel.routes.hop_back(event.ifindex, sender.ip());
         match event.kind {
-            event::REFUSED => self.refuse(inputs, event),
+            event::REFUSED => self.refuse(inputs, event, back),
             event::ABORTED => self
                 .kernel
                 .inject(&packets::reset(receiver, sender, event.ack, None), back),
@@ -49,7 +49,7 @@ impl Running {
         }
     }
 
-    fn refuse(&mut self, inputs: &Inputs, event: &abi::Event) {
+    fn refuse(&mut self, inputs: &Inputs, event: &abi::Event, back: Hop) {
         let counter = Counter::ALL.get(event.value as usize).map(|(counter, _)| *counter);
         let Some((counter, service)) = counter.zip(inputs.service(&event.tuple)) else {
             return;
@@ -74,7 +74,7 @@ impl Running {
                 0,
                 Some(event.sequence.wrapping_add(1)),
             );
-            self.kernel.inject(&reset, Hop::new(event.ifindex, None));
+            self.kernel.inject(&reset, back);
         }
         if let Some(cause) = shortage {
             self.shortages.note(service.names.socket, cause, now());
@@ -109,7 +109,8 @@ impl Running {
             .filter(|ifindex| *ifindex != 0)
             .or(address.map(|address| address.ifindex));
         let reset = packets::reset(client.destination(), client.source(), sequence, None);
-        self.kernel.inject(&reset, Hop::new(ifindex.unwrap_or(0), None));
+        let back = self.kernel.routes.hop_back(ifindex.unwrap_or(0), client.source().ip());
+        self.kernel.inject(&reset, back);
         let (from, to): (SocketAddr, SocketAddr) = match flow.mapping.mode {
             mode::NAT => (reply.destination(), reply.source()),
             _ => (client.source(), client.destination()),

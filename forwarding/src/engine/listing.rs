@@ -84,9 +84,13 @@ impl Running {
 
     /// The flow in a slot, if it is a session of this node. One that the next sweep takes over counts, so that a drain never misses it.
     fn session(&self, inputs: &Inputs, slot: u32) -> Option<Flow> {
-        let flow = Some(self.kernel.slots.get(slot)?.read()).filter(is_open)?;
-        let is_own = flow.carrier == number(inputs.config.node) || inputs.adopts(&flow);
-        (is_own && !flow.is_affinity_entry() && lifetime::ending(&flow).is_none()).then_some(flow)
+        self.open_flow(slot)
+            .filter(|flow| flow.carrier == number(inputs.config.node) || inputs.adopts(flow))
+    }
+
+    fn open_flow(&self, slot: u32) -> Option<Flow> {
+        let flow = self.kernel.slots.get(slot)?.read();
+        (is_open(&flow) && !flow.is_affinity_entry() && lifetime::ending(&flow).is_none()).then_some(flow)
     }
 
     fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow) -> SessionRow {
@@ -111,13 +115,30 @@ impl Running {
 impl Engine {
     /// The sessions in a slice of the table, and where the next begins.
     pub(crate) fn rows(&self, first: u32) -> (Vec<SessionRow>, Option<u32>) {
+        self.select_rows(first, |running, slot| running.session(&self.inputs, slot))
+    }
+
+    /// The same for the sessions that no peer is known to list.
+    pub(crate) fn unclaimed_rows(&self, first: u32) -> (Vec<SessionRow>, Option<u32>) {
+        let now = now();
+        self.select_rows(first, |running, slot| {
+            running
+                .open_flow(slot)
+                .filter(|flow| !self.inputs.has_current_carrier(flow, now))
+        })
+    }
+
+    fn select_rows(
+        &self,
+        first: u32,
+        select: impl Fn(&Running, u32) -> Option<Flow>,
+    ) -> (Vec<SessionRow>, Option<u32>) {
         let Some(running) = &self.running else {
             return (Vec::new(), None);
         };
         let (used, inputs) = (running.kernel.used_slots(), &self.inputs);
         let end = used.min(first.saturating_add(SLICE));
-        let rows =
-            (first..end).filter_map(|slot| Some(running.session_row(inputs, slot, &running.session(inputs, slot)?)));
+        let rows = (first..end).filter_map(|slot| Some(running.session_row(inputs, slot, &select(running, slot)?)));
         (rows.collect(), (end < used).then_some(end))
     }
 

@@ -16,6 +16,12 @@ use crate::stream::{self, BATCH, Cursor, Header, Request, Status};
 const LOST: i64 = 3 * SECOND;
 const LOST_AND_DOWN: i64 = SECOND;
 
+/// A peer's status is current for this long: three pulls, and less than the time after which the cluster marks it down.
+const CURRENT: i64 = 6 * SECOND / 10;
+
+/// Consecutive responses that report new records, of which none has arrived, after which that is a problem.
+const LOST_BATCHES: u32 = 5;
+
 /// Slots that one response scans for a snapshot.
 const SCANNED: u32 = 65_536;
 
@@ -24,6 +30,8 @@ pub(super) struct Peer {
     pub(super) status: Status,
     cursor: Option<Cursor>,
     floor: u64,
+    /// Consecutive responses whose new records were all lost.
+    lost_batches: u32,
     answered: Option<i64>,
     /// Since when requests have failed.
     failing: Option<i64>,
@@ -85,6 +93,39 @@ impl Inputs {
         has_changed
     }
 
+    pub(super) fn peers_with_lost_records(&self) -> impl Iterator<Item = IpAddr> {
+        let peers = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_connected && peer.lost_batches >= LOST_BATCHES);
+        peers.filter_map(|(node, _)| self.cluster.peers.get(node)?.address)
+    }
+
+    /// The interface addresses of all peers.
+    pub(crate) fn peer_addresses(&self) -> BTreeSet<IpAddr> {
+        let reported = self
+            .peers
+            .values()
+            .flat_map(|peer| peer.status.addresses.iter().copied());
+        reported
+            .chain(self.cluster.peers.values().filter_map(|member| member.address))
+            .collect()
+    }
+
+    /// Whether replies to this node's NAT source addresses may arrive at other nodes, as with BGP.
+    pub(super) fn shares_sources(&self) -> bool {
+        Running::own_sources(self).any(|source| self.connected().any(|(_, status)| status.held.contains(&source)))
+    }
+
+    /// Whether a flow's carrier is a peer that answers and has the flow's address, and so lists the session.
+    pub(super) fn has_current_carrier(&self, flow: &Flow, now: i64) -> bool {
+        let address = flow.mapping.client.destination().ip();
+        self.peers.get(&NodeId(flow.carrier.into())).is_some_and(|peer| {
+            peer.answered.is_some_and(|at| now < at + CURRENT)
+                && (peer.status.held.contains(&address) || !self.cluster.addresses.contains_key(&address))
+        })
+    }
+
     pub(super) fn is_lost(&self, node: u32) -> bool {
         node != number(self.config.node) && !self.connected().any(|(other, _)| number(other) == node)
     }
@@ -125,7 +166,7 @@ impl Engine {
         let Some(running) = self
             .running
             .as_mut()
-            .filter(|running| running.local_delivery == Some(Ok(())))
+            .filter(|running| running.local_delivery.error.is_none() && running.bypass.bypassed().next().is_none())
         else {
             return false;
         };
@@ -195,6 +236,15 @@ impl Engine {
         peer.failing = None;
         let session_of = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.session);
         let is_new_session = session_of(peer.cursor) != session_of(header.next);
+        if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
+            let window = running.kernel.windows.get(&number(node), 0);
+            let has_arrived = window.is_ok_and(|window| window.iter().any(|sequence| *sequence > peer.floor));
+            peer.lost_batches = if has_arrived {
+                0
+            } else {
+                peer.lost_batches.saturating_add(1)
+            };
+        }
         self.is_stale |= peer.status != header.status;
         (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
         let written = running.program_sender(node, peer, is_new_session);
@@ -285,9 +335,9 @@ impl Running {
             .iter()
             .try_for_each(|sender| self.kernel.windows.remove(sender))?;
         let mut count = 0;
-        let receivers = inputs
-            .connected()
-            .filter(|(_, status)| status.has_table && inputs.config.replicates);
+        // A peer that does not answer on the peer transport may still get datagrams, and take over the addresses.
+        let known = inputs.peers.iter().map(|(node, peer)| (*node, peer));
+        let receivers = known.filter(|(_, peer)| peer.status.has_table && inputs.config.replicates);
         for (node, _) in receivers.take(MAX_PEERS) {
             let address = inputs.cluster.peers.get(&node).and_then(|member| member.address);
             // The stream alone serves a peer that is not reached through an Ethernet interface.

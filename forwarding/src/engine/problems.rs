@@ -42,9 +42,29 @@ impl Engine {
         if let Some(error) = &running.update_error {
             found.insert(HostProblem::ProgramNotAttached, error.clone());
         }
-        if let Some(Err(error)) = &running.local_delivery {
+        if let Some(error) = &running.local_delivery.error {
             let message = format!("{RESETS}: failed to add a routing rule: {error}; the kernel needs policy routing");
             found.insert(HostProblem::SecondChanceUnavailable, message);
+        }
+        if let Some(interface) = running
+            .bypass
+            .bypassed()
+            .find_map(|index| running.routes.host.interfaces.get(&index))
+        {
+            let message = format!(
+                "another program keeps the packets of {0} from Guideway's, so nothing is forwarded and {RESETS}; find it with \
+                 `tc filter show dev {0} ingress`, and give it a priority above 25",
+                interface.name
+            );
+            found.insert(HostProblem::ProgramBypassed, message);
+        }
+        if let Some(peer) = self.inputs.peers_with_lost_records().next() {
+            let message = format!(
+                "the last replication records from {peer} did not arrive, so its newest connections would not survive it; allow UDP \
+                 port {} between the nodes' peer addresses",
+                self.inputs.config.port
+            );
+            found.insert(HostProblem::RecordsLost, message);
         }
         let lro = &running.routes.host.lro;
         if let Some(first) = lro.first() {

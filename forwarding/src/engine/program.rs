@@ -8,11 +8,13 @@ use aya::maps::MapError;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::{PinKey, Pins, PoolNumber};
 use guideway_plan::plan::{self, AffinityKind, Algorithm, ListenerName, Pool, Refusal, SourceFilter};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::resource::{ForwardingMode, PortRange};
 
 use super::services::{Service, scope};
 use super::{Inputs, Routes, Running, now, number};
-use crate::abi::{self, Floating, Key, MAX_SOURCES, PROXIED_KEY, Tuple, address_flag, listener_flag, mode};
+use crate::abi::{
+    self, Floating, Key, MAX_SOURCES, PROXIED_KEY, Tuple, address_flag, config_flag, listener_flag, mode,
+};
 use crate::lifetime::{SECOND, nanoseconds};
 use crate::tables::{self, Reach};
 
@@ -77,6 +79,7 @@ impl Running {
         self.kernel
             .mtus
             .replace(mtus.map(|(index, interface)| (*index, interface.mtu)).collect())?;
+        self.kernel.routes.replace(&self.routes.host.routes)?;
         self.program_peers(inputs)?;
         self.program_sources(inputs)?;
         self.renew(inputs)?;
@@ -105,7 +108,9 @@ impl Running {
             min_mtu: mtus.min().unwrap_or(u32::MAX),
             port: inputs.config.port.to_be_bytes(),
             max_tries: inputs.config.max_tries.min(MAX_TRIES),
-            padding: 0,
+            flags: u8::from(!self.kernel.routes.is_empty()) * config_flag::HAS_ROUTES
+                + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES,
+            default_ifindex: self.kernel.routes.default_interfaces(),
             first_turn: (self.session >> 32) as u32,
         };
         self.kernel.config.set(0, config, 0)?;
@@ -167,7 +172,10 @@ impl Running {
                     floating.is_some_and(|floating| floating.home.is_some()),
                     address_flag::SOURCE,
                 ),
-                (inputs.local.contains(&address), address_flag::LOCAL),
+                (
+                    inputs.local.contains(&address) && !inputs.cluster.held.contains(&address),
+                    address_flag::LOCAL,
+                ),
             ];
             let (candidates, second_chance) = self.second_chance(inputs, address, ifindex);
             let value = Floating {
@@ -207,7 +215,11 @@ impl Running {
             };
             used.extend([listener.table, listener.acl]);
             ids.insert(Arc::clone(&service.names.listener), listener.id);
+            if inputs.unbound.contains(&service.names.socket) {
+                continue;
+            }
             for port in service.ports() {
+                let is_unbound = service.ports().len() > PortRange::MAX_PROXIED && port != service.names.socket.port;
                 let socket = pool.key_socket(
                     SocketKey {
                         port,
@@ -219,6 +231,7 @@ impl Running {
                 let of_port = abi::Listener {
                     key_port: key.destination_port,
                     key_protocol: key.protocol,
+                    flags: listener.flags | if is_unbound { listener_flag::UNBOUND } else { 0 },
                     ..listener
                 };
                 wanted.insert(

@@ -37,6 +37,25 @@ impl Routes {
         *entry.or_insert_with(|| self.host.client_interface(&self.netlink, address, named))
     }
 
+    /// The interfaces with carrier toward clients, endpoints and peers, each with an address that is reached through it.
+    pub(crate) fn used_interfaces(&self) -> BTreeMap<u32, IpAddr> {
+        let paths = self
+            .paths
+            .iter()
+            .filter_map(|(address, path)| Some((path.as_ref()?.hop.ifindex, *address)));
+        let clients = self
+            .client_interfaces
+            .iter()
+            .filter_map(|((address, _), index)| Some(((*index)?, *address)));
+        let has_carrier = |(index, _): &(u32, IpAddr)| {
+            self.host
+                .interfaces
+                .get(index)
+                .is_some_and(|interface| interface.has_carrier)
+        };
+        paths.chain(clients).filter(has_carrier).collect()
+    }
+
     /// Returns a function that asks the kernel everything again. It may block on the kernel's rtnl lock, so it runs apart from the cache.
     pub(crate) fn survey(&self) -> impl FnOnce() -> io::Result<Routes> + use<> {
         let addresses: Vec<IpAddr> = self.paths.keys().copied().collect();
