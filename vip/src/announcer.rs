@@ -8,6 +8,7 @@ pub(crate) mod handover;
 mod heartbeats;
 mod leases;
 mod link;
+mod unicast;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -80,6 +81,8 @@ struct Mailbox {
     settings: Settings,
     /// A key that the heartbeat thread has yet to take.
     key: Option<HeartbeatKey>,
+    impaired: Arc<BTreeMap<IpAddr, String>>,
+    peer_addresses: Arc<BTreeSet<IpAddr>>,
     stopping: bool,
     /// Another process renews the leases, so they stay when this one stops.
     detached: bool,
@@ -182,6 +185,20 @@ impl Announcer {
             self.shared.wake_heartbeats();
             self.shared.wake_leases.notify_one();
         }
+    }
+
+    /// Replaces the addresses that another node would serve better, each with the cause. The node hands a Layer 2 address to a standby if
+    /// there is one, and withdraws a BGP address. Does not block.
+    pub fn set_impaired(&self, addresses: BTreeMap<IpAddr, String>) {
+        let mut mailbox = self.shared.mailbox();
+        if *mailbox.impaired != addresses {
+            mailbox.impaired = Arc::new(addresses);
+        }
+    }
+
+    /// Replaces the addresses of the other nodes. Those on a link's subnets get its heartbeats by unicast too. Does not block.
+    pub fn set_peer_addresses(&self, addresses: BTreeSet<IpAddr>) {
+        self.shared.mailbox().peer_addresses = Arc::new(addresses);
     }
 
     /// Replaces the key, from the next heartbeat on. Does not block.

@@ -6,7 +6,10 @@
 
 mod address;
 mod heartbeat;
+mod pacer;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use self::address::{Address, Context};
 pub use self::heartbeat::{Echo, Heartbeat, Record, Role, Support};
+use self::pacer::Pacer;
 pub(crate) use self::snapshot::Snapshot;
 
 /// An Ethernet address.
@@ -95,6 +99,7 @@ pub struct Segment {
     witness: Option<Duration>,
     witness_probed: Option<Duration>,
     sent: Option<(Duration, Vec<Record>)>,
+    pacer: Pacer,
 }
 
 impl Segment {
@@ -116,6 +121,7 @@ impl Segment {
             witness: None,
             witness_probed: None,
             sent: None,
+            pacer: Pacer::default(),
         }
     }
 
@@ -198,6 +204,13 @@ impl Segment {
         }
     }
 
+    /// The addresses whose traffic this node carries badly. It hands them to any standby, and takes them only if there is none.
+    pub fn set_impaired(&mut self, impaired: impl Fn(IpAddr) -> bool) {
+        for (ip, address) in &mut self.addresses {
+            address.set_impaired(impaired(*ip));
+        }
+    }
+
     /// The longest time until the next [`Segment::step`].
     pub fn tick(&self) -> Duration {
         self.interval / 5
@@ -225,6 +238,7 @@ impl Segment {
         if actions.probe_witness {
             self.witness_probed = Some(now);
         }
+        self.send_deferrable(&mut actions, now);
         // A change goes out at once: claims, acknowledgements and handovers then take a round trip, not an interval.
         let is_due =
             |(at, sent): &(Duration, Vec<Record>)| now >= *at + self.interval || (now > *at && *sent != records);
@@ -242,6 +256,33 @@ impl Segment {
             self.sent = Some((now, records));
         }
         actions
+    }
+
+    /// Adds the repeats and probes that the ARP rate limit allows, the longest-waiting first.
+    fn send_deferrable(&mut self, actions: &mut Actions, now: Duration) {
+        let is_arp = self.addresses.keys().next().is_some_and(IpAddr::is_ipv4);
+        self.pacer.count(
+            actions.announcements.len() + actions.probes.len() + usize::from(actions.probe_witness),
+            now,
+        );
+        let unowned = self
+            .addresses
+            .values()
+            .filter(|address| !address.is_announced())
+            .count();
+        let mut waiting: Vec<&mut Address> = self
+            .addresses
+            .values_mut()
+            .filter(|address| address.has_deferred())
+            .collect();
+        if is_arp {
+            waiting.sort_by_key(|address| address.last_packet());
+            waiting.truncate(self.pacer.allowance(waiting.len(), unowned, now));
+        }
+        self.pacer.count(waiting.len(), now);
+        waiting
+            .into_iter()
+            .for_each(|address| address.send_deferred(actions, now));
     }
 
     /// The addresses that belong on the interface.

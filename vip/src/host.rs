@@ -2,7 +2,7 @@
 
 pub(crate) mod netlink;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
@@ -44,6 +44,8 @@ pub(crate) struct Interface {
     pub(crate) name: String,
     pub(crate) mac: Mac,
     pub(crate) has_carrier: bool,
+    /// Whether it has `rp_filter` but no IPv4 address, so that the kernel drops heartbeats.
+    rejects_ipv4: bool,
     /// What a packet socket binds to.
     pub(crate) link: LinkAddr,
 }
@@ -59,15 +61,25 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn scan(netlink: &Netlink) -> io::Result<Host> {
+    /// `named` has the interfaces that pools name.
+    pub(crate) fn scan(netlink: &Netlink, named: &BTreeSet<String>) -> io::Result<Host> {
+        let mut addresses = netlink.addresses()?;
+        addresses.retain(|address| !address.is_lease);
         let mut may_have_vrf = false;
         let interfaces = nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
             may_have_vrf |= entry
                 .flags
                 .contains(InterfaceFlags::IFF_MASTER | InterfaceFlags::IFF_NOARP);
             let link = *entry.address?.as_link_addr().filter(|link| link.hatype() == ETHERNET)?;
+            let index = u32::try_from(link.ifindex()).ok()?;
+            let has_ipv4 = addresses
+                .iter()
+                .any(|own| own.interface == index && own.address.is_ipv4());
             Some(Interface {
-                index: u32::try_from(link.ifindex()).ok()?,
+                index,
+                rejects_ipv4: !has_ipv4
+                    && named.contains(&entry.interface_name)
+                    && has_rp_filter(&entry.interface_name),
                 name: entry.interface_name,
                 mac: link.addr()?,
                 has_carrier: entry
@@ -76,8 +88,6 @@ impl Host {
                 link,
             })
         });
-        let mut addresses = netlink.addresses()?;
-        addresses.retain(|address| !address.is_lease);
         Ok(Host {
             interfaces: interfaces.collect(),
             addresses,
@@ -90,8 +100,37 @@ impl Host {
         self.addresses.iter().any(|own| own.address == address)
     }
 
+    pub(crate) fn is_on_link(&self, interface: u32, address: IpAddr) -> bool {
+        self.addresses
+            .iter()
+            .any(|own| own.interface == interface && own.subnet_contains(address))
+    }
+
+    /// The likely cause of missing IPv4 heartbeats on an interface, if it is the reverse path filter.
+    pub(crate) fn reverse_path_problem(&self, Interface { index, name, .. }: &Interface) -> Option<AddressProblem> {
+        self.interfaces
+            .iter()
+            .find(|current| current.index == *index && current.rejects_ipv4)?;
+        let message = format!(
+            "rp_filter drops heartbeats on {name}, which has no IPv4 address; give it one on every node, or set rp_filter to 0 for it \
+             and for `all`"
+        );
+        Some(problem(ProblemKind::SystemError, message))
+    }
+
     /// The named interface, or the one with the most specific subnet that contains the address.
     pub(crate) fn interface_for(&self, address: IpAddr, name: Option<&str>) -> Result<&Interface, AddressProblem> {
+        if let Some(own) = self
+            .addresses
+            .iter()
+            .find(|own| broadcast_address(own) == Some(address))
+        {
+            let message = format!(
+                "it is the broadcast address of the subnet of {}/{}; remove it from spec.addresses of the pool",
+                own.address, own.prefix
+            );
+            return Err(problem(ProblemKind::NoInterface, message));
+        }
         let by_index = |index| self.interfaces.iter().find(|interface| interface.index == index);
         let found = match name {
             Some(name) => self.interfaces.iter().find(|interface| interface.name == name),
@@ -126,6 +165,23 @@ impl Host {
             )),
         }
     }
+}
+
+/// A /31 has none (RFC 3021).
+fn broadcast_address(own: &InterfaceAddress) -> Option<IpAddr> {
+    match own.address {
+        IpAddr::V4(address) if own.prefix < 31 => {
+            Some((address.to_bits() | u32::MAX >> own.prefix).to_be_bytes().into())
+        }
+        IpAddr::V4(_) | IpAddr::V6(_) => None,
+    }
+}
+
+/// The kernel uses the higher of the two settings.
+fn has_rp_filter(interface: &str) -> bool {
+    let is_set =
+        |scope| std::fs::read(format!("/proc/sys/net/ipv4/conf/{scope}/rp_filter")).is_ok_and(|value| value != b"0\n");
+    is_set("all") || is_set(interface)
 }
 
 fn vrfs(netlink: &Netlink) -> io::Result<BTreeMap<u32, String>> {

@@ -9,7 +9,9 @@ mod announcer;
 pub mod core;
 pub mod host;
 pub mod metrics;
+mod reachability;
 pub mod wire;
 
 pub use announcer::handover::{HANDOVER_FORMAT, Handover, HandoverState};
 pub use announcer::{Announcer, Config, Listening, Settings, View};
+pub use reachability::{Pinger, Reachability};

@@ -37,6 +37,8 @@ pub(super) struct Heartbeats {
     origin: Instant,
     settings: Settings,
     kernel: Arc<Kernel>,
+    impaired: Arc<BTreeMap<IpAddr, String>>,
+    peer_addresses: Arc<BTreeSet<IpAddr>>,
     own_macs: Vec<Mac>,
     links: BTreeMap<LinkKey, Link>,
     /// The BGP addresses that the node is able to serve.
@@ -68,6 +70,8 @@ impl Heartbeats {
             origin,
             settings: Settings::default(),
             kernel: Arc::default(),
+            impaired: Arc::default(),
+            peer_addresses: Arc::default(),
             own_macs: Vec::new(),
             links: BTreeMap::new(),
             routed: BTreeSet::new(),
@@ -115,7 +119,9 @@ impl Heartbeats {
             self.config.key = key;
         }
         let is_same = Arc::ptr_eq(&self.settings.addresses, &mailbox.settings.addresses)
-            && Arc::ptr_eq(&self.kernel, &mailbox.kernel);
+            && Arc::ptr_eq(&self.kernel, &mailbox.kernel)
+            && Arc::ptr_eq(&self.impaired, &mailbox.impaired);
+        (self.impaired, self.peer_addresses) = (Arc::clone(&mailbox.impaired), Arc::clone(&mailbox.peer_addresses));
         self.settings.clone_from(&mailbox.settings);
         self.kernel = Arc::clone(&mailbox.kernel);
         drop(mailbox);
@@ -202,26 +208,39 @@ impl Heartbeats {
             let obstacle =
                 (kernel.failed.get(&address).cloned()).or_else(|| (listens == Listening::Failed).then(unbound));
             let is_able = listens == Listening::Yes && obstacle.is_none();
+            let impairment = self
+                .impaired
+                .get(&address)
+                .map(|cause| problem(ProblemKind::NotListening, cause.clone()));
             let found = check(host, address, &missing[usize::from(is_layer2)]).and_then(|host| {
                 if is_layer2 {
                     let interface = host.interface_for(address, assignment.interface.as_deref())?;
                     let key = self.open_link(interface, address.is_ipv4(), now)?;
                     placed.entry(key).or_default().push((assignment.clone(), is_able));
-                } else if is_able {
+                } else if is_able && impairment.is_none() {
                     self.routed.insert(address);
                 }
                 Ok(())
             });
-            self.problems
-                .extend(found.err().or(obstacle).map(|problem| (address, problem)));
+            self.problems.extend(
+                found
+                    .err()
+                    .or(obstacle)
+                    .or(impairment)
+                    .map(|problem| (address, problem)),
+            );
         }
         self.links.retain(|key, _| placed.contains_key(key));
         let Ok(host) = host else { return };
         self.own_macs = host.interfaces.iter().map(|interface| interface.mac).collect();
-        for (key @ (index, _), link) in &mut self.links {
+        for (key @ (index, is_ipv4), link) in &mut self.links {
             link.core.set_addresses(placed.remove(key).unwrap_or_default());
             link.core
                 .set_installed(|address| kernel.installed.contains(&(*index, address)));
+            link.core.set_impaired(|address| self.impaired.contains_key(&address));
+            let peers = self.peer_addresses.iter().copied();
+            let peers = peers.filter(|peer| peer.is_ipv4() == *is_ipv4 && host.is_on_link(*index, *peer));
+            link.unicast.set_peers(peers, &link.interface.name, self.config.port);
             link.retry_heartbeats(&self.config);
             let own = host.addresses.iter().find_map(|own| match own.address {
                 IpAddr::V4(address) if own.interface == *index => Some(address),
@@ -275,7 +294,15 @@ impl Heartbeats {
         let mut reports: BTreeMap<IpAddr, AddressReport> = BTreeMap::new();
         for link in self.links.values() {
             reports.extend(link.core.reports().map(|(address, mut report)| {
-                report.problem = link.problem().cloned().or(report.problem);
+                let host = self
+                    .kernel
+                    .host
+                    .iter()
+                    .flatten()
+                    .next()
+                    .filter(|_| address.is_ipv4() && !report.unheard.is_empty());
+                let filtered = host.and_then(|host| host.reverse_path_problem(&link.interface));
+                report.problem = link.problem().cloned().or(filtered).or(report.problem);
                 (address, report)
             }));
         }

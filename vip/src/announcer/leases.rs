@@ -21,6 +21,8 @@ const WITNESSES: usize = 16;
 struct Leases {
     netlink: Option<Netlink>,
     kernel: Kernel,
+    /// The interfaces that pools name.
+    named: BTreeSet<String>,
     failed_at: BTreeMap<IpAddr, Instant>,
     /// Installed leases that this round has not renewed yet.
     due: BTreeSet<Lease>,
@@ -59,6 +61,11 @@ pub(super) fn run(shared: &Shared) {
         if Instant::now() >= next_round {
             next_round = Instant::now() + RENEWAL;
             let needs_witnesses = std::mem::take(&mut shared.mailbox().needs_witnesses);
+            let addresses = Arc::clone(&shared.mailbox().settings.addresses);
+            leases.named = addresses
+                .iter()
+                .filter_map(|(assignment, _)| assignment.interface.clone())
+                .collect();
             leases.begin_round(needs_witnesses);
         }
         leases.apply(&wanted);
@@ -107,7 +114,7 @@ impl Leases {
             Some(netlink) => netlink,
             none => none.insert(Netlink::open()?),
         };
-        let host = Host::scan(netlink)?;
+        let host = Host::scan(netlink, &self.named)?;
         if needs_witnesses {
             let mut witnesses = netlink.ipv4_neighbours(WITNESSES)?;
             if let Some(IpAddr::V4(gateway)) = netlink.gateway(true) {

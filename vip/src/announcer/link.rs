@@ -9,6 +9,7 @@ use guideway_plan::floating::AddressProblem;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::Config;
+use super::unicast::Unicast;
 use crate::core::{Mac, Segment};
 use crate::host::{Interface, system_problem};
 use crate::metrics::Metrics;
@@ -36,6 +37,7 @@ pub(super) struct Link {
     heartbeats: Result<UdpSocket, AddressProblem>,
     /// A packet socket for ARP, or a raw ICMPv6 socket. `UdpSocket` only lends it a safe `recv_from`.
     neighbours: UdpSocket,
+    pub(super) unicast: Unicast,
     is_ipv4: bool,
     /// An address of the node's own on the interface, as the sender of ARP requests to witnesses.
     pub(super) own_address: Ipv4Addr,
@@ -65,6 +67,7 @@ impl Link {
             interface: interface.clone(),
             heartbeats: heartbeat_socket(interface, is_ipv4, config.port),
             neighbours: neighbours.into(),
+            unicast: Unicast::default(),
             is_ipv4,
             own_address: Ipv4Addr::UNSPECIFIED,
             known_hosts: Vec::new(),
@@ -175,6 +178,7 @@ impl Link {
             for datagram in config.key.seal(heartbeat) {
                 metrics.heartbeats_sent.increment(1);
                 metrics.count_send(socket.send_to(&datagram, everyone));
+                self.unicast.send(&datagram);
             }
         }
         for address in actions.probes {
@@ -223,7 +227,7 @@ impl Link {
     }
 }
 
-fn socket(domain: Domain, kind: Type, protocol: Option<Protocol>) -> io::Result<Socket> {
+pub(super) fn socket(domain: Domain, kind: Type, protocol: Option<Protocol>) -> io::Result<Socket> {
     let socket = Socket::new(domain, kind.nonblocking(), protocol)?;
     socket.set_recv_buffer_size(BUFFER_BYTES)?;
     socket.set_send_buffer_size(BUFFER_BYTES)?;

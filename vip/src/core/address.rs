@@ -85,10 +85,20 @@ struct Conflict {
     last: Duration,
 }
 
+/// A packet that is due, but subject to the rate limit.
+#[derive(Clone, Copy, Debug)]
+enum Deferred {
+    Probe,
+    Announcement,
+}
+
 #[derive(Debug)]
 pub(super) struct Address {
     assignment: Assignment,
     able: bool,
+    impaired: bool,
+    /// As of the last step.
+    deferred: Option<Deferred>,
     installed: bool,
     phase: Phase,
     peers: BTreeMap<NodeId, Seen>,
@@ -114,6 +124,8 @@ impl Address {
         Address {
             assignment,
             able: false,
+            impaired: false,
+            deferred: None,
             installed: false,
             phase: Phase::Idle,
             peers: BTreeMap::new(),
@@ -165,6 +177,36 @@ impl Address {
         self.installed = installed;
     }
 
+    pub(super) fn set_impaired(&mut self, impaired: bool) {
+        self.impaired = impaired;
+    }
+
+    pub(super) fn is_announced(&self) -> bool {
+        self.announced.is_some()
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        self.deferred.is_some()
+    }
+
+    pub(super) fn last_packet(&self) -> Option<Duration> {
+        self.probed.max(self.announced)
+    }
+
+    pub(super) fn send_deferred(&mut self, actions: &mut Actions, now: Duration) {
+        match self.deferred.take() {
+            Some(Deferred::Probe) => {
+                actions.probes.push(self.assignment.address);
+                (self.probed, self.unanswered) = (Some(now), self.unanswered + 1);
+            }
+            Some(Deferred::Announcement) => {
+                actions.announcements.push(self.assignment.address);
+                self.announced = Some(now);
+            }
+            None => {}
+        }
+    }
+
     /// The kernel may have removed the address, and another node may own it.
     pub(super) fn expire(&mut self) {
         self.enter(Phase::Idle);
@@ -200,6 +242,7 @@ impl Address {
 
     pub(super) fn step(&mut self, context: &Context<'_>, actions: &mut Actions) -> Record {
         let now = context.now;
+        self.deferred = None;
         self.conflict.take_if(|conflict| now >= conflict.last + SILENCE);
         if !context.has_listened || self.has_majority(context, |_| true) {
             self.acknowledged = now;
@@ -229,7 +272,7 @@ impl Address {
                 handover,
             },
             (Phase::Acquiring(Ownership { epoch, .. }), _) | (_, Some(epoch)) => Role::Claimant { epoch },
-            _ if self.is_eligible(context) => Role::Standby,
+            _ if self.is_eligible(context) && !self.impaired => Role::Standby,
             _ => Role::Ineligible,
         };
         Record {
@@ -350,7 +393,8 @@ impl Address {
     fn stand_by(&mut self, context: &Context<'_>, actions: &mut Actions) -> Option<u32> {
         let now = context.now;
         let owner = self.best_owner(self.alive(context).map(|(node, record)| (node, record.role)));
-        if owner.is_some() || !self.is_eligible(context) || !context.has_listened {
+        let defers = self.impaired && self.peers.keys().any(|node| self.can_take(*node, context));
+        if owner.is_some() || defers || !self.is_eligible(context) || !context.has_listened {
             self.enter(Phase::Idle);
             let handover = owner.and_then(|(_, handover)| handover);
             if let Some((_, reason)) = handover.filter(|(to, _)| *to == context.node && self.is_eligible(context)) {
@@ -367,10 +411,10 @@ impl Address {
             self.owned = Some(now);
         }
         let has_quorum = self.acknowledged == now;
-        // Without a quorum a silent member may be alive, so it keeps its turn.
+        // Without a quorum a silent member may be alive, so it keeps its turn. So does one that may be impaired too.
         let earlier = self.successors().into_iter().take_while(|node| *node != context.node);
         let earlier = earlier
-            .filter(|node| !has_quorum || self.can_take(*node, context))
+            .filter(|node| !has_quorum || self.impaired || self.can_take(*node, context))
             .count();
         let delay = STAGGER.saturating_mul(u32::try_from(earlier).unwrap_or(u32::MAX));
         let orphaned = *self.orphaned.get_or_insert(now);
@@ -419,8 +463,10 @@ impl Address {
             // An answer after the last probe shows that the node has not gone deaf in between.
             return has_quorum || context.witness >= self.probed;
         }
-        actions.probes.push(self.assignment.address);
-        (self.probed, self.unanswered) = (Some(now), self.unanswered + 1);
+        self.deferred = Some(Deferred::Probe);
+        if !has_quorum {
+            self.send_deferred(actions, now);
+        }
         false
     }
 
@@ -455,12 +501,14 @@ impl Address {
             .is_some_and(|conflict| Some(conflict.last) > self.announced);
         let is_repeating = self.announced < Some(since + OLD_LEASE) && !is_within(self.announced, pause, now);
         if is_repeating || (is_challenged && !is_within(self.announced, context.interval, now)) {
-            actions.announcements.push(self.assignment.address);
-            self.announced = Some(now);
+            self.deferred = Some(Deferred::Announcement);
+            if self.announced.is_none() {
+                self.send_deferred(actions, now);
+            }
         }
         let requested = self.assignment.move_to.filter(|to| self.can_take(*to, context));
         let handover = requested.map(|to| (to, MoveReason::Requested)).or_else(|| {
-            let reason = context.leaving?;
+            let reason = context.leaving.or(self.impaired.then_some(MoveReason::Requested))?;
             Some((
                 self.successors()
                     .into_iter()

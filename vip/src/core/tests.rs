@@ -1,0 +1,83 @@
+//! The ARP rate of three nodes on a perfect segment. The simulation crate tests ownership.
+
+use guideway_plan::resource::Announce;
+
+use super::*;
+
+const TICK: Duration = Duration::from_millis(10);
+
+fn start(node: u64, addresses: u8) -> Segment {
+    let nodes = [1, 2, 3].map(NodeId);
+    let mut segment = Segment::new(
+        (NodeId(node), Incarnation(1)),
+        Mac::default(),
+        10 * TICK,
+        Duration::ZERO,
+    );
+    segment.set_membership(&Membership {
+        members: nodes.into(),
+        voters: nodes.into(),
+        caught_up: true,
+        ..Membership::default()
+    });
+    let assignment = |last| Assignment {
+        address: [192, 0, 2, last].into(),
+        announce: Announce::Layer2,
+        interface: None,
+        order: nodes.into(),
+        impaired: Vec::new(),
+        owner: None,
+        epoch: 0,
+        move_to: None,
+    };
+    segment.set_addresses((0..addresses).map(|last| (assignment(last), true)));
+    segment.set_installed(|_| true);
+    segment
+}
+
+/// Node 1 takes all addresses, and fails after ten seconds. Returns the most packets that a node sent in one second.
+fn peak_rate(addresses: u8) -> usize {
+    let mut nodes = [1, 2, 3].map(|node| start(node, addresses));
+    let (mut sent, mut announced) = ([const { Vec::new() }; 3], BTreeSet::new());
+    for tick in 0..1600 {
+        for node in usize::from(tick >= 1000)..3 {
+            let actions = nodes[node].step(tick * TICK);
+            sent[node].push(actions.announcements.len() + actions.probes.len());
+            announced.extend(
+                actions
+                    .announcements
+                    .into_iter()
+                    .filter(|_| (1000..1050).contains(&tick)),
+            );
+            if let Some(heartbeat) = actions.heartbeat {
+                nodes.iter_mut().for_each(|peer| peer.receive(&heartbeat, tick * TICK));
+            }
+        }
+    }
+    assert_eq!(
+        announced.len(),
+        usize::from(addresses),
+        "every address is announced within 500 ms"
+    );
+    let rates = sent
+        .iter()
+        .flat_map(|ticks| ticks.windows(100))
+        .map(|second| second.iter().sum());
+    rates.max().unwrap_or(0)
+}
+
+#[test]
+fn arp_rate_stays_below_the_limit_of_switches() {
+    for addresses in [1, 6, 8] {
+        assert!(
+            peak_rate(addresses) < 15,
+            "{addresses} addresses: {} a second",
+            peak_rate(addresses)
+        );
+    }
+}
+
+#[test]
+fn many_addresses_are_not_delayed() {
+    assert!(peak_rate(40) >= 40);
+}
