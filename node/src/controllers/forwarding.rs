@@ -132,7 +132,10 @@ pub(crate) async fn follow(
         if forwarding.has_routes() && Instant::now() >= next_listing {
             let own = Arc::clone(&forwarding);
             data_path
-                .block_on_sessions(move |data_plane| own.update_proxied_flows(data_plane))
+                .block_on_sessions(move |data_plane| {
+                    own.update_unbound(data_plane);
+                    own.update_proxied_flows(data_plane);
+                })
                 .await;
             next_listing = Instant::now() + PROXIED_FLOWS_INTERVAL;
         }

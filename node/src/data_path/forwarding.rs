@@ -1,6 +1,7 @@
 //! Kernel forwarding as the rest of the node uses it: beside the data plane, whose listings and counters include its
 //! sessions.
 
+mod host_ports;
 mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use guideway_model::resource::{ForwardingMode, PortRange};
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 use tokio::sync::watch;
 
+use self::host_ports::HostPorts;
 use self::reports::Reports;
 
 pub(crate) struct Forwarding {
@@ -33,6 +35,7 @@ pub(crate) struct Forwarding {
 #[derive(Default)]
 struct Forwarded {
     pools: Vec<Arc<Pool>>,
+    ports: HostPorts,
     udp_listeners: BTreeSet<(IpAddr, ListenerName)>,
     /// Whether the proxy may have flows on those listeners.
     has_proxied_flows: bool,
@@ -66,6 +69,7 @@ impl Forwarding {
     /// forwarded as they ask. Blocks.
     pub(crate) fn apply(&self, mut plan: Arc<Plan>, data_plane: &DataPlane) -> Arc<Plan> {
         let (mut pools, mut udp_listeners, mut subjects) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let mut listeners = Vec::new();
         for listener in &plan.listeners {
             if let (ListenerService::Opaque(opaque), BindAddress::Exactly(address)) =
                 (&listener.service, listener.socket.address)
@@ -74,6 +78,7 @@ impl Forwarding {
                     .as_ref()
                     .filter(|route| support::mode(route) != ForwardingMode::Proxy)
             {
+                listeners.push(&**listener);
                 pools.push(Arc::clone(&route.pool));
                 udp_listeners
                     .extend((listener.socket.protocol == Protocol::Udp).then(|| (address, opaque.name.clone())));
@@ -84,7 +89,9 @@ impl Forwarding {
         let mut forwarded = self.forwarded();
         forwarded.has_proxied_flows |= !udp_listeners.is_subset(&forwarded.udp_listeners);
         (forwarded.pools, forwarded.udp_listeners) = (pools, udp_listeners);
+        forwarded.ports.set_listeners(&listeners);
         drop(forwarded);
+        self.update_unbound(data_plane);
         self.update_proxied_flows(data_plane);
         let refused = self.forwarder.apply(&plan);
         self.update_failures();
@@ -100,6 +107,14 @@ impl Forwarding {
                 .for_each(|listener| restrict(listener, &refused));
         }
         plan
+    }
+
+    /// Stops forwarding the listeners whose ports are not the proxy's. Blocks.
+    pub(crate) fn update_unbound(&self, data_plane: &DataPlane) {
+        let mut forwarded = self.forwarded();
+        if !forwarded.pools.is_empty() {
+            self.forwarder.set_unbound(forwarded.ports.unbound(&data_plane.binds()));
+        }
     }
 
     pub(crate) fn has_routes(&self) -> bool {
