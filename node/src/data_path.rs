@@ -1,5 +1,6 @@
 //! The handle through which controllers and RPC handlers reach the proxy and kernel forwarding.
 
+mod faults;
 pub(crate) mod forwarding;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,6 +14,7 @@ use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
 use tokio::sync::{Semaphore, watch};
 
+pub(crate) use self::faults::{AddressFaults, Fault};
 use self::forwarding::Forwarding;
 use crate::text::duration;
 
@@ -30,6 +32,7 @@ pub(crate) struct DataPath {
     /// `None` after [`DataPath::release_data_plane`].
     data_plane: Arc<Mutex<Option<Arc<DataPlane>>>>,
     forwarding: Arc<Forwarding>,
+    address_faults: watch::Sender<AddressFaults>,
     permits: Arc<Semaphore>,
 }
 
@@ -65,6 +68,7 @@ impl DataPath {
             plan,
             data_plane: Arc::new(Mutex::new(Some(data_plane))),
             forwarding,
+            address_faults: watch::Sender::default(),
             permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS as usize)),
         }
     }
@@ -90,6 +94,14 @@ impl DataPath {
     /// Kernel forwarding, which outlives the data plane.
     pub(crate) fn forwarding(&self) -> &Arc<Forwarding> {
         &self.forwarding
+    }
+
+    pub(crate) fn address_faults(&self) -> AddressFaults {
+        self.address_faults.borrow().clone()
+    }
+
+    pub(crate) fn set_address_faults(&self, faults: AddressFaults) {
+        self.address_faults.send_replace(faults);
     }
 
     /// The number of sessions that the kernel forwards for this node. Does not block.

@@ -10,9 +10,11 @@ mod server;
 mod session_events;
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use guideway_api::ports::{AuditPage, AuditQuery};
+use guideway_consensus::Consensus;
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::EffectCounts;
 use guideway_model::session::{
@@ -20,12 +22,13 @@ use guideway_model::session::{
 };
 use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
 use guideway_model::user_event::Deed;
-use guideway_model::{Command, Incarnation};
+use guideway_model::{Command, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::client::RpcClient;
 pub(crate) use self::phase::{Phase, Replica};
 pub(crate) use self::server::RpcServer;
+use crate::data_path::AddressFaults;
 
 /// A request to one node. Variant and field names are part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,6 +66,8 @@ pub(crate) enum RpcRequest {
     TrafficStats(StatsQuery),
     /// A page of its recently closed sessions.
     ClosedSessions(ClosedQuery),
+    /// The faults that impair its floating addresses.
+    AddressFaults,
     /// Predicts the effect of commands on the node's sessions.
     Impact {
         /// Applied in order.
@@ -99,8 +104,21 @@ pub(crate) enum RpcResponse {
     ClosedSessions(Vec<ClosedSession>),
     /// Session counts by predicted effect.
     Impact(EffectCounts),
+    AddressFaults(AddressFaults),
     /// No result: the data plane is not running, the request is from another version, or a worker timed out.
     Nothing,
+}
+
+/// `None` if the peer does not respond. One that is starting, or of an older version, offers no address.
+pub(crate) async fn address_faults(consensus: &Consensus, peer: NodeId, timeout: Duration) -> Option<AddressFaults> {
+    let response = consensus
+        .ask(peer, encode(&RpcRequest::AddressFaults), timeout)
+        .await
+        .ok()?;
+    match serde_json::from_slice(&response) {
+        Ok(RpcResponse::AddressFaults(faults)) => Some(faults),
+        Ok(_) | Err(_) => Some(AddressFaults::new()),
+    }
 }
 
 /// Encodes a message. On failure the result is empty, which the peer cannot decode.

@@ -1,10 +1,12 @@
 //! Wires floating addresses into the node.
 //!
-//! Four tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
-//! announcer's view to the cluster (`reports.rs`), and one resets connections whose address has left (`stranded.rs`). The
+//! Five tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
+//! announcer's view to the cluster (`reports.rs`), one gives up addresses that the node cannot serve (`eligibility.rs`),
+//! and one resets connections whose address has left (`stranded.rs`). The
 //! announcer's own threads outlive them, so that an address which no other node can take stays until the sessions have drained.
 
 pub(crate) mod api;
+mod eligibility;
 mod reports;
 mod settings;
 mod stranded;
@@ -60,6 +62,11 @@ impl Floating {
         tasks.spawn(until(
             stop,
             key_rotation::update_heartbeats(keyrings, Arc::clone(&announcer)),
+        ));
+        let data_path = sources.data_path.clone();
+        tasks.spawn(until(
+            stop,
+            eligibility::follow(consensus.clone(), data_path, Arc::clone(&announcer), view.clone()),
         ));
         let stopping = watch::Sender::new(false);
         let reporter = NodeMetrics::address_reports(&consensus);

@@ -1,5 +1,6 @@
 //! The RPC server.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -65,6 +66,9 @@ impl RpcServer {
                     look: Look::Measure,
                 }) if incarnation == server.incarnation => server.measure(id).await,
                 Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(server.user_events.kept()))),
+                Ok(RpcRequest::AddressFaults) => server
+                    .data_path()
+                    .map(|path| encode(&RpcResponse::AddressFaults(path.address_faults()))),
                 Ok(RpcRequest::AuditLines(query)) => server.audit_lines(query).await,
                 Ok(request) => server.dispatch_blocking(request).await,
                 Err(error) => {
@@ -132,11 +136,11 @@ impl RpcServer {
             RpcRequest::Close { .. } => Some(RpcResponse::Closed(0)),
             RpcRequest::Count { endpoints } => {
                 let gone = data_path.state().addresses_not_held_by(data_path.node());
-                count(data_plane, &endpoints, gone, data_path.forwarded_sessions())
+                count(data_plane, &endpoints, gone, &data_path.forwarding().forwarder)
             }
             RpcRequest::Deeds => Some(RpcResponse::Deeds(self.user_events.kept())),
             // Handled earlier, without the data plane.
-            RpcRequest::AuditLines(_) => None,
+            RpcRequest::AuditLines(_) | RpcRequest::AddressFaults => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
             RpcRequest::ClosedSessions(query) => Some(RpcResponse::ClosedSessions(data_plane.closed_sessions(&query))),
@@ -217,9 +221,15 @@ fn count(
     data_plane: &DataPlane,
     endpoints: &[SocketAddr],
     gone: BTreeSet<IpAddr>,
-    forwarded: u64,
+    forwarder: &Forwarder,
 ) -> Option<RpcResponse> {
     let answer = data_plane.count_at(endpoints);
+    // Between the loss of a node and the takeover of its flows nobody lists them, but they must keep a Drain waiting.
+    let in_use = LazyCell::new(|| forwarder.endpoints_in_use());
+    let at = answer.found.into_iter().map(|(endpoint, sessions)| match sessions {
+        0 => (endpoint, in_use.contains(&endpoint).into()),
+        _ => (endpoint, sessions),
+    });
     let stranded = data_plane.sessions_at(gone);
     let flows = stranded
         .found
@@ -227,7 +237,7 @@ fn count(
         .filter(|row| row.id.protocol == Protocol::Udp)
         .count();
     (answer.silent + stranded.silent == 0).then(|| RpcResponse::Count {
-        all: data_plane.figures().sessions.saturating_sub(flows as u64) + forwarded,
-        at: answer.found.into_iter().collect(),
+        all: data_plane.figures().sessions.saturating_sub(flows as u64) + forwarder.session_count(),
+        at: at.collect(),
     })
 }
