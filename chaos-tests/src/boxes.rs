@@ -20,9 +20,6 @@ use crate::{binary, program};
 /// The prefix of every box's address, unless it is asked for another: for documentation (RFC 5737), and in no one's way inside a namespace.
 const NETWORK: [u8; 3] = [192, 0, 2];
 
-/// Keeps a kernel with `br_netfilter` from taking every frame of the switch through its packet filter, which has no rule there.
-const NO_FILTER: &str = "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
-
 /// Sets of boxes that one test process has made. Each has names of its own, and its own network where it asks for one.
 static MADE: AtomicU8 = AtomicU8::new(0);
 
@@ -67,7 +64,6 @@ impl Boxes {
         ip(&["netns", "add", &switch]);
         ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"]);
         ip(&["-n", &switch, "link", "set", "switch", "up"]);
-        ip(&["netns", "exec", &switch, "sh", "-c", NO_FILTER]);
         for number in 1..=count {
             let (name, port) = (boxes.name(number), format!("port{number}"));
             ip(&["netns", "add", &name]);

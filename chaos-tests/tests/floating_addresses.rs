@@ -27,6 +27,7 @@ fn wait_failure(api: &Api, gateway: &Value, reason: &str, text: &str) {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one scenario on one cluster")]
 fn bad_pools_are_refused_and_the_working_address_stays() {
     let lab = Lab::start(&Setup::Plain);
     let (api, kubectl, servers) = (lab.api(1), Kubectl::new(&lab.kubeconfig(1)), Servers::start(&lab));

@@ -21,6 +21,8 @@ use serde_json::Value;
 use crate::forwarding_survival::database::Database;
 
 const CHECK_HOST: &str = "guideway check-host --json 2>/dev/null || true";
+/// A filter ahead of the node's that ends the processing of every packet.
+pub(crate) const FOREIGN_FILTER: &str = "tc filter add dev DEVICE ingress pref 1 matchall action ok";
 const RECORDS: &str = "guideway_forwarding_records_total";
 const STALL_TIMEOUT: Duration = Duration::from_secs(80);
 

@@ -9,7 +9,7 @@ use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site};
 use guideway_chaos_tests::wait;
 
-use super::{CHECK_HOST, GuestSite, STALL_TIMEOUT, host_check};
+use super::{CHECK_HOST, FOREIGN_FILTER, GuestSite, STALL_TIMEOUT, host_check};
 
 /// With one CPU, and the proxy on this driver.
 fn start(kernel: &'static str, nic: &'static str, wiring: Wiring, proxy: &'static str) -> GuestSite {
@@ -71,7 +71,7 @@ fn upgrade_in_place(lab: &GuestSite) {
     };
     let before = pid();
     assert_survives(lab, "the upgrade", || {
-        drop(lab.site.lab.must(GUEST, "guideway upgrade --timeout 60s"))
+        drop(lab.site.lab.must(GUEST, "guideway upgrade --timeout 60"))
     });
     assert_ne!(pid(), before);
     lab.assert_serves();
@@ -146,11 +146,17 @@ fn two_cpus_with_several_queues_upgrade_in_place() {
         .lab
         .must(GUEST, "ethtool -S eno1 | grep -c 'rx_queue_._packets: [1-9]'");
     assert_eq!(busy.trim(), "2", "both receive queues have had packets");
+    // From here on every frame arrives with a priority tag.
+    lab.site.lab.must(
+        GUEST,
+        "tc filter add dev eno1 ingress pref 1 matchall action vlan push id 0 priority 5 continue",
+    );
+    lab.assert_serves();
     lab.assert_survives_power_cut();
 }
 
 #[test]
-fn lro_and_vrf_are_reported_by_name() {
+fn lro_bypass_and_vrf_are_reported_by_name() {
     let lab = GuestSite::start(Machine::new("6.1"), "vmxnet3", Wiring::Plain, Site::layout());
     let run = |lines| lab.site.lab.must(GUEST, lines);
     // The driver enables LRO by default.
@@ -161,6 +167,12 @@ fn lro_and_vrf_are_reported_by_name() {
     lab.site.wait_for_status("ethtool -K eno1 lro off", true);
     run("ethtool -K eno1 lro off");
     lab.site.wait_for_status("LargeReceiveOffload", false);
+
+    let filter = FOREIGN_FILTER.replace("DEVICE", "eno1");
+    run(&filter);
+    lab.site
+        .wait_for_status("box-3 has a host problem (ProgramBypassed)", true);
+    lab.site.wait_for_takeover(&[1, 2]);
 
     run("ip link add blue up type vrf table 10; ip link set eno1 master blue");
     lab.site.wait_for_status("eno1 is in the VRF blue", true);

@@ -1,0 +1,83 @@
+//! Promise: drains, upgrades, partitions and node losses also keep connections when they coincide.
+//!
+//! Needs root, which makes network namespaces, and the tools: ip, nft.
+
+use std::net::SocketAddr;
+
+use guideway_chaos_tests::in_place::Current;
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::servers::SMALL;
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::{manifest, wait};
+
+use crate::cables::{drop_on_switch, let_heartbeats_pass};
+
+fn served_by_node_1(mode: Mode) -> (Site, Route) {
+    let site = Site::start(Topology::Layer2);
+    let route = Route::served(&site, "TCP", mode);
+    site.gather_on(1);
+    (site, route)
+}
+
+#[test]
+fn upgrade_of_a_drained_node_keeps_second_chances() {
+    let (site, route) = served_by_node_1(Mode::Proxy);
+    let mut connections = FAMILIES.map(|family| route.connect(family));
+    site.lab.api(2).apply(&manifest::node_drain("box-1"));
+    site.wait_for_takeover(&[2, 3]);
+    let mut process = Current::default();
+    process.follow(&site.lab.guideway(1, "upgrade --timeout 60").expect("an upgrade"));
+    let_heartbeats_pass(&site);
+    connections
+        .iter_mut()
+        .for_each(|connection| connection.assert_echoes(SMALL.bytes));
+}
+
+#[test]
+fn records_are_sent_while_the_peer_port_is_blocked() {
+    let (mut site, route) = served_by_node_1(Mode::Nat);
+    for side in ["saddr", "daddr"] {
+        drop_on_switch(
+            &site,
+            &format!("ip {side} {} tcp dport 7444", site.lab.boxes().second_host(1)),
+        );
+    }
+    let_heartbeats_pass(&site);
+    let mut connections = FAMILIES.map(|family| route.connect(family));
+    site.lab.cut_power(1);
+    site.wait_for_takeover(&[2, 3]);
+    connections
+        .iter_mut()
+        .for_each(|connection| connection.assert_echoes(SMALL.bytes));
+}
+
+#[test]
+fn drain_waits_for_the_connections_of_a_lost_node() {
+    let (mut site, route) = served_by_node_1(Mode::Nat);
+    let mut connection = route.connect_to(IPV4, ENDPOINTS[0]);
+    let (api, drain) = (
+        site.lab.api(2),
+        manifest::drain("server", SocketAddr::new(site.lab.v4(ENDPOINTS[0]), route.port)),
+    );
+    api.apply(&drain);
+    api.wait_condition(&drain, "Drained", "False");
+    // Without carrier no node takes the address, which stretches the time in which none carries the flow.
+    site.lab
+        .boxes()
+        .on_switch("ip link set port2 down; ip link set port3 down");
+    site.lab.cut_power(1);
+    let status = wait::until("a count without node 1", || {
+        let status = api.read(&drain)["status"].take();
+        if status["remaining"].to_string().contains("box-1") {
+            Err(status.to_string())
+        } else {
+            Ok(status)
+        }
+    });
+    assert_eq!(status["phase"], "Draining", "{status}");
+    site.lab.boxes().on_switch("ip link set port2 up; ip link set port3 up");
+    site.wait_for_takeover(&[2, 3]);
+    connection.assert_echoes(SMALL.bytes);
+    drop(connection);
+    api.wait_condition(&drain, "Drained", "True");
+}

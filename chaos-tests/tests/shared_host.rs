@@ -1,0 +1,135 @@
+//! Promise: a node works beside firewalls, VPNs, network managers and other tc programs, and takes no port of the host's services.
+//!
+//! Needs root, which makes network namespaces, and the tools: ip, nft.
+
+use std::io::ErrorKind;
+
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::servers::SMALL;
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::{program, repository, wait};
+use serde_json::json;
+
+const REPAIRS: &str = "guideway_forwarding_host_repairs_total";
+
+/// Opens proxied connections on one node, and uses them after the addresses have moved to another.
+fn assert_second_chance(site: &Site, route: &Route, (from, to): (u8, u8), meanwhile: impl FnOnce()) {
+    site.gather_on(from);
+    let mut connections = FAMILIES.map(|family| route.connect(family));
+    meanwhile();
+    site.gather_on(to);
+    wait::until("the previous owner has released the addresses", || {
+        let holders = site.addresses.map(|address| site.lab.holders(address));
+        if holders == [[to]; 2] {
+            Ok(())
+        } else {
+            Err(format!("{holders:?}"))
+        }
+    });
+    connections
+        .iter_mut()
+        .for_each(|connection| connection.assert_echoes(SMALL.bytes));
+}
+
+#[test]
+fn reverse_path_filters_that_use_the_mark_drop_nothing() {
+    let site = Site::start(Topology::Layer2);
+    let route = Route::served(&site, "TCP", Mode::Proxy);
+    for node in NODES {
+        // What wg-quick sets, and the rule of firewalld's IPv6_rpfilter.
+        site.lab.must(
+            node,
+            "cd /proc/sys/net/ipv4/conf/all; echo 1 >src_valid_mark; echo 1 >rp_filter
+             nft 'add table ip6 host; add chain ip6 host early { type filter hook prerouting priority 0; }; \
+             add rule ip6 host early meta l4proto tcp fib saddr . mark . iif oif missing drop'",
+        );
+    }
+    assert_second_chance(&site, &route, (1, 2), || {});
+}
+
+#[test]
+fn removed_filters_rules_and_routes_are_restored() {
+    let site = Site::start(Topology::Layer2);
+    let [proxied, forwarded] = [Mode::Proxy, Mode::Nat].map(|mode| Route::served(&site, "TCP", mode));
+    site.gather_on(1);
+    assert_eq!(site.sample(&NODES, REPAIRS, &[]), 0.0, "nothing has been removed yet");
+    assert_second_chance(&site, &proxied, (1, 2), || {
+        site.lab.must(
+            1,
+            "tc qdisc del dev lo clsact; tc qdisc del dev eth0 clsact; ip -4 rule del pref 25; ip -6 rule del pref 25",
+        );
+        site.lab.must(
+            1,
+            &format!("ip route del local {} dev lo table 26487", site.addresses[IPV4]),
+        );
+        site.wait_sample(&[1], REPAIRS, &[("object", "filter")], 2.0);
+        site.wait_sample(&[1], REPAIRS, &[("object", "routing")], 3.0);
+        forwarded.connect(IPV4).assert_echoes(SMALL.bytes);
+    });
+}
+
+#[test]
+fn foreign_tcx_program_is_overtaken() {
+    let site = Site::start(Topology::Layer2);
+    let route = Route::served(&site, "TCP", Mode::Nat);
+    site.gather_on(1);
+    let mut connection = route.connect(IPV4);
+    let attach = site.lab.boxes().folder(OUTSIDE).join("tcx");
+    let source = repository::root().join("chaos-tests/tests/shared_host/tcx.c");
+    program::must(program::command("cc").arg(source).arg("-o").arg(&attach));
+    // Without TCX the same takes a filter, which cannot be overtaken.
+    if site
+        .lab
+        .must(1, &format!("{} eth0 || echo $?", attach.display()))
+        .trim()
+        == "3"
+    {
+        site.lab
+            .must(1, crate::kernels::FOREIGN_FILTER.replace("DEVICE", "eth0").as_str());
+        site.wait_for_takeover(&[2, 3]);
+    } else {
+        site.wait_sample(&[1], REPAIRS, &[("object", "order")], 1.0);
+    }
+    connection.assert_echoes(SMALL.bytes);
+    route.connect(IPV4);
+}
+
+#[test]
+fn host_service_keeps_its_port() {
+    let site = Site::start(Topology::Layer2);
+    let _keeps_the_addresses = Route::served(&site, "TCP", Mode::Nat);
+    site.gather_on(1);
+    let route = Route::new(&site, "TCP", Mode::Nat);
+    let service = route.start_server(&site, 1, route.port);
+    route.apply(&site);
+    let assert_reaches_host = || assert_eq!(route.probe(IPV4, route.port).map(|greeting| greeting.endpoint), Ok(1));
+    wait::until("the bind has failed", || {
+        assert_reaches_host();
+        let status = site.lab.guideway(1, "status")?;
+        if status.contains("EADDRINUSE") {
+            Ok(())
+        } else {
+            Err(status)
+        }
+    });
+    assert_reaches_host();
+    drop(service);
+    route.serve(&site);
+    let later = site
+        .lab
+        .inside(1, || std::net::TcpListener::bind(("0.0.0.0", route.port)));
+    assert_eq!(later.err().map(|error| error.kind()), Some(ErrorKind::AddrInUse));
+
+    // The proxy binds only the first port of so long a range.
+    let range = Route::new(&site, "TCP", Mode::Nat);
+    let port = range.port + 1500;
+    let _servers = ENDPOINTS.map(|number| range.start_server(&site, number, port));
+    range.serve(&site);
+    range.apply_client_policy(&site, json!({"portRange": {"start": range.port, "end": port}}));
+    wait::until("the range is forwarded", || range.probe(IPV4, port));
+    let _service = range.start_server(&site, 1, port);
+    for family in FAMILIES {
+        assert_eq!(range.probe(family, port).map(|greeting| greeting.endpoint), Ok(1));
+    }
+}
