@@ -2309,7 +2309,7 @@ export interface components {
             clientCIDRs: components["schemas"]["dev.guideway.v1alpha1.CIDR"][];
         };
         "dev.guideway.v1alpha1.CIDR": string;
-        /** @description What counts as one client. */
+        /** @description The prefix lengths that identify a client. */
         "dev.guideway.v1alpha1.ClientIdentity": {
             /**
              * Format: int32
@@ -2644,7 +2644,7 @@ export interface components {
          */
         "dev.guideway.v1alpha1.UdpMode": "TwoWay" | "OneWay";
         /**
-         * @description What an endpoint is selected for.
+         * @description The unit of UDP load balancing.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.UdpBalancing": "PerFlow" | "PerDatagram";
@@ -3062,7 +3062,7 @@ export interface components {
             announce: components["schemas"]["dev.guideway.v1alpha1.Announce"];
             /** @description The objects that use it. */
             users?: components["schemas"]["dev.guideway.v1alpha1.AddressUser"][];
-            /** @description Of a NAT source address: the only node that allocates its ports. The address returns there whenever it can. */
+            /** @description For a NAT source address, the only node that allocates its ports. The address returns there whenever it can. */
             home?: string;
             /** @description Layer2: the node that answers for it. */
             owner?: string;
@@ -3090,7 +3090,7 @@ export interface components {
             name: string;
         };
         /**
-         * @description What can use a floating address.
+         * @description The kinds of user of a floating address.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AddressUserKind": "Gateway" | "Service" | "API" | "NAT";
@@ -3292,6 +3292,13 @@ export interface components {
                 oldProcessSessions?: number;
                 /** @description Source addresses of the node's connections to endpoints; absent if the node did not respond in time. */
                 sourceAddresses?: string[];
+                /** @description Faults of the node's host that impair kernel forwarding or second chances; absent if none is known. */
+                hostProblems?: {
+                    /** @description The cause, such as ProgramNotLoaded or LargeReceiveOffload. */
+                    reason?: string;
+                    /** @description Its effect and the remedy. */
+                    message?: string;
+                }[];
                 /** @description I/O driver of the data plane; absent if the node did not respond in time. */
                 driver?: {
                     /**
