@@ -73,7 +73,7 @@ shared! {
     struct Flow {
         mapping: Mapping,
         flags: u32,
-        /// Where the client's last packet arrived.
+        /// The ingress interface of the client's last packet.
         ifindex: u32,
         /// The last packet on any node, in nanoseconds of this node's monotonic clock.
         seen: i64,
@@ -88,7 +88,7 @@ shared! {
         /// The node that lists and ends the flow. The higher term wins, then the higher node.
         carrier: u32,
         term: u32,
-        /// What connection limits count the flow under.
+        /// The IDs under which connection limits count the flow.
         listener: u32,
         route: u32,
     }

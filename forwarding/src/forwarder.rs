@@ -59,7 +59,7 @@ struct Shared {
 /// A request of the replication stream, for [`Forwarder::answer`] on a peer.
 #[derive(Debug)]
 pub struct Pull {
-    /// What to send.
+    /// The encoded request.
     pub request: Vec<u8>,
     peer: NodeId,
     asked: (u64, i64),
@@ -217,7 +217,7 @@ impl Forwarder {
             .clone()
     }
 
-    /// What else keeps forwarded routes from working.
+    /// The diagnoses of forwarded routes, by listener and route.
     pub fn findings(&self) -> BTreeMap<Subject, Vec<Finding>> {
         self.shared.engine().findings()
     }

@@ -28,7 +28,7 @@ const AFFINITY_UNDER_PRESSURE: i64 = 60 * SECOND;
 const REPORT_DELAY: i64 = SECOND;
 const LONGEST_REPORT_INTERVAL: i64 = 30 * SECOND;
 
-/// What the plan says about a flow.
+/// A flow's timeouts and limits from the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) idle: i64,

@@ -1,4 +1,4 @@
-//! What the forwarder tells the node about sessions.
+//! Session events that the forwarder reports.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub trait Observer: Send + Sync {
     fn report(&self, reports: &[Report]);
 }
 
-/// Something that happened to a session.
+/// An event with its session.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The session at that time.
@@ -27,7 +27,7 @@ pub struct Report {
     pub source: Option<SocketAddr>,
     /// The pool of its route, if the plan still has one.
     pub pool: Option<Arc<Pool>>,
-    /// What happened.
+    /// The event.
     pub event: Event,
 }
 

@@ -1,4 +1,4 @@
-//! What the node tells the forwarder.
+//! The forwarder's configuration and its view of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use guideway_plan::NodeId;
 
-/// What is fixed for the life of a process.
+/// Startup configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node.
@@ -38,7 +38,7 @@ pub struct Cluster {
     pub peers: BTreeMap<NodeId, Member>,
     /// The addresses that the nodes announce, and all NAT source addresses.
     pub addresses: BTreeMap<IpAddr, FloatingAddress>,
-    /// Those of them that this node has now.
+    /// The addresses that this node holds now.
     pub held: BTreeSet<IpAddr>,
 }
 

@@ -22,7 +22,7 @@ pub(crate) const BATCH: usize = 4096;
 const LOG_CHANGES: usize = 131_072;
 const LOG_AGE: i64 = 10 * SECOND;
 
-/// Where a reader goes on.
+/// A reader's position in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     /// Identifies the sender's table.
@@ -38,7 +38,7 @@ pub(crate) struct Request {
     pub(crate) cursor: Option<Cursor>,
 }
 
-/// What a node says about itself in every response.
+/// A node's status, sent in every response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Status {
     /// Whether its program is attached.
@@ -49,7 +49,7 @@ pub(crate) struct Status {
     pub(crate) record_key: [u64; 2],
     /// The floating addresses that it has.
     pub(crate) held: BTreeSet<IpAddr>,
-    /// Those on which it may have proxied connections.
+    /// The addresses on which it may have proxied connections.
     pub(crate) local: BTreeSet<IpAddr>,
     /// The addresses of its interfaces.
     pub(crate) addresses: Vec<IpAddr>,

@@ -33,13 +33,13 @@ pub(crate) const WHYS: [Why; 9] = [
     Why::Standby,
 ];
 
-/// What a table depends on besides its pool. Sets hold places in the pool's entries.
+/// The node-local inputs of a table. Sets hold indexes into the pool's entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reach {
     pub(crate) kind: KeyKind,
     /// The endpoints to which the node can forward.
     pub(crate) usable: BTreeSet<u16>,
-    /// Those that fail this node's checks. They get no new flow while there are others.
+    /// The endpoints that fail this node's checks. They get no new flow while there are others.
     pub(crate) avoided: BTreeSet<u16>,
 }
 

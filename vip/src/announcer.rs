@@ -32,7 +32,7 @@ use crate::wire::HeartbeatKey;
 /// How long the heartbeat thread may take to export its state.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is fixed for the life of a node.
+/// Startup configuration.
 pub struct Config {
     /// This node and its start.
     pub identity: (NodeId, Incarnation),
@@ -44,7 +44,7 @@ pub struct Config {
     pub interval: Duration,
 }
 
-/// What the node should announce.
+/// The desired addresses and the cluster's membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The cluster and this node's place in it.
@@ -64,7 +64,7 @@ pub enum Listening {
     Failed,
 }
 
-/// What the node sees.
+/// This node's view of address ownership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
     /// By address.
@@ -96,7 +96,7 @@ struct Mailbox {
     kernel: Arc<Kernel>,
 }
 
-/// What the lease thread has found and done.
+/// The kernel's state, as of the lease thread's last round.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Kernel {
     /// `None` before the first scan.

@@ -40,7 +40,7 @@ pub const STALL: Duration = Duration::from_secs(15);
 /// How long a member is silent before that is reported.
 const UNHEARD: Duration = Duration::from_secs(3);
 
-/// What the node knows from the replicated state and about itself.
+/// The cluster's members, and this node's progress in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// Every member.
@@ -55,7 +55,7 @@ pub struct Membership {
     pub leaving: Option<MoveReason>,
 }
 
-/// What the shell must send after a [`Segment::step`].
+/// The packets to send after a [`Segment::step`].
 #[derive(Debug, Default)]
 pub struct Actions {
     /// To broadcast.
@@ -302,7 +302,7 @@ impl Segment {
         self.addresses.values().any(Address::is_handing_over)
     }
 
-    /// What the node sees of each address.
+    /// The owner and problem of each address, in this node's view.
     pub fn reports(&self) -> impl Iterator<Item = (IpAddr, AddressReport)> {
         let now = self.stepped;
         let is_unheard = |node: &&NodeId| {

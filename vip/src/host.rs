@@ -46,7 +46,7 @@ pub(crate) struct Interface {
     pub(crate) has_carrier: bool,
     /// Whether it has `rp_filter` but no IPv4 address, so that the kernel drops heartbeats.
     rejects_ipv4: bool,
-    /// What a packet socket binds to.
+    /// The link-layer address to which a packet socket binds.
     pub(crate) link: LinkAddr,
 }
 

@@ -1,4 +1,4 @@
-//! What keeps forwarded routes from working, for their conditions.
+//! Diagnoses of forwarded routes, for their conditions.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -118,7 +118,7 @@ impl Engine {
         self.select_rows(first, |running, slot| running.session(&self.inputs, slot))
     }
 
-    /// The same for the sessions that no peer is known to list.
+    /// Like [`Engine::rows`], for the sessions that no peer is known to list.
     pub(crate) fn unclaimed_rows(&self, first: u32) -> (Vec<SessionRow>, Option<u32>) {
         let now = now();
         self.select_rows(first, |running, slot| {

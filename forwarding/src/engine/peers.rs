@@ -60,7 +60,7 @@ impl Inputs {
         connected.map(|(node, peer)| (*node, &peer.status))
     }
 
-    /// What the next process of an upgrade must know before it can ask.
+    /// The local addresses and peer statuses, which the next process of an upgrade needs before its first pull.
     pub(crate) fn export(&self) -> Vec<u8> {
         let peers: Vec<(NodeId, &Status)> = self.connected().collect();
         stream::encode(&(&self.local, peers), &[])

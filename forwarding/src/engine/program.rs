@@ -24,7 +24,7 @@ const LEASE: i64 = 2 * SECOND;
 /// Each try costs the client a SYN retransmission, and clients give up after about six.
 const MAX_TRIES: u8 = 5;
 
-/// What has been written, as far as the maps' own copies do not tell.
+/// The programmed state that the map mirrors do not hold.
 #[derive(Default)]
 pub(super) struct Programmed {
     /// Each with its index in the array of tables. By pool and whether the family is IPv4.

@@ -19,7 +19,7 @@ use crate::lifetime::{SECOND, Terms, nanoseconds};
 use crate::session::Reason;
 use crate::support;
 
-/// What a session is reported under. It keeps these when its listener changes or goes.
+/// The labels of a session in reports. They outlast a change or deletion of its listener.
 #[derive(Debug)]
 pub(crate) struct Names {
     pub(crate) socket: SocketKey,

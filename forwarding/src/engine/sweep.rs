@@ -36,7 +36,7 @@ pub(crate) struct Sweep {
     census: Option<Census>,
 }
 
-/// What takes a look at every flow to find out.
+/// Usage figures that need a scan of every flow.
 #[derive(Default)]
 struct Census {
     endpoints: BTreeSet<IpAddr>,

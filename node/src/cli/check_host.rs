@@ -1,5 +1,5 @@
-//! `guideway check-host`: whether this machine gives a node what it needs; what it finds, what it wants, why, and the line
-//! that changes it. Nothing is changed, and nothing but a file without a name is written.
+//! `guideway check-host`: checks the host, and prints each finding with the recommended value, the reason and the fix.
+//! It changes no setting, and writes only an unnamed temporary file.
 
 mod clock;
 mod disk;
@@ -26,7 +26,7 @@ pub(crate) struct CheckHostArgs {
     pub(crate) json: bool,
 }
 
-/// Something is not as it should be.
+/// At least one check failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{count} of {all} checks failed; the `set` line of each shows the fix")]
 pub(crate) struct HostError {
@@ -34,14 +34,14 @@ pub(crate) struct HostError {
     all: usize,
 }
 
-/// Everything that was looked at.
+/// The results of all checks.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     items: Vec<Item>,
 }
 
 impl Report {
-    /// Looks at this machine, for a node with this configuration.
+    /// Runs the checks for a node with this configuration.
     pub(crate) async fn of(config: &Config) -> Report {
         let mut items = kernel::items();
         items.push(clock::item());
@@ -51,19 +51,19 @@ impl Report {
         Report { items }
     }
 
-    /// Four lines for each.
+    /// Text output, with four lines per check.
     pub(crate) fn text(&self) -> String {
         self.items.iter().map(Item::text).collect()
     }
 
-    /// The same for programs.
+    /// JSON output.
     pub(crate) fn json(&self) -> String {
-        // Texts alone: this cannot fail, and if it did, nothing would be the answer.
+        // Serializing strings cannot fail.
         serde_json::to_string_pretty(self).unwrap_or_default() + "\n"
     }
 
     /// # Errors
-    /// Something is not as wanted.
+    /// A check has the verdict [`Verdict::Change`].
     pub(crate) fn result(&self) -> Result<(), HostError> {
         let wrong = self.items.iter().filter(|item| item.verdict == Verdict::Change);
         match wrong.count() {
@@ -76,7 +76,7 @@ impl Report {
     }
 }
 
-/// What is looked at, as the rows of a table in Markdown.
+/// The checks as a Markdown table.
 pub(crate) fn explain() -> String {
     let all = kernel::subjects()
         .chain([&clock::CLOCK])

@@ -18,7 +18,7 @@ const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/gateways";
 /// Longer than the API waits for a quorum.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Listener conditions that are bad news when they are not `True`.
+/// Listener conditions that indicate a problem unless they are `True`.
 const WANTED_CONDITIONS: [&str; 3] = ["Accepted", "ResolvedRefs", "Programmed"];
 
 /// Why there is no status.
@@ -29,7 +29,7 @@ pub(crate) struct StatusError {
     source: RequestError,
 }
 
-/// What one node's API says of the cluster.
+/// The cluster's status, according to one node's API.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
     server: String,
@@ -66,7 +66,7 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
 }
 
 impl Report {
-    /// For people.
+    /// Text output.
     pub(crate) fn table(&self) -> String {
         let head = [
             "NAME", "ID", "ROLE", "LIVE", "ADDRESS", "VERSION", "APPLIED", "SESSIONS", "DRIVER", "DRAIN",
@@ -133,7 +133,7 @@ impl Report {
         ))
     }
 
-    /// For programs.
+    /// JSON output.
     pub(crate) fn json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default() + "\n"
     }

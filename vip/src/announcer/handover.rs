@@ -1,4 +1,4 @@
-//! What one announcer passes to the next in an in-place upgrade, so that peers notice nothing and no address leaves its interface.
+//! The announcer's state in an in-place upgrade, handed over so that peers notice nothing and no address leaves its interface.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, UdpSocket};

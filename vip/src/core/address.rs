@@ -40,7 +40,7 @@ const LINGER: Duration = Duration::from_millis(300);
 /// How long a lost owner is still reported, so that a failover does not show as an outage in conditions.
 const OWNER_MEMORY: Duration = Duration::from_secs(2);
 
-/// What the segment knows at one step.
+/// The segment's inputs to one step.
 pub(super) struct Context<'a> {
     pub(super) node: NodeId,
     pub(super) mac: Mac,

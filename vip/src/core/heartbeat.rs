@@ -1,4 +1,4 @@
-//! What nodes on a segment tell each other. Fields are encoded by position: a change needs a new version in `wire.rs`.
+//! The heartbeat message. Fields are encoded by position: a change needs a new version in `wire.rs`.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// One node's state on one segment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Who sends it, and when.
+    /// The sender and its timestamp.
     pub sender: Echo,
     /// The log index that the sender has applied; `None` if it takes no addresses.
     pub applied: Option<u64>,

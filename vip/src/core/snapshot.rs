@@ -1,4 +1,4 @@
-//! What a segment knows, for the next process of an in-place upgrade. That process continues the same clock, so the time between
+//! A segment's state, for the next process of an in-place upgrade. That process continues the same clock, so the time between
 //! snapshot and restore counts as a pause of the node.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Whether the clock is kept in step.
+//! Checks that the clock is synchronized.
 
 use std::io;
 
@@ -14,7 +14,7 @@ pub(super) static CLOCK: Subject = Subject {
     set: "apt-get install chrony, or timedatectl set-ntp true",
 };
 
-/// Asks the kernel.
+/// Reads the kernel's NTP status.
 pub(super) fn item() -> Item {
     judge(host::clock())
 }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_runs_free_is_to_be_changed() {
+    fn unsynchronized_clock_fails() {
         let clock = |synchronised| Clock {
             synchronised,
             error_at_most: Duration::from_micros(2_500),

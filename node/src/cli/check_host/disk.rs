@@ -1,4 +1,4 @@
-//! The data folder: who may look into it, how quickly its disk keeps what it is told, and how much room there is.
+//! Checks the data directory's permissions, sync latency and free space.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,9 +11,9 @@ use rustix::process::geteuid;
 
 use super::item::{Item, Subject, Verdict, verdict};
 
-/// Writes that are timed; the middle one counts.
+/// The number of timed writes, of which the median counts.
 const WRITES: usize = 9;
-/// About what an entry of the replicated log takes.
+/// About the size of a Raft log entry.
 const WRITE_BYTES: usize = 4096;
 const SYNC_WANTED: Duration = Duration::from_millis(10);
 
@@ -40,12 +40,12 @@ static SPACE: Subject = Subject {
     set: "data_dir on a larger file system",
 };
 
-/// What is looked at.
+/// The descriptions of these checks.
 pub(super) fn subjects() -> impl Iterator<Item = &'static Subject> {
     [&FOLDER, &SYNC, &SPACE].into_iter()
 }
 
-/// Looks at the folder, or, as long as it is not there, at the one that it would be made in.
+/// Checks the directory, or its nearest ancestor if it does not exist yet.
 pub(super) fn items(data_dir: &Path, mark: u64) -> Vec<Item> {
     let existing = data_dir.ancestors().find(|folder| folder.is_dir());
     let existing = existing.unwrap_or(Path::new("/"));
@@ -82,7 +82,7 @@ fn sync(folder: &Path) -> Item {
     }
 }
 
-/// The middle one of some times that a write takes.
+/// The median latency of a synced write.
 fn time_of_sync(folder: &Path) -> io::Result<Duration> {
     let mut file: File = tempfile::tempfile_in(folder)?;
     let mut times = Vec::with_capacity(WRITES);
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_that_others_can_look_into_is_to_be_changed() {
+    fn readable_directory_fails() {
         let parent = tempfile::tempdir().expect("a folder");
         let data = parent.path().join("data");
         assert_eq!(folder(&data).verdict, Verdict::Ok);

@@ -1,4 +1,4 @@
-//! What floating addresses need: capabilities, and heartbeats that get through.
+//! Checks for floating addresses: capabilities and heartbeat delivery.
 //!
 //! Only a running node can tell whether heartbeats arrive, and its capabilities are not those of a shell, so it is asked.
 

@@ -1,23 +1,23 @@
-//! One thing that is looked at.
+//! The description and the result of a host check.
 
 use serde::Serialize;
 
-/// What is looked at, whatever is found.
+/// The description of a check.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Subject {
     /// Identifies the check in JSON output, and must not change.
     pub(super) name: &'static str,
     /// Its name in text output and in the documentation.
     pub(super) title: &'static str,
-    /// What should be found.
+    /// The recommended value.
     pub(super) wanted: &'static str,
-    /// What it is good for.
+    /// The reason for the recommendation.
     pub(super) why: &'static str,
-    /// The line that sets it.
+    /// The command or setting that fixes it.
     pub(super) set: &'static str,
 }
 
-/// One thing, as it was found.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Item {
     name: &'static str,
@@ -29,15 +29,15 @@ pub(crate) struct Item {
     set: &'static str,
 }
 
-/// What is to be done about it.
+/// Whether a check passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
-    /// Nothing.
+    /// The check passed.
     Ok,
-    /// It should be changed.
+    /// The setting should be changed.
     Change,
-    /// It could not be seen from here.
+    /// The value could not be read.
     Unknown,
 }
 
@@ -54,7 +54,7 @@ impl Subject {
         }
     }
 
-    /// A value that is to be a number or more.
+    /// Checks a number against a minimum.
     pub(super) fn at_least(&'static self, found: Option<u64>, wanted: u64) -> Item {
         match found {
             None => self.found(Verdict::Unknown, "cannot be determined"),
@@ -100,7 +100,7 @@ mod tests {
     };
 
     #[test]
-    fn it_says_what_was_found_and_what_to_do() {
+    fn item_shows_finding_and_fix() {
         for (found, expected) in [
             (Some(9), (Verdict::Change, "9")),
             (Some(10), (Verdict::Ok, "10")),

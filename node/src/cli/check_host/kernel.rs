@@ -1,4 +1,4 @@
-//! Limits and abilities of the kernel.
+//! Checks the kernel's limits and features.
 
 use guideway_dataplane::host;
 use rustix::process::{Resource, getrlimit};
@@ -9,7 +9,7 @@ const DESCRIPTORS_WANTED: u64 = 1 << 20;
 const PORTS_WANTED: u64 = 50_000;
 /// The data plane's own backlog; the kernel cuts it to `somaxconn`.
 const BACKLOG_WANTED: u64 = 4096;
-/// What a listener of UDP asks for.
+/// The receive buffer size that a UDP listener requests.
 const RECEIVE_WANTED: u64 = 4 << 20;
 const TCP_WANTED: u64 = 4 << 20;
 
@@ -80,7 +80,7 @@ static IO_URING: Subject = Subject {
         \"epoll\"",
 };
 
-/// What is looked at.
+/// The descriptions of these checks.
 pub(super) fn subjects() -> impl Iterator<Item = &'static Subject> {
     [
         &DESCRIPTORS,
@@ -96,7 +96,7 @@ pub(super) fn subjects() -> impl Iterator<Item = &'static Subject> {
     .into_iter()
 }
 
-/// Looks.
+/// Runs the checks.
 pub(super) fn items() -> Vec<Item> {
     let descriptors = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     vec![

@@ -18,16 +18,16 @@ use crate::data_path::DataPath;
 use crate::parts::Parts;
 use crate::telemetry::readiness::Readiness;
 
-/// How often what sends no notification is read again: voters, readiness and bind results.
+/// The polling interval for inputs without notifications: voters, readiness and bind results.
 const REFRESH: Duration = Duration::from_millis(500);
 
-/// The same while a new address waits for its listeners.
+/// The polling interval while a new address waits for its listeners.
 const PENDING: Duration = Duration::from_millis(20);
 
 /// A node that has not caught up waits while log entries arrive. After this long without one it has no leader, and serves its last plan.
 const NO_LEADER: Duration = Duration::from_secs(2);
 
-/// Where the settings come from.
+/// The inputs of the settings.
 pub(crate) struct Sources {
     pub(crate) consensus: Consensus,
     pub(crate) binds: Binds,
@@ -38,7 +38,7 @@ pub(crate) struct Sources {
     pub(crate) api: watch::Receiver<BTreeSet<IpAddr>>,
 }
 
-/// How far the listeners of an address are.
+/// The startup state of an address's listeners.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listeners {
     /// They are in the plans from this log index on.

@@ -72,7 +72,7 @@ pub(super) fn addresses(node: NodeId, view: &View, is_leaving: bool) -> BTreeSet
     stranded.map(|(address, _)| *address).collect()
 }
 
-/// Those of the addresses that have just left whose connections cannot go on.
+/// Selects, from the addresses that have just left, those whose connections get no second chance.
 pub(super) async fn without_second_chance(
     data_path: &DataPath,
     view: &View,
