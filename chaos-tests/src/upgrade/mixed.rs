@@ -52,6 +52,9 @@ impl MixedCluster {
     /// Starts the nodes with [`binary::guideway`](crate::binary::guideway), and opens connections through each.
     pub fn start() -> MixedCluster {
         let site = Site::start(Topology::Layer2);
+        // br_netfilter drops the replication records of 0.2.0, whose pending checksum points behind the datagram.
+        let disable = "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
+        site.lab.boxes().on_switch(disable);
         let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, mode));
         let forwarded_routes: Vec<Route> = Mode::FORWARDED.into_iter().flat_map(routes).collect();
         let [proxied_tcp, proxied_udp] = routes(Mode::Proxy);
