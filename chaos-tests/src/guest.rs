@@ -30,6 +30,8 @@ const KERNEL_ARGUMENTS: &str = "console=ttyS0 quiet panic=-1 net.ifnames=0 crypt
 pub struct Machine {
     /// `6.1` or `6.12`.
     pub kernel: &'static str,
+    /// The directory with its kernel and root file system.
+    pub image: String,
     /// CPUs, and queues of each virtio NIC.
     pub cpus: u8,
     /// Its NICs.
@@ -56,19 +58,21 @@ pub struct Guest {
 }
 
 impl Machine {
-    /// One CPU, and no NIC.
+    /// One CPU, and no NIC. Call it before entering a lab's network namespace, because it may download the kernel.
     pub fn new(kernel: &'static str) -> Machine {
+        let image = program::must(script("scripts/guest/image.sh").arg(kernel));
         Machine {
             kernel,
+            image: image.trim().to_owned(),
             cpus: 1,
             nics: Vec::new(),
             files: Vec::new(),
         }
     }
 
-    fn qemu_arguments(&self, image: &str, directory: &Path) -> Vec<String> {
+    fn qemu_arguments(&self, directory: &Path) -> Vec<String> {
         let accelerator = std::env::var("GUEST_ACCEL").unwrap_or_else(|_| "tcg".to_owned());
-        let (cpus, directory) = (self.cpus, directory.display());
+        let (cpus, image, directory) = (self.cpus, &self.image, directory.display());
         let mut options = vec![
             ("-accel", accelerator),
             ("-smp", cpus.to_string()),
@@ -109,11 +113,10 @@ impl Guest {
     /// Boots a machine and installs the package. Its NICs and their taps are down.
     pub fn boot(boxes: &Boxes, machine: &Machine) -> Guest {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let image = program::must(script("scripts/guest/image.sh").arg(machine.kernel));
         pack_files(directory.path(), &machine.files);
         let listener = UnixListener::bind(directory.path().join("agent")).expect("a new socket");
         listener.set_nonblocking(true).expect("a socket option");
-        let qemu = boxes.start_on_switch(machine.qemu_arguments(image.trim(), directory.path()));
+        let qemu = boxes.start_on_switch(machine.qemu_arguments(directory.path()));
         let (agent, _) = wait::until("QEMU starts", || listener.accept().map_err(|_| qemu.tail()));
         agent.set_read_timeout(Some(TIMEOUT)).expect("a socket option");
         let mut agent = BufReader::new(agent);
