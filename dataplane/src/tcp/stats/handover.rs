@@ -39,8 +39,8 @@ impl TcpStats {
         (session.why, session.table_position) = (saved.why, saved.place);
         (session.connect_errno, session.quiet_ds) = (saved.connect_errno, saved.quiet_ds);
         (session.marks, session.header_sent) = (Marks::from_bits(saved.marks), saved.header_sent);
-        // It was counted in the old process's diagnosis, so there is nothing to take back in this
-        // one.stats.marks.clear(Marks::COUNTED);
+        // The old process counted the failure, so this one has nothing to retract.
+        session.marks.clear(Marks::COUNTED);
         if session.marks.any(Marks::CONNECTED) {
             self.counters.served(listener, 1);
         }
