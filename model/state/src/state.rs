@@ -5,6 +5,7 @@ mod apply;
 mod batch;
 mod changes;
 mod cluster_keys;
+mod delegates;
 mod drains;
 mod dry_run;
 mod events;
@@ -12,7 +13,6 @@ mod exposure;
 mod failback;
 mod findings;
 mod generations;
-mod graces;
 mod health;
 mod history;
 mod holds;
@@ -218,7 +218,7 @@ impl State {
 
     /// The sorted addresses that a DNS name of an endpoint last resolved to; `None` if it was never resolved.
     pub fn resolved(&self, name: &str) -> Option<&Arc<[IpAddr]>> {
-        self.names.resolved.get(name)
+        self.names.resolved().get(name)
     }
 
     /// The distinct lower-case DNS names of all Backend endpoints, ascending.
@@ -238,7 +238,7 @@ impl State {
     }
 
     pub(crate) fn all_resolved(&self) -> &OrdMap<String, Arc<[IpAddr]>> {
-        &self.names.resolved
+        self.names.resolved()
     }
 
     pub(crate) fn index(&self) -> &Index {

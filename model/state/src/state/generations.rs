@@ -1,6 +1,6 @@
 //! Generations of tables: at most one is prepared, and it always becomes active.
 
-use std::sync::Arc;
+mod graces;
 
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{Incarnation, NodeId};
@@ -11,22 +11,22 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::events::EventRing;
-use super::graces::Grace;
 use super::pools::Pools;
 use super::{Happening, State};
-use crate::outcome::Refusal;
+
+pub(super) use self::graces::Grace;
 
 /// The state of the two-phase table update.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Generations {
-    pub(super) active: u64,
-    pub(super) prepared: Option<Preparation>,
+    active: u64,
+    prepared: Option<Preparation>,
     /// Failover grace periods by generation.
-    pub(super) graces: OrdMap<u64, Grace>,
+    graces: OrdMap<u64, Grace>,
     /// The number of grace periods evicted early.
-    pub(super) dropped: u64,
+    dropped: u64,
     /// Skipped nodes that have not yet caught up with the active generation.
-    pub(super) behind: OrdMap<NodeId, Behind>,
+    behind: OrdMap<NodeId, Behind>,
 }
 
 /// A node's progress when it was skipped.
@@ -66,77 +66,43 @@ pub(super) struct Context<'a> {
     pub(super) log: &'a mut EventRing,
 }
 
-impl State {
-    /// Generation of the tables that are active; 0 before the first change of a table.
-    pub fn active_generation(&self) -> u64 {
-        self.generations.active
-    }
-
-    /// Generation of the tables that are prepared, if any are.
-    pub fn prepared_generation(&self) -> Option<u64> {
-        self.generations.prepared.as_ref().map(|prepared| prepared.generation)
-    }
-
-    /// Routes whose pools the prepared generation changes.
-    pub(crate) fn pools_in_preparation(&self) -> impl Iterator<Item = &ObjectKey> {
-        self.generations.prepared.iter().flat_map(|prepared| &prepared.pools)
-    }
-
-    /// When preparation of the pending generation began.
-    pub fn preparing_since(&self) -> Option<UnixMillis> {
-        self.generations.prepared.as_ref().map(|prepared| prepared.since)
-    }
-
-    /// Live nodes that have not prepared yet: those the prepared generation waits for.
-    pub fn preparing_nodes(&self) -> Vec<NodeId> {
-        self.generations.preparing_nodes(&self.nodes)
-    }
-
-    /// Whether an incarnation was skipped and has not yet caught up with the active generation.
-    pub fn is_behind(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        self.generations.is_behind(node, incarnation)
-    }
-
-    /// Records a node's acknowledgement of the prepared generation. For the active generation, it means that a skipped
-    /// node has caught up and holds all its pins. Any other generation is ignored.
-    pub(super) fn prepared(&mut self, node: NodeId, incarnation: Incarnation, generation: u64) -> Result<(), Refusal> {
-        self.check_incarnation(node, incarnation)?;
-        self.update_generations(|generations, cx| generations.acknowledge(cx, node, incarnation, generation));
-        Ok(())
-    }
-
-    /// Stops waiting for a node's acknowledgement. Its sessions may lack pins, so this starts a failover grace period.
-    pub(super) fn pass_over(&mut self, node: NodeId, generation: u64) -> Result<(), Refusal> {
-        let record = self.nodes.get(&node).ok_or(Refusal::UnknownNode(node))?;
-        let (incarnation, name) = (record.incarnation, record.facts.name.clone());
-        if self.prepared_generation() != Some(generation) || !self.preparing_nodes().contains(&node) {
-            return Ok(());
-        }
-        if let (Some(preparation), Some(incarnation)) = (self.generations.prepared.as_mut(), incarnation) {
-            let ready = Ready {
-                incarnation,
-                passed_over: true,
-            };
-            preparation.ready.insert(node, ready);
-            self.update_generations(|generations, cx| generations.open_grace(cx, generations.active));
-            self.note(Happening::PassedOver { node, name, generation });
-        }
-        Ok(())
-    }
-
-    pub(super) fn update_generations(&mut self, update: impl FnOnce(&mut Generations, &mut Context<'_>)) {
-        let mut cx = Context {
-            now: self.time,
-            nodes: &self.nodes,
-            pools: &mut self.pools,
-            pins: &mut self.pins,
-            log: &mut self.events,
-        };
-        update(&mut self.generations, &mut cx);
-    }
-}
-
 impl Generations {
+    /// The generations of a snapshot. `dropped` counts the evicted grace periods.
+    pub(super) fn restore(
+        active: u64,
+        prepared: Option<Preparation>,
+        (graces, dropped): (OrdMap<u64, Grace>, u64),
+        behind: OrdMap<NodeId, Behind>,
+    ) -> Generations {
+        Generations {
+            active,
+            prepared,
+            graces,
+            dropped,
+            behind,
+        }
+    }
+
+    pub(super) fn active(&self) -> u64 {
+        self.active
+    }
+
+    pub(super) fn prepared(&self) -> Option<&Preparation> {
+        self.prepared.as_ref()
+    }
+
+    pub(super) fn graces(&self) -> &OrdMap<u64, Grace> {
+        &self.graces
+    }
+
+    pub(super) fn graces_dropped(&self) -> u64 {
+        self.dropped
+    }
+
+    pub(super) fn behind(&self) -> &OrdMap<NodeId, Behind> {
+        &self.behind
+    }
+
     pub(super) fn preparing_nodes(&self, nodes: &OrdMap<NodeId, NodeRecord>) -> Vec<NodeId> {
         let Some(preparation) = &self.prepared else {
             return Vec::new();
@@ -154,7 +120,32 @@ impl Generations {
         behind.is_some_and(|behind| behind.incarnation == incarnation)
     }
 
-    fn acknowledge(&mut self, cx: &mut Context<'_>, node: NodeId, incarnation: Incarnation, generation: u64) {
+    /// Stops waiting for a node, if `generation` is prepared and waits for it.
+    pub(super) fn skip(&mut self, cx: &mut Context<'_>, node: NodeId, generation: u64) {
+        let is_awaited = self.preparing_nodes(cx.nodes).contains(&node);
+        let preparation = self.prepared.as_mut();
+        if let Some(preparation) = preparation.filter(|preparation| is_awaited && preparation.generation == generation)
+            && let Some(record) = cx.nodes.get(&node)
+            && let Some(incarnation) = record.incarnation
+        {
+            let name = record.facts.name.clone();
+            let ready = Ready {
+                incarnation,
+                passed_over: true,
+            };
+            preparation.ready.insert(node, ready);
+            self.open_grace(cx, self.active);
+            cx.log.push(cx.now, Happening::PassedOver { node, name, generation });
+        }
+    }
+
+    pub(super) fn acknowledge(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        incarnation: Incarnation,
+        generation: u64,
+    ) {
         if generation == self.active && self.behind.remove(&node).is_some() {
             self.forget_past(cx);
         }
@@ -177,7 +168,7 @@ impl Generations {
                     return;
                 }
                 self.activate(cx);
-            } else if cx.pools.waiting.is_empty() {
+            } else if cx.pools.waiting().is_empty() {
                 return;
             } else {
                 self.prepare(cx);
@@ -186,17 +177,10 @@ impl Generations {
     }
 
     fn prepare(&mut self, cx: &mut Context<'_>) {
-        let pools = std::mem::take(&mut cx.pools.waiting);
-        for route in &pools {
-            if let Some(record) = cx.pools.records.get_mut(route) {
-                let record = Arc::make_mut(record);
-                record.prepared = record.waiting.take();
-            }
-        }
         self.prepared = Some(Preparation {
             generation: self.active.saturating_add(1),
             since: cx.now,
-            pools,
+            pools: cx.pools.prepare_waiting(),
             ready: OrdMap::new(),
         });
     }
@@ -209,21 +193,8 @@ impl Generations {
         self.active = preparation.generation;
         self.record_lagging(cx, &preparation, before);
         for route in &preparation.pools {
-            let Some(found) = cx.pools.records.get(route) else {
-                continue;
-            };
-            let mut record = Arc::clone(found);
-            let changed = Arc::make_mut(&mut record);
-            let Some(next) = changed.prepared.take() else {
-                continue;
-            };
-            self.keep_past(changed, before);
-            changed.active = next;
-            changed.since = preparation.generation;
-            if let Some(wanted) = changed.waiting.take() {
-                cx.pools.set_desired(route, changed, wanted, self.active);
-            }
-            cx.pools.store(route, record, cx.pins);
+            cx.pools
+                .activate(route, (before, self.active), |past| self.refers_to(past), cx.pins);
         }
         let routes = preparation.pools.iter().take(State::EVENT_ROUTES);
         cx.log.push(

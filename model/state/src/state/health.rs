@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_compiler::desired::DesiredPool;
-use guideway_compiler::record::{PoolRecord, names};
+use guideway_compiler::record::PoolRecord;
 use guideway_plan::health::Opinion;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{Incarnation, NodeId};
@@ -31,10 +31,9 @@ use guideway_resources::probe::{Probe, Watched};
 use guideway_status::edges::Edges;
 use imbl::{OrdMap, OrdSet};
 
+use super::Happening;
 use super::events::EventRing;
 use super::reconcile::Events;
-use super::{Happening, State};
-use crate::outcome::Refusal;
 
 pub use self::verdict::{Verdict, Vote};
 
@@ -45,158 +44,68 @@ const RECOUNT_DELAY_MS: u64 = 5_000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Health {
     /// The status of each target that is not in the default state.
-    pub(super) verdicts: OrdMap<Watched, Verdict>,
+    verdicts: OrdMap<Watched, Verdict>,
     /// When votes are counted again because nodes were lost.
-    pub(super) recount: Option<UnixMillis>,
+    recount: Option<UnixMillis>,
     /// The routes that use each target. Derived from the objects.
     routes: Edges<Watched, ObjectKey>,
     /// The targets of each route.
     watched: OrdMap<ObjectKey, Arc<BTreeSet<Watched>>>,
     /// Targets in hold-down, by release time. Derived from `verdicts`.
-    pub(super) rising: OrdSet<(UnixMillis, Watched)>,
+    rising: OrdSet<(UnixMillis, Watched)>,
 }
 
 /// The other parts of the state that a change of [`Health`] reads or writes.
 pub(super) struct Context<'a> {
-    now: UnixMillis,
-    nodes: &'a OrdMap<NodeId, NodeRecord>,
-    log: &'a mut EventRing,
-}
-
-impl State {
-    /// Maximum changes per health report; a larger report is refused.
-    pub const HEALTH_CHANGES: usize = 512;
-
-    /// All distinct health-check targets.
-    pub fn watched(&self) -> impl Iterator<Item = &Watched> {
-        let mut last = None;
-        let all = self.health.routes.iter().map(|(watched, _)| watched);
-        all.filter(move |watched| last.replace(*watched) != Some(*watched))
-    }
-
-    /// Whether both states have the same health-check targets. O(1), with possible false negatives.
-    pub fn watches_same(&self, other: &State) -> bool {
-        self.health.routes.is_same(&other.health.routes)
-    }
-
-    /// Each route that has health checks, with its targets.
-    pub fn watching_routes(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<Watched>)> {
-        self.health.watched.iter().map(|(route, watched)| (route, &**watched))
-    }
-
-    /// Whether an endpoint gets new sessions in a route's desired state. The active table may lag.
-    pub fn takes_sessions(&self, route: &ObjectKey, endpoint: SocketAddr) -> bool {
-        self.pool(route).is_some_and(|record| {
-            let is_masked = record.health.masked.binary_search(&endpoint).is_ok();
-            names(record.wanted(), endpoint) && !is_masked
-        })
-    }
-
-    /// The routes that use a health-check target.
-    pub fn routes_of_watched<'a>(&'a self, watched: &'a Watched) -> impl Iterator<Item = &'a ObjectKey> {
-        self.health.routes.of(watched)
-    }
-
-    /// The cluster's status of a target; `None` if it is up, with no votes or history.
-    pub fn verdict(&self, watched: &Watched) -> Option<&Verdict> {
-        self.health.verdict(watched)
-    }
-
-    /// All recorded health statuses, ordered by endpoint.
-    pub fn verdicts(&self) -> impl Iterator<Item = (&Watched, &Verdict)> {
-        self.health.verdicts.iter()
-    }
-
-    /// Whether the cluster has marked a target down.
-    pub fn is_down(&self, watched: &Watched) -> bool {
-        self.health.is_down(watched)
-    }
-
-    /// Whether both states have the same health statuses and targets. O(1), with possible false negatives.
-    pub fn has_health_of(&self, other: &State) -> bool {
-        self.watches_same(other) && self.health.verdicts.ptr_eq(&other.health.verdicts)
-    }
-
-    /// Whether both states have the same pools. O(1), with possible false negatives.
-    pub fn has_pools_of(&self, other: &State) -> bool {
-        self.pools.records.ptr_eq(&other.pools.records)
-    }
-
-    /// The DOWN endpoints whose TCP sessions must be closed, each with the route's `namespace/name`.
-    pub fn closing_endpoints(&self) -> BTreeSet<(String, SocketAddr)> {
-        let records = self.pools.records.iter();
-        let records = records.filter(|(_, record)| !record.health.closing.is_empty());
-        let closing = records.flat_map(|(route, record)| {
-            let name = format!("{}/{}", route.namespace, route.name);
-            let closing = record.health.closing.iter();
-            closing.map(move |endpoint| (name.clone(), *endpoint))
-        });
-        closing.collect()
-    }
-
-    /// The vote changes that an incarnation must report, at most [`State::HEALTH_CHANGES`]. `down` lists the targets
-    /// that are down locally, and `is_up` tests the others.
-    ///
-    /// An up vote for a target that is already up is implicit, so a healthy cluster writes nothing to the log.
-    pub fn health_report(
-        &self,
-        node: NodeId,
-        incarnation: Incarnation,
-        down: &BTreeMap<Watched, Opinion>,
-        is_up: impl Fn(&Watched) -> bool,
-    ) -> Vec<(Watched, Option<Opinion>)> {
-        self.health.pending_votes(node, incarnation, down, is_up)
-    }
-
-    /// Applies a node's votes. Unknown targets are ignored, so the configuration bounds the state's size.
-    pub(super) fn report_health(
-        &mut self,
-        node: NodeId,
-        incarnation: Incarnation,
-        changes: Vec<(Watched, Option<Opinion>)>,
-        events: &mut Events,
-    ) -> Result<(), Refusal> {
-        self.check_incarnation(node, incarnation)?;
-        if changes.len() > State::HEALTH_CHANGES {
-            return Err(Refusal::TooMany {
-                what: "changes in one report of health".to_owned(),
-                limit: State::HEALTH_CHANGES as u64,
-            });
-        }
-        self.update_health(|health, cx| health.record_votes(cx, node, incarnation, changes, events));
-        Ok(())
-    }
-
-    /// The next health timer.
-    pub(super) fn next_health(&self) -> Option<UnixMillis> {
-        let rises = self.health.rising.get_min().map(|(rises, _)| *rises);
-        let damped = self.pools.damped.get_min().map(|(until, _)| *until);
-        rises.into_iter().chain(self.health.recount).chain(damped).min()
-    }
-
-    /// Runs the health timers that are due by `before`.
-    pub(super) fn expire_health(&mut self, before: UnixMillis, events: &mut Events) {
-        self.update_health(|health, cx| health.expire(cx, before, events));
-        let damped = self.pools.damped.iter().take_while(|(until, _)| *until <= before);
-        events.damped.extend(damped.map(|(_, route)| route.clone()));
-    }
-
-    /// The health-check targets of a route.
-    pub fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<Watched>> {
-        self.health.watched_by(route)
-    }
-
-    pub(super) fn update_health(&mut self, update: impl FnOnce(&mut Health, &mut Context<'_>)) {
-        let mut cx = Context {
-            now: self.time,
-            nodes: &self.nodes,
-            log: &mut self.events,
-        };
-        update(&mut self.health, &mut cx);
-    }
+    pub(super) now: UnixMillis,
+    pub(super) nodes: &'a OrdMap<NodeId, NodeRecord>,
+    pub(super) log: &'a mut EventRing,
 }
 
 impl Health {
+    /// Maximum vote changes per report.
+    pub(super) const MAX_CHANGES: usize = 512;
+
+    /// All distinct targets.
+    pub(super) fn targets(&self) -> impl Iterator<Item = &Watched> {
+        let mut last = None;
+        let all = self.routes.iter().map(|(watched, _)| watched);
+        all.filter(move |watched| last.replace(*watched) != Some(*watched))
+    }
+
+    /// O(1), with possible false negatives.
+    pub(super) fn has_targets_of(&self, other: &Health) -> bool {
+        self.routes.is_same(&other.routes)
+    }
+
+    pub(super) fn targets_by_route(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<Watched>)> {
+        self.watched.iter().map(|(route, watched)| (route, &**watched))
+    }
+
+    pub(super) fn routes_of<'a>(&'a self, watched: &'a Watched) -> impl Iterator<Item = &'a ObjectKey> {
+        self.routes.of(watched)
+    }
+
+    pub(super) fn verdicts(&self) -> &OrdMap<Watched, Verdict> {
+        &self.verdicts
+    }
+
+    /// The time of the scheduled recount, if any.
+    pub(super) fn recount(&self) -> Option<UnixMillis> {
+        self.recount
+    }
+
+    /// The earlier of the recount and the next end of a hold-down.
+    pub(super) fn next_timer(&self) -> Option<UnixMillis> {
+        let rises = self.rising.get_min().map(|(rises, _)| *rises);
+        rises.into_iter().chain(self.recount).min()
+    }
+
+    #[cfg(test)]
+    pub(super) fn hold_down_count(&self) -> usize {
+        self.rising.len()
+    }
+
     pub(super) fn verdict(&self, watched: &Watched) -> Option<&Verdict> {
         self.verdicts.get(watched)
     }
@@ -234,10 +143,10 @@ impl Health {
             let same = recorded == found.as_ref().map(|opinion| opinion.up);
             (!same).then(|| (watched.clone(), found))
         });
-        differing.take(State::HEALTH_CHANGES).collect()
+        differing.take(Health::MAX_CHANGES).collect()
     }
 
-    fn record_votes(
+    pub(super) fn record_votes(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -321,7 +230,7 @@ impl Health {
         }
     }
 
-    fn expire(&mut self, cx: &mut Context<'_>, before: UnixMillis, events: &mut Events) {
+    pub(super) fn expire(&mut self, cx: &mut Context<'_>, before: UnixMillis, events: &mut Events) {
         let mut due: BTreeSet<Watched> = BTreeSet::new();
         if self.recount.is_some_and(|recount| recount <= before) {
             self.recount = None;

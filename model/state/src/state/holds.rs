@@ -15,7 +15,7 @@ impl State {
 
     /// The route of a pool, and its rule.
     pub fn pool_route(&self, pool: PoolNumber) -> Option<(ObjectKey, u16)> {
-        self.pools.numbers.get(&pool).map(|route| (route.clone(), 0))
+        self.pools.route_of(pool).map(|route| (route.clone(), 0))
     }
 
     /// The pool number of a route.

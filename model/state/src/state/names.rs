@@ -22,25 +22,24 @@ use guideway_resources::meta::{UnixMillis, after};
 use guideway_resources::name::Name;
 use guideway_resources::object::Object;
 use guideway_resources::resource::Backend;
-use guideway_status::index::Index;
+use guideway_status::edges::Edges;
 use imbl::{OrdMap, OrdSet};
 
 use super::events::EventRing;
 use super::reconcile::Events;
 use super::{Happening, Renaming, State};
 use crate::naming::{Answer, Departed, NameReport, Objection};
-use crate::outcome::Refusal;
 
 /// How long UDP flows stay with an address that has left DNS. TCP sessions always stay.
 const DEPARTED_MS: u64 = 600_000;
 
-/// DNS state other than the resolved addresses.
+/// The replicated DNS state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Names {
     /// The agreed addresses of each name, sorted.
-    pub(super) resolved: OrdMap<String, Arc<[IpAddr]>>,
+    resolved: OrdMap<String, Arc<[IpAddr]>>,
     /// The names with a non-empty record.
-    pub(super) records: OrdMap<String, NameRecord>,
+    records: OrdMap<String, NameRecord>,
     /// Names with departed addresses, by next expiry. Derived from the records.
     expiries: OrdSet<(UnixMillis, String)>,
 }
@@ -55,116 +54,11 @@ pub(super) struct NameRecord {
 
 /// The other parts of the state that a change of [`Names`] reads or writes.
 pub(super) struct Context<'a> {
-    now: UnixMillis,
-    nodes: &'a OrdMap<NodeId, NodeRecord>,
-    index: &'a mut Index,
-    log: &'a mut EventRing,
-}
-
-impl State {
-    /// Maximum names per report; a larger report is refused.
-    pub const NAMES_AT_ONCE: usize = 128;
-
-    /// Whether both states have the same DNS names, addresses and removal votes. O(1), with possible false negatives.
-    pub fn has_names_of(&self, other: &State) -> bool {
-        self.index
-            .backends_of_hostname
-            .is_same(&other.index.backends_of_hostname)
-            && self.names.resolved.ptr_eq(&other.names.resolved)
-            && self.names.records.ptr_eq(&other.names.records)
-            && self.nodes.ptr_eq(&other.nodes)
-    }
-
-    /// The name and error of each node that cannot resolve `name`.
-    pub fn name_problems(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
-        let objections = self.names.records.get(name).into_iter();
-        let objections = objections.flat_map(|record| record.objections.iter());
-        objections.filter_map(|(node, objection)| {
-            let node = self.node(*node).filter(|record| record.live)?;
-            Some((node.facts.name.as_str(), objection.problem.as_deref()?))
-        })
-    }
-
-    /// The DNS changes that an incarnation must report, for at most [`State::NAMES_AT_ONCE`] names. Empty if there are
-    /// none, or if it cannot report yet.
-    pub fn names_report(
-        &self,
-        node: NodeId,
-        incarnation: Incarnation,
-        answers: &BTreeMap<String, Answer>,
-    ) -> Vec<(String, NameReport)> {
-        let record = self.node(node).filter(|record| record.incarnation == Some(incarnation));
-        if record.is_none() {
-            return Vec::new();
-        }
-        let differing = answers.iter().filter_map(|(name, answer)| {
-            self.index.backends_of_hostname.first(name)?;
-            let known = self.resolved(name).map_or(&[][..], |known| known);
-            let room = State::ADDRESSES_PER_NAME.saturating_sub(known.len());
-            let found = answer.found.iter().filter(|address| !known.contains(address));
-            let report = NameReport {
-                found: found.take(room).copied().collect(),
-                missed: answer
-                    .missed
-                    .iter()
-                    .filter(|address| known.contains(address))
-                    .copied()
-                    .collect(),
-                problem: answer.problem.clone(),
-            };
-            let vote = self
-                .names
-                .records
-                .get(name)
-                .and_then(|record| record.objections.get(&node));
-            let (missed, failing) = vote.map_or((&[][..], false), |vote| (&vote.missed, vote.problem.is_some()));
-            let same = report.found.is_empty() && report.missed == missed && report.problem.is_some() == failing;
-            (!same).then(|| (name.clone(), report))
-        });
-        differing.take(State::NAMES_AT_ONCE).collect()
-    }
-
-    /// Applies a node's DNS report. Names that no Backend uses are ignored, so the configuration bounds the state's
-    /// size.
-    pub(super) fn report_names(
-        &mut self,
-        node: NodeId,
-        incarnation: Incarnation,
-        changes: Vec<(String, NameReport)>,
-        events: &mut Events,
-    ) -> Result<(), Refusal> {
-        self.check_incarnation(node, incarnation)?;
-        if changes.len() > State::NAMES_AT_ONCE {
-            return Err(Refusal::TooMany {
-                what: "names in one report of addresses".to_owned(),
-                limit: State::NAMES_AT_ONCE as u64,
-            });
-        }
-        self.update_names(|names, cx| names.record_reports(cx, node, incarnation, changes, events));
-        Ok(())
-    }
-
-    /// A Backend's endpoints that have left DNS but keep their sessions.
-    pub(crate) fn departed_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr> {
-        self.names.departed_endpoints_of(backend)
-    }
-
-    /// The Backends with a DNS name that recently resolved to `address`.
-    pub(super) fn backends_departed_from(&self, address: IpAddr) -> impl Iterator<Item = &Name> {
-        let left = move |record: &NameRecord| record.departed.iter().any(|departed| departed.address == address);
-        let names = self.names.records.iter().filter(move |(_, record)| left(record));
-        names.flat_map(|(name, _)| self.index.backends_of_hostname.of(name))
-    }
-
-    pub(super) fn update_names(&mut self, update: impl FnOnce(&mut Names, &mut Context<'_>)) {
-        let mut cx = Context {
-            now: self.time,
-            nodes: &self.nodes,
-            index: &mut self.index,
-            log: &mut self.events,
-        };
-        update(&mut self.names, &mut cx);
-    }
+    pub(super) now: UnixMillis,
+    pub(super) nodes: &'a OrdMap<NodeId, NodeRecord>,
+    pub(super) backends_of_hostname: &'a Edges<String, Name>,
+    pub(super) names_of_ip: &'a mut Edges<IpAddr, String>,
+    pub(super) log: &'a mut EventRing,
 }
 
 impl NameRecord {
@@ -194,7 +88,51 @@ impl NameRecord {
 }
 
 impl Names {
-    fn record_reports(
+    pub(super) fn resolved(&self) -> &OrdMap<String, Arc<[IpAddr]>> {
+        &self.resolved
+    }
+
+    pub(super) fn records(&self) -> &OrdMap<String, NameRecord> {
+        &self.records
+    }
+
+    /// O(1), with possible false negatives.
+    pub(super) fn is_same(&self, other: &Names) -> bool {
+        self.resolved.ptr_eq(&other.resolved) && self.records.ptr_eq(&other.records)
+    }
+
+    /// Each node that cannot resolve `name`, with its error.
+    pub(super) fn problems(&self, name: &str) -> impl Iterator<Item = (NodeId, &str)> {
+        let objections = self.records.get(name).into_iter();
+        let objections = objections.flat_map(|record| record.objections.iter());
+        objections.filter_map(|(node, objection)| Some((*node, objection.problem.as_deref()?)))
+    }
+
+    /// The names that recently resolved to `address`.
+    pub(super) fn departed_from(&self, address: IpAddr) -> impl Iterator<Item = &String> {
+        let left = move |record: &NameRecord| record.departed.iter().any(|departed| departed.address == address);
+        let names = self.records.iter().filter(move |(_, record)| left(record));
+        names.map(|(name, _)| name)
+    }
+
+    /// How a node's DNS answer differs from the replicated addresses and from its recorded vote; `None` if it does not.
+    pub(super) fn pending_report(&self, node: NodeId, name: &str, answer: &Answer) -> Option<NameReport> {
+        let known = self.resolved.get(name).map_or(&[][..], |known| known);
+        let room = State::ADDRESSES_PER_NAME.saturating_sub(known.len());
+        let found = answer.found.iter().filter(|address| !known.contains(address));
+        let missed = answer.missed.iter().filter(|address| known.contains(address));
+        let report = NameReport {
+            found: found.take(room).copied().collect(),
+            missed: missed.copied().collect(),
+            problem: answer.problem.clone(),
+        };
+        let vote = self.records.get(name).and_then(|record| record.objections.get(&node));
+        let (missed, failing) = vote.map_or((&[][..], false), |vote| (&vote.missed, vote.problem.is_some()));
+        let same = report.found.is_empty() && report.missed == missed && report.problem.is_some() == failing;
+        (!same).then_some(report)
+    }
+
+    pub(super) fn record_reports(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -204,7 +142,7 @@ impl Names {
     ) {
         for (name, report) in changes {
             let name = name.to_ascii_lowercase();
-            if cx.index.backends_of_hostname.first(&name).is_none() {
+            if cx.backends_of_hostname.first(&name).is_none() {
                 continue;
             }
             let mut addresses = self.addresses_of_name(&name);
@@ -269,7 +207,7 @@ impl Names {
             let name = name.to_ascii_lowercase();
             let addresses: BTreeSet<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
             let addresses: BTreeSet<IpAddr> = addresses.into_iter().take(State::ADDRESSES_PER_NAME).collect();
-            if cx.index.backends_of_hostname.first(&name).is_some() {
+            if cx.backends_of_hostname.first(&name).is_some() {
                 self.set_addresses(cx, &name, &addresses, events);
             }
         }
@@ -287,11 +225,11 @@ impl Names {
             .filter_map(|endpoint| endpoint.hostname.as_deref())
         {
             let name = name.to_ascii_lowercase();
-            if cx.index.backends_of_hostname.first(&name).is_none() {
+            if cx.backends_of_hostname.first(&name).is_none() {
                 self.forget_name(&name);
                 let addresses = self.resolved.remove(&name);
                 for ip in addresses.iter().flat_map(|addresses| addresses.iter()) {
-                    cx.index.names_of_ip.remove(*ip, name.clone());
+                    cx.names_of_ip.remove(*ip, name.clone());
                 }
             }
         }
@@ -325,7 +263,7 @@ impl Names {
         let until = after(cx.now, DEPARTED_MS);
         self.store_name(name, record.without(&left, &addresses, until));
         let name = name.to_owned();
-        let users = cx.index.backends_of_hostname.of(&name);
+        let users = cx.backends_of_hostname.of(&name);
         let users = users
             .take(State::EVENT_ROUTES)
             .map(|backend| backend.key(Kind::Backend));
@@ -398,6 +336,12 @@ impl Names {
             .collect()
     }
 
+    /// Restores the addresses of some names from a snapshot.
+    pub(super) fn restore_resolved(&mut self, names: Vec<(String, Vec<IpAddr>)>) {
+        let names = names.into_iter().map(|(name, addresses)| (name, Arc::from(addresses)));
+        self.resolved.extend(names);
+    }
+
     /// Restores the DNS records from a snapshot.
     pub(super) fn restore(&mut self, records: BTreeMap<String, NameRecord>) {
         for (name, record) in records {
@@ -414,10 +358,10 @@ impl Names {
         let before = self.addresses_of_name(name);
         self.resolved.insert(name.to_owned(), addresses);
         for ip in before.difference(now) {
-            cx.index.names_of_ip.remove(*ip, name.to_owned());
+            cx.names_of_ip.remove(*ip, name.to_owned());
         }
         for ip in now {
-            cx.index.names_of_ip.insert(*ip, name.to_owned());
+            cx.names_of_ip.insert(*ip, name.to_owned());
         }
         events.addresses.extend(before.symmetric_difference(now));
         events.names.insert(name.to_owned());

@@ -13,36 +13,33 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_compiler::desired::{DesiredPool, desired_pool};
-use guideway_compiler::record::{PoolHealth, PoolRecord, Ramp, WeightedList, endpoints};
+use guideway_compiler::desired::DesiredPool;
+use guideway_compiler::record::{Past, PoolHealth, PoolRecord, Ramp, WeightedList, endpoints};
 use guideway_maglev::Weighted;
 use guideway_plan::pin::{Pins, PoolNumber};
 use guideway_resources::meta::{UnixMillis, after};
 use guideway_resources::object::ObjectKey;
-use guideway_status::backend_tls::originates_tls;
-use guideway_status::view::StateView;
 use imbl::{OrdMap, OrdSet};
 
-use super::State;
 use super::health::Health;
 
 /// Steps pause after this many health changes per minute.
-const MAX_STEP_CHANGES: usize = State::HEALTH_TURNS - 1;
+const MAX_STEP_CHANGES: usize = PoolHealth::MAX_TURNS - 1;
 
 /// All pools.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Pools {
     /// One for each route, attached or not.
-    pub(super) records: OrdMap<ObjectKey, Arc<PoolRecord>>,
-    pub(super) numbers: OrdMap<PoolNumber, ObjectKey>,
+    records: OrdMap<ObjectKey, Arc<PoolRecord>>,
+    numbers: OrdMap<PoolNumber, ObjectKey>,
     /// The last assigned pool number.
-    pub(super) last: PoolNumber,
+    last: PoolNumber,
     /// Pools with a queued list.
-    pub(super) waiting: OrdSet<ObjectKey>,
+    waiting: OrdSet<ObjectKey>,
     /// Pools with retained earlier lists.
-    pub(super) past: OrdSet<ObjectKey>,
+    past: OrdSet<ObjectKey>,
     /// Pools with a deferred health change or slow-start step, by due time.
-    pub(super) damped: OrdSet<(UnixMillis, ObjectKey)>,
+    damped: OrdSet<(UnixMillis, ObjectKey)>,
 }
 
 impl Pools {
@@ -50,7 +47,107 @@ impl Pools {
         self.records.get(route).map(Arc::as_ref)
     }
 
-    fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
+    pub(super) fn records(&self) -> &OrdMap<ObjectKey, Arc<PoolRecord>> {
+        &self.records
+    }
+
+    pub(super) fn route_of(&self, pool: PoolNumber) -> Option<&ObjectKey> {
+        self.numbers.get(&pool)
+    }
+
+    pub(super) fn last_number(&self) -> PoolNumber {
+        self.last
+    }
+
+    /// Routes whose pools have a queued list.
+    pub(super) fn waiting(&self) -> &OrdSet<ObjectKey> {
+        &self.waiting
+    }
+
+    /// Routes whose pools retain earlier lists.
+    pub(super) fn with_past(&self) -> &OrdSet<ObjectKey> {
+        &self.past
+    }
+
+    /// When the next deferred health change or slow-start step is due.
+    pub(super) fn next_timer(&self) -> Option<UnixMillis> {
+        self.damped.get_min().map(|(until, _)| *until)
+    }
+
+    /// Routes whose deferred health change or slow-start step is due by `before`.
+    pub(super) fn due_by(&self, before: UnixMillis) -> impl Iterator<Item = &ObjectKey> {
+        let due = self.damped.iter().take_while(move |(until, _)| *until <= before);
+        due.map(|(_, route)| route)
+    }
+
+    pub(super) fn closing_endpoints(&self) -> BTreeSet<(String, SocketAddr)> {
+        let records = self.records.iter();
+        let records = records.filter(|(_, record)| !record.health.closing.is_empty());
+        let closing = records.flat_map(|(route, record)| {
+            let name = format!("{}/{}", route.namespace, route.name);
+            let closing = record.health.closing.iter();
+            closing.map(move |endpoint| (name.clone(), *endpoint))
+        });
+        closing.collect()
+    }
+
+    /// Turns every queued list into a prepared one, and returns the routes.
+    pub(super) fn prepare_waiting(&mut self) -> OrdSet<ObjectKey> {
+        let routes = std::mem::take(&mut self.waiting);
+        for route in &routes {
+            if let Some(record) = self.records.get_mut(route) {
+                let record = Arc::make_mut(record);
+                record.prepared = record.waiting.take();
+            }
+        }
+        routes
+    }
+
+    /// Activates a pool's prepared list. The previous list, which was active through generation `before`, is retained
+    /// if `is_needed` says so.
+    pub(super) fn activate(
+        &mut self,
+        route: &ObjectKey,
+        (before, generation): (u64, u64),
+        is_needed: impl Fn(&Past) -> bool,
+        pins: &mut Pins,
+    ) {
+        let Some(mut record) = self.records.get(route).cloned() else {
+            return;
+        };
+        let changed = Arc::make_mut(&mut record);
+        let Some(next) = changed.prepared.take() else {
+            return;
+        };
+        let past = Past {
+            since: changed.since,
+            through: before,
+            weighted: std::mem::replace(&mut changed.active, next),
+        };
+        if is_needed(&past) {
+            changed.past.push(past);
+        }
+        changed.since = generation;
+        if let Some(wanted) = changed.waiting.take() {
+            self.set_desired(route, changed, wanted, generation);
+        }
+        self.store(route, record, pins);
+    }
+
+    /// Drops the earlier lists that are no longer needed.
+    pub(super) fn retain_past(&mut self, is_needed: impl Fn(&Past) -> bool, pins: &mut Pins) {
+        for route in self.past.clone() {
+            let Some(mut record) = self.records.get(&route).cloned() else {
+                continue;
+            };
+            if !record.past.iter().all(&is_needed) {
+                Arc::make_mut(&mut record).past.retain(&is_needed);
+                self.store(&route, record, pins);
+            }
+        }
+    }
+
+    pub(super) fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
         cx.health.watch(route, desired.watched());
         let Some(before) = self.records.get(route) else {
             return self.add_pool(cx, route, desired);
@@ -89,7 +186,11 @@ impl Pools {
         record.health.masked = Arc::default();
         cx.health.record_down(route, record, desired, &excluded);
         let for_health = due != now && now == *record.wanted();
-        let limit = if is_step { MAX_STEP_CHANGES } else { State::HEALTH_TURNS };
+        let limit = if is_step {
+            MAX_STEP_CHANGES
+        } else {
+            PoolHealth::MAX_TURNS
+        };
         let can_wait = is_step || !desired.starves(&record.health.out, &excluded, |watched| cx.health.is_down(watched));
         let damped = for_health && can_wait && !record.health.may_change(cx.now, limit);
         let wanted = if damped && is_step {
@@ -112,8 +213,32 @@ impl Pools {
         wanted
     }
 
-    /// Recomputes a pool's queued list and DOWN endpoints after loading a snapshot.
-    pub(super) fn restore_health(
+    /// No pools, and `last` as the last assigned number: the start of loading a snapshot.
+    pub(super) fn numbered_after(last: PoolNumber) -> Pools {
+        Pools {
+            last,
+            ..Pools::default()
+        }
+    }
+
+    /// Adds a pool from a snapshot.
+    pub(super) fn restore(
+        &mut self,
+        cx: &mut Context<'_>,
+        route: ObjectKey,
+        mut record: PoolRecord,
+        desired: &DesiredPool,
+    ) {
+        self.restore_health(cx, &route, &mut record, desired);
+        if !record.past.is_empty() {
+            self.past.insert(route.clone());
+        }
+        self.numbers.insert(record.number, route.clone());
+        self.records.insert(route, Arc::new(record));
+    }
+
+    /// Recomputes a pool's queued list and DOWN endpoints, which snapshots omit.
+    fn restore_health(
         &mut self,
         cx: &mut Context<'_>,
         route: &ObjectKey,
@@ -134,13 +259,7 @@ impl Pools {
     }
 
     /// Sets a pool's desired list, which takes effect at once or with the next generation.
-    pub(super) fn set_desired(
-        &mut self,
-        route: &ObjectKey,
-        record: &mut PoolRecord,
-        wanted: WeightedList,
-        generation: u64,
-    ) {
+    fn set_desired(&mut self, route: &ObjectKey, record: &mut PoolRecord, wanted: WeightedList, generation: u64) {
         record.waiting = None;
         self.waiting.remove(route);
         if *record.prepared.as_ref().unwrap_or(&record.active) == wanted {
@@ -158,7 +277,7 @@ impl Pools {
 
     /// Stores a pool, and removes pins to endpoints that it no longer has. That includes endpoints that are only in a
     /// past list: if one returned, its pins would pull back flows that have moved.
-    pub(super) fn store(&mut self, route: &ObjectKey, record: Arc<PoolRecord>, pins: &mut Pins) {
+    fn store(&mut self, route: &ObjectKey, record: Arc<PoolRecord>, pins: &mut Pins) {
         if record.past.is_empty() {
             self.past.remove(route);
         } else {
@@ -197,7 +316,7 @@ impl Pools {
         self.records.insert(route.clone(), Arc::new(record));
     }
 
-    fn forget_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey) {
+    pub(super) fn forget_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey) {
         if let Some(record) = self.records.remove(route) {
             self.numbers.remove(&record.number);
             self.waiting.remove(route);
@@ -223,6 +342,16 @@ impl Pools {
         let record = route.and_then(|route| self.get(route));
         after(lost, record.map_or(0, |record| record.idle_ms))
     }
+
+    #[cfg(test)]
+    pub(super) fn number_count(&self) -> usize {
+        self.numbers.len()
+    }
+
+    #[cfg(test)]
+    pub(super) fn timers(&self) -> &OrdSet<(UnixMillis, ObjectKey)> {
+        &self.damped
+    }
 }
 
 /// Whether a list contains any endpoint.
@@ -232,59 +361,8 @@ fn has_endpoint(list: &[Weighted]) -> bool {
 
 /// The other parts of the state that a change of [`Pools`] reads or writes.
 pub(super) struct Context<'a> {
-    now: UnixMillis,
-    generation: u64,
-    health: &'a mut Health,
-    pins: &'a mut Pins,
-}
-
-impl State {
-    /// Maximum health-only table changes per pool and minute. Further changes are deferred: DOWN endpoints are masked,
-    /// and recovered ones wait. A change is not deferred if all healthy endpoints of a backendRef would wait; the
-    /// per-endpoint hold-down bounds those changes.
-    pub const HEALTH_TURNS: usize = PoolHealth::MAX_TURNS;
-
-    /// The pool of a route.
-    pub(crate) fn pool(&self, route: &ObjectKey) -> Option<&PoolRecord> {
-        self.pools.get(route)
-    }
-
-    pub(crate) fn pool_records(&self) -> &OrdMap<ObjectKey, Arc<PoolRecord>> {
-        &self.pools.records
-    }
-
-    /// Routes whose pools retain earlier lists.
-    pub(crate) fn pools_with_past(&self) -> &OrdSet<ObjectKey> {
-        &self.pools.past
-    }
-
-    /// Reconciles the pools of `routes` with the objects. New lists are prepared or queued, except that a pool with no
-    /// sessions to move changes at once.
-    pub(super) fn reconcile_pools<'a>(&mut self, routes: impl IntoIterator<Item = &'a ObjectKey>) {
-        for route in routes {
-            match self.desired_pool_of(route) {
-                Some(desired) => self.update_pools(|pools, cx| pools.reconcile_pool(cx, route, desired)),
-                None => {
-                    self.update_pools(|pools, cx| pools.forget_pool(cx, route));
-                    self.generations.forget_pool(route);
-                }
-            }
-        }
-    }
-
-    /// The desired state of a route's pool; `None` if the route does not exist.
-    pub(super) fn desired_pool_of(&self, route: &ObjectKey) -> Option<DesiredPool> {
-        let found = self.route(route)?;
-        Some(desired_pool(self, &found, originates_tls(self, route)))
-    }
-
-    pub(super) fn update_pools(&mut self, update: impl FnOnce(&mut Pools, &mut Context<'_>)) {
-        let mut cx = Context {
-            now: self.time,
-            generation: self.generations.active,
-            health: &mut self.health,
-            pins: &mut self.pins,
-        };
-        update(&mut self.pools, &mut cx);
-    }
+    pub(super) now: UnixMillis,
+    pub(super) generation: u64,
+    pub(super) health: &'a mut Health,
+    pub(super) pins: &'a mut Pins,
 }

@@ -173,7 +173,7 @@ impl State {
     /// Rebuilds the index from the objects.
     pub(super) fn rebuild_index(&mut self) {
         self.index = guideway_status::index::Index::default();
-        for (name, addresses) in &self.names.resolved {
+        for (name, addresses) in self.names.resolved() {
             for ip in addresses.iter() {
                 self.index.names_of_ip.insert(*ip, name.clone());
             }

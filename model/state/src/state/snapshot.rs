@@ -133,8 +133,8 @@ impl State {
             join_tokens: self.join_tokens.len(),
             sealing_key: self.sealing_key.clone(),
             cluster_keys: self.cluster_keys.clone().map(Box::new),
-            resolved: self.names.resolved.len(),
-            names: self.names.records.len(),
+            resolved: self.names.resolved().len(),
+            names: self.names.records().len(),
             objects: self.objects.len(),
             auto_assigned: self.auto_assigned.len(),
             held_back: self.held_back.len(),
@@ -149,7 +149,7 @@ impl State {
             .flat_map(|(id, record)| node_records(id, record));
         let tokens = self.join_tokens.clone().into_iter();
         let tokens = tokens.map(|(id, record)| Record::JoinToken { id, record });
-        let resolved = self.names.resolved.clone();
+        let resolved = self.names.resolved().clone();
         let names: Vec<(String, Vec<IpAddr>)> = resolved
             .into_iter()
             .map(|(name, addresses)| (name, addresses.to_vec()))
@@ -277,10 +277,7 @@ impl Reader {
             Record::JoinToken { id, record } => {
                 self.state.join_tokens.insert(id, record);
             }
-            Record::Resolved(names) => {
-                let names = names.into_iter().map(|(name, addresses)| (name, Arc::from(addresses)));
-                self.state.names.resolved.extend(names);
-            }
+            Record::Resolved(names) => self.state.names.restore_resolved(names),
             Record::Name(entry) => self.names.take(entry),
             Record::Object(object) => {
                 self.state.objects.insert(object.key(), object);
@@ -313,7 +310,7 @@ impl Reader {
         for (what, announced, found) in [
             ("nodes", header.nodes, state.nodes.len()),
             ("join tokens", header.join_tokens, state.join_tokens.len()),
-            ("resolved names", header.resolved, state.names.resolved.len()),
+            ("resolved names", header.resolved, state.names.resolved().len()),
             ("DNS name records", header.names, self.names.len()),
             ("listeners that are held back", header.held_back, state.held_back.len()),
             ("revisions", header.revisions, state.history.revisions().count()),

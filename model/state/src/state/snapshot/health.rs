@@ -35,14 +35,14 @@ pub(super) struct VerdictRecord {
 /// The part of the snapshot's header that is about health.
 pub(super) fn header(state: &State) -> HealthHeader {
     HealthHeader {
-        verdicts: state.health.verdicts.len(),
-        recount: state.health.recount,
+        verdicts: state.health.verdicts().len(),
+        recount: state.health.recount(),
     }
 }
 
 /// Lazily encodes the records of `state`.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
-    let verdicts = state.health.verdicts.clone().into_iter();
+    let verdicts = state.health.verdicts().clone().into_iter();
     verdicts.map(|(watched, verdict)| {
         Record::Verdict(VerdictRecord {
             watched,

@@ -21,7 +21,7 @@ pub(super) struct NameEntry {
 
 /// Lazily encodes the records of `state`.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
-    let records = state.names.records.clone().into_iter();
+    let records = state.names.records().clone().into_iter();
     records.map(|(name, record)| {
         Record::Name(NameEntry {
             name,

@@ -12,13 +12,11 @@ use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::Watched;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::Record;
 use crate::state::State;
-use crate::state::generations::{Behind, Generations, Preparation, Ready};
-use crate::state::graces::Grace;
+use crate::state::generations::{Behind, Generations, Grace, Preparation, Ready};
 use crate::state::pools::Pools;
 
 /// Maximum holds per record.
@@ -109,7 +107,7 @@ pub(super) struct HoldsRecord {
 
 pub(super) fn counts(state: &State) -> Counts {
     Counts {
-        pools: state.pools.records.len(),
+        pools: state.pools.records().len(),
         holds: state.pins.holds(),
     }
 }
@@ -117,7 +115,7 @@ pub(super) fn counts(state: &State) -> Counts {
 /// Lazily encodes the records of `state`.
 pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + use<> {
     let phases = Record::Phases(phases(state));
-    let pools = state.pools.records.clone().into_iter();
+    let pools = state.pools.records().clone().into_iter();
     let pools = pools.map(|(route, record)| Record::Pool(pool(route, &record)));
     let pins = state.pins.clone();
     let holders: Vec<Holder> = pins.holders().collect();
@@ -140,14 +138,9 @@ pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + us
 }
 
 fn phases(state: &State) -> PhasesRecord {
-    let Generations {
-        active,
-        prepared,
-        graces,
-        dropped,
-        behind,
-    } = &state.generations;
-    let prepared = prepared.as_ref().map(|prepared| PreparationRecord {
+    let generations = &state.generations;
+    let (graces, behind) = (generations.graces(), generations.behind());
+    let prepared = generations.prepared().map(|prepared| PreparationRecord {
         generation: prepared.generation,
         since: prepared.since,
         ready: prepared.ready.iter().map(|(node, ready)| (*node, *ready)).collect(),
@@ -157,11 +150,11 @@ fn phases(state: &State) -> PhasesRecord {
         Some((holder.node, holder.incarnation, lost))
     });
     PhasesRecord {
-        active: *active,
+        active: generations.active(),
         prepared,
         graces: graces.iter().map(|(generation, grace)| (*generation, *grace)).collect(),
-        graces_dropped: *dropped,
-        last_pool: state.pools.last,
+        graces_dropped: generations.graces_dropped(),
+        last_pool: state.pools.last_number(),
         last_serial: state.pins.last_serial(),
         shed: state.pins.shed(),
         sequences: state.pins.sequences().collect(),
@@ -260,10 +253,7 @@ impl PhasesReader {
                 "the header announces {announced} pools, {found} were found, and {routes} routes"
             ));
         }
-        state.pools = Pools {
-            last: phases.last_pool,
-            ..Pools::default()
-        };
+        state.pools = Pools::numbered_after(phases.last_pool);
         for pool in self.pools {
             read_pool(state, pool)?;
         }
@@ -297,7 +287,7 @@ fn read_pool(state: &mut State, pool: PoolRecordV2) -> Result<(), String> {
             weighted: read_list(past.weighted)?,
         })
     });
-    let mut record = PoolRecord {
+    let record = PoolRecord {
         number: pool.number,
         since: pool.since,
         active: read_list(pool.active)?,
@@ -315,20 +305,16 @@ fn read_pool(state: &mut State, pool: PoolRecordV2) -> Result<(), String> {
             ..PoolHealth::default()
         },
     };
-    state.update_pools(|pools, cx| pools.restore_health(cx, &route, &mut record, &desired));
-    if !record.past.is_empty() {
-        state.pools.past.insert(route.clone());
-    }
-    if let Some(other) = state.pools.numbers.insert(record.number, route.clone()) {
+    if let Some(other) = state.pools.route_of(record.number) {
         return Err(format!("pool {} is that of {route} and of {other}", record.number.0));
     }
-    state.pools.records.insert(route, Arc::new(record));
+    state.update_pools(|pools, cx| pools.restore(cx, route, record, &desired));
     Ok(())
 }
 
 fn read_generations(state: &State, phases: &PhasesRecord) -> Generations {
     let prepared = phases.prepared.as_ref().map(|prepared| {
-        let changed = state.pools.records.iter();
+        let changed = state.pools.records().iter();
         let changed = changed.filter(|(_, record)| record.prepared.is_some());
         Preparation {
             generation: prepared.generation,
@@ -337,23 +323,20 @@ fn read_generations(state: &State, phases: &PhasesRecord) -> Generations {
             ready: prepared.ready.iter().copied().collect(),
         }
     });
-    Generations {
-        active: phases.active,
+    let behind = phases.behind.iter().map(|(node, incarnation, generation)| {
+        let behind = Behind {
+            incarnation: *incarnation,
+            generation: *generation,
+        };
+        (*node, behind)
+    });
+    let graces = phases.graces.iter().copied().collect();
+    Generations::restore(
+        phases.active,
         prepared,
-        graces: phases.graces.iter().copied().collect::<OrdMap<_, _>>(),
-        dropped: phases.graces_dropped,
-        behind: phases
-            .behind
-            .iter()
-            .map(|(node, incarnation, generation)| {
-                let behind = Behind {
-                    incarnation: *incarnation,
-                    generation: *generation,
-                };
-                (*node, behind)
-            })
-            .collect(),
-    }
+        (graces, phases.graces_dropped),
+        behind.collect(),
+    )
 }
 
 fn read_holds(state: &mut State, record: HoldsRecord, last_serial: u64) -> Result<(), String> {

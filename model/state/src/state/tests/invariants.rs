@@ -23,7 +23,7 @@ pub(super) fn check_phases(state: &State) {
 
 fn check_generations(state: &State) {
     let active = state.active_generation();
-    if let Some(preparation) = &state.generations.prepared {
+    if let Some(preparation) = state.generations.prepared() {
         assert_eq!(preparation.generation, active + 1);
         assert!(
             !state.preparing_nodes().is_empty(),
@@ -34,16 +34,22 @@ fn check_generations(state: &State) {
             assert!(record.prepared.is_some(), "{route}");
         }
     } else {
-        assert!(state.pools.waiting.is_empty(), "a queued list was not prepared");
+        assert!(state.pools.waiting().is_empty(), "a queued list was not prepared");
     }
-    assert!(state.generations.graces.len() <= State::GRACES);
-    assert!(state.generations.graces.keys().all(|generation| *generation <= active));
-    let losses = state.generations.graces.values().map(|grace| grace.lost);
+    assert!(state.generations.graces().len() <= State::GRACES);
+    assert!(
+        state
+            .generations
+            .graces()
+            .keys()
+            .all(|generation| *generation <= active)
+    );
+    let losses = state.generations.graces().values().map(|grace| grace.lost);
     assert!(
         losses.max().is_none_or(|last| last <= state.time),
         "a loss time is in the future"
     );
-    for (node, behind) in &state.generations.behind {
+    for (node, behind) in state.generations.behind() {
         assert!(
             behind.generation < active,
             "node {node} is marked as lagging but is current"
@@ -62,7 +68,7 @@ fn check_pools(state: &State) {
     let routes: BTreeSet<ObjectKey> = routes.map(Object::key).collect();
     let pools: BTreeSet<ObjectKey> = state.pool_records().keys().cloned().collect();
     assert_eq!(pools, routes);
-    assert_eq!(state.pools.numbers.len(), pools.len());
+    assert_eq!(state.pools.number_count(), pools.len());
     for (route, record) in state.pool_records() {
         let desired = state.desired_pool_of(route).expect("a route");
         assert_eq!(
@@ -72,9 +78,9 @@ fn check_pools(state: &State) {
         );
         check_health_of(state, route, &desired);
         assert_eq!((&record.draining, record.idle_ms), (&desired.draining, desired.idle_ms));
-        assert_eq!(record.waiting.is_some(), state.pools.waiting.contains(route));
-        assert_eq!(!record.past.is_empty(), state.pools.past.contains(route));
-        let preparation = state.generations.prepared.as_ref();
+        assert_eq!(record.waiting.is_some(), state.pools.waiting().contains(route));
+        assert_eq!(!record.past.is_empty(), state.pools.with_past().contains(route));
+        let preparation = state.generations.prepared();
         let is_preparing = preparation.is_some_and(|preparation| preparation.pools.contains(route));
         assert_eq!(record.prepared.is_some(), is_preparing);
         assert_ne!(
@@ -89,8 +95,8 @@ fn check_pools(state: &State) {
         assert!(record.since <= state.active_generation());
         let mut before = None;
         for past in &record.past {
-            let graces = state.generations.graces.keys().copied();
-            let behind = state.generations.behind.values().map(|behind| behind.generation);
+            let graces = state.generations.graces().keys().copied();
+            let behind = state.generations.behind().values().map(|behind| behind.generation);
             let mut named = graces.chain(behind);
             assert!(named.any(|generation| past.since <= generation && generation <= past.through));
             assert!(before < Some(past.since) && past.since <= past.through && past.through < record.since);
@@ -122,7 +128,7 @@ fn check_health_of(state: &State, route: &ObjectKey, desired: &DesiredPool) {
         "{route}: all healthy endpoints are deferred"
     );
     let next = health.next().map(|next| (next, route.clone()));
-    assert!(next.is_none_or(|next| state.pools.damped.contains(&next)));
+    assert!(next.is_none_or(|next| state.pools.timers().contains(&next)));
     assert_eq!(*state.watched_by(route), desired.watched());
 }
 
@@ -142,7 +148,10 @@ fn check_health(state: &State) {
     }
     let damped = state.pool_records().values();
     let damped = damped.filter(|record| record.health.next().is_some()).count();
-    assert_eq!((state.health.rising.len(), state.pools.damped.len()), (rising, damped));
+    assert_eq!(
+        (state.health.hold_down_count(), state.pools.timers().len()),
+        (rising, damped)
+    );
 }
 
 fn check_pins(state: &State) {
@@ -176,7 +185,7 @@ pub(super) fn check_step(before: &State, command: &Command, outcome: &Outcome, a
     let (was, is) = (before.active_generation(), after.active_generation());
     assert!(was <= is);
     if is > was {
-        let preparation = before.generations.prepared.as_ref();
+        let preparation = before.generations.prepared();
         let ready = |node: NodeId| {
             let ready = preparation.and_then(|preparation| preparation.ready.get(&node));
             let current = after.node(node).and_then(|record| record.incarnation);

@@ -55,7 +55,7 @@ pub(super) fn check_derived(state: &State, settled: UnixMillis) {
     assert!(
         state
             .names
-            .resolved
+            .resolved()
             .keys()
             .all(|name| hostnames.contains(&name.as_str()))
     );

@@ -48,8 +48,8 @@ fn generation_summary(state: &State) -> String {
         let nodes: Vec<u64> = state.preparing_nodes().iter().map(|node| node.0).collect();
         stand += &format!(", {prepared} prepared but for {nodes:?}");
     }
-    if !state.pools.waiting.is_empty() {
-        stand += &format!(", {} waiting", state.pools.waiting.len());
+    if !state.pools.waiting().is_empty() {
+        stand += &format!(", {} waiting", state.pools.waiting().len());
     }
     for (generation, _) in state.graces() {
         stand += &format!(", grace of {generation}");

@@ -1,0 +1,122 @@
+//! Delegates to [`Health`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use guideway_plan::health::Opinion;
+use guideway_plan::node::{Incarnation, NodeId};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::object::ObjectKey;
+use guideway_resources::probe::Watched;
+
+use crate::outcome::Refusal;
+use crate::state::health::{Context, Health};
+use crate::state::reconcile::Events;
+use crate::state::{State, Verdict};
+
+impl State {
+    /// Maximum changes per health report; a larger report is refused.
+    pub const HEALTH_CHANGES: usize = Health::MAX_CHANGES;
+
+    /// All distinct health-check targets.
+    pub fn watched(&self) -> impl Iterator<Item = &Watched> {
+        self.health.targets()
+    }
+
+    /// Whether both states have the same health-check targets. O(1), with possible false negatives.
+    pub fn watches_same(&self, other: &State) -> bool {
+        self.health.has_targets_of(&other.health)
+    }
+
+    /// Each route that has health checks, with its targets.
+    pub fn watching_routes(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<Watched>)> {
+        self.health.targets_by_route()
+    }
+
+    /// The routes that use a health-check target.
+    pub fn routes_of_watched<'a>(&'a self, watched: &'a Watched) -> impl Iterator<Item = &'a ObjectKey> {
+        self.health.routes_of(watched)
+    }
+
+    /// The cluster's status of a target; `None` if it is up, with no votes or history.
+    pub fn verdict(&self, watched: &Watched) -> Option<&Verdict> {
+        self.health.verdict(watched)
+    }
+
+    /// All recorded health statuses, ordered by endpoint.
+    pub fn verdicts(&self) -> impl Iterator<Item = (&Watched, &Verdict)> {
+        self.health.verdicts().iter()
+    }
+
+    /// Whether the cluster has marked a target down.
+    pub fn is_down(&self, watched: &Watched) -> bool {
+        self.health.is_down(watched)
+    }
+
+    /// Whether both states have the same health statuses and targets. O(1), with possible false negatives.
+    pub fn has_health_of(&self, other: &State) -> bool {
+        self.watches_same(other) && self.health.verdicts().ptr_eq(other.health.verdicts())
+    }
+
+    /// The vote changes that an incarnation must report, at most [`State::HEALTH_CHANGES`]. `down` lists the targets
+    /// that are down locally, and `is_up` tests the others.
+    ///
+    /// An up vote for a target that is already up is implicit, so a healthy cluster writes nothing to the log.
+    pub fn health_report(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        down: &BTreeMap<Watched, Opinion>,
+        is_up: impl Fn(&Watched) -> bool,
+    ) -> Vec<(Watched, Option<Opinion>)> {
+        self.health.pending_votes(node, incarnation, down, is_up)
+    }
+
+    /// Applies a node's votes. Unknown targets are ignored, so the configuration bounds the state's size.
+    pub(in crate::state) fn report_health(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        changes: Vec<(Watched, Option<Opinion>)>,
+        events: &mut Events,
+    ) -> Result<(), Refusal> {
+        self.check_incarnation(node, incarnation)?;
+        if changes.len() > State::HEALTH_CHANGES {
+            return Err(Refusal::TooMany {
+                what: "changes in one report of health".to_owned(),
+                limit: State::HEALTH_CHANGES as u64,
+            });
+        }
+        self.update_health(|health, cx| health.record_votes(cx, node, incarnation, changes, events));
+        Ok(())
+    }
+
+    /// The next health timer.
+    pub(in crate::state) fn next_health(&self) -> Option<UnixMillis> {
+        self.health
+            .next_timer()
+            .into_iter()
+            .chain(self.pools.next_timer())
+            .min()
+    }
+
+    /// Runs the health timers that are due by `before`.
+    pub(in crate::state) fn expire_health(&mut self, before: UnixMillis, events: &mut Events) {
+        self.update_health(|health, cx| health.expire(cx, before, events));
+        events.damped.extend(self.pools.due_by(before).cloned());
+    }
+
+    /// The health-check targets of a route.
+    pub fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<Watched>> {
+        self.health.watched_by(route)
+    }
+
+    fn update_health(&mut self, update: impl FnOnce(&mut Health, &mut Context<'_>)) {
+        let mut cx = Context {
+            now: self.time,
+            nodes: &self.nodes,
+            log: &mut self.events,
+        };
+        update(&mut self.health, &mut cx);
+    }
+}
