@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use guideway_maglev::Seed;
 
-/// The client and the address that it dialled. IPv4 addresses are kept in their mapped form.
+/// The client address and the destination address. IPv4 addresses are kept in their mapped form.
 ///
-/// A client that dials two addresses of one listener has two flows, since each must be answered from its own address.
+/// A client that sends to two addresses of one listener has two flows, since each must be answered from its own address.
 /// The scope of a link-local client is part of it: the same address behind two links is two clients.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FlowId {

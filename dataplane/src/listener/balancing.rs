@@ -83,7 +83,7 @@ impl ListenerState {
         Ok(first)
     }
 
-    /// Replaces the choice of the tables with that of the algorithm; a pin's stays.
+    /// Overrides the Maglev choice with the pool's algorithm, unless the flow is pinned.
     fn by_algorithm(&self, pool: &Pool, choice: Choice, shared: &Shared, now: Micros) -> Choice {
         let Some(why) = pool.balancing.why().filter(|_| choice.why != Why::Pin) else {
             return choice;

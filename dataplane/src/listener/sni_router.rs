@@ -66,7 +66,7 @@ pub(crate) struct SniRoute {
 pub(crate) enum Termination {
     /// At the endpoint.
     Endpoint,
-    /// At this node; `None` if there is no usable certificate.
+    /// This node terminates TLS; `None` if it has no usable certificate.
     Here(Option<Arc<Server>>),
 }
 

@@ -4,12 +4,12 @@
 
 use std::borrow::Cow;
 
-/// Text of several lines. Only line feeds and tabs keep their effect.
+/// Escapes the control characters of multi-line text, except line feeds and tabs.
 pub(crate) fn lines(text: &str) -> Cow<'_, str> {
     escape(text, |c| is_control(c) && !matches!(c, '\n' | '\t'))
 }
 
-/// A value within a line, which must not start another.
+/// Escapes all control characters, so that a value stays on one line.
 pub(crate) fn field(text: &str) -> Cow<'_, str> {
     escape(text, is_control)
 }
