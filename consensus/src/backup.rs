@@ -1,7 +1,7 @@
 //! Backups: a point-in-time copy of the replicated state in one file.
 //!
 //! ```text
-//! guideway-backup 2\n
+//! guideway-backup 3\n
 //! {"cluster":"...","index":1234,...}\n
 //! for each record of the state: length (32 bits) | CRC-32 of it | record
 //! 0 (32 bits) | CRC-32 of everything before
@@ -22,8 +22,10 @@ use serde::{Deserialize, Serialize};
 const MAGIC: &str = "guideway-backup ";
 /// The version of a backup at cluster level 6.
 const LEVEL_6_VERSION: u32 = 1;
-/// The version at higher levels. The layout is the same; the number stops binaries that check no level.
-const VERSION: u32 = 2;
+/// The version at cluster level 7.
+const LEVEL_7_VERSION: u32 = 2;
+/// The version at the newest level. The layout is the same; the number stops older binaries.
+const VERSION: u32 = 3;
 /// Maximum length of the version line and of the header line.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
@@ -136,10 +138,10 @@ fn sealed_secrets(state: &State) -> usize {
 pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
     // Cannot fail: the header has no map with non-string keys.
     let header = serde_json::to_string(&BackupHeader::of(applied)).unwrap_or_default();
-    let version = if applied.state.level() > State::OLDEST_LEVEL {
-        VERSION
-    } else {
-        LEVEL_6_VERSION
+    let version = match applied.state.level() {
+        ..=6 => LEVEL_6_VERSION,
+        7 => LEVEL_7_VERSION,
+        8.. => VERSION,
     };
     let head = format!("{MAGIC}{version}\n{header}\n").into_bytes();
     let records = applied.state.snapshot_records().map(|record| {
@@ -311,9 +313,9 @@ mod tests {
     fn foreign_and_newer_files_are_rejected() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
-        let error = read(b"guideway-backup 3\nwhatever").expect_err("newer").to_string();
+        let error = read(b"guideway-backup 4\nwhatever").expect_err("newer").to_string();
         assert!(
-            error.contains("version 3, this binary reads up to version 2"),
+            error.contains("version 4, this binary reads up to version 3"),
             "{error}"
         );
     }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-use guideway_model::{NodeId, State};
+use guideway_model::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// Name of the file in the data directory.
@@ -13,8 +13,11 @@ pub(crate) const FILE: &str = "identity.json";
 /// The version at cluster level 6.
 const LEVEL_6_VERSION: u32 = 1;
 
-/// The version at higher levels. The fields are the same; the number stops binaries that check no level.
-const VERSION: u32 = 2;
+/// The version at cluster level 7.
+const LEVEL_7_VERSION: u32 = 2;
+
+/// The version at the newest level. The fields are the same; the number stops older binaries.
+const VERSION: u32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
@@ -43,9 +46,14 @@ impl Identity {
 
     /// Raises the version to that of a cluster level; returns whether it changed.
     pub(crate) fn raise_to(&mut self, level: u32) -> bool {
-        let is_outdated = level > State::OLDEST_LEVEL && self.version < VERSION;
+        let version = match level {
+            ..=6 => LEVEL_6_VERSION,
+            7 => LEVEL_7_VERSION,
+            8.. => VERSION,
+        };
+        let is_outdated = self.version < version;
         if is_outdated {
-            self.version = VERSION;
+            self.version = version;
         }
         is_outdated
     }
@@ -94,7 +102,10 @@ mod tests {
         identity.write(&data_dir).expect("written");
         assert_eq!(Identity::read(&data_dir).expect("read"), Some(identity.clone()));
 
-        let newer = Identity { version: 3, ..identity };
+        let newer = Identity {
+            version: VERSION + 1,
+            ..identity
+        };
         newer.write(&data_dir).expect("written");
         assert!(Identity::read(&data_dir).is_err());
     }

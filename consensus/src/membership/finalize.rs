@@ -1,7 +1,6 @@
 //! Finalizing an upgrade: raising the cluster level, and the version of the data directory with it.
 //!
-//! One task, [`mark_data_directory`], runs on every node. It owns nothing, and ends when it has written or the node
-//! stops.
+//! One task, [`mark_data_directory`], runs on every node. It owns nothing, and ends when the node stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use guideway_model::node::NodeRecord;
 use guideway_model::{NodeId, Outcome, Refusal, State};
 use serde::{Deserialize, Serialize};
 
+use crate::identity::file::Identity;
 use crate::raft::context::{Context, blocking};
 use crate::raft::propose::{ProposeError, Proposer};
 use crate::raft::read;
@@ -115,7 +115,7 @@ async fn finalize_blocker(context: &Context, node: NodeId, record: &NodeRecord, 
     }
 }
 
-/// Raises the version of the identity file once the cluster level needs it, so that older binaries refuse the data
+/// Raises the version of the identity file each time the cluster level rises, so that older binaries refuse the data
 /// directory.
 pub(crate) async fn mark_data_directory(context: Arc<Context>) {
     let mut applied = context.applied.subscribe();
@@ -125,7 +125,7 @@ pub(crate) async fn mark_data_directory(context: Arc<Context>) {
     loop {
         let level = applied.borrow_and_update().state.level();
         if identity.raise_to(level) {
-            break;
+            write_identity(&context, &identity).await;
         }
         tokio::select! {
             biased;
@@ -133,6 +133,10 @@ pub(crate) async fn mark_data_directory(context: Arc<Context>) {
             _ = stopping.wait_for(|stopping| *stopping) => return,
         }
     }
+}
+
+/// Writes the identity file, and retries until that succeeds or the node stops.
+async fn write_identity(context: &Context, identity: &Identity) {
     loop {
         let (identity, data_dir) = (identity.clone(), context.config.data_dir.clone());
         let Ok(Err(error)) = blocking(move || identity.write(&data_dir)).await else {

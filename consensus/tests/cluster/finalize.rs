@@ -93,9 +93,30 @@ async fn formats_change_only_after_finalize() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_level_raises_the_format_versions() {
+    let mut cluster = Cluster::start_at(6, 1, Tuning::default()).await;
+    restart_at(&mut cluster, 0, 8).await;
+    let member = &cluster.members[0];
+    let proposed = member.node().propose(Command::Finalize { level: 7 }).await;
+    assert_eq!(proposed.expect("committed").outcome, Outcome::Done);
+    eventually("level 7 is in force", || async {
+        (member.state().level(), identity_version(member)) == (7, 2)
+    })
+    .await;
+    assert_eq!(backup_version(member), "guideway-backup 2");
+    let finalized = member.node().finalize(false).await.expect("ready");
+    assert_eq!(finalized, Finalized { from: 7, to: 8 });
+    eventually("the data directory is marked", || async {
+        identity_version(member) == 3
+    })
+    .await;
+    assert_eq!(backup_version(member), "guideway-backup 3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn old_binary_join_reports_required_version() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    assert_eq!(identity_version(&cluster.members[0]), 2);
+    assert_eq!(identity_version(&cluster.members[0]), 3);
     let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("old", "127.0.0.1:1".parse().expect("an address"));
     old.level = 6;
@@ -104,7 +125,7 @@ async fn old_binary_join_reports_required_version() {
         panic!("{joined:?}");
     };
     assert!(
-        problem.contains("upgrade that node to Guideway 0.2.0 or newer"),
+        problem.contains("upgrade that node to Guideway 0.3.0 or newer"),
         "{problem}"
     );
     assert_eq!(cluster.members[0].state().nodes().count(), 1);

@@ -11,8 +11,11 @@ use crate::command::Proposal;
 /// The version that is written at cluster level 6.
 const LEVEL_6_VERSION: u8 = 1;
 
-/// The version that is written at higher levels. The JSON is the same; the number stops binaries that check no level.
-const VERSION: u8 = 2;
+/// The version that is written at cluster level 7.
+const LEVEL_7_VERSION: u8 = 2;
+
+/// The version that is written at the newest level. The JSON is the same; the number stops older binaries.
+const VERSION: u8 = 3;
 
 /// A log entry that cannot be applied by this binary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,10 +57,10 @@ pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
 
 /// Writes a proposal for the log of a cluster at this level.
 pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
-    let version = if level > level::OLDEST_LEVEL {
-        VERSION
-    } else {
-        LEVEL_6_VERSION
+    let version = match level {
+        ..=6 => LEVEL_6_VERSION,
+        7 => LEVEL_7_VERSION,
+        8.. => VERSION,
     };
     let mut bytes = vec![version];
     // Fails only for map keys that JSON cannot write, and commands have none. The decoder would reject the partial
@@ -445,9 +448,11 @@ mod tests {
                 String::from_utf8_lossy(&bytes).contains(&format!("{{\"{name}\":")),
                 "{name}"
             );
-            let newer = encode_proposal_at(7, &proposal);
-            assert_eq!((newer[0], &newer[1..]), (2, &bytes[1..]));
-            assert_eq!(decode_proposal(&newer).as_ref(), Ok(&proposal));
+            for (level, version) in [(7, 2), (8, 3)] {
+                let newer = encode_proposal_at(level, &proposal);
+                assert_eq!((newer[0], &newer[1..]), (version, &bytes[1..]));
+                assert_eq!(decode_proposal(&newer).as_ref(), Ok(&proposal));
+            }
             assert_eq!(decode_proposal(&bytes), Ok(proposal));
         }
     }
@@ -456,8 +461,8 @@ mod tests {
     fn errors_name_unknown_version_or_command() {
         assert_eq!(decode_proposal(b""), Err(WireError::Empty));
         assert_eq!(
-            decode_proposal(b"\x03{}"),
-            Err(WireError::UnknownVersion { found: 3, known: 2 })
+            decode_proposal(b"\x04{}"),
+            Err(WireError::UnknownVersion { found: 4, known: 3 })
         );
         let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("invalid entry");
         for json in [

@@ -1,7 +1,8 @@
 //! The cluster level: the replicated number that selects the commands, fields and `apply` behaviour in force.
 //!
 //! A released level is frozen. At that level `apply` produces exactly the state that the release produced, so that a node can
-//! go back to that release's binary until the operator finalizes the upgrade. `tests/level_6.rs` replays recorded logs to check it.
+//! go back to that release's binary until the operator finalizes the upgrade. `tests/level_6.rs` and `tests/level_7.rs` replay
+//! recorded logs to check it.
 
 use guideway_plan::node::NodeFacts;
 use guideway_resources::level;
@@ -15,12 +16,12 @@ use crate::command::Command;
 use crate::outcome::Refusal;
 
 /// Each supported level with the first version of Guideway that has it, ascending.
-const VERSIONS: [(u32, &str); 2] = [(State::OLDEST_LEVEL, "0.1.0"), (State::LEVEL, "0.2.0")];
+const VERSIONS: [(u32, &str); 3] = [(6, "0.1.0"), (7, "0.2.0"), (8, "0.3.0")];
 
 impl State {
     /// The highest cluster level that this code can apply. A new cluster starts at it; an upgraded one reaches it by
     /// [`Command::Finalize`].
-    pub const LEVEL: u32 = 7;
+    pub const LEVEL: u32 = 8;
 
     /// The lowest cluster level that this code can apply: that of the first release.
     pub const OLDEST_LEVEL: u32 = level::OLDEST_LEVEL;

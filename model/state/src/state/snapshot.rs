@@ -24,7 +24,9 @@ use super::{Cluster, JoinTokenRecord, State};
 use crate::history::Revision;
 
 /// Version of the records; raised when they change in a way that older code cannot read.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
+/// The version that is written at cluster level 7.
+const LEVEL_7_VERSION: u32 = 4;
 /// The version that is written at cluster level 6.
 const LEVEL_6_VERSION: u32 = 3;
 /// Maximum record size; longer JSON continues in the next record.
@@ -118,10 +120,10 @@ impl State {
     pub fn snapshot_records(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
         let revisions: Vec<Arc<Revision>> = self.history.revisions().cloned().collect();
         let header = Header {
-            version: if self.level > State::OLDEST_LEVEL {
-                VERSION
-            } else {
-                LEVEL_6_VERSION
+            version: match self.level {
+                ..=6 => LEVEL_6_VERSION,
+                7 => LEVEL_7_VERSION,
+                8.. => VERSION,
             },
             time: self.time,
             revision: self.revision,

@@ -127,15 +127,17 @@ fn finalize_enables_previously_ignored_settings() {
 fn level_never_decreases() {
     let mut world = World::new();
     assert_eq!(world.apply(Command::Finalize { level: 6 }), Outcome::Done);
-    assert_eq!(world.state.level(), 7);
+    assert_eq!(world.state.level(), State::LEVEL);
 }
 
 #[test]
 fn old_binary_is_refused_after_finalize() {
     let mut world = World::new();
-    assert_eq!(refused(restart(&mut world, 1, "a", 6)), too_old("a", 7));
-    let node = facts_at(6, "b");
-    assert_eq!(refused(world.apply(Command::JoinNode { node })), too_old("b", 7));
+    for level in [6, 7] {
+        assert_eq!(refused(restart(&mut world, 1, "a", level)), too_old("a", 8));
+        let node = facts_at(level, "b");
+        assert_eq!(refused(world.apply(Command::JoinNode { node })), too_old("b", 8));
+    }
     assert_eq!(world.state.nodes().count(), 1);
 }
 
@@ -146,5 +148,6 @@ fn newest_level_names_this_version() {
         |version: &str| -> Vec<u32> { version.split('.').map(|part| part.parse().expect("a number")).collect() };
     assert!(numbers(first.expect("a known level")) <= numbers(this));
     assert_eq!(State::first_version_of(6), Some("0.1.0"));
+    assert_eq!(State::first_version_of(7), Some("0.2.0"));
     assert_eq!(State::first_version_of(State::LEVEL + 1), None);
 }

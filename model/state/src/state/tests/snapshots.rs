@@ -320,20 +320,20 @@ fn corrupt_snapshot_is_rejected() {
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
     for (from, to, expected) in [
         (
-            "\"version\":4",
-            "\"version\":5,\"more\":true",
-            "version 5, this binary reads up to version 4",
+            "\"version\":5",
+            "\"version\":6,\"more\":true",
+            "version 6, this binary reads up to version 5",
         ),
-        ("\"version\":4", "\"version\":2", "version 2, which no release wrote"),
+        ("\"version\":5", "\"version\":2", "version 2, which no release wrote"),
         (
-            "\"level\":7",
             "\"level\":8",
-            "level 8, this binary supports levels 6 to 7",
+            "\"level\":9",
+            "level 9, this binary supports levels 6 to 8",
         ),
         (
-            "\"level\":7",
+            "\"level\":8",
             "\"level\":5",
-            "level 5, this binary supports levels 6 to 7",
+            "level 5, this binary supports levels 6 to 8",
         ),
     ] {
         let mut records = whole.clone();
