@@ -90,13 +90,13 @@ const LAYERS: [(&str, &str); 9] = [
     (
         "model/status",
         "condition edges host index view class drain floating_address grants listener policy wording addresses \
-         backend backend_ref binds backend_traffic endpoints owner requests attach certificates claims backend_tls \
-         client_certificate client_traffic gateway_tls listener_view healthy gateway route listener_set \
+         backend backend_ref binds backend_traffic exposure endpoints owner requests attach certificates claims \
+         backend_tls client_certificate client_traffic gateway_tls listener_view healthy gateway route listener_set \
          load_balancer service overlay",
     ),
     (
         "model/compiler",
-        "record workers tables view draft group share affected cache desired pool compile",
+        "record workers tables view draft flow_quota group share affected cache desired pool compile",
     ),
     (
         "model/state",

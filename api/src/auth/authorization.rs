@@ -7,6 +7,7 @@ use guideway_model::{Kind, Object, State};
 
 use crate::catalog::{Resource, Source, Verb};
 use crate::context::Server;
+use crate::http::errors;
 use crate::http::query::Parameters;
 use crate::http::status::Status;
 use crate::request::caller::Caller;
@@ -80,8 +81,10 @@ pub(crate) fn check_path(server: &Server, caller: &Caller, verb: &str, path: &st
     )))
 }
 
-/// Prevents privilege escalation through a role's rules, a binding's role or a token's user.
+/// Prevents privilege escalation through a role's rules, a binding's role, a token's user, or a request for an address
+/// that the namespace may not have.
 pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Result<(), Status> {
+    state.check_address_requests(object).map_err(errors::refused)?;
     let user = &target.caller.user;
     let refused = |refusal: GrantRefusal| {
         let resource = &target.resource;

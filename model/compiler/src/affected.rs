@@ -6,6 +6,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
 use guideway_resources::resource::Backend;
+use guideway_status::exposure;
 use guideway_status::index::target_key;
 
 use crate::view::CompilerView;
@@ -41,6 +42,15 @@ impl Affected {
         }
     }
 
+    /// Marks the routes whose endpoints must not be addresses of nodes or pools, after those addresses have changed.
+    pub fn by_cluster_addresses(&mut self, state: &dyn CompilerView) {
+        for policy in exposure::policies(state, None) {
+            if policy.spec.endpoint_addresses.is_some() && !policy.spec.allow_node_endpoints {
+                self.by_backends_in(state, &policy.metadata.namespace);
+            }
+        }
+    }
+
     /// Marks the dependents of one version of a changed object. `same_spec` means that only status or metadata changed.
     fn by_object(&mut self, state: &dyn CompilerView, object: &Object, same_spec: bool) {
         let key = object.key();
@@ -73,7 +83,15 @@ impl Affected {
                     self.by_user(state, referrer);
                 }
             }
-            Object::Gateway(_) | Object::ListenerSet(_) | Object::ClientTrafficPolicy(_) => self.listeners = true,
+            Object::Gateway(_) | Object::ListenerSet(_) | Object::ClientTrafficPolicy(_) | Object::ResourceQuota(_) => {
+                self.listeners = true
+            }
+            Object::ExposurePolicy(policy) => {
+                if policy.spec.endpoint_addresses.is_some() {
+                    self.by_backends_in(state, &key.namespace);
+                }
+            }
+            Object::IpAddressPool(_) => self.by_cluster_addresses(state),
             Object::BackendTlsPolicy(_) | Object::BackendTrafficPolicy(_) => self.by_policy(state, object),
             Object::Namespace(_)
             | Object::GatewayClass(_)
@@ -81,11 +99,8 @@ impl Affected {
             | Object::ClusterRole(_)
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
-            | Object::IpAddressPool(_)
             | Object::KubernetesSource(_)
             | Object::FloatingAddress(_)
-            | Object::ResourceQuota(_)
-            | Object::ExposurePolicy(_)
             | Object::ApiToken(_) => {}
         }
     }
@@ -124,6 +139,14 @@ impl Affected {
         if drains.next().is_some() {
             for (address, _) in state.endpoints_of_backend(backend) {
                 self.routes.extend(state.routes_of_endpoint(address));
+            }
+        }
+    }
+
+    fn by_backends_in(&mut self, state: &dyn CompilerView, namespace: &str) {
+        for kind in [Kind::Service, Kind::Backend] {
+            for backend in state.list(kind, Some(namespace), None) {
+                self.by_backend(state, &backend.key());
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The cache and change detection for incremental compilation.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::Certificate;
 use guideway_status::edges::Edges;
+use guideway_status::exposure::node_addresses;
 use guideway_status::host::HostKey;
 use guideway_status::index::{AttachPoint, Claim, DrainEffect, Precedence, Verdicts};
 use imbl::OrdMap;
@@ -42,6 +44,7 @@ pub(crate) struct CompileCache {
     port_ranges: Verdicts,
     carried: Edges<(AttachPoint, HostKey), Precedence>,
     drained: Edges<SocketAddr, DrainEffect>,
+    node_addresses: BTreeSet<IpAddr>,
 }
 
 /// A compiled pool, with its inputs other than objects.
@@ -69,6 +72,7 @@ impl CompileCache {
             port_ranges: Arc::clone(&state.index().port_ranges.verdicts),
             carried: state.index().carried.clone(),
             drained: state.index().drained.clone(),
+            node_addresses: node_addresses(state),
         }
     }
 
@@ -85,6 +89,9 @@ impl CompileCache {
         if self.level != state.level() {
             affected.listeners = true;
             affected.routes.extend(self.pools.keys().cloned());
+        }
+        if self.node_addresses != node_addresses(state) {
+            affected.by_cluster_addresses(state);
         }
         let mut may_regroup = false;
         affected.listeners |= self.port_ranges != state.index().port_ranges.verdicts;

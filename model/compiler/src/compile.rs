@@ -16,6 +16,7 @@ use guideway_status::backend_tls;
 use crate::affected::Affected;
 use crate::cache::{CompileCache, CompiledPool};
 use crate::draft::{Draft, Drafts, Kept, Served};
+use crate::flow_quota;
 use crate::pool::PoolBuilder;
 use crate::tables::{EAGER_ROUTES, SharedTables};
 use crate::view::CompilerView;
@@ -180,7 +181,8 @@ impl Compilation<'_> {
             certificates: Some(&cache.certificates),
             filters: Some(&cache.filters),
         });
-        let drafts = Drafts::of(self.state, kept, self.sealer);
+        let mut drafts = Drafts::of(self.state, kept, self.sealer);
+        flow_quota::enforce(self.state, &mut drafts.listeners);
         self.now.certificates = drafts.certificates;
         self.now.filters = drafts.filters;
         let routes = drafts.listeners.iter().flat_map(|draft| draft.served.routes());

@@ -8,6 +8,7 @@ mod cache;
 pub mod compile;
 pub mod desired;
 mod draft;
+mod flow_quota;
 mod group;
 mod pool;
 pub mod record;

@@ -408,7 +408,8 @@ mod tests {
     use super::*;
 
     /// Reasons that the data plane does not count.
-    const WITHOUT_TRAFFIC: [&str; 12] = [
+    const WITHOUT_TRAFFIC: [&str; 13] = [
+        "EndpointNotAllowed",
         "ForwardingNotSupported",
         "EndpointNotForwardable",
         "DirectReturnNotConfigured",

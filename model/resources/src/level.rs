@@ -18,3 +18,6 @@ pub const KUBERNETES_SOURCES: u32 = 7;
 pub const MONITORING: u32 = 7;
 /// Introduced ResourceQuotas and ExposurePolicies.
 pub const TENANCY: u32 = 7;
+/// Introduced restrictions on endpoints, forwarding modes and address sharing, the address quota, and allocation within
+/// ExposurePolicies.
+pub const TENANT_ISOLATION: u32 = 8;

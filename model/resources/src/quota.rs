@@ -56,3 +56,25 @@ impl fmt::Display for Measure {
         }
     }
 }
+
+/// A quantity that quotas limit when it is used, instead of when an object is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuntimeMeasure {
+    /// Distinct floating addresses of Gateways and Services.
+    Addresses,
+    /// Concurrent TCP connections and UDP flows, on each node.
+    Flows,
+}
+
+impl RuntimeMeasure {
+    /// Every such measure.
+    pub const ALL: [RuntimeMeasure; 2] = [RuntimeMeasure::Addresses, RuntimeMeasure::Flows];
+
+    /// Its name in a ResourceQuota.
+    pub fn name(self) -> &'static str {
+        match self {
+            RuntimeMeasure::Addresses => "guideway.dev/addresses",
+            RuntimeMeasure::Flows => "guideway.dev/flows",
+        }
+    }
+}

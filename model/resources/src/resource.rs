@@ -91,7 +91,9 @@ pub use self::health_check::{
     HealthCheckPayload, HealthCheckPayloadType, HttpActiveHealthCheck, PassiveHealthCheck, SessionsOnDown, SlowStart,
     TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
-pub use self::ip_address_pool::{Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose};
+pub use self::ip_address_pool::{
+    AddressSharing, Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose,
+};
 pub use self::keepalive::TcpKeepalive;
 pub use self::kubernetes_source::{
     KubeconfigSecretRef, KubernetesEndpoints, KubernetesSource, KubernetesSourceSpec, KubernetesSourceStatus,

@@ -19,6 +19,16 @@ pub enum Referent<'a> {
     Backend(&'a Backend, Option<u16>),
 }
 
+impl<'a> Referent<'a> {
+    /// The namespace of the Service or Backend.
+    pub(crate) fn namespace(&self) -> &'a str {
+        match *self {
+            Referent::Service(service, _) => &service.metadata.namespace,
+            Referent::Backend(backend, _) => &backend.metadata.namespace,
+        }
+    }
+}
+
 /// Why a backendRef is invalid. Its share of the traffic is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefError {

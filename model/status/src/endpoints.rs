@@ -13,6 +13,7 @@ use guideway_resources::resource::{
 };
 
 use crate::backend_ref::{Referent, protocol_of, resolve};
+use crate::exposure::EndpointFilter;
 use crate::view::StateView;
 
 /// For each valid backendRef with non-zero weight, its name and the endpoints that would be ready without Drains.
@@ -27,8 +28,35 @@ pub fn undrained(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<(String, Ve
     .collect()
 }
 
-/// The endpoints and display name of a referent.
+/// The endpoints and display name of a referent. Omits the endpoints that the ExposurePolicies of its namespace forbid.
 pub fn endpoints(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> (Found, String) {
+    let (mut found, origin) = unfiltered(state, route, referent);
+    if let Some(filter) = EndpointFilter::of(state, referent.namespace()) {
+        let is_allowed = |address: &SocketAddr| filter.violation(address.ip()).is_none();
+        found.ready.retain(|(address, _)| is_allowed(address));
+        found.draining.retain(is_allowed);
+    }
+    (found, origin)
+}
+
+/// For each backendRef with a ready endpoint that an ExposurePolicy forbids, the first violation.
+pub(crate) fn forbidden(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<String> {
+    let key = Name::of(route.metadata).key(route.kind);
+    let refs = route.spec.backend_refs().iter();
+    refs.filter_map(|backend| {
+        let referent = resolve(state, &key, backend).ok()?;
+        let filter = EndpointFilter::of(state, referent.namespace())?;
+        let (found, origin) = unfiltered(state, route, &referent);
+        let violation = found
+            .ready
+            .iter()
+            .find_map(|(address, _)| filter.violation(address.ip()))?;
+        Some(format!("{origin}: {violation}"))
+    })
+    .collect()
+}
+
+fn unfiltered(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> (Found, String) {
     match referent {
         Referent::Service(service, port) => {
             let origin = format!("Service/{}", Name::of(&service.metadata));

@@ -14,7 +14,7 @@ use crate::backend_ref::{RefReason, resolve};
 use crate::backend_tls::{self, originates_tls};
 use crate::binds::{Binds, Verdict};
 use crate::condition::{ACCEPTED, Derived, HEALTHY, PROGRAMMED, enumerate};
-use crate::endpoints::undrained;
+use crate::endpoints::{forbidden, undrained};
 use crate::listener::shape;
 use crate::listener_view::{NO_CERTIFICATE, View};
 use crate::owner::Owner;
@@ -67,6 +67,14 @@ pub(crate) fn of_route(
     }
     if let Some(message) = without_backend_tls(state, route) {
         return Some(Derived::fails(HEALTHY, "BackendTLSNotValid", message));
+    }
+    let violations = forbidden(state, route);
+    if !violations.is_empty() {
+        return Some(Derived::fails(
+            HEALTHY,
+            "EndpointNotAllowed",
+            enumerate(&violations, "; "),
+        ));
     }
     if let Some(message) = without_endpoints(state, route) {
         return Some(Derived::fails(HEALTHY, Cause::NoEndpoints.reason(), message));

@@ -22,6 +22,7 @@ pub mod condition;
 pub mod drain;
 pub mod edges;
 pub mod endpoints;
+pub mod exposure;
 pub mod floating_address;
 pub mod gateway;
 pub mod gateway_tls;

@@ -495,7 +495,8 @@ export interface components {
         "io.k8s.api.core.v1.ResourceQuotaSpec": {
             /**
              * @description Limits by resource: `count/PLURAL.GROUP`, `services`, `services.loadbalancers`, `secrets`, `configmaps`,
-             *     `guideway.dev/objects`, `guideway.dev/bytes`, `guideway.dev/plan-size` and `guideway.dev/range-ports`.
+             *     `guideway.dev/objects`, `guideway.dev/bytes`, `guideway.dev/plan-size`, `guideway.dev/range-ports`,
+             *     `guideway.dev/addresses` and `guideway.dev/flows`.
              */
             hard?: {
                 [key: string]: components["schemas"]["io.k8s.api.core.v1.IntOrString"];
@@ -507,7 +508,7 @@ export interface components {
             hard?: {
                 [key: string]: string;
             };
-            /** @description How much of each is in use. */
+            /** @description How much of each is in use. Omits `guideway.dev/flows`, which each node counts. */
             used?: {
                 [key: string]: string;
             };
@@ -2966,6 +2967,8 @@ export interface components {
             autoAssign: boolean;
             /** @description The namespaces that may take addresses; default all. An object keeps an address that it already has. */
             namespaceSelector?: components["schemas"]["dev.guideway.v1alpha1.LabelSelector"];
+            /** @description Who may listen on an address that is already in use. Default AllNamespaces. */
+            sharing?: components["schemas"]["dev.guideway.v1alpha1.AddressSharing"];
             /** @description The network interface, for Layer2. Default: on each node, the interface whose subnet contains the address. */
             interface?: string;
             /**
@@ -3003,6 +3006,11 @@ export interface components {
             /** @description Values for `In` and `NotIn`. */
             values?: string[];
         };
+        /**
+         * @description Who may listen on an address of a pool that is already in use.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.AddressSharing": "AllNamespaces" | "SameNamespace";
         /** @description `status` of an IPAddressPool. */
         "dev.guideway.v1alpha1.IPAddressPoolStatus": {
             /**
@@ -3110,7 +3118,10 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind" | "ReturnedHome";
-        /** @description guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace; what is stored keeps working. */
+        /**
+         * @description guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace. What is stored keeps working,
+         *     except endpoints outside `endpointAddresses`.
+         */
         "dev.guideway.v1alpha1.ExposurePolicy": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
@@ -3128,15 +3139,24 @@ export interface components {
         "dev.guideway.v1alpha1.ExposurePolicySpec": {
             /** @description Ports of listeners and of Services of type LoadBalancer, such as `443` or `"8000-8999"`. */
             ports?: components["schemas"]["dev.guideway.v1alpha1.IntOrString"][];
-            /**
-             * @description Addresses, ranges and CIDRs that Gateways and Services may name. An IPAddressPool's `namespaceSelector` decides who gets its
-             *     addresses without naming one.
-             */
+            /** @description Addresses, ranges and CIDRs that Gateways and Services may name, or get from an IPAddressPool. */
             addresses?: components["schemas"]["dev.guideway.v1alpha1.AddressRange"][];
             /** @description With `addresses`: whether a Gateway may also leave its address open, and so may listen on the nodes' own. Default false. */
             allowNodeAddresses?: boolean;
             /** @description Hostnames of TLS listeners and TLSRoutes, such as `db.example.com` or `*.team.example.com`. */
             hostnames?: string[];
+            /**
+             * @description Addresses, ranges and CIDRs of endpoints and of health check overrides. Other endpoints get no traffic and no probes,
+             *     including those that a DNS name resolves to.
+             */
+            endpointAddresses?: components["schemas"]["dev.guideway.v1alpha1.AddressRange"][];
+            /**
+             * @description With `endpointAddresses`: whether an endpoint within them may be a node's own address or an address of an IPAddressPool,
+             *     both of which lead to the services of a node. Default false.
+             */
+            allowNodeEndpoints?: boolean;
+            /** @description Modes that BackendTrafficPolicies may set in `forwarding.mode`. Must include Proxy, the mode of a route without a policy. */
+            forwardingModes?: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"][];
         };
         /** Format: int-or-string */
         "dev.guideway.v1alpha1.IntOrString": number | string;

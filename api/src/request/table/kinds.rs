@@ -218,10 +218,10 @@ static RESOURCE_QUOTA: &[Column] = &[
     NAME,
     column("Used", "Usage of each limit.", |object| {
         let (hard, used) = (object["status"]["hard"].as_object(), &object["status"]["used"]);
-        all(hard
-            .into_iter()
-            .flatten()
-            .map(|(name, limit)| format!("{name}:{}/{}", plain(&used[name]), plain(limit))))
+        all(hard.into_iter().flatten().map(|(name, limit)| match &used[name] {
+            Value::Null => format!("{name}:-/{}", plain(limit)),
+            used => format!("{name}:{}/{}", plain(used), plain(limit)),
+        }))
     }),
     AGE,
 ];

@@ -156,7 +156,7 @@ pub(super) const DRAIN: &[Row] = &[
 pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expirationTimestamp")];
 
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[
-    applies("", "addresses announce autoAssign interface apiAddress"),
+    applies("", "addresses announce autoAssign sharing interface apiAddress"),
     noted(
         "",
         "purpose",
@@ -168,7 +168,10 @@ pub(super) const IP_ADDRESS_POOL: &[Row] = &[
 
 pub(super) const FLOATING_ADDRESS: &[Row] = &[applies("", "moveTo")];
 
-pub(super) const EXPOSURE_POLICY: &[Row] = &[applies("", "ports addresses allowNodeAddresses hostnames")];
+pub(super) const EXPOSURE_POLICY: &[Row] = &[
+    applies("", "ports addresses allowNodeAddresses hostnames"),
+    applies("", "endpointAddresses allowNodeEndpoints forwardingModes"),
+];
 
 pub(super) const KUBERNETES_SOURCE: &[Row] = &[
     applies("", "endpoints namespaces"),

@@ -50,6 +50,17 @@ impl AddressRange {
         self.first <= other.last && other.first <= self.last
     }
 
+    /// The addresses that both ranges have, if any.
+    #[doc(hidden)]
+    pub fn intersection(&self, other: &AddressRange) -> Option<AddressRange> {
+        let (first, last) = (self.first.max(other.first), self.last.min(other.last));
+        (first <= last).then(|| AddressRange {
+            text: format!("{first}-{last}").into(),
+            first,
+            last,
+        })
+    }
+
     /// How many addresses it has; saturates.
     pub fn size(&self) -> u128 {
         (bits(self.last) - bits(self.first)).saturating_add(1)

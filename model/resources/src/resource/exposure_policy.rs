@@ -1,4 +1,5 @@
-//! guideway.dev/v1alpha1 ExposurePolicy: the ports, addresses and hostnames that a namespace may use.
+//! guideway.dev/v1alpha1 ExposurePolicy: the ports, addresses, hostnames, endpoints and forwarding modes that a namespace
+//! may use.
 
 use std::ops::RangeInclusive;
 
@@ -9,9 +10,11 @@ use super::rules::Rules;
 use super::{AddressRange, IntOrString};
 use crate::format;
 use crate::meta::{ObjectMeta, is_default};
+use crate::settings::ForwardingMode;
 use crate::validation::FieldErrors;
 
-/// guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace; what is stored keeps working.
+/// guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace. What is stored keeps working,
+/// except endpoints outside `endpointAddresses`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExposurePolicy {
@@ -30,8 +33,7 @@ pub struct ExposurePolicySpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub ports: Option<Vec<IntOrString>>,
-    /// Addresses, ranges and CIDRs that Gateways and Services may name. An IPAddressPool's `namespaceSelector` decides who gets its
-    /// addresses without naming one.
+    /// Addresses, ranges and CIDRs that Gateways and Services may name, or get from an IPAddressPool.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub addresses: Option<Vec<AddressRange>>,
@@ -42,6 +44,19 @@ pub struct ExposurePolicySpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub hostnames: Option<Vec<String>>,
+    /// Addresses, ranges and CIDRs of endpoints and of health check overrides. Other endpoints get no traffic and no probes,
+    /// including those that a DNS name resolves to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub endpoint_addresses: Option<Vec<AddressRange>>,
+    /// With `endpointAddresses`: whether an endpoint within them may be a node's own address or an address of an IPAddressPool,
+    /// both of which lead to the services of a node. Default false.
+    #[serde(skip_serializing_if = "is_default")]
+    pub allow_node_endpoints: bool,
+    /// Modes that BackendTrafficPolicies may set in `forwarding.mode`. Must include Proxy, the mode of a route without a policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8))]
+    pub forwarding_modes: Option<Vec<ForwardingMode>>,
 }
 
 /// The ports that an entry of `ports` stands for.
@@ -82,6 +97,19 @@ impl Rules for ExposurePolicy {
             errors.required(
                 "spec.addresses",
                 "must be set with allowNodeAddresses; use [] to allow only the nodes' addresses",
+            );
+        }
+        if self.spec.allow_node_endpoints && self.spec.endpoint_addresses.is_none() {
+            errors.required(
+                "spec.endpointAddresses",
+                "must be set with allowNodeEndpoints; without it every endpoint is allowed",
+            );
+        }
+        let modes = self.spec.forwarding_modes.as_ref();
+        if modes.is_some_and(|modes| !modes.contains(&ForwardingMode::Proxy)) {
+            errors.forbidden(
+                "spec.forwardingModes",
+                "must include Proxy, which is the mode of every route without a BackendTrafficPolicy",
             );
         }
     }

@@ -45,6 +45,9 @@ pub struct IpAddressPoolSpec {
     /// The namespaces that may take addresses; default all. An object keeps an address that it already has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_selector: Option<LabelSelector>,
+    /// Who may listen on an address that is already in use. Default AllNamespaces.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sharing: AddressSharing,
     /// The network interface, for Layer2. Default: on each node, the interface whose subnet contains the address.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 15))]
@@ -76,6 +79,16 @@ pub enum PoolPurpose {
     Listener,
     /// They are the source addresses of NAT toward endpoints. Each node needs one for each address family in use.
     Source,
+}
+
+/// Who may listen on an address of a pool that is already in use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AddressSharing {
+    /// Gateways and Services of every namespace that the pool admits, on different ports.
+    #[default]
+    AllNamespaces,
+    /// Only those of the namespace that uses the address. No namespace may use `apiAddress`.
+    SameNamespace,
 }
 
 /// `status` of an IPAddressPool.
@@ -168,6 +181,9 @@ impl Rules for IpAddressPool {
         }
         if let Some(selector) = &spec.namespace_selector {
             selector.check("spec.namespaceSelector", errors);
+        }
+        if spec.purpose == PoolPurpose::Source && spec.sharing != AddressSharing::AllNamespaces {
+            errors.forbidden("spec.sharing", "must only be set when purpose is Listener");
         }
         if let Some(interface) = &spec.interface {
             if spec.announce != Announce::Layer2 {

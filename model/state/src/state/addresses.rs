@@ -5,12 +5,13 @@
 
 mod admit;
 mod allocate;
+mod isolation;
 mod reports;
 pub(crate) mod requests;
 pub(crate) mod services;
 mod sources;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use guideway_resources::kind::Kind;
@@ -18,6 +19,7 @@ use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{Announce, FloatingAddress, IpAddressPool};
+use guideway_status::exposure::own_addresses;
 
 use super::State;
 
@@ -78,13 +80,7 @@ impl State {
     fn node_with_address(&self, matches: impl Fn(IpAddr) -> bool) -> Option<(&str, IpAddr)> {
         self.nodes().find_map(|(_, node)| {
             let facts = &node.facts;
-            let sockets = [
-                facts.peer_address.as_str(),
-                facts.api_url.trim_start_matches("https://"),
-            ];
-            let sockets = sockets.into_iter().filter_map(|text| text.parse::<SocketAddr>().ok());
-            let mut own = sockets.map(|socket| socket.ip()).chain(facts.data_address);
-            Some((facts.name.as_str(), own.find(|own| matches(*own))?))
+            Some((facts.name.as_str(), own_addresses(facts).find(|own| matches(*own))?))
         })
     }
 }

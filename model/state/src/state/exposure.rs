@@ -5,21 +5,26 @@ use std::net::IpAddr;
 
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
-use guideway_resources::resource::{ExposurePolicySpec, GatewayAddress, Listener, ServiceType, port_range};
+use guideway_resources::resource::{
+    ExposurePolicySpec, GatewayAddress, HealthCheck, Listener, ServiceType, port_range,
+};
+use guideway_resources::settings::ForwardingMode;
 use guideway_status::addresses::usable_value;
+use guideway_status::exposure::EndpointFilter;
 use guideway_status::host::HostKey;
 use guideway_status::index::parent_key;
 
 use super::State;
 use crate::outcome::Refusal;
 
-/// A port, address or hostname that an object exposes.
+/// A port, address, hostname or forwarding mode that an object uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Exposed {
     Port(u16),
     Address(IpAddr),
     NodeAddresses,
     Hostname(HostKey),
+    Forwarding(ForwardingMode),
 }
 
 impl State {
@@ -46,8 +51,68 @@ impl State {
                 }
             }
         }
+        self.admit_endpoints(object, stored)
+    }
+
+    fn admit_endpoints(&self, object: &Object, stored: Option<&Object>) -> Result<(), Refusal> {
+        let Some(filter) = EndpointFilter::of(self, &object.meta().namespace) else {
+            return Ok(());
+        };
+        let before = stored.map(destinations).unwrap_or_default();
+        for (destination, field) in destinations(object) {
+            if !before.contains_key(&destination)
+                && let Some(violation) = filter.violation(destination.address())
+            {
+                return Err(Refusal::Forbidden {
+                    key: object.key(),
+                    message: format!("{field}: {violation}"),
+                });
+            }
+        }
         Ok(())
     }
+}
+
+/// An address that an object makes the nodes connect to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Destination {
+    Endpoint(IpAddr),
+    /// Distinct from an endpoint, so that a stored endpoint that is no longer allowed cannot become a probe's target.
+    Probe(IpAddr),
+}
+
+impl Destination {
+    fn address(self) -> IpAddr {
+        let (Destination::Endpoint(address) | Destination::Probe(address)) = self;
+        address
+    }
+}
+
+/// The literal addresses that an object makes the nodes connect to, with the responsible field.
+fn destinations(object: &Object) -> BTreeMap<Destination, &'static str> {
+    let (addresses, field, check): (Vec<IpAddr>, _, Option<&HealthCheck>) = match object {
+        Object::Backend(backend) => {
+            let addresses = backend.spec.endpoints.iter().filter_map(|endpoint| endpoint.ip);
+            (
+                addresses.collect(),
+                "spec.endpoints[].ip",
+                backend.spec.health_check.as_ref(),
+            )
+        }
+        Object::EndpointSlice(slice) => {
+            let addresses = slice.endpoints.iter().filter_map(|endpoint| slice.address(endpoint));
+            (addresses.collect(), "endpoints[].addresses", None)
+        }
+        Object::Endpoints(endpoints) => (endpoints.addresses().collect(), "subsets[]", None),
+        Object::BackendTrafficPolicy(policy) => (Vec::new(), "", policy.spec.health_check.as_ref()),
+        _ => return BTreeMap::new(),
+    };
+    let probe = check.and_then(|check| check.active.as_ref()?.overrides.as_ref()?.ip);
+    let probe = probe.map(|address| (Destination::Probe(address), "spec.healthCheck.active.overrides.ip"));
+    let endpoints = addresses
+        .into_iter()
+        .map(|address| (Destination::Endpoint(address), field));
+    endpoints.chain(probe).collect()
 }
 
 /// Describes a violation, and lists the allowed values.
@@ -74,6 +139,16 @@ fn refusal(spec: &ExposurePolicySpec, what: &Exposed) -> Option<String> {
         Exposed::Hostname(name) => {
             let allowed = spec.hostnames.as_ref()?;
             (!allowed.iter().any(|own| HostKey::of(Some(own)).covers(name))).then(|| only(&name.to_string(), allowed))
+        }
+        Exposed::Forwarding(mode) => {
+            let allowed = spec
+                .forwarding_modes
+                .as_ref()
+                .filter(|allowed| !allowed.contains(mode))?;
+            // The JSON form is the name that users write.
+            let name = |mode: &ForwardingMode| serde_json::json!(mode).as_str().unwrap_or_default().to_owned();
+            let allowed: Vec<String> = allowed.iter().map(name).collect();
+            Some(only(&format!("forwarding mode {}", name(mode)), &allowed))
         }
     }
 }
@@ -115,6 +190,9 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
         Object::ClientTrafficPolicy(policy) => {
             let ports = policy.spec.port_range.iter().flat_map(|range| range.ports());
             found.extend(ports.map(|port| (Exposed::Port(port), "spec.portRange")));
+        }
+        Object::BackendTrafficPolicy(policy) => {
+            found.insert(Exposed::Forwarding(policy.spec.forwarding.mode), "spec.forwarding.mode");
         }
         Object::TlsRoute(route) => {
             let hostnames = route.spec.hostnames.iter();

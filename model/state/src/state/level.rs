@@ -7,6 +7,8 @@
 use guideway_plan::node::NodeFacts;
 use guideway_resources::level;
 use guideway_resources::object::Object;
+use guideway_resources::quota::RuntimeMeasure;
+use guideway_resources::resource::AddressSharing;
 use guideway_resources::settings::ForwardingMode;
 
 use super::State;
@@ -54,6 +56,10 @@ impl State {
 
     /// The level that introduced `tls.startTLS` in a ClientTrafficPolicy.
     pub const START_TLS: u32 = 7;
+
+    /// The level that introduced `endpointAddresses` and `forwardingModes` in an ExposurePolicy, `sharing` in an IPAddressPool and
+    /// the address quota, and from which addresses are allocated only within a namespace's ExposurePolicies.
+    pub const TENANT_ISOLATION: u32 = level::TENANT_ISOLATION;
 
     /// The first version of Guideway that supports a cluster level; `None` for a level that this code does not know.
     pub fn first_version_of(level: u32) -> Option<&'static str> {
@@ -177,7 +183,7 @@ impl Command {
     }
 }
 
-/// The lowest cluster level whose binaries store this object without dropping a field.
+/// The lowest cluster level whose binaries store this object without dropping or ignoring a field.
 fn object_level(object: &Object) -> u32 {
     match object {
         Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
@@ -188,6 +194,15 @@ fn object_level(object: &Object) -> u32 {
         }
         Object::Backend(backend) if backend.spec.sets_standby() => State::BALANCING,
         Object::BackendTrafficPolicy(policy) if policy.spec.sets_balancing() => State::BALANCING,
+        Object::ExposurePolicy(policy)
+            if policy.spec.endpoint_addresses.is_some() || policy.spec.forwarding_modes.is_some() =>
+        {
+            State::TENANT_ISOLATION
+        }
+        Object::IpAddressPool(pool) if pool.spec.sharing != AddressSharing::AllNamespaces => State::TENANT_ISOLATION,
+        Object::ResourceQuota(quota) if quota.runtime_limit(RuntimeMeasure::Addresses).is_some() => {
+            State::TENANT_ISOLATION
+        }
         _ => object.kind().level(),
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::quota::Measure;
+use guideway_resources::quota::{Measure, RuntimeMeasure};
 use guideway_resources::resource::{AnyRoute, ResourceQuota, ResourceQuotaStatus, ServiceType};
 use guideway_status::index::backend_key;
 use guideway_status::view::StateView;
@@ -101,7 +101,7 @@ impl State {
         })
     }
 
-    fn quotas<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a ResourceQuota> {
+    pub(super) fn quotas<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a ResourceQuota> {
         self.list(Kind::ResourceQuota, Some(namespace), None)
             .filter_map(|object| match object {
                 Object::ResourceQuota(quota) => Some(&**quota),
@@ -195,6 +195,19 @@ impl State {
             let used = self.index.usage.of_namespace(&quota.metadata.namespace, measure);
             status.hard.insert(name.clone(), limit.to_string());
             status.used.insert(name.clone(), used.to_string());
+        }
+        if self.level < State::TENANT_ISOLATION {
+            return status;
+        }
+        for measure in RuntimeMeasure::ALL {
+            let Some(limit) = quota.runtime_limit(measure) else {
+                continue;
+            };
+            status.hard.insert(measure.name().to_owned(), limit.to_string());
+            if measure == RuntimeMeasure::Addresses {
+                let used = self.addresses_of_namespace(&quota.metadata.namespace).len();
+                status.used.insert(measure.name().to_owned(), used.to_string());
+            }
         }
         status
     }

@@ -128,6 +128,9 @@ impl State {
         for name in &events.names {
             work.affected.by_name(self, name);
         }
+        if events.members {
+            work.affected.by_cluster_addresses(self);
+        }
         for address in drained.differing(&self.index.drained) {
             work.affected.routes.extend(self.routes_of_endpoint(*address));
         }

@@ -6,6 +6,7 @@ mod findings;
 mod health;
 mod holds;
 mod invariants;
+mod isolation;
 mod levels;
 mod members;
 mod merged;

@@ -3,6 +3,7 @@
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::quota::RuntimeMeasure;
 use guideway_resources::resource::{
     AnyPolicy, AnyRoute, ClientTrafficPolicy, Gateway, IpProtocol, Listener, SessionAffinity,
 };
@@ -46,6 +47,14 @@ impl State {
                 warnings.extend(error.map(|error| format!("spec.parentRef: {error}")));
             }
             Object::ClientTrafficPolicy(policy) => warnings.extend(context.unused_by_listeners(policy)),
+            Object::ResourceQuota(quota)
+                if self.level < State::TENANT_ISOLATION && quota.runtime_limit(RuntimeMeasure::Flows).is_some() =>
+            {
+                warnings.push(format!(
+                    "spec.hard[{}]: only upgraded nodes enforce it, and the status omits it; run `guideway cluster finalize`",
+                    RuntimeMeasure::Flows.name()
+                ));
+            }
             _ => {}
         }
         if let Some(route) = object.as_route() {

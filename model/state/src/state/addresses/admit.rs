@@ -1,5 +1,6 @@
 //! Refuses writes that would take a working address away, or that touch objects which the cluster manages.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use guideway_resources::generated;
@@ -9,6 +10,7 @@ use guideway_resources::resource::{Announce, FloatingAddress, IpAddressPool};
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_status::condition::enumerate;
 
+use super::isolation::check_sharing;
 use crate::outcome::Refusal;
 use crate::state::State;
 
@@ -78,17 +80,30 @@ impl State {
         }
         self.check_current_listeners(pool, &is_new)?;
         self.check_api_address(pool)?;
+        if let Some(problem) = self.forbidden_sharing(pool) {
+            return Err(forbidden("spec.sharing", problem));
+        }
         old.map_or(Ok(()), |old| self.check_pool_change(pool, old))
     }
 
     /// Objects that already listen on an address must be able to keep it when a pool takes it over.
     fn check_current_listeners(&self, pool: &IpAddressPool, is_new: &impl Fn(IpAddr) -> bool) -> Result<(), Cause> {
         let mut total = self.index.allocations.all.clone();
+        let mut namespaces: BTreeMap<IpAddr, BTreeSet<String>> = BTreeMap::new();
+        let mut adopted: BTreeMap<String, BTreeSet<IpAddr>> = BTreeMap::new();
         let users = [Kind::Gateway, Kind::Service].into_iter();
         for user in users.flat_map(|kind| self.list(kind, None, None)).map(Object::key) {
             for address in self.match_requests(&user).external.into_iter().filter(|ip| is_new(*ip)) {
                 total.insert(address);
-                let problem = self.check_pool_admits(pool, &user).err().or_else(|| {
+                let sharing = namespaces.entry(address).or_default();
+                sharing.insert(user.namespace.clone());
+                let wanted = adopted.entry(user.namespace.clone()).or_default();
+                wanted.insert(address);
+                let admitted = self
+                    .check_pool_admits(pool, &user)
+                    .and_then(|()| check_sharing(pool, address, &user.namespace, sharing))
+                    .and_then(|()| self.check_address_quota(&user.namespace, wanted));
+                let problem = admitted.err().or_else(|| {
                     let limit = State::FLOATING_ADDRESSES_KEPT;
                     (total.len() > limit).then(|| format!("a cluster has at most {limit} floating addresses"))
                 });

@@ -76,6 +76,7 @@ impl State {
                     users.extend(gateways.map(|gateway| gateway.key(Kind::Gateway)));
                 }
                 Kind::Namespace => retry = true,
+                Kind::ExposurePolicy | Kind::ResourceQuota => retry |= self.level >= State::TENANT_ISOLATION,
                 _ => {}
             }
         }

@@ -13,6 +13,7 @@ use guideway_status::condition::enumerate;
 use guideway_status::requests::{self, Request, family_of};
 use guideway_status::view::StateView;
 
+use super::isolation::check_sharing;
 use crate::state::State;
 
 /// An object's requests, compared with its allocations.
@@ -136,6 +137,12 @@ impl State {
         request: &Request,
         held: &BTreeSet<IpAddr>,
     ) -> Result<IpAddr, String> {
+        let address = self.find_address(user, request, held)?;
+        self.check_address_quota(&user.namespace, &BTreeSet::from([address]))?;
+        Ok(address)
+    }
+
+    fn find_address(&self, user: &ObjectKey, request: &Request, held: &BTreeSet<IpAddr>) -> Result<IpAddr, String> {
         let (pool, family) = match request {
             Request::Exact(address) => return self.check_exact(user, *address).map(|()| *address),
             Request::Free { pool, family, .. } => (pool.as_deref(), *family),
@@ -145,7 +152,11 @@ impl State {
             return Err("it already has an address of the preferred family".to_owned());
         }
         let pools = self.candidate_pools(user, pool)?;
-        let ranges = || pools.iter().flat_map(|pool| &pool.spec.addresses);
+        let assignable: Vec<_> = pools
+            .iter()
+            .flat_map(|pool| self.assignable_ranges(pool, user))
+            .collect();
+        let ranges = || assignable.iter();
         // IPv4 first, and IPv6 for a second request. An exhausted family is reported: clients may not reach the other one.
         let family = family.unwrap_or_else(|| {
             let has = |family| ranges().any(|range| family_of(range.first()) == family);
@@ -160,17 +171,22 @@ impl State {
                 IpFamily::IPv4
             }
         });
-        let ranges = ranges().filter(|range| family_of(range.first()) == family);
-        let mut free = ranges.flat_map(|range| range.addresses()).filter(|address| {
+        let of_family = ranges().filter(|range| family_of(range.first()) == family);
+        let mut free = of_family.flat_map(|range| range.addresses()).filter(|address| {
             !self.index.allocations.all.contains(address) && self.node_with_address(|own| own == *address).is_none()
         });
         free.next().ok_or_else(|| {
             let names: Vec<String> = pools.iter().map(|pool| format!("{:?}", pool.metadata.name)).collect();
             let family = if family == IpFamily::IPv4 { "IPv4" } else { "IPv6" };
-            format!(
-                "IPAddressPool {} has no free {family} address; add addresses to the pool, or release one",
-                enumerate(&names, ", ")
-            )
+            let names = enumerate(&names, ", ");
+            if ranges().eq(pools.iter().flat_map(|pool| &pool.spec.addresses)) {
+                format!("IPAddressPool {names} has no free {family} address; add addresses to the pool, or release one")
+            } else {
+                format!(
+                    "IPAddressPool {names} has no free {family} address that the namespace's ExposurePolicy allows; release one, \
+                     or ask an administrator"
+                )
+            }
         })
     }
 
@@ -181,7 +197,9 @@ impl State {
         let pool = self
             .address_pool_of(address)
             .filter(|_| user.kind != Kind::IpAddressPool);
-        pool.map_or(Ok(()), |pool| self.check_pool_admits(pool, user))
+        let Some(pool) = pool else { return Ok(()) };
+        self.check_pool_admits(pool, user)?;
+        check_sharing(pool, address, &user.namespace, &self.namespaces_of_address(address))
     }
 
     /// The named pool, or those with `autoAssign` that admit the user.
@@ -194,9 +212,9 @@ impl State {
         if let Some(name) = name {
             let pool = pools.find(|pool| pool.metadata.name == name);
             let pool = pool.ok_or_else(|| format!("there is no IPAddressPool {name:?}; create it, or name another"))?;
-            return self.check_pool_admits(pool, user).map(|()| vec![pool]);
+            return self.check_pool_assigns(pool, user).map(|()| vec![pool]);
         }
-        let pools = pools.filter(|pool| pool.spec.auto_assign && self.check_pool_admits(pool, user).is_ok());
+        let pools = pools.filter(|pool| pool.spec.auto_assign && self.check_pool_assigns(pool, user).is_ok());
         let pools: Vec<_> = pools.collect();
         if pools.is_empty() {
             return Err(format!(
@@ -205,6 +223,18 @@ impl State {
             ));
         }
         Ok(pools)
+    }
+
+    /// Checks that a user may get some address of a pool without naming it.
+    fn check_pool_assigns(&self, pool: &IpAddressPool, user: &ObjectKey) -> Result<(), String> {
+        self.check_pool_admits(pool, user)?;
+        if self.level >= State::TENANT_ISOLATION && self.assignable_ranges(pool, user).is_empty() {
+            return Err(format!(
+                "the namespace's ExposurePolicy allows no address of IPAddressPool {:?}; name another pool, or ask an administrator",
+                pool.metadata.name
+            ));
+        }
+        Ok(())
     }
 
     pub(super) fn check_pool_admits(&self, pool: &IpAddressPool, user: &ObjectKey) -> Result<(), String> {

@@ -42,6 +42,10 @@ impl State {
                 .extend(self.index.drains_of_node.iter().map(|(_, drain)| drain.key.clone()));
         }
         work.dirty_status.extend(addresses.into_iter().map(address_key));
+        for user in &events.readdressed {
+            let quotas = self.list(Kind::ResourceQuota, Some(&user.namespace), None);
+            work.dirty_status.extend(quotas.map(Object::key));
+        }
         let gateways = work.dirty_status.iter().filter(|key| key.kind == Kind::Gateway);
         let services = gateways.filter_map(|key| generated::generator(self.get(key)?.meta()));
         work.dirty_status.extend(services.collect::<Vec<ObjectKey>>());

@@ -94,7 +94,7 @@ impl State {
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
             // Its objects are written by commands of their own.
             Kind::KubernetesSource => {}
-            // They apply when objects are written.
+            // Admission, allocation and `Affected` deal with them.
             Kind::ResourceQuota | Kind::ExposurePolicy => {}
         }
     }
