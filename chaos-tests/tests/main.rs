@@ -97,6 +97,7 @@ mod steady_state;
 mod sticky;
 mod systemd_unit;
 mod tenant;
+mod tenant_create;
 mod three_boxes;
 mod token_roles;
 mod traffic_stats;

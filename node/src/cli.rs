@@ -27,6 +27,7 @@ mod sessions;
 mod setup;
 mod stats;
 pub(crate) mod status;
+mod tenant;
 mod tokens;
 mod upgrade;
 mod wait;

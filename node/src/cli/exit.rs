@@ -26,6 +26,7 @@ use crate::cli::selection::SelectionError;
 use crate::cli::sessions::SessionsError;
 use crate::cli::setup::SetupError;
 use crate::cli::status::StatusError;
+use crate::cli::tenant::TenantError;
 use crate::cli::tokens::TokensError;
 use crate::cli::upgrade::UpgradeError;
 use crate::client::AccessError;
@@ -117,6 +118,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Expose(#[from] ExposeError),
     #[error(transparent)]
+    Tenant(#[from] TenantError),
+    #[error(transparent)]
     Drain(#[from] DrainError),
     #[error(transparent)]
     Get(#[from] GetError),
@@ -194,7 +197,8 @@ impl Failure {
             Failure::Import(ImportError::LeftOut(_)) => INCOMPLETE,
             Failure::Import(_) => FAILED,
             Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
-            Failure::Delete(DeleteError::File { .. }) => FAILED,
+            Failure::Tenant(TenantError::Yaml(_)) | Failure::Delete(DeleteError::File { .. }) => FAILED,
+            Failure::Tenant(_) => CLUSTER,
             Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
             Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,

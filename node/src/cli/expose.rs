@@ -69,7 +69,7 @@ pub(super) struct ExposeArgs {
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
-enum Forwarding {
+pub(super) enum Forwarding {
     #[value(name = "Proxy")]
     Proxy,
     #[value(name = "NAT")]
@@ -267,7 +267,7 @@ fn endpoint(text: &str) -> Result<Value, String> {
 }
 
 /// An RFC 1123 label, which is valid as a name, a label value and a path segment.
-fn dns_label(text: &str) -> Result<String, String> {
+pub(super) fn dns_label(text: &str) -> Result<String, String> {
     let is_valid = (1..=63).contains(&text.len())
         && text
             .chars()

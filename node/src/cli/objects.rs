@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use super::exit::Failure;
 use super::output::print;
-use super::{ServerArgs, access, delete, drain, expose, get};
+use super::{ServerArgs, access, delete, drain, expose, get, tenant};
 use crate::client::Client;
 
 /// Matches the API's request timeout.
@@ -35,6 +35,13 @@ pub(super) enum Task {
         #[command(flatten)]
         args: drain::UndrainArgs,
     },
+    /// Set up namespaces for tenants that are not trusted
+    Tenant {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(subcommand)]
+        task: Box<tenant::Task>,
+    },
     /// Show objects of any type; without arguments, list the types
     Get {
         #[command(flatten)]
@@ -59,6 +66,7 @@ pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
             Task::Expose { server, args } => print(&expose::execute(&connect(&server)?, &args).await?),
             Task::Drain { server, args } => print(&drain::drain(&connect(&server)?, &args).await?),
             Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),
+            Task::Tenant { server, task } => print(&tenant::execute(&connect(&server)?, &task).await?),
             Task::Get { server, args } => get::execute(&connect(&server)?, &args).await,
             Task::Delete { server, args } => delete::execute(&connect(&server)?, &args).await,
         }
