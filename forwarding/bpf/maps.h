@@ -185,7 +185,7 @@ struct packet {
 	/* Of an ICMP error: the quoted tuple reversed, which is the tuple of a packet that travels the same way as the error. */
 	struct tuple tuple;
 	union address icmp_source;
-	u32 kind, is_ipv6, length, l4, quoted_l4, payload, fragment_id, sequence, ack;
+	u32 kind, is_ipv6, length, l4, quoted_l4, payload, fragment_id, fragment_id_offset, sequence, ack;
 	u8 tcp_flags, ttl, may_fragment, is_unreachable;
 	u16 ipv4_checksum;
 };

@@ -1,5 +1,6 @@
 //! Translation, ICMP, fragments and malformed packets, in IPv4 and IPv6.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use etherparse::{Ipv4Header, SlicedPacket, TransportSlice};
@@ -14,7 +15,7 @@ use crate::bed::{DROP, Node, PASS, client, host, mode, pool, socket, vip};
 
 const FAMILIES: [bool; 2] = [true, false];
 
-fn serving(is_ipv4: bool, protocol: Protocol, forwarding: ForwardingMode) -> Node {
+pub(crate) fn serving(is_ipv4: bool, protocol: Protocol, forwarding: ForwardingMode) -> Node {
     Node::serving(
         socket(is_ipv4, protocol),
         pool(is_ipv4, &[1], mode(forwarding)),
@@ -204,14 +205,15 @@ fn a_packet_above_the_outgoing_mtu_is_answered_with_icmp() {
 }
 
 /// A UDP frame as two fragments, the first with 16 bytes of payload.
-fn fragments(whole: &[u8]) -> [Vec<u8>; 2] {
+fn fragments(whole: &[u8], id: u32) -> [Vec<u8>; 2] {
     let is_ipv4 = whole[12] == 0x08;
+    let [high, low] = [id >> 16, id & 0xffff].map(|half| u16::try_from(half).expect("16 bits"));
     let (headers, datagram) = whole.split_at(if is_ipv4 { 34 } else { 54 });
     [(0_u16, &datagram[..24], 1), (24, &datagram[24..], 0)].map(|(offset, part, more)| {
         let (mut frame, length) = (headers.to_vec(), u16::try_from(part.len()).expect("short"));
         if is_ipv4 {
             frame[16..22].copy_from_slice(
-                [20 + length, 77, (more << 13) | (offset / 8)]
+                [20 + length, low, (more << 13) | (offset / 8)]
                     .map(u16::to_be_bytes)
                     .as_flattened(),
             );
@@ -223,7 +225,7 @@ fn fragments(whole: &[u8]) -> [Vec<u8>; 2] {
         } else {
             frame[18..20].copy_from_slice(&(8 + length).to_be_bytes());
             frame[20] = 44;
-            frame.extend([17 << 8, offset | more, 0, 77].map(u16::to_be_bytes).as_flattened());
+            frame.extend([17 << 8, offset | more, high, low].map(u16::to_be_bytes).as_flattened());
         }
         [&frame, part].concat()
     })
@@ -242,10 +244,56 @@ fn fragments_follow_their_first_and_are_dropped_before_it() {
             ((client, vip, IN), (source, endpoint, OUT)),
             ((endpoint, source, IN), (vip, client, OUT)),
         ] {
-            let [parts, translated] = [before, after].map(|path| fragments(&udp(path, &[7; 40])));
+            let parts = fragments(&udp(before, &[7; 40]), 77);
             assert_eq!(node.run(&parts[1]).action, DROP);
-            assert_eq!(parts.map(|part| node.forward(&part)), translated);
+            let forwarded = parts.map(|part| node.forward(&part));
+            assert_eq!(forwarded, fragments(&udp(after, &[7; 40]), fragment_id(&forwarded[0])));
         }
+    }
+}
+
+fn fragment_id(frame: &[u8]) -> u32 {
+    let field = if frame[12] == 0x08 { 18..20 } else { 58..62 };
+    frame[field].iter().fold(0, |id, byte| id << 8 | u32::from(*byte))
+}
+
+#[test]
+fn equal_fragment_ids_of_different_clients_are_separated() {
+    for is_ipv4 in FAMILIES {
+        let node = serving(is_ipv4, Protocol::Udp, ForwardingMode::Nat);
+        let ids = (0..20).map(|number| {
+            let [first, _] = fragments(&udp((client(is_ipv4, number), vip(is_ipv4), IN), &[7; 40]), 77);
+            fragment_id(&node.forward(&first))
+        });
+        // They are random, so two may be equal.
+        assert!(ids.collect::<BTreeSet<u32>>().len() > 15);
+    }
+}
+
+#[test]
+fn icmp_error_does_not_end_a_flow() {
+    let (client, vip) = (client(true, 1), vip(true));
+    let unreachable = |about: &[u8], to: SocketAddr| {
+        let mut frame = Vec::new();
+        let error = ip(host(true, 254), to.ip(), IN).icmpv4_raw(3, 3, [0; 4]);
+        error.write_to_vec(&mut frame, &about[14..14 + 28]).expect("a frame");
+        frame
+    };
+    for protocol in [Protocol::Tcp, Protocol::Udp] {
+        let node = serving(true, protocol, ForwardingMode::Nat);
+        let packet = |from, to| match protocol {
+            Protocol::Tcp => tcp((from, to, IN), "", (101, Some(501)), &[]),
+            Protocol::Udp => udp((from, to, IN), b"x"),
+        };
+        if protocol == Protocol::Tcp {
+            connect(&node, client, vip);
+        }
+        let (source, endpoint) = ends(&node.forward(&packet(client, vip))).expect("TCP or UDP");
+        node.forward(&unreachable(&packet(vip, client), vip));
+        node.forward(&unreachable(&packet(source, endpoint), source));
+        assert_eq!(ends(&node.forward(&packet(client, vip))), Some((source, endpoint)));
+        let unknown = packet(source, SocketAddr::new(endpoint.ip(), 9));
+        assert_eq!(node.run(&unreachable(&unknown, source)).action, DROP);
     }
 }
 
