@@ -26,18 +26,29 @@ GLOBAL int exceeds_rate(u32 kind, u64 interval_ns, u64 burst_ns)
 {
 	SCRATCH(PACKET, 0);
 	scope_key(&s->key, kind, s->listener.id, s->listener.route, &s->mapping);
-	u64 *stored = map_lookup(&rates, &s->key), now = now_ns();
-	u64 full_at = (stored && *stored > now ? *stored : now) + interval_ns;
-	if (full_at > now + burst_ns)
+	u64 *full_at = map_lookup(&rates, &s->key);
+	if (!full_at) {
+		u64 long_ago = 0;
+		map_update(&rates, &s->key, &long_ago, BPF_NOEXIST);
+		full_at = map_lookup(&rates, &s->key);
+		if (!full_at)
+			return 0;
+	}
+	u64 before = *(volatile u64 *)full_at, now = now_ns();
+	/* If this fails, another CPU has just done the same. */
+	if (before < now)
+		__sync_val_compare_and_swap(full_at, before, now);
+	else if (before + interval_ns > now + burst_ns)
 		return 1;
-	if (stored)
-		*stored = full_at;
-	else
-		map_update(&rates, &s->key, &full_at, BPF_ANY);
-	return 0;
+	/* That CPU may have read the clock later, so read it again. */
+	u64 next = __sync_fetch_and_add(full_at, interval_ns) + interval_ns;
+	if (next <= now_ns() + burst_ns)
+		return 0;
+	__sync_fetch_and_add(full_at, -interval_ns);
+	return 1;
 }
 
-/* Returns 0, or the counter that says why the client is refused. */
+/* Returns 0, or the counter that says why the client is refused. Another CPU may yet take the last place; `take_limits` decides that. */
 GLOBAL int admit(void)
 {
 	SCRATCH(PACKET, ACL_DENIED);
@@ -55,7 +66,28 @@ GLOBAL int admit(void)
 	return 0;
 }
 
-/* Counts a flow toward the limits that `scratch.listener` and the endpoint in `scratch.entry` have. */
+/* Counts a flow toward one kind of connection limit. Returns how many others it counts, or NONE if the flow could not be counted. */
+GLOBAL int take_limit(u32 context, u32 slot, u32 kind)
+{
+	SCRATCH(context, NONE);
+	struct flow *f = element(&flows, slot);
+	if (!f)
+		return NONE;
+	scope_key(&s->key, kind, f->listener, f->route, &f->mapping);
+	volatile s64 others = increment(context);
+	if (others < 0)
+		return NONE;
+	/* The flag follows the count, so that no release comes before it. */
+	u32 flag = COUNTED << (kind & 3), before = set_flags(f, flag);
+	if (before & flag)
+		decrement(s);
+	else if (before & UNLINKED)
+		release_limit(context, slot, kind);
+	return others;
+}
+
+/* Counts a flow toward the limits that `scratch.listener` and the endpoint in `scratch.entry` have. Returns 0, or the counter that says
+ * why a new flow must be refused. */
 GLOBAL int take_limits(u32 context, u32 slot)
 {
 	SCRATCH(context, 0);
@@ -64,16 +96,25 @@ GLOBAL int take_limits(u32 context, u32 slot)
 		return 0;
 	f->listener = s->listener.id;
 	f->route = s->listener.route;
+	volatile u64 refusal = 0;
+	if (s->entry.limit || s->listener.algorithm == LEAST_CONNECTIONS) {
+		u32 others = take_limit(context, slot, OF_ENDPOINT);
+		/* The client's retransmission goes to another endpoint. */
+		if (s->entry.limit && others >= s->entry.limit)
+			refusal = CONFLICT;
+	}
 #pragma unroll
-	for (u32 kind = OF_LISTENER; kind <= OF_CLIENT; kind++)
-		if (s->listener.limits[kind])
-			set_counted(context, slot, kind, 1);
-	if (s->entry.limit || s->listener.algorithm == LEAST_CONNECTIONS)
-		set_counted(context, slot, OF_ENDPOINT, 1);
-	return 0;
+	for (u32 kind = OF_LISTENER; kind <= OF_CLIENT; kind++) {
+		int others = s->listener.limits[kind] ? take_limit(context, slot, kind) : 0;
+		if (others < 0)
+			refusal = CONFLICT;
+		else if (s->listener.limits[kind] && (u32)others >= s->listener.limits[kind])
+			refusal = CONNECTION_LIMIT;
+	}
+	return refusal;
 }
 
-/* The same for a flow that this node has taken over. */
+/* The same for a flow that this node has taken over, which may exceed the limits. */
 GLOBAL int adopt(u32 slot)
 {
 	SCRATCH(CONTROL, 0);

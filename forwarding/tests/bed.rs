@@ -10,6 +10,8 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use aya::maps::MapData;
+use aya::programs::{SchedClassifier, loaded_programs};
 use guideway_forwarding::{Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, Report, TestRun};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::meta::Uid;
@@ -253,6 +255,19 @@ impl Node {
         let mut rows = Vec::new();
         self.forwarder.visit_sessions(|row| rows.push(row));
         rows
+    }
+
+    /// The ingress program. Unlike [`Node::run`], several threads can run it at once.
+    pub(crate) fn program(&self) -> SchedClassifier {
+        let table = self.forwarder.export().expect("an export").1.expect("a flow table");
+        let table = MapData::from_fd(table)
+            .and_then(|map| map.info())
+            .expect("a BPF map")
+            .id();
+        let info = loaded_programs().flatten().find(|info| {
+            info.name() == b"forward" && info.map_ids().ok().flatten().is_some_and(|ids| ids.contains(&table))
+        });
+        SchedClassifier::from_program_info(info.expect("a loaded program"), "forward".into()).expect("a classifier")
     }
 
     /// Waits for a frame that the node sends.

@@ -5,6 +5,7 @@
 mod admission;
 mod bed;
 mod packets;
+mod races;
 mod released;
 mod replication;
 mod selection;
