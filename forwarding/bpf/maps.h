@@ -105,7 +105,7 @@ struct hop {
 	struct bpf_redir_neigh next;
 };
 
-enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4 };
+enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 16 };
 
 struct floating {
 	u32 flags, ifindex, candidates;
@@ -144,6 +144,10 @@ struct route_key {
 
 enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2 };
 
+struct port_span {
+	u32 first, count;
+};
+
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];
 	union address own;
@@ -151,6 +155,7 @@ struct config {
 	be16 port;
 	u8 max_tries, flags;
 	u32 first_turn, default_ifindex[2];
+	struct port_span home_ports, borrowed_ports;
 };
 
 struct state {
@@ -210,6 +215,7 @@ struct scratch {
 	struct event event;
 	struct operation operation;
 	struct table_header table;
+	struct port_span ports;
 	u64 hash, index_key, best_count;
 	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero;
 	union address failed;

@@ -202,6 +202,12 @@ shared! {
         destination: Address,
     }
 
+    /// Consecutive ports of a NAT source address.
+    struct PortSpan {
+        first: u32,
+        count: u32,
+    }
+
     /// The program's settings.
     struct Config {
         index_key: [u64; 10],
@@ -221,6 +227,9 @@ shared! {
         first_turn: u32,
         /// The interfaces of the IPv4 and IPv6 default routes, through which replies need no route lookup.
         default_ifindex: [u32; 2],
+        /// The ports for clients with affinity: on this node's source addresses, and on those of other nodes.
+        home_ports: PortSpan,
+        borrowed_ports: PortSpan,
     }
 
     /// The program's own counters.
@@ -341,6 +350,10 @@ pub(crate) mod address_flag {
     pub(crate) const SOURCE: u32 = 2;
     /// The node no longer holds it, but may have proxied connections on it.
     pub(crate) const LOCAL: u32 = 4;
+    /// A source address whose home is this node.
+    pub(crate) const HOME: u32 = 8;
+    /// A source address that only this node holds, so that it sees all replies.
+    pub(crate) const EXCLUSIVE: u32 = 16;
 }
 
 pub(crate) mod event {

@@ -2,7 +2,7 @@
 
 pub(crate) mod frames;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
@@ -133,6 +133,47 @@ pub(crate) fn plan(socket: SocketKey, pool: Pool, settings: ClientSettings) -> P
     Plan::new(1, SEED, vec![Listener { socket, service }])
 }
 
+/// The cluster as node `number` of two sees it. Node 1 holds all floating addresses.
+pub(crate) fn cluster(number: u8) -> Cluster {
+    let (other, floating) = (3 - number, |home| FloatingAddress { interface: None, home });
+    let addresses = [true, false].into_iter().flat_map(|is_ipv4| {
+        [(100, None), (201, Some(NodeId(1))), (202, Some(NodeId(2)))]
+            .map(|(last, home)| (host(is_ipv4, last), floating(home)))
+    });
+    let addresses: BTreeMap<_, _> = addresses.collect();
+    let peer = Member {
+        address: Some(host(true, other)),
+        is_live: true,
+    };
+    Cluster {
+        own_address: Some(host(true, number)),
+        peers: [(NodeId(other.into()), peer)].into(),
+        held: addresses.keys().copied().filter(|_| number == 1).collect(),
+        addresses,
+    }
+}
+
+/// Two nodes that both hold all addresses, as with BGP, and know each other.
+pub(crate) fn active_active(plan: &Plan) -> [Node; 2] {
+    let nodes = [1, 2].map(|number| {
+        let node = Node::start(number, 4096);
+        node.forwarder.set_cluster(Cluster {
+            held: cluster(1).held,
+            ..cluster(number)
+        });
+        node.apply(plan);
+        node
+    });
+    exchange(&nodes);
+    nodes
+}
+
+/// Each node pulls all that the other has.
+pub(crate) fn exchange([first, second]: &[Node; 2]) {
+    first.pull_from(second);
+    second.pull_from(first);
+}
+
 /// Keeps the first events.
 #[derive(Default)]
 struct Events(Mutex<Vec<Event>>);
@@ -188,25 +229,7 @@ impl Node {
             replicates: true,
         };
         let forwarder = Forwarder::start(config, events.clone()).expect("threads");
-        let floating = |home| FloatingAddress { interface: None, home };
-        let addresses = [true, false].into_iter().flat_map(|is_ipv4| {
-            [(100, None), (201, Some(NodeId(1))), (202, Some(NodeId(2)))]
-                .map(|(last, home)| (host(is_ipv4, last), floating(home)))
-        });
-        let addresses: std::collections::BTreeMap<_, _> = addresses.collect();
-        forwarder.set_cluster(Cluster {
-            own_address: Some(host(true, number)),
-            peers: [(
-                NodeId(other.into()),
-                Member {
-                    address: Some(host(true, other)),
-                    is_live: true,
-                },
-            )]
-            .into(),
-            held: addresses.keys().copied().filter(|_| number == 1).collect(),
-            addresses,
-        });
+        forwarder.set_cluster(cluster(number));
         let namespace = File::open("/proc/thread-self/ns/net").expect("the namespace");
         Node {
             forwarder,

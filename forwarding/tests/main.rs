@@ -9,3 +9,4 @@ mod races;
 mod released;
 mod replication;
 mod selection;
+mod sources;

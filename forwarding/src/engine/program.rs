@@ -13,7 +13,8 @@ use guideway_plan::resource::{ForwardingMode, PortRange};
 use super::services::{Service, scope};
 use super::{Inputs, Routes, Running, now, number};
 use crate::abi::{
-    self, Floating, Key, MAX_SOURCES, PROXIED_KEY, Tuple, address_flag, config_flag, listener_flag, mode,
+    self, FIRST_PORT, Floating, Key, MAX_SOURCES, PROXIED_KEY, PortSpan, Tuple, address_flag, config_flag,
+    listener_flag, mode,
 };
 use crate::lifetime::{SECOND, nanoseconds};
 use crate::tables::{self, Reach};
@@ -92,6 +93,7 @@ impl Running {
     /// Writes the settings with a new lease, and the pins that have changed.
     pub(super) fn renew(&mut self, inputs: &Inputs) -> Result<(), MapError> {
         let mtus = self.routes.host.interfaces.values().map(|interface| interface.mtu);
+        let (home_ports, borrowed_ports) = affinity_ports(inputs);
         let config = abi::Config {
             index_key: self.index_key,
             lease_until: now() + LEASE,
@@ -112,6 +114,8 @@ impl Running {
                 + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES,
             default_ifindex: self.kernel.routes.default_interfaces(),
             first_turn: (self.session >> 32) as u32,
+            home_ports,
+            borrowed_ports,
         };
         self.kernel.config.set(0, config, 0)?;
         let before = std::mem::replace(&mut self.programmed.pins, Arc::clone(&inputs.pins));
@@ -166,12 +170,13 @@ impl Running {
             let ifindex = self
                 .routes
                 .client_interface(address, floating.and_then(|floating| floating.interface.as_deref()));
+            let home = floating.and_then(|floating| floating.home);
+            let is_exclusive = inputs.cluster.held.contains(&address) && inputs.holders(address).next().is_none();
             let flags = [
                 (self.programmed.forwarded.contains(&address), address_flag::FORWARDED),
-                (
-                    floating.is_some_and(|floating| floating.home.is_some()),
-                    address_flag::SOURCE,
-                ),
+                (home.is_some(), address_flag::SOURCE),
+                (home == Some(inputs.config.node), address_flag::HOME),
+                (home.is_some() && is_exclusive, address_flag::EXCLUSIVE),
                 (
                     inputs.local.contains(&address) && !inputs.cluster.held.contains(&address),
                     address_flag::LOCAL,
@@ -353,6 +358,29 @@ impl Running {
             tracing::debug!(%error, "failed to write a pin");
         }
     }
+}
+
+impl Inputs {
+    /// The peers that held an address when they last answered.
+    pub(super) fn holders(&self, address: IpAddr) -> impl Iterator<Item = u32> {
+        let peers = self.peers.iter();
+        let holders = peers.filter(move |(_, peer)| peer.status.held.contains(&address));
+        holders.map(|(node, _)| number(*node))
+    }
+}
+
+/// A client with affinity keeps its source address on every node, so the nodes divide the ports: the home has the lower half, and each
+/// member a share of the upper. Returns this node's ports on its own addresses, and on the others.
+fn affinity_ports(inputs: &Inputs) -> (PortSpan, PortSpan) {
+    let span = |first, count| PortSpan { first, count };
+    let (all, peers) = (65_536 - FIRST_PORT, &inputs.cluster.peers);
+    if peers.is_empty() {
+        return (span(FIRST_PORT, all), span(FIRST_PORT, all));
+    }
+    let [rank, members] = [peers.range(..inputs.config.node).count(), peers.len() + 1]
+        .map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+    let (half, share) = (all / 2, all / 2 / members);
+    (span(FIRST_PORT, half), span(FIRST_PORT + half + rank * share, share))
 }
 
 fn follows_pins(service: &Service, pool: &Pool) -> bool {

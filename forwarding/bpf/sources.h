@@ -1,0 +1,86 @@
+/* Allocates the source address and port of a NAT flow. All of a client's flows get one address (RFC 4787, REQ-2). */
+#pragma once
+#include "flows.h"
+
+enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64 };
+
+/* Tries one of `scratch.ports` on the source address of `scratch.mapping`. A cursor for each endpoint and address hands them out in turn,
+ * so that the one which has rested longest after TIME_WAIT comes first. Random tries get past a long run of ports that are still in use. */
+GLOBAL int try_port(u32 is_random)
+{
+	SCRATCH(PACKET, 0);
+	CONFIG(0);
+	struct tuple *reply = &s->mapping.reply;
+	u32 pair = (reply->source.word[3] + reply->source_port) * 0x9e3779b1 + swap32(reply->destination.word[3]);
+	u64 *cursor = element(&cursors, pair * 0x9e3779b1 >> 20);
+	if (!cursor)
+		return 0;
+	u64 turn = is_random ? random_u32() : __sync_fetch_and_add(cursor, 1) + c->first_turn;
+	reply->destination_port = swap16(s->ports.first + turn % s->ports.count);
+	s->wanted = *reply;
+	return find(PACKET) == NONE;
+}
+
+/* Makes one of this node's addresses the source of `scratch.mapping`. */
+GLOBAL int use_own_source(u32 choice)
+{
+	SCRATCH(PACKET, 0);
+	const struct sources *own = element(&sources, s->packet.is_ipv6);
+	if (!own || !own->count)
+		return 0;
+	u64 index = choice % own->count;
+	opaque(index);
+	s->mapping.reply.destination = own->addresses[index % MAX_SOURCES];
+	return 1;
+}
+
+GLOBAL int allocate_port(void)
+{
+#pragma unroll
+	for (int attempt = 0; attempt < PORT_TRIES; attempt++)
+		if (try_port(attempt >= PORTS_IN_ORDER))
+			return 1;
+	return 0;
+}
+
+/* Sets `scratch.ports` for the address that the client's affinity entry has left in `scratch.mapping`, which may be another node's.
+ * Returns whether that is still a source address. */
+GLOBAL int keep_source(void)
+{
+	SCRATCH(PACKET, 0);
+	CONFIG(0);
+	const struct floating *address = map_lookup(&addresses, &s->mapping.reply.destination);
+	if (!address || !(address->flags & SOURCE))
+		return 0;
+	s->ports = c->borrowed_ports;
+	opaque(c);
+	if (address->flags & HOME)
+		s->ports = c->home_ports;
+	return 1;
+}
+
+/* Completes the reply tuple of `scratch.mapping`. Returns 0, or the counter that says why there is no source port. */
+GLOBAL int allocate_source(void)
+{
+	SCRATCH(PACKET, NO_SOURCE);
+	CONFIG(NO_SOURCE);
+	if (coarse_now_ns() > c->lease_until)
+		return NO_SOURCE;
+	if (s->mapping.why == WHY_AFFINITY && keep_source() && allocate_port())
+		return 0;
+	s->ports = (struct port_span){ FIRST_PORT, PORTS };
+	if (s->listener.affinity_seconds)
+		s->ports = c->home_ports;
+	const union address *client = &s->mapping.client.source;
+	u64 hash = (client->half[0] * 0x9e3779b97f4a7c15 ^ __builtin_bswap64(client->half[1])) * 0x9e3779b97f4a7c15;
+	if (!use_own_source(hash >> 32))
+		return NO_SOURCE;
+	if (allocate_port())
+		return 0;
+	/* Another address is better than no connection. */
+#pragma unroll
+	for (int attempt = 0; attempt < PORT_TRIES / 4; attempt++)
+		if (use_own_source(random_u32()) && try_port(1))
+			return 0;
+	return PORTS_EXHAUSTED;
+}

@@ -1,0 +1,112 @@
+//! All of a client's NAT flows have one source address.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use guideway_forwarding::FloatingAddress;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{AffinityKind, ClientSettings};
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::{NodeId, Plan};
+
+use crate::bed::frames::{IN, ends, syn, udp};
+use crate::bed::{
+    Node, REDIRECT, active_active, client, cluster, exchange, host, mode, plan, pool, socket, until, vip,
+};
+use crate::packets::connect;
+
+/// Gives node 1 further source addresses.
+fn add_sources(node: &Node, is_ipv4: bool, numbers: &[u8]) {
+    let mut cluster = cluster(1);
+    for address in numbers.iter().map(|number| host(is_ipv4, *number)) {
+        let floating = FloatingAddress {
+            interface: None,
+            home: Some(NodeId(1)),
+        };
+        cluster.addresses.insert(address, floating);
+        cluster.held.insert(address);
+    }
+    node.enter();
+    node.forwarder.set_cluster(cluster);
+}
+
+fn nat(is_ipv4: bool, protocol: Protocol, affinity: AffinityKind) -> Plan {
+    let mut pool = pool(is_ipv4, &[1], mode(ForwardingMode::Nat));
+    pool.affinity.kind = affinity;
+    plan(socket(is_ipv4, protocol), pool, ClientSettings::default())
+}
+
+fn sticky() -> Plan {
+    let affinity = AffinityKind::ClientIp {
+        v4_prefix: 32,
+        v6_prefix: 128,
+        timeout: Duration::from_secs(600),
+    };
+    nat(true, Protocol::Tcp, affinity)
+}
+
+/// The source of a client's SYN from this port.
+fn source(node: &Node, client: IpAddr, port: u16) -> SocketAddr {
+    let frame = syn(SocketAddr::new(client, port), vip(client.is_ipv4()));
+    ends(&node.forward(&frame)).expect("TCP").0
+}
+
+#[test]
+fn client_has_one_source_address() {
+    for is_ipv4 in [true, false] {
+        let node = Node::start(1, 4096);
+        add_sources(&node, is_ipv4, &[203, 204, 205]);
+        node.apply(&nat(is_ipv4, Protocol::Tcp, AffinityKind::FiveTuple));
+        let mut used = BTreeSet::new();
+        for client in (0..40).map(|number| client(is_ipv4, number).ip()) {
+            let own: BTreeSet<IpAddr> = (1..6).map(|port| source(&node, client, port).ip()).collect();
+            assert_eq!(own.len(), 1, "{client}");
+            used.extend(own);
+        }
+        assert_eq!(used.len(), 4);
+    }
+}
+
+#[test]
+fn client_gets_another_address_when_its_own_has_no_port() {
+    let node = Node::start(1, 131_072);
+    add_sources(&node, true, &[203]);
+    node.apply(&nat(true, Protocol::Udp, AffinityKind::FiveTuple));
+    let runs = (1..=65_000).map(|port| {
+        let client = SocketAddr::new(client(true, 1).ip(), port);
+        node.run(&udp((client, vip(true), IN), b"x"))
+    });
+    let forwarded = runs.filter(|run| run.action == REDIRECT);
+    let sources: BTreeSet<IpAddr> = forwarded.filter_map(|run| Some(ends(&run.frame)?.0.ip())).collect();
+    assert_eq!(sources.len(), 2);
+}
+
+#[test]
+fn sticky_client_keeps_its_source_when_addresses_are_added() {
+    let node = Node::start(1, 4096);
+    node.apply(&sticky());
+    let clients = || (0..20).map(|number| client(true, number));
+    clients().for_each(|client| _ = connect(&node, client, vip(true)));
+    add_sources(&node, true, &[203, 204, 205]);
+    assert!(clients().all(|client| source(&node, client.ip(), 1).ip() == host(true, 201)));
+}
+
+#[test]
+fn sticky_client_keeps_its_source_on_another_node() {
+    let (nodes, client) = (active_active(&sticky()), client(true, 1));
+    let (first, _) = connect(&nodes[0], client, vip(true));
+    let mut ports = 1000..;
+    until("the affinity entry", || {
+        exchange(&nodes);
+        (source(&nodes[1], client.ip(), ports.next()?).ip() == first.ip()).then_some(())
+    });
+    // Neither node hears of the other's flows from here on, and yet they cannot choose the same port.
+    let [home, borrowed] = nodes.each_ref().map(|node| {
+        let sources = (1..100).map(|port| source(node, client.ip(), port));
+        sources.collect::<BTreeSet<SocketAddr>>()
+    });
+    assert!(home.iter().chain(&borrowed).all(|source| source.ip() == first.ip()));
+    assert!(home.iter().all(|source| source.port() < 33_280), "{home:?}");
+    assert!(borrowed.iter().all(|source| source.port() >= 49_408), "{borrowed:?}");
+}
