@@ -44,13 +44,21 @@ enum flow_flag {
 	REDISPATCHED = 1 << 19,
 	/* Four flags, shifted left by `enum scope_kind`. */
 	COUNTED = 1 << 20,
+	UNVERIFIED_ACK = 1 << 25,
+	INCONCLUSIVE = 1 << 26,
+	STRAY_SYN = 1 << 27,
+	SECOND_STRAY_SYN = 1 << 28,
+	GAP = 1 << 29,
 };
 
 struct flow {
 	struct mapping mapping;
 	u32 flags, ifindex;
 	u64 seen, bytes[2], packets[2];
-	u32 sequence[2], ack, connect_us;
+	u32 sequence[2], ack;
+	union {
+		u32 connect_us, stray_syn_ms;
+	};
 	u64 created;
 	u32 carrier, term, listener, route;
 };

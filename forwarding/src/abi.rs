@@ -83,6 +83,7 @@ shared! {
         sequence: [u32; 2],
         /// The client's last acknowledgement; with NAT, the last up to its FIN.
         ack: u32,
+        /// The time from the SYN to the SYN-ACK. With [`flag::STRAY_SYN`], the time of the last such SYN in milliseconds.
         connect_us: u32,
         created: i64,
         /// The node that lists and ends the flow. The higher term wins, then the higher node.
@@ -318,6 +319,15 @@ pub(crate) mod flag {
     pub(crate) const COUNTED: u32 = 15 << 20;
     /// It was closed for being idle, which a node that has seen later packets overrules. Only user space uses this.
     pub(crate) const EXPIRED: u32 = 1 << 24;
+    /// The client of a half-open flow has sent an ACK, but the SYN-ACK had not passed this node.
+    pub(crate) const UNVERIFIED_ACK: u32 = 1 << 25;
+    /// A working endpoint may not have accepted the SYN either, so a timeout is not its failure.
+    pub(crate) const INCONCLUSIVE: u32 = 1 << 26;
+    /// One SYN, or two, have arrived for the open connection, and no other packet since.
+    pub(crate) const STRAY_SYN: u32 = 1 << 27;
+    pub(crate) const SECOND_STRAY_SYN: u32 = 1 << 28;
+    /// The client's sequence number follows the endpoint's acknowledgements, because a segment has arrived out of order.
+    pub(crate) const GAP: u32 = 1 << 29;
 }
 
 pub(crate) mod listener_flag {

@@ -26,6 +26,10 @@ const UNDER_PRESSURE: i64 = 2 * SECOND;
 const AFFINITY_UNDER_PRESSURE: i64 = 60 * SECOND;
 /// Time for another node's report of a packet to arrive.
 const REPORT_DELAY: i64 = SECOND;
+/// The half-open timeout under pressure while a peer may yet report the SYN-ACK: longer than it takes to notice that a peer is lost.
+const UNVERIFIED_UNDER_PRESSURE: i64 = 5 * SECOND;
+/// How far an acknowledgement may be ahead of the last sequence number that a lost node has reported.
+const UNREPORTED_BYTES: u32 = 1 << 22;
 const LONGEST_REPORT_INTERVAL: i64 = 30 * SECOND;
 
 /// A flow's timeouts and limits from the plan.
@@ -72,6 +76,25 @@ fn is_half_closed(flow: &Flow) -> bool {
     flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT])
 }
 
+/// Whether the client has sent an ACK, and only another node can have seen the SYN-ACK.
+fn awaits_verification(flow: &Flow) -> bool {
+    flow.has(flag::HALF_OPEN) && flow.has(flag::UNVERIFIED_ACK) && !flow.has(flag::SEEN[FROM_ENDPOINT])
+}
+
+/// Whether an ACK that the program could not verify completes the handshake: it matches the SYN-ACK that a peer has reported since. If
+/// replies may have passed a node whose reports are missing, it is enough that no report contradicts it.
+pub(crate) fn completes_handshake(flow: &Flow, now: i64, may_miss_replies: impl FnOnce() -> bool) -> bool {
+    if !awaits_verification(flow) {
+        return false;
+    }
+    let (is_known, next) = (flow.has(flag::KNOWN[FROM_ENDPOINT]), flow.sequence[FROM_ENDPOINT]);
+    if is_known && u64::from(next.wrapping_sub(flow.ack)) <= flow.bytes[FROM_ENDPOINT] {
+        return true;
+    }
+    let is_plausible = !is_known || flow.ack.wrapping_sub(next) < UNREPORTED_BYTES;
+    is_plausible && now >= flow.created + REPORT_DELAY && may_miss_replies()
+}
+
 /// When the mapping of a closed flow is removed.
 pub(crate) fn end_of_linger(flow: &Flow, is_table_crowded: bool) -> i64 {
     let linger = match (is_table_crowded, is_half_closed(flow)) {
@@ -95,6 +118,7 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
     }
     let is_half_closed = is_half_closed(flow);
     let silence = match flow.has(flag::HALF_OPEN) {
+        true if situation.are_half_open_crowded && awaits_verification(flow) => UNVERIFIED_UNDER_PRESSURE,
         true if situation.are_half_open_crowded => UNDER_PRESSURE,
         // After a takeover, the handshake may have finished on the lost node.
         true if flow.term == 0 => HALF_OPEN,
@@ -113,6 +137,10 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
         return until(flow.seen + silence + patience, Verdict::Forget);
     }
     if let Some(reason) = ending(flow).or(terms.gone) {
+        // A short connection is a session only once its handshake is verified.
+        if awaits_verification(flow) {
+            return until(flow.created + 2 * REPORT_DELAY, Verdict::Close(reason));
+        }
         return Verdict::Close(reason);
     }
     let is_answered =
@@ -192,6 +220,13 @@ mod tests {
                 0,
                 Verdict::Close(Reason::ConnectFailed),
             ),
+            (mode::NAT, flag::HALF_OPEN | flag::UNVERIFIED_ACK, 9, keep(10)),
+            (
+                mode::NAT,
+                flag::HALF_OPEN | flag::UNVERIFIED_ACK | flag::RST[0],
+                0,
+                keep(2),
+            ),
             (mode::NAT, 0, 100, keep(101)),
             (mode::NAT, 0, 101, Verdict::Close(Reason::IdleTimeout)),
             (mode::NAT, flag::FIN[0], 50, keep(101)),
@@ -212,6 +247,34 @@ mod tests {
                 verdict(mode, flags, true, second),
                 expected,
                 "{mode} {flags:x} {second}"
+            );
+        }
+    }
+
+    #[test]
+    fn unverified_ack_needs_a_report_or_a_lost_peer() {
+        let (known, seen) = (flag::KNOWN[FROM_ENDPOINT], flag::SEEN[FROM_ENDPOINT]);
+        for (flags, ack, second, is_peer_lost, expected) in [
+            (known, 501, 0, false, true),
+            (known, 500, 9, false, false),
+            (known, 502, 9, false, false),
+            (0, 501, 9, false, false),
+            (0, 7, 0, true, false),
+            (0, 7, 1, true, true),
+            (known, 9000, 1, true, true),
+            (known, 500, 1, true, false),
+            (known | seen, 9000, 1, true, false),
+        ] {
+            let flow = Flow {
+                flags: flags | flag::HALF_OPEN | flag::UNVERIFIED_ACK,
+                sequence: [101, 501],
+                ack,
+                ..Flow::default()
+            };
+            assert_eq!(
+                completes_handshake(&flow, second * SECOND, || is_peer_lost),
+                expected,
+                "{flags:x} {ack} {second} {is_peer_lost}"
             );
         }
     }

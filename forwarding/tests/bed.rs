@@ -21,7 +21,7 @@ use guideway_plan::plan::{
     Route, Standing, Upstream,
 };
 use guideway_plan::resource::ForwardingMode;
-use guideway_plan::session::SessionRow;
+use guideway_plan::session::{SessionRow, SessionState};
 use guideway_plan::{NodeId, Plan};
 use rustix::net::{AddressFamily, RecvFlags, SocketType, eth};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
@@ -278,6 +278,18 @@ impl Node {
         let mut rows = Vec::new();
         self.forwarder.visit_sessions(|row| rows.push(row));
         rows
+    }
+
+    pub(crate) fn session(&self, client: SocketAddr) -> Option<SessionRow> {
+        self.sessions().into_iter().find(|row| row.client == client)
+    }
+
+    pub(crate) fn state(&self, client: SocketAddr) -> Option<SessionState> {
+        self.session(client).map(|row| row.state)
+    }
+
+    pub(crate) fn events(&self) -> Vec<Event> {
+        self.events.0.lock().expect("no panic").clone()
     }
 
     /// The ingress program. Unlike [`Node::run`], several threads can run it at once.

@@ -4,9 +4,12 @@
 
 mod admission;
 mod bed;
+mod handshake;
 mod packets;
+mod port_reuse;
 mod races;
 mod released;
 mod replication;
+mod resets;
 mod selection;
 mod sources;

@@ -13,6 +13,9 @@ use crate::stream::BATCH;
 /// The flags that mean the same on every node, and are never cleared.
 const SHARED: u32 = flag::FIN[0] | flag::FIN[1] | flag::RST[0] | flag::RST[1] | flag::ENDPOINT_FIRST | flag::STICKY;
 
+/// The state of a handshake, which a flow keeps when it is installed from another table.
+const HANDSHAKE: u32 = flag::HALF_OPEN | flag::UNVERIFIED_ACK | flag::INCONCLUSIVE;
+
 /// A node passes deletions on for this long after a peer has read its snapshot, which may have had the flow after the peer deleted it.
 const RELAY: i64 = 10 * SECOND;
 
@@ -90,7 +93,7 @@ impl Running {
     }
 
     fn install(&mut self, flows: &[Flow]) -> u64 {
-        let install = |flow: &Flow| Operation::with(Code::Install, flow.flags & flag::HALF_OPEN, flow.mapping);
+        let install = |flow: &Flow| Operation::with(Code::Install, flow.flags & HANDSHAKE, flow.mapping);
         let mut installs: Vec<Operation> = flows.iter().map(install).collect();
         self.operate(&mut installs);
         let (mut operations, mut installed) = (Vec::new(), 0);
@@ -131,7 +134,8 @@ impl Running {
             let has_new_fin = remote.has(flag::FIN[direction]) && !own.has(flag::FIN[direction]);
             if remote.has(known) && (gained > 0 || has_new_fin || !own.has(known)) {
                 cell.sequence[direction].store(remote.sequence[direction], Relaxed);
-                cell.flags.fetch_and(!flag::SEEN[direction], Relaxed);
+                let gap = if direction == FROM_CLIENT { flag::GAP } else { 0 };
+                cell.flags.fetch_and(!(flag::SEEN[direction] | gap), Relaxed);
                 added |= known;
             }
             if cell.packets[direction].fetch_max(remote.packets[direction], Relaxed) < remote.packets[direction]
@@ -140,7 +144,11 @@ impl Running {
                 cell.ack.store(remote.ack, Relaxed);
             }
         }
-        cell.seen.fetch_max(remote.seen, Relaxed);
+        if cell.seen.fetch_max(remote.seen, Relaxed) < remote.seen && own.has(flag::STRAY_SYN) {
+            // The answer has passed the other node.
+            cell.flags
+                .fetch_and(!(flag::STRAY_SYN | flag::SECOND_STRAY_SYN), Relaxed);
+        }
         if (remote.term, remote.carrier) > (own.term, own.carrier) {
             cell.carrier.store(remote.carrier, Relaxed);
             cell.term.store(remote.term, Relaxed);

@@ -171,21 +171,15 @@ impl Running {
         if flow.flags & (flag::CLOSED | flag::UNLINKED) == flag::CLOSED && tracked.is_settled(&flow) {
             // Most visits are of this kind, and need nothing from the plan.
             let end = lifetime::end_of_linger(&flow, self.crowded.0);
-            if now >= end {
-                operations.push(Operation::on(Code::Unlink, slot));
-            }
-            tracked.state |= state::LINGERING;
-            tracked.due = tenths(end) + 1;
-            return;
+            return linger(tracked, slot, end, now, operations);
         }
         let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);
         let takes_over =
             is_live && flow.carrier != own && (before & flag::ACTIVE[FROM_CLIENT] != 0 || inputs.adopts(&flow));
         if takes_over {
-            (flow.carrier, flow.term) = (own, flow.term.saturating_add(1));
-            cell.carrier.store(flow.carrier, Relaxed);
-            cell.term.store(flow.term, Relaxed);
+            take_over(cell, &mut flow, own);
         }
+        let is_verified = is_live && verify_handshake(inputs, slot, &mut flow, now, operations);
         let service = inputs
             .service(&flow.mapping.client)
             .filter(|_| !flow.is_affinity_entry());
@@ -218,7 +212,8 @@ impl Running {
                     && now < flow.created + YOUNG
                     && inputs.is_lost(flow.carrier)
                     && tracked.set(state::RELAYED, true);
-                let is_urgent = takes_over || relays || (is_active && is_live && before & flag::CHANGED != 0);
+                let has_changed = is_verified || (is_active && is_live && before & flag::CHANGED != 0);
+                let is_urgent = takes_over || relays || has_changed;
                 due = due.min(self.replicate(slot, &flow, &terms, &situation, is_urgent));
                 if is_carrier && flow.has(flag::STICKY) {
                     operations.push(Operation::on(Code::RefreshAffinity, slot));
@@ -277,7 +272,8 @@ impl Running {
             if !is_new {
                 operations.push(Operation::on(Code::Adopt, slot));
             } else if flow.is_tcp() {
-                let took = (flow.connect_us > 0).then(|| Duration::from_micros(flow.connect_us.into()));
+                let took = (flow.connect_us > 0 && !flow.has(flag::STRAY_SYN))
+                    .then(|| Duration::from_micros(flow.connect_us.into()));
                 self.report(slot, flow, service, Event::Connected(took));
             }
         }
@@ -404,10 +400,44 @@ impl Running {
     }
 }
 
+fn linger(tracked: &mut Tracked, slot: u32, end: i64, now: i64, operations: &mut Vec<Operation>) {
+    if now >= end {
+        operations.push(Operation::on(Code::Unlink, slot));
+    }
+    tracked.state |= state::LINGERING;
+    tracked.due = tenths(end) + 1;
+}
+
+fn take_over(cell: &Slot, flow: &mut Flow, own: u32) {
+    (flow.carrier, flow.term) = (own, flow.term.saturating_add(1));
+    cell.carrier.store(flow.carrier, Relaxed);
+    cell.term.store(flow.term, Relaxed);
+}
+
+/// Completes a handshake whose SYN-ACK has passed another node. Returns whether it did.
+fn verify_handshake(inputs: &Inputs, slot: u32, flow: &mut Flow, now: i64, operations: &mut Vec<Operation>) -> bool {
+    let may_miss_replies = || {
+        let source = flow.mapping.reply.destination().ip();
+        let has_holder = inputs.cluster.held.contains(&source) || inputs.holders(source).next().is_some();
+        !has_holder || inputs.holders(source).any(|node| inputs.is_lost(node))
+    };
+    let is_complete = lifetime::completes_handshake(flow, now, may_miss_replies);
+    if is_complete {
+        flow.flags &= !(flag::HALF_OPEN | flag::UNVERIFIED_ACK);
+        operations.push(Operation::on(Code::Establish, slot));
+    }
+    is_complete
+}
+
 /// How the endpoint failed, if it did. With DirectReturn only a retransmitted SYN shows that.
 fn failure(flow: &Flow, reason: Reason) -> Option<Failure> {
+    if flow.has(flag::INCONCLUSIVE) && !flow.has(flag::REFUSED) {
+        return None;
+    }
+    // Otherwise the answer may have passed a node that is lost.
+    let is_silent = flow.term == 0 && !flow.has(flag::KNOWN[FROM_ENDPOINT] | flag::UNVERIFIED_ACK);
     let is_unanswered =
-        reason == Reason::ConnectFailed && flow.mapping.mode == mode::NAT && !flow.has(flag::KNOWN[FROM_ENDPOINT]);
+        reason == Reason::ConnectFailed && flow.mapping.mode == mode::NAT && (is_silent || flow.has(flag::REFUSED));
     let kind = if flow.has(flag::REFUSED) {
         Failure::Refused
     } else {

@@ -1,0 +1,134 @@
+//! A SYN for the tuple of an open flow gets a new flow if the old connection is gone, and never ends one that is alive.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use guideway_plan::Plan;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ClientSettings, Entry, GuardSettings};
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::session::SessionState::{Connecting, Established};
+
+use crate::bed::frames::{IN, ends, syn, tcp};
+use crate::bed::{DROP, Node, REDIRECT, active_active, client, exchange, host, mode, plan, pool, socket, until, vip};
+use crate::packets::{connect, serving};
+
+/// Well beyond the time that three SYNs need to replace a flow.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// A plan whose one endpoint is the host with this number, and whose limit the old flow uses up.
+fn only(endpoint: u8, forwarding: ForwardingMode) -> Plan {
+    let mut pool = pool(true, &[1], mode(forwarding));
+    if let Entry::Endpoint { address, .. } = &mut pool.entries[0] {
+        address.set_ip(host(true, endpoint));
+    }
+    let settings = ClientSettings {
+        guard: GuardSettings {
+            connections_per_client: Some(1),
+            ..GuardSettings::default()
+        },
+        ..ClientSettings::default()
+    };
+    plan(socket(true, Protocol::Tcp), pool, settings)
+}
+
+fn new_syn(client: SocketAddr) -> Vec<u8> {
+    tcp((client, vip(true), IN), "S", (1_000_000_000, None), &[])
+}
+
+fn open(node: &Node, client: SocketAddr, forwarding: ForwardingMode) {
+    if forwarding == ForwardingMode::Nat {
+        connect(node, client, vip(true));
+    } else {
+        node.forward(&syn(client, vip(true)));
+        node.forward(&tcp((client, vip(true), IN), "", (101, Some(501)), &[]));
+    }
+}
+
+/// Repeats `step` for longer than a replacement takes, and checks that the connection stays. Returns how long it has been idle.
+fn assert_kept(node: &Node, client: SocketAddr, mut step: impl FnMut()) -> Duration {
+    let first = node.session(client).expect("a session");
+    until("the end of the test", || {
+        step();
+        let row = node.session(client).expect("a session");
+        assert_eq!((row.id, row.state), (first.id, Established));
+        (row.age > first.age + PATIENCE).then_some(row.idle)
+    })
+}
+
+#[test]
+fn syn_leaves_the_flow_of_a_removed_endpoint() {
+    for forwarding in [ForwardingMode::Nat, ForwardingMode::DirectReturn] {
+        let (node, client) = (Node::start(1, 4096), client(true, 1));
+        node.apply(&only(11, forwarding));
+        open(&node, client, forwarding);
+        node.apply(&only(12, forwarding));
+        let row = until("a new flow", || {
+            node.forward(&new_syn(client));
+            node.session(client).filter(|row| row.state == Connecting)
+        });
+        assert_eq!(row.endpoint.map(|endpoint| endpoint.ip()), Some(host(true, 12)));
+    }
+}
+
+#[test]
+fn syn_leaves_the_flow_of_a_silent_endpoint() {
+    let (node, client) = (serving(true, Protocol::Tcp, ForwardingMode::Nat), client(true, 1));
+    let old = connect(&node, client, vip(true));
+    until("a new flow", || {
+        ends(&node.forward(&new_syn(client))).filter(|path| *path != old)
+    });
+}
+
+#[test]
+fn syn_leaves_a_flow_that_the_endpoint_has_forgotten() {
+    let node = serving(true, Protocol::Tcp, ForwardingMode::Nat);
+    for (number, flags, sequence) in [(1, "S", 7000), (2, "R", 0)] {
+        let client = client(true, number);
+        let (source, endpoint) = connect(&node, client, vip(true));
+        node.forward(&new_syn(client));
+        let answer = tcp((endpoint, source, IN), flags, (sequence, Some(1_000_000_001)), &[]);
+        assert_eq!(node.run(&answer).action, DROP, "{flags}");
+        node.forward(&new_syn(client));
+        assert_eq!(node.state(client), Some(Connecting), "{flags}");
+    }
+}
+
+#[test]
+fn challenge_ack_keeps_the_connection_of_a_removed_endpoint() {
+    let (node, client) = (Node::start(1, 4096), client(true, 1));
+    node.apply(&only(11, ForwardingMode::Nat));
+    let (source, endpoint) = connect(&node, client, vip(true));
+    node.apply(&only(12, ForwardingMode::Nat));
+    assert_kept(&node, client, || {
+        node.forward(&new_syn(client));
+        node.forward(&tcp((endpoint, source, IN), "", (501, Some(101)), &[]));
+    });
+}
+
+#[test]
+fn undeliverable_syn_neither_replaces_nor_refreshes_a_flow() {
+    let (node, client) = (serving(true, Protocol::Tcp, ForwardingMode::Nat), client(true, 1));
+    connect(&node, client, vip(true));
+    let expiring = tcp((client, vip(true), 2), "S", (7, None), &[]);
+    let idle = assert_kept(&node, client, || drop(node.forward(&expiring)));
+    assert!(idle >= PATIENCE, "{idle:?}");
+}
+
+#[test]
+fn syn_keeps_a_direct_return_flow_of_a_ready_endpoint() {
+    let forwarding = ForwardingMode::DirectReturn;
+    let (node, client) = (serving(true, Protocol::Tcp, forwarding), client(true, 1));
+    open(&node, client, forwarding);
+    assert_kept(&node, client, || drop(node.forward(&new_syn(client))));
+}
+
+#[test]
+fn syn_keeps_a_flow_whose_replies_may_pass_another_node() {
+    let (nodes, client) = (active_active(&only(11, ForwardingMode::Nat)), client(true, 1));
+    connect(&nodes[0], client, vip(true));
+    assert_kept(&nodes[0], client, || {
+        exchange(&nodes);
+        assert_eq!(nodes[0].run(&new_syn(client)).action, REDIRECT);
+    });
+}
