@@ -5,6 +5,7 @@
 mod admission;
 mod bed;
 mod handshake;
+mod model;
 mod packets;
 mod port_reuse;
 mod races;
