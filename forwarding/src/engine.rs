@@ -338,7 +338,7 @@ impl Running {
     fn attach(&mut self, inputs: &Inputs) -> Result<(), LoadError> {
         let Routes { netlink, host, .. } = &self.routes;
         self.local_delivery.set_addresses(netlink, inputs.local.clone());
-        self.attachments.update(&mut self.kernel, host)?;
+        self.attachments.update(&mut self.kernel, netlink, host)?;
         let mut used = self.routes.used_interfaces().into_keys();
         used.try_for_each(|index| self.attachments.mark_used(&mut self.kernel, netlink, index))
     }

@@ -5,6 +5,7 @@ mod mirror;
 mod probe;
 mod routes;
 mod slots;
+mod tcx;
 
 use std::error::Error;
 use std::io;

@@ -17,7 +17,7 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType};
 
-pub use self::link::Link;
+pub use self::link::{Filter, Link};
 pub use self::monitor::Monitor;
 pub use self::routes::RouteEntry;
 
@@ -122,7 +122,15 @@ impl Netlink {
 
     /// Looks an address up, as `ip route get` does. `None` if there is no route, or an unreachable, prohibit or blackhole route.
     pub fn route(&self, address: IpAddr) -> Option<Route> {
+        self.route_with_mark(address, 0)
+    }
+
+    /// [`Netlink::route`] for a packet with a firewall mark.
+    pub fn route_with_mark(&self, address: IpAddr, mark: u32) -> Option<Route> {
         let mut request = RouteMessage::default();
+        request
+            .attributes
+            .extend((mark != 0).then_some(RouteAttribute::Mark(mark)));
         request.header.address_family = family(address);
         request.header.destination_prefix_length = host_prefix(address);
         request.attributes.push(RouteAttribute::Destination(address.into()));

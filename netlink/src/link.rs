@@ -5,7 +5,7 @@ use std::io;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage};
-use netlink_packet_route::tc::{TcHandle, TcMessage};
+use netlink_packet_route::tc::{TcAttribute, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
 use crate::Netlink;
 
@@ -66,9 +66,37 @@ impl Link {
     }
 }
 
+/// A tc filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Filter {
+    /// Lower numbers run first.
+    pub priority: u16,
+    /// The minor number of its handle.
+    pub handle: u16,
+    /// The ID of its BPF program, if it has one.
+    pub program: Option<u32>,
+}
+
+impl Filter {
+    fn parse(message: TcMessage) -> Filter {
+        let options = message.attributes.into_iter().filter_map(|attribute| match attribute {
+            TcAttribute::Options(options) => Some(options),
+            _ => None,
+        });
+        Filter {
+            priority: TcHandle::from(message.header.info).major,
+            handle: message.header.handle.minor,
+            program: options.flatten().find_map(|option| match option {
+                TcOption::Bpf(TcFilterBpfOption::ProgId(id)) => Some(id),
+                _ => None,
+            }),
+        }
+    }
+}
+
 impl Netlink {
-    /// The priority and the minor number of the handle of each tc filter at an interface's ingress or egress.
-    pub fn filters(&self, interface: u32, is_egress: bool) -> io::Result<Vec<(u16, u16)>> {
+    /// The tc filters at an interface's ingress or egress.
+    pub fn filters(&self, interface: u32, is_egress: bool) -> io::Result<Vec<Filter>> {
         let mut request = TcMessage::with_index(interface.cast_signed());
         let minor = if is_egress {
             TcHandle::MIN_EGRESS
@@ -81,8 +109,8 @@ impl Netlink {
         };
         let mut filters = Vec::new();
         self.request(RouteNetlinkMessage::GetTrafficFilter(request), NLM_F_DUMP, |message| {
-            if let RouteNetlinkMessage::NewTrafficFilter(TcMessage { header, .. }) = message {
-                filters.push((TcHandle::from(header.info).major, header.handle.minor));
+            if let RouteNetlinkMessage::NewTrafficFilter(message) = message {
+                filters.push(Filter::parse(message));
             }
         })?;
         Ok(filters)

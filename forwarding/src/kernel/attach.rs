@@ -1,38 +1,41 @@
-//! Attaches the programs as tc filters.
+//! Attaches the programs as tc filters, and from Linux 6.6 on also by TCX.
 //!
-//! A filter outlives the process, unlike a TCX link. That is needed: the addresses of a killed process stay for up to two seconds, and
-//! without the program the host's stack would reset every forwarded connection. The next process replaces the filter in one step.
+//! Both outlive the process. That is needed: the addresses of a killed process stay for up to two seconds, and without the program the
+//! host's stack would reset every forwarded connection. The next process replaces them without a gap.
 //!
-//! From Linux 6.6 on, TCX programs run before all filters, and one that returns `TC_ACT_OK` skips them. So the ingress program is also
-//! attached by a TCX link, unless that would overtake a filter which the operator has put ahead of it.
+//! TCX programs run before all filters, and one that returns `TC_ACT_OK` skips them. So the ingress program goes ahead of those too,
+//! unless that would overtake a filter which the operator has put ahead of it.
 
 use std::collections::BTreeMap;
+use std::os::fd::AsFd;
 
 use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle, qdisc_add_clsact};
-use aya::programs::{Link, LinkOrder, TcAttachType};
-use guideway_netlink::Netlink;
+use aya::programs::{Link, TcAttachType};
+use guideway_netlink::{Filter, Netlink};
 
-use super::{Kernel, LoadError, program};
+use super::{Kernel, LoadError, program, tcx};
 use crate::host::{Host, LOOPBACK};
 
 const PRIORITY: u16 = 25;
 const HANDLE_MINOR: u16 = 0x6777;
 const HANDLE: TcHandle = TcHandle::new(0, HANDLE_MINOR);
 
-/// The interfaces that have the current program, by index. Dropping this leaves the filters in place.
+/// The interfaces that have the current program, by index. Dropping this leaves the filters in place, and detaches from TCX.
 #[derive(Debug, Default)]
 pub(crate) struct Attachments(BTreeMap<u32, Attachment>);
 
 #[derive(Debug)]
 struct Attachment {
+    index: u32,
     name: String,
-    tcx: Option<SchedClassifierLink>,
+    /// The program's ID, if it is attached by TCX.
+    tcx: Option<u32>,
     is_used: bool,
 }
 
 impl Attachments {
     /// Attaches to the interfaces of `host` that lack the program.
-    pub(crate) fn update(&mut self, kernel: &mut Kernel, host: &Host) -> Result<(), LoadError> {
+    pub(crate) fn update(&mut self, kernel: &mut Kernel, netlink: &Netlink, host: &Host) -> Result<(), LoadError> {
         let ethernet = host
             .interfaces
             .iter()
@@ -42,15 +45,22 @@ impl Attachments {
                 name.clone_into(&mut known.name);
                 continue;
             }
-            attach(kernel, index, name)?;
-            self.0.insert(
+            let mut attachment = Attachment {
                 index,
-                Attachment {
-                    name: name.to_owned(),
-                    tcx: None,
-                    is_used: false,
-                },
-            );
+                name: name.to_owned(),
+                tcx: None,
+                is_used: false,
+            };
+            // The filter tells which of the TCX programs is that of the previous process.
+            let previous = own_filter(netlink, index)?.and_then(|filter| filter.program);
+            if let Some(previous) = previous.filter(|previous| tcx::is_attached(index, *previous)) {
+                attachment.move_first(kernel);
+                if attachment.tcx != Some(previous) {
+                    tcx::detach(index, previous);
+                }
+            }
+            attach(kernel, index, name)?;
+            self.0.insert(index, attachment);
         }
         self.0.retain(|index, attachment| {
             let stays = *index == LOOPBACK || host.interfaces.contains_key(index);
@@ -62,32 +72,29 @@ impl Attachments {
         Ok(())
     }
 
-    /// Adds the TCX link when an interface first carries traffic. That waits for an RCU grace period, which is too long for every veth
+    /// Attaches by TCX when an interface first carries traffic. That waits for an RCU grace period, which is too long for every veth
     /// of a container host.
     pub(crate) fn mark_used(&mut self, kernel: &mut Kernel, netlink: &Netlink, index: u32) -> Result<(), LoadError> {
         if let Some(attachment) = self.0.get_mut(&index).filter(|attachment| !attachment.is_used) {
-            let is_first = netlink
-                .filters(index, false)?
-                .iter()
-                .all(|(priority, _)| *priority >= PRIORITY);
+            let filters = netlink.filters(index, false)?;
             attachment.is_used = true;
-            if is_first {
-                self.move_first(kernel, index);
+            if attachment.tcx.is_none() && filters.iter().all(|filter| filter.priority >= PRIORITY) {
+                attachment.move_first(kernel);
             }
         }
         Ok(())
     }
 
-    /// Puts back the filters that something has removed, and returns their number.
+    /// Puts back the filters and TCX attachments that something has removed, and returns their number.
     pub(crate) fn restore(&mut self, kernel: &mut Kernel, netlink: &Netlink) -> Result<u64, LoadError> {
         let mut restored = 0;
-        for (index, attachment) in &self.0 {
-            if !netlink
-                .filters(*index, *index == LOOPBACK)?
-                .contains(&(PRIORITY, HANDLE_MINOR))
-            {
+        for (index, attachment) in &mut self.0 {
+            if own_filter(netlink, *index)?.is_none() {
                 attach(kernel, *index, &attachment.name)?;
                 restored += 1;
+            }
+            if attachment.tcx.is_some_and(|id| !tcx::is_attached(*index, id)) {
+                restored += u64::from(attachment.move_first(kernel));
             }
         }
         Ok(restored)
@@ -95,13 +102,7 @@ impl Attachments {
 
     /// Moves the program to the head of an interface's TCX programs. Returns false if the kernel has no TCX.
     pub(crate) fn move_first(&mut self, kernel: &mut Kernel, index: u32) -> bool {
-        let Some(attachment) = self.0.get_mut(&index) else {
-            return false;
-        };
-        // A program can be in the list only once.
-        attachment.tcx = None;
-        attachment.tcx = link_first(kernel, &attachment.name);
-        attachment.tcx.is_some()
+        (self.0.get_mut(&index)).is_some_and(|attachment| attachment.move_first(kernel))
     }
 
     pub(crate) fn detach(&mut self) {
@@ -111,13 +112,30 @@ impl Attachments {
     }
 }
 
-fn link_first(kernel: &mut Kernel, name: &str) -> Option<SchedClassifierLink> {
-    let (program, first) = (
-        program(&mut kernel.object, "forward").ok()?,
-        TcAttachOptions::TcxOrder(LinkOrder::first()),
-    );
-    let link = program.attach_with_options(name, TcAttachType::Ingress, first).ok()?;
-    program.take_link(link).ok()
+impl Attachment {
+    fn move_first(&mut self, kernel: &mut Kernel) -> bool {
+        let mut attach = || {
+            let program = program(&mut kernel.object, "forward").ok()?;
+            let id = program.info().ok()?.id();
+            // A program can be in the list only once.
+            tcx::detach(self.index, id);
+            tcx::attach_first(self.index, program.fd().ok()?.as_fd()).ok()?;
+            Some(id)
+        };
+        self.tcx = attach();
+        self.tcx.is_some()
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.tcx.into_iter().for_each(|id| tcx::detach(self.index, id));
+    }
+}
+
+fn own_filter(netlink: &Netlink, index: u32) -> Result<Option<Filter>, LoadError> {
+    let mut filters = netlink.filters(index, index == LOOPBACK)?.into_iter();
+    Ok(filters.find(|filter| (filter.priority, filter.handle) == (PRIORITY, HANDLE_MINOR)))
 }
 
 fn hook(index: u32) -> (&'static str, TcAttachType) {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use guideway_netlink::Netlink;
 use rustix::thread::{CapabilitySet, UnshareFlags, capabilities, set_capabilities, unshare_unsafe};
 
 use super::{Attachments, Kernel, LoadError, PROGRAMS, program};
@@ -38,7 +39,7 @@ fn load(privileges: Privileges) -> Result<Option<u32>, LoadError> {
     }
     let mut kernel = Kernel::load(1)?;
     if is_isolated {
-        Attachments::default().update(&mut kernel, &Host::default())?;
+        Attachments::default().update(&mut kernel, &Netlink::open()?, &Host::default())?;
     }
     let verified = |name| {
         program(&mut kernel.object, name)
