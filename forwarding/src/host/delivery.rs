@@ -3,13 +3,16 @@
 //! Unlike an address on an interface, this never makes the node answer ARP or NDP, and no routing daemon exports it. There is no default
 //! route, because reverse path filters that honour the mark look up the client in the same table. Rule and routes have the protocol
 //! `kernel`, which systemd-networkd leaves alone.
+//!
+//! A rule that is added without a priority, as wg-quick's are, goes ahead of all others and would capture the marked packets. The rule
+//! then moves ahead of it.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
 use guideway_netlink::{LOOPBACK, Netlink, family, host_prefix};
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
@@ -18,13 +21,15 @@ use crate::abi::MARK_LOCAL;
 
 const TABLE: u32 = 26_487;
 const RULE_PRIORITY: u32 = 25;
+/// Leaves distinct priorities for two more rules that are added without one, whose order matters.
+const LOWEST_PRIORITY: u32 = 3;
 const FAMILIES: [AddressFamily; 2] = [AddressFamily::Inet, AddressFamily::Inet6];
 
 /// The rules and routes that this process has asked for.
 #[derive(Debug, Default)]
 pub(crate) struct LocalDelivery {
     addresses: BTreeSet<IpAddr>,
-    /// Why some of them are missing.
+    /// Why some of them are missing or have no effect, with the remedy.
     pub(crate) error: Option<String>,
 }
 
@@ -46,34 +51,92 @@ impl LocalDelivery {
 
     /// Adds the rules and routes that are missing, and returns their number.
     pub(crate) fn restore(&mut self, netlink: &Netlink) -> u64 {
-        let routes = self
-            .addresses
-            .iter()
-            .map(|address| RouteNetlinkMessage::NewRoute(host_route(*address)));
+        let routes = self.addresses.iter();
+        let routes = routes.map(|address| add(netlink, RouteNetlinkMessage::NewRoute(host_route(*address))));
         let used = FAMILIES
             .into_iter()
             .filter(|used| self.addresses.iter().any(|address| family(*address) == *used));
-        let rules = used.map(|family| RouteNetlinkMessage::NewRule(rule(family, RouteProtocol::Kernel)));
-        let mut added = 0;
-        self.error = None;
-        for request in routes.chain(rules) {
-            match netlink.request(request, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, drop) {
-                Ok(()) => added += 1,
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => self.error = Some(error.to_string()),
+        let (mut added, mut error) = (0, None);
+        for result in routes.chain(used.map(|family| restore_rule(netlink, family))) {
+            match result {
+                Ok(was_missing) => added += u64::from(was_missing),
+                Err(failure) => {
+                    error = Some(format!(
+                        "failed to add a routing rule: {failure}; the kernel needs policy routing"
+                    ));
+                }
             }
         }
+        self.error = error.or_else(|| self.find_captured(netlink));
         added
+    }
+
+    /// Asks the kernel where it routes the marked packets of each address.
+    fn find_captured(&self, netlink: &Netlink) -> Option<String> {
+        let is_captured = |address: &&IpAddr| {
+            let route = netlink.route_with_mark(**address, MARK_LOCAL);
+            route.is_some_and(|route| !route.is_local)
+        };
+        let address = self.addresses.iter().find(is_captured)?;
+        Some(format!(
+            "another routing rule captures the packets for {address}; find it with `ip rule`, and give it a priority above \
+             {RULE_PRIORITY}"
+        ))
     }
 
     pub(crate) fn remove(&mut self, netlink: &Netlink) {
         self.set_addresses(netlink, BTreeSet::new());
         for family in FAMILIES {
-            // The rule of version 0.2.0 has no protocol.
-            for protocol in [RouteProtocol::Kernel, RouteProtocol::Unspec] {
-                delete(netlink, RouteNetlinkMessage::DelRule(rule(family, protocol)));
+            for own in rules(netlink, family).into_iter().flatten().filter(is_own) {
+                delete(netlink, RouteNetlinkMessage::DelRule(own));
             }
         }
+    }
+}
+
+/// Puts the rule ahead of the others, and removes it from where it was. Returns whether it was missing there.
+fn restore_rule(netlink: &Netlink, family: AddressFamily) -> io::Result<bool> {
+    let (own, others): (Vec<RuleMessage>, Vec<RuleMessage>) = rules(netlink, family)?.into_iter().partition(is_own);
+    let ahead = others.iter().filter_map(|other| priority(other).checked_sub(1)).min();
+    let wanted = ahead.unwrap_or(RULE_PRIORITY).clamp(LOWEST_PRIORITY, RULE_PRIORITY);
+    let was_missing = add(netlink, RouteNetlinkMessage::NewRule(rule(family, wanted)))?;
+    for stale in own.into_iter().filter(|own| priority(own) != wanted) {
+        delete(netlink, RouteNetlinkMessage::DelRule(stale));
+    }
+    Ok(was_missing)
+}
+
+fn rules(netlink: &Netlink, family: AddressFamily) -> io::Result<Vec<RuleMessage>> {
+    let (mut request, mut rules) = (RuleMessage::default(), Vec::new());
+    request.header.family = family;
+    netlink.request(RouteNetlinkMessage::GetRule(request), NLM_F_DUMP, |message| {
+        if let RouteNetlinkMessage::NewRule(rule) = message {
+            rules.push(rule);
+        }
+    })?;
+    Ok(rules)
+}
+
+/// Also true for the rule of version 0.2.0, which has no protocol.
+fn is_own(rule: &RuleMessage) -> bool {
+    [RuleAttribute::FwMark(MARK_LOCAL), RuleAttribute::Table(TABLE)]
+        .iter()
+        .all(|attribute| rule.attributes.contains(attribute))
+}
+
+fn priority(rule: &RuleMessage) -> u32 {
+    let priority = rule.attributes.iter().find_map(|attribute| match attribute {
+        RuleAttribute::Priority(priority) => Some(*priority),
+        _ => None,
+    });
+    priority.unwrap_or(0)
+}
+
+/// Returns whether the object was missing.
+fn add(netlink: &Netlink, request: RouteNetlinkMessage) -> io::Result<bool> {
+    match netlink.request(request, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, drop) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+        result => result.map(|()| true),
     }
 }
 
@@ -97,14 +160,14 @@ fn host_route(address: IpAddr) -> RouteMessage {
     route
 }
 
-fn rule(family: AddressFamily, protocol: RouteProtocol) -> RuleMessage {
+fn rule(family: AddressFamily, priority: u32) -> RuleMessage {
     let mut rule = RuleMessage::default();
     (rule.header.family, rule.header.action) = (family, RuleAction::ToTable);
     rule.attributes = vec![
-        RuleAttribute::Priority(RULE_PRIORITY),
+        RuleAttribute::Priority(priority),
         RuleAttribute::FwMark(MARK_LOCAL),
         RuleAttribute::Table(TABLE),
-        RuleAttribute::Protocol(protocol),
+        RuleAttribute::Protocol(RouteProtocol::Kernel),
     ];
     rule
 }
