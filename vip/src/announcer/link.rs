@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use guideway_plan::floating::AddressProblem;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::Config;
 use super::unicast::Unicast;
@@ -17,6 +17,24 @@ use crate::wire::{self, Neighbour};
 
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const ETH_P_ARP: u16 = 0x0806;
+
+/// Drops neighbour solicitations and advertisements that have passed a router (RFC 4861, sections 7.1.1 and 7.1.2).
+const ON_LINK_ONLY: [SockFilter; 7] = {
+    const LOAD_BYTE: u16 = 0x30;
+    const JUMP_IF_EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    // `SKF_NET_OFF`, and the field's offset in the IPv6 header.
+    const HOP_LIMIT: u32 = 0xfff0_0000 + 7;
+    [
+        SockFilter::new(LOAD_BYTE, 0, 0, 0),
+        SockFilter::new(JUMP_IF_EQUAL, 1, 0, 135),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 2, 136),
+        SockFilter::new(LOAD_BYTE, 0, 0, HOP_LIMIT),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 1, 255),
+        SockFilter::new(RETURN, 0, 0, u32::MAX),
+        SockFilter::new(RETURN, 0, 0, 0),
+    ]
+};
 
 /// Most packets read from one socket between two steps, so that a flood cannot delay heartbeats. The kernel drops what overflows.
 const BATCH: usize = 1024;
@@ -250,6 +268,7 @@ fn icmp6_socket(interface: &Interface) -> io::Result<Socket> {
     // Hosts discard neighbour discovery with any other hop limit.
     socket.set_multicast_hops_v6(255)?;
     socket.set_multicast_loop_v6(false)?;
+    socket.attach_filter(&ON_LINK_ONLY)?;
     Ok(socket)
 }
 
