@@ -177,7 +177,7 @@ struct record {
 	u64 mac;
 };
 
-enum event_kind { EVENT_REFUSED, EVENT_ABORTED, EVENT_TOO_BIG, EVENT_PROBE };
+enum event_kind { EVENT_REFUSED, EVENT_ABORTED, EVENT_TOO_BIG, EVENT_PROBE, EVENT_PEER_PROBE };
 
 struct event {
 	struct tuple tuple;

@@ -190,6 +190,16 @@ shared! {
         hop: Hop,
     }
 
+    /// A replication record. With a sequence number of zero it is a probe.
+    struct Record {
+        magic: u32,
+        node: u32,
+        sequence: u64,
+        mapping: Mapping,
+        /// SipHash-2-4 of the other fields.
+        mac: u64,
+    }
+
     /// A node whose replication records this one accepts, if their sequence number is above the floor.
     struct Sender {
         key: [u64; 2],
@@ -274,6 +284,8 @@ pub(crate) const CHUNK_BYTES: usize = 4096;
 pub(crate) const OPERATIONS: usize = 32;
 pub(crate) const MARK_LOCAL: u32 = 0x6777_0003;
 pub(crate) const FIRST_PORT: u32 = 1024;
+/// [`Record::magic`]
+pub(crate) const RECORD_MAGIC: u32 = 0x314d_5747;
 pub(crate) const FROM_CLIENT: usize = 0;
 pub(crate) const FROM_ENDPOINT: usize = 1;
 pub(crate) const TCP: u8 = 6;
@@ -371,6 +383,7 @@ pub(crate) mod event {
     pub(crate) const ABORTED: u32 = 1;
     pub(crate) const TOO_BIG: u32 = 2;
     pub(crate) const PROBE: u32 = 3;
+    pub(crate) const PEER_PROBE: u32 = 4;
 }
 
 /// [`Operation::code`]

@@ -1,15 +1,18 @@
 //! The forwarder's state: what the node has told it, and the program that it runs accordingly.
 
 mod bypass;
+mod endpoint_probes;
 mod events;
 mod findings;
 mod listing;
 mod merge;
+mod peer_probes;
 mod peers;
 mod probes;
 mod problems;
 mod program;
 mod routes;
+mod second_chance;
 mod services;
 mod sweep;
 mod tracked;
@@ -25,7 +28,9 @@ use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
 
 use self::bypass::BypassProbes;
+use self::endpoint_probes::EndpointProbes;
 use self::findings::Shortages;
+use self::peer_probes::PeerProbes;
 use self::peers::Peer;
 use self::probes::Probes;
 use self::program::Programmed;
@@ -37,7 +42,7 @@ use crate::host::LocalDelivery;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
-use crate::problem::HostProblem;
+use crate::problem::{HostProblem, ProbeResults};
 use crate::session::Report;
 use crate::settings::{Cluster, Config};
 use crate::stream::Log;
@@ -56,6 +61,8 @@ pub(crate) struct Inputs {
     pub(crate) local: BTreeSet<IpAddr>,
     /// Listeners whose ports the proxy could not bind. They get no new flows.
     pub(crate) unbound: BTreeSet<SocketKey>,
+    /// The peers whose version sends and takes probes.
+    pub(crate) probing_peers: BTreeSet<NodeId>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -101,6 +108,8 @@ pub(crate) struct Running {
     /// When a peer last read a snapshot.
     snapshot_read: Option<i64>,
     probes: Probes,
+    peer_probes: PeerProbes,
+    endpoint_probes: EndpointProbes,
     shortages: Shortages,
     pub(crate) reports: Vec<Report>,
 }
@@ -139,6 +148,7 @@ impl Engine {
                 proxied: BTreeSet::new(),
                 local: BTreeSet::new(),
                 unbound: BTreeSet::new(),
+                probing_peers: BTreeSet::new(),
                 peers: BTreeMap::new(),
             },
             running: None,
@@ -240,6 +250,8 @@ impl Engine {
             log: Log::default(),
             snapshot_read: None,
             probes: Probes::default(),
+            peer_probes: PeerProbes::default(),
+            endpoint_probes: EndpointProbes::default(),
             shortages: Shortages::default(),
             reports: Vec::new(),
         };
@@ -274,6 +286,9 @@ impl Engine {
     /// Periodic work: leases, probes and peer timeouts.
     pub(crate) fn tick(&mut self) {
         self.is_stale |= !self.is_standing_by && self.inputs.update_connections(now());
+        if let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) {
+            self.is_stale |= running.probe_peers(&self.inputs);
+        }
         self.reconcile(false);
         self.update_problems();
         let Some(running) = &mut self.running else { return };
@@ -281,6 +296,7 @@ impl Engine {
         running.log.trim(now());
         if !self.is_standing_by {
             running.probe(&self.inputs);
+            running.probe_from_sources(&self.inputs);
             self.metrics
                 .order_repairs
                 .increment(running.probe_interfaces(&self.inputs));
@@ -328,6 +344,14 @@ impl Engine {
 impl Running {
     pub(crate) fn has_table(&self) -> bool {
         self.kernel.slots.len() > 1
+    }
+
+    pub(crate) fn probe_results(&self) -> ProbeResults {
+        ProbeResults {
+            answered: Some(self.endpoint_probes.answered().collect()),
+            blocked: self.endpoint_probes.blocked().map(|(endpoint, _)| endpoint).collect(),
+            isolated: self.peer_probes.isolated().map(|(address, _)| address).collect(),
+        }
     }
 
     /// Whether a map could not be written since the last call.

@@ -26,7 +26,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::engine::{Engine, Services, Sweep, now};
 use crate::kernel::{LoadError, Slots, TestRun};
-use crate::problem::HostProblem;
+use crate::problem::{HostProblem, ProbeResults};
 use crate::session::{Observer, Reason};
 use crate::settings::{Cluster, Config};
 use crate::stream;
@@ -152,6 +152,26 @@ impl Forwarder {
         if engine.inputs.unbound != sockets {
             (engine.inputs.unbound, engine.is_stale) = (sockets, true);
         }
+    }
+
+    /// Replaces the peers whose version sends and takes probes. Older ones would count them as replayed records.
+    pub fn set_probing_peers(&self, peers: BTreeSet<NodeId>) {
+        self.shared.engine().inputs.probing_peers = peers;
+    }
+
+    /// Sends a TCP SYN to each endpoint, and never completes the handshake. [`Forwarder::probe_results`] has the answers.
+    pub fn probe_endpoints(&self, endpoints: &BTreeSet<SocketAddr>) {
+        let engine = &mut *self.shared.engine();
+        if let Some(running) = &mut engine.running {
+            running.probe_endpoints(&engine.inputs, endpoints);
+        }
+    }
+
+    /// The results of the probes of endpoints and peers.
+    pub fn probe_results(&self) -> ProbeResults {
+        let engine = self.shared.engine();
+        let running = engine.running.as_ref().filter(|_| !engine.is_standing_by);
+        running.map(|running| running.probe_results()).unwrap_or_default()
     }
 
     /// The addresses of the other nodes' interfaces, as far as they are known.

@@ -34,6 +34,14 @@ pub(crate) fn syn(from: SocketAddr, to: SocketAddr, sequence: u32) -> Vec<u8> {
     segment.write_to_vec(&mut frame, &[]).map_or(Vec::new(), |()| frame)
 }
 
+pub(crate) fn datagram(from: SocketAddr, to: SocketAddr, payload: &[u8]) -> Vec<u8> {
+    let datagram = ip(from.ip(), to.ip()).udp(from.port(), to.port());
+    let mut frame = Vec::new();
+    datagram
+        .write_to_vec(&mut frame, payload)
+        .map_or(Vec::new(), |()| frame)
+}
+
 /// ICMP "fragmentation needed" or ICMPv6 "packet too big", quoting the start of the packet.
 pub(crate) fn too_big(from: IpAddr, to: IpAddr, mtu: u32, quote: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();

@@ -1,5 +1,20 @@
 //! Faults of the host that impair kernel forwarding or second chances.
 
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+/// The results of the probes of endpoints and peers.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ProbeResults {
+    /// The endpoints that have answered the last SYNs from the node's own address; `None` while the node cannot send any.
+    pub answered: Option<BTreeSet<SocketAddr>>,
+    /// The endpoints that answer the node's own address, but not its NAT source address.
+    pub blocked: BTreeSet<SocketAddr>,
+    /// The floating addresses on whose interface no peer is heard.
+    pub isolated: BTreeSet<IpAddr>,
+}
+
 /// The cause of a fault. `docs/runbook.md` has the remedies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -8,7 +23,7 @@ pub enum HostProblem {
     ProgramNotLoaded,
     /// The program is loaded, but a filter or a map cannot be written.
     ProgramNotAttached,
-    /// The routing rule or a route for second chances cannot be added.
+    /// The routing rule or a route for second chances cannot be added, or another rule captures its packets.
     SecondChanceUnavailable,
     /// A NIC merges received segments into packets that cannot be forwarded.
     LargeReceiveOffload,
@@ -16,16 +31,22 @@ pub enum HostProblem {
     ProgramBypassed,
     /// A peer's replication records do not arrive.
     RecordsLost,
+    /// No peer's probes arrive on an interface with floating addresses.
+    InterfaceIsolated,
+    /// An endpoint answers the node's own address, but not one of its NAT source addresses.
+    SourceAddressBlocked,
 }
 
 impl HostProblem {
-    pub(crate) const ALL: [HostProblem; 6] = [
+    pub(crate) const ALL: [HostProblem; 8] = [
         HostProblem::ProgramNotLoaded,
         HostProblem::ProgramNotAttached,
         HostProblem::SecondChanceUnavailable,
         HostProblem::LargeReceiveOffload,
         HostProblem::ProgramBypassed,
         HostProblem::RecordsLost,
+        HostProblem::InterfaceIsolated,
+        HostProblem::SourceAddressBlocked,
     ];
 
     /// Its name in the API and in metrics.
@@ -37,6 +58,8 @@ impl HostProblem {
             HostProblem::LargeReceiveOffload => "LargeReceiveOffload",
             HostProblem::ProgramBypassed => "ProgramBypassed",
             HostProblem::RecordsLost => "RecordsLost",
+            HostProblem::InterfaceIsolated => "InterfaceIsolated",
+            HostProblem::SourceAddressBlocked => "SourceAddressBlocked",
         }
     }
 }

@@ -14,4 +14,4 @@ pub mod wire;
 
 pub use announcer::handover::{HANDOVER_FORMAT, Handover, HandoverState};
 pub use announcer::{Announcer, Config, Listening, Settings, View};
-pub use reachability::{Pinger, Reachability};
+pub use reachability::{Groups, Pinger, Reachability};

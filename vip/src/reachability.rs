@@ -22,24 +22,66 @@ const MAX_BACKOFF: u32 = 64;
 
 /// The result for a group of hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Reachability {
+pub enum Reachability<T> {
     /// None has ever replied.
     #[default]
     Unknown,
     /// This one replied in the last round.
-    Reached(IpAddr),
+    Reached(T),
     /// Some have replied before, but none in the last round.
     Lost,
 }
 
-/// Pings one host of each group per round, and all of them while that one is silent.
+/// Selects one host of each group to probe per round, and all of them while that one is silent. Pure.
+#[derive(Debug)]
+pub struct Groups<T>(BTreeMap<Vec<T>, (Reachability<T>, u32)>);
+
+impl<T> Default for Groups<T> {
+    fn default() -> Self {
+        Groups(BTreeMap::new())
+    }
+}
+
+impl<T: Copy + Ord> Groups<T> {
+    /// Evaluates the replies to the last round, if they are complete, and returns the hosts of these groups to probe next.
+    pub fn round(&mut self, groups: BTreeSet<Vec<T>>, replies: Option<&BTreeSet<T>>) -> BTreeSet<T> {
+        let before = std::mem::take(&mut self.0);
+        let mut targets = BTreeSet::new();
+        for hosts in groups {
+            let (mut state, rounds) = before.get(&hosts).copied().unwrap_or_default();
+            state = match replies.map(|replies| hosts.iter().find(|host| replies.contains(host))) {
+                Some(Some(host)) => Reachability::Reached(*host),
+                Some(None) if state != Reachability::Unknown => Reachability::Lost,
+                Some(None) | None => state,
+            };
+            match state {
+                Reachability::Reached(host) => targets.extend([host]),
+                Reachability::Unknown if !rounds.is_power_of_two() && !rounds.is_multiple_of(MAX_BACKOFF) => {}
+                Reachability::Unknown | Reachability::Lost => targets.extend(&hosts),
+            }
+            self.0.insert(hosts, (state, rounds.wrapping_add(1)));
+        }
+        targets
+    }
+
+    /// The result of the last round.
+    pub fn reachability(&self, hosts: &[T]) -> Reachability<T> {
+        self.0.get(hosts).map(|(state, _)| *state).unwrap_or_default()
+    }
+
+    /// Whether the hosts have been probed, and none has ever replied.
+    pub fn is_filtered(&self, hosts: &[T]) -> bool {
+        matches!(self.0.get(hosts), Some((Reachability::Unknown, 2..)))
+    }
+}
+
+/// Pings [`Groups`] of hosts.
 #[derive(Debug)]
 pub struct Pinger {
     /// Raw sockets. `UdpSocket` only lends them a safe `recv_from`.
     ipv4: UdpSocket,
     ipv6: Option<UdpSocket>,
-    /// Each with the number of rounds since it was added.
-    groups: BTreeMap<Vec<IpAddr>, (Reachability, u32)>,
+    groups: Groups<IpAddr>,
     was_congested: bool,
 }
 
@@ -58,7 +100,7 @@ impl Pinger {
         Ok(Pinger {
             ipv4: open(Domain::IPV4, Protocol::ICMPV4)?,
             ipv6: open(Domain::IPV6, Protocol::ICMPV6).ok(),
-            groups: BTreeMap::new(),
+            groups: Groups::default(),
             was_congested: false,
         })
     }
@@ -66,31 +108,13 @@ impl Pinger {
     /// Evaluates the replies to the last round, and pings these groups. Does not block.
     pub fn round(&mut self, groups: BTreeSet<Vec<IpAddr>>) {
         let replies = self.replies().filter(|_| !self.was_congested);
-        let before = std::mem::take(&mut self.groups);
-        let mut targets = BTreeSet::new();
-        for hosts in groups {
-            let (mut state, rounds) = before.get(&hosts).copied().unwrap_or_default();
-            state = match replies
-                .as_ref()
-                .map(|replies| hosts.iter().find(|host| replies.contains(host)))
-            {
-                Some(Some(host)) => Reachability::Reached(*host),
-                Some(None) if state != Reachability::Unknown => Reachability::Lost,
-                Some(None) | None => state,
-            };
-            match state {
-                Reachability::Reached(host) => targets.extend([host]),
-                Reachability::Unknown if !rounds.is_power_of_two() && !rounds.is_multiple_of(MAX_BACKOFF) => {}
-                Reachability::Unknown | Reachability::Lost => targets.extend(&hosts),
-            }
-            self.groups.insert(hosts, (state, rounds.wrapping_add(1)));
-        }
+        let targets = self.groups.round(groups, replies.as_ref());
         self.was_congested = targets.into_iter().any(|host| self.is_buffer_full_after_ping(host));
     }
 
-    /// The result of the last round.
-    pub fn reachability(&self, hosts: &[IpAddr]) -> Reachability {
-        self.groups.get(hosts).map(|(state, _)| *state).unwrap_or_default()
+    /// The results of the last round.
+    pub fn groups(&self) -> &Groups<IpAddr> {
+        &self.groups
     }
 
     /// Other errors, such as a missing route, show as a missing reply.

@@ -44,7 +44,11 @@ impl Running {
                 &packets::too_big(receiver.ip(), sender.ip(), event.value, &event.quote),
                 back,
             ),
-            event::PROBE => self.probe_answered(event),
+            event::PROBE => {
+                self.probe_answered(event);
+                self.endpoint_answered(event);
+            }
+            event::PEER_PROBE => self.peer_probes.received(event),
             _ => {}
         }
     }

@@ -1,5 +1,5 @@
-//! Both ends of the replication stream, and what follows from the peers' status: who gets records, who takes over the flows of a lost
-//! node, and where second chances go.
+//! Both ends of the replication stream, and what follows from the peers' status: who gets records, and who takes over the flows of a
+//! lost node.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use aya::maps::MapError;
 use guideway_plan::NodeId;
 
+use super::peer_probes::{Path, PathState};
 use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
 use crate::lifetime::SECOND;
@@ -35,7 +36,7 @@ pub(super) struct Peer {
     answered: Option<i64>,
     /// Since when requests have failed.
     failing: Option<i64>,
-    is_connected: bool,
+    pub(super) is_connected: bool,
     /// Whether this node has had all of the peer's flows, or has failed to reach it, since it loaded its program.
     is_settled: bool,
 }
@@ -91,14 +92,6 @@ impl Inputs {
             has_changed |= std::mem::replace(&mut peer.is_connected, is_connected) != is_connected;
         }
         has_changed
-    }
-
-    pub(super) fn peers_with_lost_records(&self) -> impl Iterator<Item = IpAddr> {
-        let peers = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.is_connected && peer.lost_batches >= LOST_BATCHES);
-        peers.filter_map(|(node, _)| self.cluster.peers.get(node)?.address)
     }
 
     /// The interface addresses of all peers.
@@ -159,25 +152,6 @@ impl Engine {
                 .any(|node| inputs.is_unsettled(number(*node)))
         };
         inputs.services.is_some() && (self.running.is_none() || is_settled())
-    }
-
-    /// Whether every other node would pass this one the packets of its proxied connections.
-    pub(crate) fn has_second_chance(&mut self) -> bool {
-        let Some(running) = self
-            .running
-            .as_mut()
-            .filter(|running| running.local_delivery.error.is_none() && running.bypass.bypassed().next().is_none())
-        else {
-            return false;
-        };
-        let families: BTreeSet<bool> = self.inputs.local.iter().map(IpAddr::is_ipv4).collect();
-        let mut is_reachable = |peer: &Status| {
-            families
-                .iter()
-                .all(|is_ipv4| running.hop_to(peer, *is_ipv4, None).is_some())
-        };
-        let mut peers = self.inputs.peers.values().filter(|peer| peer.is_connected).peekable();
-        peers.peek().is_some() && peers.all(|peer| peer.status.is_running && is_reachable(&peer.status))
     }
 
     pub(super) fn synchronized_peers(&self) -> usize {
@@ -306,15 +280,29 @@ impl Running {
         (cursor, is_new)
     }
 
+    pub(super) fn peers_with_lost_records(&self, inputs: &Inputs) -> impl Iterator<Item = IpAddr> {
+        let misses_probes = |node, peer: &Peer| {
+            peer.status.has_table
+                && peer
+                    .answered
+                    .is_some_and(|at| self.peer_probes.misses_records(node, at))
+        };
+        let peers = inputs.peers.iter().filter(move |(node, peer)| {
+            peer.is_connected && (peer.lost_batches >= LOST_BATCHES || misses_probes(**node, peer))
+        });
+        peers.filter_map(|(node, _)| inputs.cluster.peers.get(node)?.address)
+    }
+
     fn program_sender(&mut self, node: NodeId, peer: &Peer, is_new_session: bool) -> Result<(), MapError> {
         let node = number(node);
         if is_new_session {
             self.kernel.senders.set(node, None)?;
             self.kernel.windows.insert(node, [0; abi::WINDOW], 0)?;
         }
-        let sender = peer.cursor.map(|_| abi::Sender {
+        // Without a stream of flows only probes are accepted.
+        let sender = peer.status.is_running.then(|| abi::Sender {
             key: peer.status.record_key,
-            floor: peer.floor,
+            floor: peer.cursor.map_or(u64::MAX, |_| peer.floor),
         });
         self.kernel.senders.set(node, sender)
     }
@@ -338,16 +326,18 @@ impl Running {
         // A peer that does not answer on the peer transport may still get datagrams, and take over the addresses.
         let known = inputs.peers.iter().map(|(node, peer)| (*node, peer));
         let receivers = known.filter(|(_, peer)| peer.status.has_table && inputs.config.replicates);
-        for (node, _) in receivers.take(MAX_PEERS) {
-            let address = inputs.cluster.peers.get(&node).and_then(|member| member.address);
+        for (node, peer) in receivers.take(MAX_PEERS) {
+            let Some(address) = inputs.cluster.peers.get(&node).and_then(|member| member.address) else {
+                continue;
+            };
             // The stream alone serves a peer that is not reached through an Ethernet interface.
-            let Some((address, path)) = address.and_then(|address| Some((address, self.routes.path(address)?))) else {
+            let Some(hop) = self.record_hop(node, &peer.status, address) else {
                 continue;
             };
             let peer = abi::Peer {
                 address: abi::address(address),
-                own: path.own.map(abi::address).unwrap_or_default(),
-                hop: path.hop,
+                own: (self.source_toward(inputs, address, hop).map(abi::address)).unwrap_or_default(),
+                hop,
             };
             self.kernel.peers.set(count, peer, 0)?;
             count += 1;
@@ -356,29 +346,15 @@ impl Running {
         Ok(())
     }
 
-    /// How many other nodes may have proxied connections on an address, and the way to the next one in the ring of node numbers.
-    pub(super) fn second_chance(&mut self, inputs: &Inputs, address: IpAddr, interface: Option<u32>) -> (u32, Hop) {
-        let nodes = inputs.connected().filter(|(_, status)| status.local.contains(&address));
-        let hops: Vec<(NodeId, Hop)> = nodes
-            .filter_map(|(node, status)| Some((node, self.hop_to(status, address.is_ipv4(), interface)?)))
-            .collect();
-        let next = hops
-            .iter()
-            .find(|(node, _)| *node > inputs.config.node)
-            .or(hops.first());
-        (
-            u32::try_from(hops.len()).unwrap_or(0),
-            next.map(|(_, hop)| *hop).unwrap_or_default(),
-        )
-    }
-
-    /// A next hop that is the peer itself, on `interface` if it is there: elsewhere a reverse path filter may drop the packet. An IPv4
-    /// packet can have an IPv6 next hop, but not the other way round.
-    fn hop_to(&mut self, peer: &Status, is_ipv4: bool, interface: Option<u32>) -> Option<Hop> {
-        let addresses = peer.addresses.iter().filter(|address| is_ipv4 || address.is_ipv6());
-        let paths = addresses.filter_map(|address| self.routes.path(*address));
-        let hops = paths.filter(|path| path.is_on_link).map(|path| path.hop);
-        hops.min_by_key(|hop| Some(hop.ifindex) != interface)
+    /// The route to the peer address. While that is broken, records take a segment of floating addresses on which the peer is heard.
+    fn record_hop(&mut self, node: NodeId, peer: &Status, address: IpAddr) -> Option<Hop> {
+        let routed = self.routes.path(address).map(|path| path.hop);
+        if self.peer_probes.state(node, Path::Records) != PathState::Broken {
+            return routed;
+        }
+        let mut hops = self.hops_to(peer, address.is_ipv4()).into_iter();
+        let detour = hops.find(|hop| self.peer_probes.state(node, Path::Segment(hop.ifindex)) == PathState::Working);
+        detour.or(routed)
     }
 }
 

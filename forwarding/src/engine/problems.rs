@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Engine;
+use super::{Engine, Inputs, Running};
 use crate::kernel::missing_prerequisite;
 use crate::problem::HostProblem;
 
@@ -43,8 +43,7 @@ impl Engine {
             found.insert(HostProblem::ProgramNotAttached, error.clone());
         }
         if let Some(error) = &running.local_delivery.error {
-            let message = format!("{RESETS}: failed to add a routing rule: {error}; the kernel needs policy routing");
-            found.insert(HostProblem::SecondChanceUnavailable, message);
+            found.insert(HostProblem::SecondChanceUnavailable, format!("{RESETS}: {error}"));
         }
         if let Some(interface) = running
             .bypass
@@ -58,14 +57,7 @@ impl Engine {
             );
             found.insert(HostProblem::ProgramBypassed, message);
         }
-        if let Some(peer) = self.inputs.peers_with_lost_records().next() {
-            let message = format!(
-                "the last replication records from {peer} did not arrive, so its newest connections would not survive it; allow UDP \
-                 port {} between the nodes' peer addresses",
-                self.inputs.config.port
-            );
-            found.insert(HostProblem::RecordsLost, message);
-        }
+        found.extend(running.path_problems(&self.inputs));
         let lro = &running.routes.host.lro;
         if let Some(first) = lro.first() {
             let message = format!(
@@ -75,5 +67,36 @@ impl Engine {
             found.insert(HostProblem::LargeReceiveOffload, message);
         }
         found
+    }
+}
+
+impl Running {
+    /// The problems that probes of peers and endpoints show.
+    fn path_problems(&self, inputs: &Inputs) -> impl Iterator<Item = (HostProblem, String)> {
+        let port = inputs.config.port;
+        let records = self.peers_with_lost_records(inputs).next().map(|peer| {
+            let message = format!(
+                "the last replication records from {peer} did not arrive, so its newest connections would not survive it; allow UDP \
+                 port {port} between the nodes' peer addresses"
+            );
+            (HostProblem::RecordsLost, message)
+        });
+        let isolated = self.peer_probes.isolated().next().map(|(address, index)| {
+            let interface = self.routes.host.interfaces.get(&index);
+            let message = format!(
+                "no probe of another node arrives on {}, the interface of {address}, so {RESETS}; check its cable and switch port, \
+                 and allow UDP port {port} between the nodes there",
+                interface.map_or_else(|| format!("interface {index}"), |interface| interface.name.clone())
+            );
+            (HostProblem::InterfaceIsolated, message)
+        });
+        let blocked = self.endpoint_probes.blocked().next().map(|(endpoint, source)| {
+            let message = format!(
+                "endpoint {endpoint} answers the node's own address but not the NAT source address {source}, so NAT sessions to it \
+                 fail; admit that address in the endpoint's firewall, and route it to the nodes"
+            );
+            (HostProblem::SourceAddressBlocked, message)
+        });
+        [records, isolated, blocked].into_iter().flatten()
     }
 }

@@ -29,6 +29,9 @@ const PROXIED_FLOWS_INTERVAL: Duration = Duration::from_secs(1);
 const NAME_LIFETIME: Duration = Duration::from_secs(30);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Binaries that support this cluster level exchange probes, whatever level the cluster has.
+const PROBING_LEVEL: u32 = 8;
+
 pub(crate) fn forwarder_config(config: &Config, node: NodeId, replicates: bool) -> guideway_forwarding::Config {
     guideway_forwarding::Config {
         node,
@@ -123,6 +126,8 @@ pub(crate) async fn follow(
                 own.forwarder.set_cluster(cluster);
                 own.update_failures();
             }
+            let probing = state.nodes().filter(|(_, record)| record.facts.level >= PROBING_LEVEL);
+            own.forwarder.set_probing_peers(probing.map(|(peer, _)| peer).collect());
             own.forwarder.set_pins(Arc::new(state.pins().clone()));
             own.update_avoided();
         };

@@ -17,6 +17,10 @@ pub(crate) enum Fault {
     NoCarrier(IpAddr),
     /// With the route's `namespace/name`.
     Unreachable(String),
+    /// From the peers, on the interface of an address that NAT flows pass.
+    Isolated(IpAddr),
+    /// With the route's `namespace/name`.
+    SourceBlocked(String),
 }
 
 impl fmt::Display for Fault {
@@ -24,7 +28,9 @@ impl fmt::Display for Fault {
         match self {
             Fault::Bypassed => write!(f, "another tc program keeps packets from its BPF program"),
             Fault::NoCarrier(address) => write!(f, "NAT also needs the interface of {address}, which has no carrier"),
-            Fault::Unreachable(route) => write!(f, "no endpoint of route {route} answers its pings any more"),
+            Fault::Unreachable(route) => write!(f, "no endpoint of route {route} answers its probes any more"),
+            Fault::Isolated(address) => write!(f, "NAT needs the interface of {address}, where it hears no other node"),
+            Fault::SourceBlocked(route) => write!(f, "no endpoint of route {route} answers its NAT source address"),
         }
     }
 }

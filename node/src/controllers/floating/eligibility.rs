@@ -1,12 +1,14 @@
 //! Gives up the floating addresses whose traffic another node can carry and this one cannot.
 //!
 //! Each round the node looks for faults. While it has one, it asks its peers for theirs. If none responds, the fault may have cut off the
-//! peer transport too; the heartbeats then decide, because an impaired owner hands a Layer 2 address only to a standby.
+//! peer transport too; the heartbeats then decide, because an impaired owner hands a Layer 2 address only to a standby. A BGP
+//! address is then withdrawn only if the node can serve none of its routes.
 
 mod decision;
+mod probes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,25 +18,25 @@ use guideway_model::floating::ProblemKind;
 use guideway_model::node::BindAddress;
 use guideway_model::resource::{Announce, ForwardingMode};
 use guideway_model::{Plan, State};
-use guideway_vip::{Announcer, Pinger, Reachability, View};
+use guideway_vip::{Announcer, Reachability, View};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::decision::{Decision, Findings};
+use self::probes::Probes;
 use crate::data_path::{AddressFaults, DataPath, Fault};
 use crate::rpc;
 
 /// The time between rounds, and the timeout of a ping and of a request to a peer.
 const ROUND: Duration = Duration::from_millis(400);
-/// Hosts of one route, and distinct sets of them, that are pinged. Further routes count as reachable.
-const MAX_HOSTS: usize = 8;
-const MAX_GROUPS: usize = 128;
+/// Endpoints of one route that are probed.
+const MAX_ENDPOINTS: usize = 8;
 
 /// A route on a floating address.
 struct Target {
     address: IpAddr,
     route: String,
-    hosts: Vec<IpAddr>,
+    endpoints: Vec<SocketAddr>,
     is_nat: bool,
 }
 
@@ -44,17 +46,13 @@ pub(super) async fn follow(
     announcer: Arc<Announcer>,
     mut views: watch::Receiver<View>,
 ) {
-    let (mut pinger, mut decisions) = (None, BTreeMap::<IpAddr, Decision>::new());
+    let (mut probes, mut decisions) = (Probes::default(), BTreeMap::<IpAddr, Decision>::new());
     while views.wait_for(|view| !view.reports.is_empty()).await.is_ok() {
         let (view, state) = (views.borrow().clone(), data_path.state());
         let targets = data_path.plan().map(|plan| targets(&plan, &view)).unwrap_or_default();
-        pinger = pinger.or_else(|| Pinger::open().ok());
-        if let Some(pinger) = &mut pinger {
-            let groups: BTreeSet<&Vec<IpAddr>> = targets.iter().map(|target| &target.hosts).collect();
-            pinger.round(groups.into_iter().take(MAX_GROUPS).cloned().collect());
-        }
+        probes.round(&data_path, &targets).await;
         let end = Instant::now() + ROUND;
-        let found = find_faults(&data_path, &view, &targets, pinger.as_ref());
+        let found = find_faults(&data_path, &view, &targets, &probes);
         let able = found
             .iter()
             .filter(|(address, _)| view.reports[*address].problem.is_none());
@@ -102,7 +100,7 @@ fn targets(plan: &Plan, view: &View) -> Vec<Target> {
             Target {
                 address,
                 route: format!("{}/{}", route.namespace, route.name),
-                hosts: ready.take(MAX_HOSTS).map(|endpoint| endpoint.ip()).collect(),
+                endpoints: ready.take(MAX_ENDPOINTS).collect(),
                 is_nat: support::mode(route) == ForwardingMode::Nat,
             }
         }));
@@ -110,40 +108,43 @@ fn targets(plan: &Plan, view: &View) -> Vec<Target> {
     targets
 }
 
-fn find_faults(
-    data_path: &DataPath,
-    view: &View,
-    targets: &[Target],
-    pinger: Option<&Pinger>,
-) -> BTreeMap<IpAddr, Findings> {
+/// Includes addresses without an interface: a network manager takes the subnet from a link that has no carrier.
+fn nat_listeners(plan: &Plan) -> BTreeSet<IpAddr> {
+    let is_nat = |route| support::mode(route) == ForwardingMode::Nat;
+    let listeners = (plan.listeners.iter()).filter(|listener| listener.service.routes().into_iter().any(is_nat));
+    listeners
+        .filter_map(|listener| listener.socket.address.resolve(None))
+        .collect()
+}
+
+fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &Probes) -> BTreeMap<IpAddr, Findings> {
     let is_bypassed = data_path
         .forwarding()
         .forwarder
         .host_problems()
         .contains_key(&HostProblem::ProgramBypassed);
     // A source address serves every NAT listener, and a listener needs its node's source address, so they all move together.
-    let listeners = targets
-        .iter()
-        .filter(|target| target.is_nat)
-        .map(|target| target.address);
-    let nat: BTreeSet<IpAddr> = listeners
-        .chain(data_path.state().source_addresses().into_keys())
-        .collect();
+    let mut nat = data_path.plan().map(|plan| nat_listeners(&plan)).unwrap_or_default();
+    nat.extend(data_path.state().source_addresses().into_keys());
     let problem = |address| Some(view.reports.get(address)?.problem.as_ref()?.kind);
     let no_carrier = nat
         .iter()
         .find(|address| problem(*address) == Some(ProblemKind::NoCarrier));
+    let isolated = nat.intersection(&probes.results.isolated).next();
+    let links = [
+        no_carrier.copied().map(Fault::NoCarrier),
+        isolated.copied().map(Fault::Isolated),
+    ];
     let mut found = BTreeMap::new();
     for address in view.reports.keys() {
-        let link = no_carrier
-            .filter(|_| nat.contains(address))
-            .map(|other| Fault::NoCarrier(*other));
-        let faults: BTreeSet<Fault> = link.into_iter().chain(is_bypassed.then_some(Fault::Bypassed)).collect();
+        let links = links.iter().flatten().filter(|_| nat.contains(address)).cloned();
+        let faults: BTreeSet<Fault> = links.chain(is_bypassed.then_some(Fault::Bypassed)).collect();
         found.insert(
             *address,
             Findings {
                 possible: faults.clone(),
                 faults,
+                serves_nothing: targets.iter().any(|target| target.address == *address),
             },
         );
     }
@@ -151,11 +152,15 @@ fn find_faults(
         let (findings, fault) = (found.entry(target.address).or_default(), || {
             Fault::Unreachable(target.route.clone())
         });
-        match pinger
-            .map(|pinger| pinger.reachability(&target.hosts))
-            .unwrap_or_default()
-        {
-            Reachability::Reached(_) => continue,
+        if probes.is_source_blocked(target) {
+            let blocked = Fault::SourceBlocked(target.route.clone());
+            findings.faults.insert(blocked.clone());
+            findings.possible.insert(blocked);
+        }
+        let reachability = probes.reachability(target);
+        findings.serves_nothing &= reachability == Reachability::Lost;
+        match reachability {
+            Reachability::Reached(()) => continue,
             Reachability::Lost => findings.faults.extend([fault()]),
             Reachability::Unknown => {}
         }
@@ -186,6 +191,7 @@ async fn compare_with_peers(consensus: &Consensus, state: &State, decisions: &mu
             .flatten()
             .filter_map(|faults| faults.get(&assignment.address));
         let has_better_peer = peers.any(|peer| decision.is_better(peer));
-        decision.conclude(has_better_peer || (is_cut_off && assignment.announce == Announce::Layer2));
+        let may_yield_alone = assignment.announce == Announce::Layer2 || decision.serves_nothing();
+        decision.conclude(has_better_peer || (is_cut_off && may_yield_alone));
     }
 }

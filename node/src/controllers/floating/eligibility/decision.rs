@@ -15,6 +15,8 @@ pub(super) struct Findings {
     pub(super) faults: BTreeSet<Fault>,
     /// The faults, and those that cannot be ruled out.
     pub(super) possible: BTreeSet<Fault>,
+    /// Whether the node has lost the endpoints of all of the address's routes.
+    pub(super) serves_nothing: bool,
 }
 
 #[derive(Debug, Default)]
@@ -38,6 +40,10 @@ impl Decision {
 
     pub(super) fn has_fault(&self) -> bool {
         !self.findings.faults.is_empty()
+    }
+
+    pub(super) fn serves_nothing(&self) -> bool {
+        self.findings.serves_nothing
     }
 
     /// Whether a peer with these possible faults lacks one of this node's, and has no other.
@@ -73,6 +79,7 @@ mod tests {
             decision.observe(Findings {
                 faults: faults(own),
                 possible: faults(own),
+                serves_nothing: false,
             });
             decision.conclude(decision.is_better(&faults(peer)));
         }

@@ -1,0 +1,20 @@
+/* Recognises the answers to the SYNs with which user space probes endpoints (src/engine/probes.rs and endpoint_probes.rs). */
+#pragma once
+#include "open.h"
+#include "second_chance.h"
+
+/* For a SYN-ACK or a reset. Probes come from the port of the records, or from a NAT source address with a port that no flow uses. */
+GLOBAL int is_probe_answer(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 0);
+	CONFIG(0);
+	const struct packet *p = &s->packet;
+	if (p->kind != PLAIN)
+		return 0;
+	if (p->tuple.destination_port == c->port)
+		return !has_connection(skb);
+	if (swap16(p->tuple.destination_port) >= FIRST_PORT)
+		return 0;
+	const struct floating *address = map_lookup(&addresses, &p->tuple.destination);
+	return address && address->flags & SOURCE;
+}

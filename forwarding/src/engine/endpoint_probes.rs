@@ -1,0 +1,189 @@
+//! Probes endpoints with TCP SYNs, from the node's own address and from its NAT source addresses.
+//!
+//! A SYN-ACK or a reset is an answer, whatever the route's protocol. The handshake is never completed, so the server sees nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_plan::resource::ForwardingMode;
+use siphasher::sip::SipHasher24;
+
+use super::program::endpoints;
+use super::{Inputs, Running, now, random};
+use crate::abi::{self, FIRST_PORT, TCP_SYN};
+use crate::lifetime::SECOND;
+use crate::packets;
+
+/// Endpoints probed from source addresses in one round; the others wait for the next.
+const AT_ONCE: usize = 256;
+const UNANSWERED_INTERVAL: i64 = SECOND;
+const ANSWERED_INTERVAL: i64 = 10 * SECOND;
+/// Probes in a row without an answer, while the endpoint answers the node's own address, after which a source counts as blocked.
+const MISSES: u32 = 4;
+/// The same for each node, if ECMP spreads the answers over all of them.
+const MISSES_PER_NODE: u32 = 12;
+
+#[derive(Default)]
+pub(super) struct EndpointProbes {
+    /// By endpoint.
+    nat: BTreeMap<SocketAddr, SourceProbe>,
+    next_round: i64,
+    /// The endpoints of the last [`Running::probe_endpoints`], and whether each has answered.
+    requested: BTreeMap<SocketAddr, bool>,
+}
+
+struct SourceProbe {
+    /// Selects one of the node's source addresses. It advances with each answer.
+    turn: usize,
+    /// Its port is below those that NAT allocates. It is kept while it gets answers, since with ECMP it decides where they arrive.
+    from: SocketAddr,
+    due: i64,
+    is_pending: bool,
+    /// Whether the node's own address got an answer beside the pending probe.
+    is_reachable: bool,
+    misses: u32,
+    is_blocked: bool,
+}
+
+impl EndpointProbes {
+    pub(super) fn answered(&self) -> impl Iterator<Item = SocketAddr> {
+        let answered = self.requested.iter().filter(|(_, has_answered)| **has_answered);
+        answered.map(|(endpoint, _)| *endpoint)
+    }
+
+    /// The endpoints that answer the node's own address but not a source address, each with that address.
+    pub(super) fn blocked(&self) -> impl Iterator<Item = (SocketAddr, IpAddr)> {
+        let blocked = self.nat.iter().filter(|(_, probe)| probe.is_blocked);
+        blocked.map(|(endpoint, probe)| (*endpoint, probe.from.ip()))
+    }
+}
+
+impl Running {
+    /// Sends a SYN to each endpoint from the node's own address.
+    pub(crate) fn probe_endpoints(&mut self, inputs: &Inputs, endpoints: &BTreeSet<SocketAddr>) {
+        self.endpoint_probes.requested = endpoints.iter().map(|endpoint| (*endpoint, false)).collect();
+        endpoints
+            .iter()
+            .for_each(|endpoint| self.send_syn(inputs, None, *endpoint));
+    }
+
+    pub(super) fn probe_from_sources(&mut self, inputs: &Inputs) {
+        let now = now();
+        if now < self.endpoint_probes.next_round {
+            return;
+        }
+        self.endpoint_probes.next_round = now + UNANSWERED_INTERVAL;
+        let own = |is_ipv4| Vec::from_iter(Running::own_sources(inputs).filter(|source| source.is_ipv4() == is_ipv4));
+        let (sources, nodes) = ([own(false), own(true)], inputs.cluster.peers.len() + 1);
+        let limit = match inputs.shares_sources() {
+            true => MISSES_PER_NODE * u32::try_from(nodes).unwrap_or(1),
+            false => MISSES,
+        };
+        let (mut before, mut sent) = (std::mem::take(&mut self.endpoint_probes.nat), 0);
+        for endpoint in nat_endpoints(inputs) {
+            let sources = &sources[usize::from(endpoint.is_ipv4())];
+            let Some(first) = sources.first() else { continue };
+            let mut probe = before
+                .remove(&endpoint)
+                .unwrap_or_else(|| SourceProbe::new(*first, now));
+            if probe.due <= now && sent < AT_ONCE {
+                sent += 1;
+                if probe.advance(sources, limit, now) {
+                    self.send_syn(inputs, None, endpoint);
+                }
+                self.send_syn(inputs, Some(probe.from), endpoint);
+            }
+            self.endpoint_probes.nat.insert(endpoint, probe);
+        }
+    }
+
+    fn send_syn(&mut self, inputs: &Inputs, source: Option<SocketAddr>, endpoint: SocketAddr) {
+        let Some(path) = self.routes.path(endpoint.ip()) else {
+            return;
+        };
+        if let Some(from) = source.or(path.own.map(|own| SocketAddr::new(own, inputs.config.port))) {
+            let syn = packets::syn(from, endpoint, self.probe_sequence(from, endpoint));
+            self.kernel.inject(&syn, path.hop);
+        }
+    }
+
+    /// A keyed hash, so that nobody off the path can forge an answer.
+    fn probe_sequence(&self, from: SocketAddr, to: SocketAddr) -> u32 {
+        let mut hasher = SipHasher24::new_with_keys(self.index_key[0], self.index_key[1]);
+        (from, to).hash(&mut hasher);
+        (hasher.finish() >> 32) as u32
+    }
+
+    pub(super) fn endpoint_answered(&mut self, answer: &abi::Event) {
+        let (endpoint, to) = (answer.tuple.source(), answer.tuple.destination());
+        let is_own = answer.ack.wrapping_sub(1) == self.probe_sequence(to, endpoint);
+        let probes = &mut self.endpoint_probes;
+        match probes.nat.get_mut(&endpoint) {
+            Some(probe) if is_own && probe.from == to => probe.answered(now()),
+            Some(probe) if is_own => probe.is_reachable = true,
+            // With ECMP it may be the answer to another node's probe, which needs its reset too.
+            Some(_) => {}
+            None if is_own => {}
+            None => return,
+        }
+        if let Some(has_answered) = probes.requested.get_mut(&endpoint) {
+            *has_answered |= is_own;
+        }
+        if let Some(path) = self
+            .routes
+            .path(endpoint.ip())
+            .filter(|_| answer.tcp_flags & TCP_SYN != 0)
+        {
+            self.kernel
+                .inject(&packets::reset(to, endpoint, answer.ack, None), path.hop);
+        }
+    }
+}
+
+impl SourceProbe {
+    fn new(source: IpAddr, now: i64) -> SourceProbe {
+        SourceProbe {
+            turn: 0,
+            from: SocketAddr::new(source, reserved_port()),
+            due: now,
+            is_pending: false,
+            is_reachable: false,
+            misses: 0,
+            is_blocked: false,
+        }
+    }
+
+    /// Evaluates the last probe and prepares the next. Returns whether the last was unanswered.
+    fn advance(&mut self, sources: &[IpAddr], limit: u32, now: i64) -> bool {
+        let was_missed = std::mem::replace(&mut self.is_pending, true);
+        let is_reachable = std::mem::take(&mut self.is_reachable);
+        self.misses = if was_missed && is_reachable {
+            self.misses.saturating_add(1)
+        } else {
+            0
+        };
+        (self.is_blocked, self.due) = (self.misses >= limit, now + UNANSWERED_INTERVAL);
+        let port = if was_missed { reserved_port() } else { self.from.port() };
+        self.from = SocketAddr::new(sources[self.turn % sources.len()], port);
+        was_missed
+    }
+
+    fn answered(&mut self, now: i64) {
+        self.turn = self.turn.wrapping_add(self.is_pending.into());
+        (self.is_pending, self.is_blocked, self.due) = (false, false, now + ANSWERED_INTERVAL);
+    }
+}
+
+fn reserved_port() -> u16 {
+    let first = u16::try_from(FIRST_PORT).unwrap_or(u16::MAX);
+    first / 2 + random::<u16>() % (first / 2)
+}
+
+fn nat_endpoints(inputs: &Inputs) -> BTreeSet<SocketAddr> {
+    let routes = inputs
+        .forwarded()
+        .filter(|(service, _)| service.mode == ForwardingMode::Nat);
+    let ready = routes.flat_map(|(service, pool)| endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry)));
+    ready.map(|(_, endpoint)| endpoint).collect()
+}

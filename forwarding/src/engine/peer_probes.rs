@@ -1,0 +1,291 @@
+//! Probes between the programs of the nodes.
+//!
+//! A probe is an authenticated replication record with the sequence number 0. With each tick a node sends one to each peer along the
+//! path of its records, and one along each path of its second chances. The receiver judges: a path is broken when its probes stay
+//! away while the peer's others arrive, so a peer or a node that merely stalls breaks nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher;
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_plan::NodeId;
+use siphasher::sip::SipHasher24;
+
+use super::{Inputs, Running, now, number};
+use crate::abi::{self, Hop};
+use crate::lifetime::SECOND;
+use crate::packets;
+
+/// A path is broken once it is this far behind another.
+const LAG: i64 = SECOND;
+/// The peer may learn of a new path later than this node.
+const GRACE: i64 = 3 * SECOND;
+/// A peer whose last probe is older is not heard.
+const SILENCE: i64 = 3 * SECOND;
+/// How far probes of the record path may be behind the stream. In an upgrade, the new process responds before it probes.
+const STREAM_LAG: i64 = 5 * SECOND;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Path {
+    /// Between the peer addresses.
+    Records,
+    /// Over the segment of an interface with floating addresses.
+    Segment(u32),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum PathState {
+    /// The peer does not probe, or is not heard at all.
+    #[default]
+    Unknown,
+    Working,
+    Broken,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Heard {
+    /// The first probe is due by this time.
+    Awaited(i64),
+    At(i64),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PeerProbes {
+    /// For the paths on which this node sends probes itself, or did until it lost the interface's address.
+    heard: BTreeMap<NodeId, BTreeMap<Path, Heard>>,
+    /// As of the last tick.
+    states: BTreeMap<(NodeId, Path), PathState>,
+    /// The last known interface of each floating address. A network manager takes the routes from a link without carrier.
+    interfaces: BTreeMap<IpAddr, u32>,
+}
+
+impl Heard {
+    fn time(self) -> i64 {
+        let (Heard::Awaited(time) | Heard::At(time)) = self;
+        time
+    }
+}
+
+impl PeerProbes {
+    pub(super) fn received(&mut self, event: &abi::Event) {
+        let path = match event.ack {
+            0 => Path::Records,
+            _ => Path::Segment(event.ifindex),
+        };
+        self.note(NodeId(event.value.into()), path, now());
+    }
+
+    fn note(&mut self, node: NodeId, path: Path, now: i64) {
+        if let Some(heard) = self.heard.get_mut(&node).and_then(|paths| paths.get_mut(&path)) {
+            *heard = Heard::At(now);
+        }
+    }
+
+    fn expect(&mut self, node: NodeId, path: Path, now: i64) {
+        let paths = self.heard.entry(node).or_default();
+        paths.entry(path).or_insert(Heard::Awaited(now + GRACE));
+    }
+
+    /// Nothing is due from a peer that is down.
+    fn forget_if_silent(&mut self, node: NodeId) {
+        let is_silent = |paths: &BTreeMap<Path, Heard>| paths.values().all(|heard| matches!(heard, Heard::Awaited(_)));
+        if self.heard.get(&node).is_some_and(is_silent) {
+            self.heard.remove(&node);
+        }
+    }
+
+    /// Returns whether a state has changed.
+    fn judge(&mut self, now: i64) -> bool {
+        let mut states = BTreeMap::new();
+        for (node, paths) in &mut self.heard {
+            let arrivals = paths.values().filter(|heard| matches!(heard, Heard::At(_)));
+            let Some(latest) = arrivals.map(|heard| heard.time()).max() else {
+                continue;
+            };
+            if now > latest + SILENCE {
+                // When the peer returns, its paths do not all do so at once.
+                paths
+                    .values_mut()
+                    .for_each(|heard| *heard = Heard::Awaited(now + GRACE));
+                continue;
+            }
+            states.extend(paths.iter().map(|(path, heard)| {
+                let state = match heard {
+                    _ if latest > heard.time() + LAG => PathState::Broken,
+                    Heard::At(_) => PathState::Working,
+                    Heard::Awaited(_) => PathState::Unknown,
+                };
+                ((*node, *path), state)
+            }));
+        }
+        std::mem::replace(&mut self.states, states) != self.states
+    }
+
+    pub(super) fn state(&self, node: NodeId, path: Path) -> PathState {
+        self.states.get(&(node, path)).copied().unwrap_or_default()
+    }
+
+    pub(super) fn hears(&self, node: NodeId) -> bool {
+        self.states.keys().any(|(other, _)| *other == node)
+    }
+
+    /// Whether the probes of the record path stay away although the stream responded at this time.
+    pub(super) fn misses_records(&self, node: NodeId, responded: i64) -> bool {
+        let heard = self.heard.get(&node).and_then(|paths| paths.get(&Path::Records));
+        heard.is_some_and(|heard| responded > heard.time() + STREAM_LAG)
+    }
+
+    /// The addresses, with their interfaces, on whose segment this node hears none of the peers that it hears elsewhere.
+    pub(super) fn isolated(&self) -> impl Iterator<Item = (IpAddr, u32)> {
+        let is_isolated = |interface: u32| {
+            let on_segment = self
+                .states
+                .iter()
+                .filter(|((_, path), _)| *path == Path::Segment(interface));
+            let mut states = on_segment.map(|(_, state)| *state).peekable();
+            states.peek().is_some() && states.all(|state| state == PathState::Broken)
+        };
+        let all = self
+            .interfaces
+            .iter()
+            .map(|(address, interface)| (*address, *interface));
+        all.filter(move |(_, interface)| is_isolated(*interface))
+    }
+}
+
+impl Running {
+    /// Judges the probes that have arrived, and sends the next. Returns whether a path has changed its state.
+    pub(super) fn probe_peers(&mut self, inputs: &Inputs) -> bool {
+        let segments = self.update_segments(inputs);
+        let peers = inputs.peers.iter();
+        let peers = peers.filter(|(node, peer)| peer.status.is_running && inputs.probing_peers.contains(node));
+        let (mut probed, now) = (BTreeSet::new(), now());
+        for (node, peer) in peers {
+            let Some(address) = inputs.cluster.peers.get(node).and_then(|member| member.address) else {
+                continue;
+            };
+            if !peer.is_connected {
+                self.peer_probes.forget_if_silent(*node);
+            }
+            let records = self.routes.path(address).map(|path| (Path::Records, path.hop));
+            let mut paths: Vec<(Path, Hop)> = records.into_iter().collect();
+            for interface in &segments {
+                let hop = self.hop_to(&peer.status, address.is_ipv4(), Some(*interface));
+                let hop = hop.filter(|hop| hop.ifindex == *interface);
+                paths.extend(hop.map(|hop| (Path::Segment(*interface), hop)));
+            }
+            for (path, hop) in paths {
+                self.peer_probes.expect(*node, path, now);
+                if let Some(frame) = self.probe_frame(inputs, address, (path, hop)) {
+                    self.kernel.inject(&frame, hop);
+                }
+            }
+            probed.insert(*node);
+        }
+        self.peer_probes.heard.retain(|node, paths| {
+            paths.retain(|path, _| !matches!(path, Path::Segment(interface) if !segments.contains(interface)));
+            probed.contains(node)
+        });
+        self.peer_probes.judge(now)
+    }
+
+    /// The interfaces of the floating addresses.
+    fn update_segments(&mut self, inputs: &Inputs) -> BTreeSet<u32> {
+        let (addresses, known) = (&inputs.cluster.addresses, &mut self.peer_probes.interfaces);
+        known.retain(|address, _| addresses.contains_key(address));
+        for (address, floating) in addresses {
+            let interface = self.routes.client_interface(*address, floating.interface.as_deref());
+            known.extend(interface.map(|interface| (*address, interface)));
+        }
+        known.values().copied().collect()
+    }
+
+    fn probe_frame(&self, inputs: &Inputs, peer: IpAddr, (path, hop): (Path, Hop)) -> Option<Vec<u8>> {
+        let mut record = abi::Record {
+            magic: abi::RECORD_MAGIC,
+            node: number(inputs.config.node),
+            ..abi::Record::default()
+        };
+        record.mapping.initial = (path != Path::Records).into();
+        let mut hasher = SipHasher24::new_with_keys(self.record_key[0], self.record_key[1]);
+        hasher.write(&bytemuck::bytes_of(&record)[..std::mem::offset_of!(abi::Record, mac)]);
+        record.mac = hasher.finish();
+        let [from, to] =
+            [self.source_toward(inputs, peer, hop)?, peer].map(|ip| SocketAddr::new(ip, inputs.config.port));
+        Some(packets::datagram(from, to, bytemuck::bytes_of(&record)))
+    }
+
+    /// The source address of a datagram for a peer address that leaves by this hop.
+    pub(super) fn source_toward(&self, inputs: &Inputs, peer: IpAddr, hop: Hop) -> Option<IpAddr> {
+        let routed = self.routes.paths.get(&peer).copied().flatten();
+        let routed = routed.filter(|path| path.hop == hop).and_then(|path| path.own);
+        let on_interface = self.routes.host.interfaces.get(&hop.ifindex);
+        let on_interface = on_interface.into_iter().flat_map(|interface| &interface.addresses);
+        let mut candidates = routed
+            .into_iter()
+            .chain(on_interface.copied())
+            .chain(inputs.cluster.own_address);
+        candidates.find(|own| own.is_ipv4() == peer.is_ipv4())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SEGMENT: Path = Path::Segment(2);
+    const TICK: i64 = SECOND / 5;
+
+    struct Bed(PeerProbes, i64);
+
+    impl Bed {
+        fn new() -> Bed {
+            let mut probes = PeerProbes::default();
+            probes.interfaces.insert([192, 0, 2, 100].into(), 2);
+            for (node, path) in [2, 3]
+                .into_iter()
+                .flat_map(|node| [(node, Path::Records), (node, SEGMENT)])
+            {
+                probes.expect(NodeId(node), path, 0);
+            }
+            Bed(probes, 0)
+        }
+
+        /// Lets the record probes of both peers arrive for a time, and the segment probes of some.
+        fn run(&mut self, time: i64, on_segment: &[u64]) -> ([PathState; 2], bool) {
+            for _ in 0..time / TICK {
+                self.1 += TICK;
+                [2, 3]
+                    .into_iter()
+                    .for_each(|node| self.0.note(NodeId(node), Path::Records, self.1));
+                on_segment
+                    .iter()
+                    .for_each(|node| self.0.note(NodeId(*node), SEGMENT, self.1));
+                self.0.judge(self.1);
+            }
+            (
+                [2, 3].map(|node| self.0.state(NodeId(node), SEGMENT)),
+                self.0.isolated().count() == 1,
+            )
+        }
+    }
+
+    #[test]
+    fn node_is_isolated_only_from_all_peers() {
+        use PathState::{Broken, Unknown, Working};
+        let mut bed = Bed::new();
+        assert_eq!(bed.run(GRACE, &[2]), ([Working, Unknown], false));
+        assert_eq!(bed.run(2 * LAG, &[2]), ([Working, Broken], false));
+        assert_eq!(bed.run(2 * LAG, &[]), ([Broken, Broken], true));
+        assert_eq!(bed.run(TICK, &[2, 3]), ([Working, Working], false));
+    }
+
+    #[test]
+    fn stall_breaks_no_path() {
+        let mut bed = Bed::new();
+        bed.run(SECOND, &[2, 3]);
+        bed.1 += 2 * SILENCE;
+        assert!(bed.0.judge(bed.1));
+        assert_eq!(bed.run(TICK, &[]), ([PathState::Unknown; 2], false));
+    }
+}

@@ -1,0 +1,77 @@
+//! Where second chances go, and whether this node would get them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use guideway_plan::NodeId;
+
+use super::peer_probes::{Path, PathState};
+use super::{Engine, Inputs, Running};
+use crate::abi::Hop;
+use crate::stream::Status;
+
+impl Engine {
+    /// Whether every other node would pass this one the packets of its proxied connections.
+    pub(crate) fn has_second_chance(&mut self) -> bool {
+        let (inputs, Some(running)) = (&self.inputs, self.running.as_mut()) else {
+            return false;
+        };
+        let is_listener = |address| (inputs.cluster.addresses.get(&address)).is_some_and(|found| found.home.is_none());
+        if running.local_delivery.error.is_some()
+            || running.bypass.bypassed().next().is_some()
+            || running.peer_probes.isolated().any(|(address, _)| is_listener(address))
+        {
+            return false;
+        }
+        let families: BTreeSet<bool> = inputs.local.iter().map(IpAddr::is_ipv4).collect();
+        let alive = (inputs.peers.iter()).filter(|(node, peer)| peer.is_connected || running.peer_probes.hears(**node));
+        let alive: Vec<&Status> = alive.map(|(_, peer)| &peer.status).collect();
+        let mut is_reachable = |peer| {
+            families
+                .iter()
+                .all(|is_ipv4| !running.hops_to(peer, *is_ipv4).is_empty())
+        };
+        !alive.is_empty() && alive.into_iter().all(|peer| peer.is_running && is_reachable(peer))
+    }
+}
+
+impl Running {
+    /// How many other nodes may have proxied connections on an address, and the way to the next one in the ring of node numbers.
+    pub(super) fn second_chance(&mut self, inputs: &Inputs, address: IpAddr, interface: Option<u32>) -> (u32, Hop) {
+        let mut ring: Vec<(NodeId, Hop, PathState)> = Vec::new();
+        for (node, peer) in &inputs.peers {
+            if peer.status.is_running
+                && peer.status.local.contains(&address)
+                && let Some(hop) = self.hop_to(&peer.status, address.is_ipv4(), interface)
+            {
+                let state = self.peer_probes.state(*node, Path::Segment(hop.ifindex));
+                ring.extend((peer.is_connected || state == PathState::Working).then_some((*node, hop, state)));
+            }
+        }
+        // A broken link would keep packets from the nodes behind it. If all look broken, only the probes may be filtered.
+        if ring.iter().any(|(.., state)| *state != PathState::Broken) {
+            ring.retain(|(.., state)| *state != PathState::Broken);
+        }
+        let next = ring
+            .iter()
+            .find(|(node, ..)| *node > inputs.config.node)
+            .or(ring.first());
+        (
+            u32::try_from(ring.len()).unwrap_or(0),
+            next.map(|(_, hop, _)| *hop).unwrap_or_default(),
+        )
+    }
+
+    /// One of [`Running::hops_to`], on `interface` if there is one: elsewhere a reverse path filter may drop the packet.
+    pub(super) fn hop_to(&mut self, peer: &Status, is_ipv4: bool, interface: Option<u32>) -> Option<Hop> {
+        let hops = self.hops_to(peer, is_ipv4).into_iter();
+        hops.min_by_key(|hop| Some(hop.ifindex) != interface)
+    }
+
+    /// The next hops that are the peer itself. An IPv4 packet can have an IPv6 next hop, but not the other way round.
+    pub(super) fn hops_to(&mut self, peer: &Status, is_ipv4: bool) -> Vec<Hop> {
+        let addresses = peer.addresses.iter().filter(|address| is_ipv4 || address.is_ipv6());
+        let paths = addresses.filter_map(|address| self.routes.path(*address));
+        paths.filter(|path| path.is_on_link).map(|path| path.hop).collect()
+    }
+}

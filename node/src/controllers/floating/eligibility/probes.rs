@@ -1,0 +1,75 @@
+//! Finds out whether the node reaches the endpoints of each route: by ping, and by TCP SYN where pings are filtered.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_forwarding::ProbeResults;
+use guideway_vip::{Groups, Pinger, Reachability};
+
+use super::Target;
+use crate::data_path::DataPath;
+
+/// Distinct sets of endpoints that are probed. Further routes count as reachable.
+const MAX_GROUPS: usize = 128;
+
+#[derive(Default)]
+pub(super) struct Probes {
+    pinger: Option<Pinger>,
+    syn_groups: Groups<SocketAddr>,
+    /// The endpoints that got a SYN in the last round.
+    sent: BTreeSet<SocketAddr>,
+    pub(super) results: ProbeResults,
+}
+
+impl Probes {
+    /// Evaluates the last round and starts the next.
+    pub(super) async fn round(&mut self, data_path: &DataPath, targets: &[Target]) {
+        if self.pinger.is_none() {
+            self.pinger = Pinger::open().ok();
+        }
+        if let Some(pinger) = &mut self.pinger {
+            pinger.round(bounded(targets.iter().map(hosts)));
+        }
+        let pings = self.pinger.as_ref().map(Pinger::groups);
+        let filtered = (targets.iter()).filter(|target| pings.is_none_or(|pings| pings.is_filtered(&hosts(target))));
+        let groups = bounded(filtered.map(|target| target.endpoints.clone()));
+        let results = data_path.block_on_forwarder(|forwarder| forwarder.probe_results());
+        self.results = results.await.unwrap_or_default();
+        let next = self.syn_groups.round(groups, self.results.answered.as_ref());
+        if !(next.is_empty() && self.sent.is_empty()) {
+            self.sent.clone_from(&next);
+            let send = data_path.block_on_forwarder(move |forwarder| forwarder.probe_endpoints(&next));
+            send.await;
+        }
+    }
+
+    pub(super) fn reachability(&self, target: &Target) -> Reachability<()> {
+        let pinged = self
+            .pinger
+            .as_ref()
+            .map(|pinger| pinger.groups().reachability(&hosts(target)));
+        match (
+            pinged.unwrap_or_default(),
+            self.syn_groups.reachability(&target.endpoints),
+        ) {
+            (Reachability::Reached(_), _) | (_, Reachability::Reached(_)) => Reachability::Reached(()),
+            (Reachability::Lost, _) | (_, Reachability::Lost) => Reachability::Lost,
+            (Reachability::Unknown, Reachability::Unknown) => Reachability::Unknown,
+        }
+    }
+
+    /// Whether all probed endpoints of a NAT route ignore the node's source address. Only those of the listener's family count.
+    pub(super) fn is_source_blocked(&self, target: &Target) -> bool {
+        let usable = (target.endpoints.iter()).filter(|endpoint| endpoint.is_ipv4() == target.address.is_ipv4());
+        let mut usable = usable.peekable();
+        target.is_nat && usable.peek().is_some() && usable.all(|endpoint| self.results.blocked.contains(endpoint))
+    }
+}
+
+fn hosts(target: &Target) -> Vec<IpAddr> {
+    target.endpoints.iter().map(SocketAddr::ip).collect()
+}
+
+fn bounded<T: Ord>(groups: impl Iterator<Item = Vec<T>>) -> BTreeSet<Vec<T>> {
+    BTreeSet::from_iter(groups).into_iter().take(MAX_GROUPS).collect()
+}
