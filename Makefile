@@ -35,7 +35,7 @@ test-upgrade: ## Upgrade a real cluster from each release, built from git or nam
 soak: ## The long versions of the tests
 	@scripts/soak.sh
 
-chaos: ## As root: inject faults into a real cluster; takes SEED, MINUTES, NODES, FAULTS, LOAD and CONTROL (docs/correctness.md)
+chaos: ## As root: inject faults into a real cluster; takes SEED, MINUTES, SCENARIO and more (docs/correctness.md)
 	@scripts/chaos.sh
 
 simulate: ## Run the deterministic simulation; takes SEEDS, FIRST and CONTROL (docs/correctness.md)

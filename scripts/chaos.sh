@@ -1,10 +1,19 @@
 #!/usr/bin/env bash
-# Runs a seeded schedule of changes and faults against real nodes: SEED (a new one each time unless it is given), MINUTES (5),
-# CONTROL (none, or the name of something that is to be wrong), NODES (3, or 5), FAULTS (all, or plain: those of processes and of the
-# network) and LOAD (little; or sessions, flows: as much as a node has to carry; or three numbers; of a release build). The last line
-# is one JSON object; see docs/correctness.md. Needs root.
+# Runs seeded schedules of changes and faults against real nodes; docs/correctness.md describes the variables. Needs root.
+# Each scenario prints one JSON object, and the first that does not end as "ok" ends the script.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+for_cluster=${CONTROL:-}${NODES:-}${FAULTS:-}${LOAD:-} for_hosts=${NETWORK:-}${PROFILE:-}
+case ${SCENARIO:-}:${for_cluster:+cluster}:${for_hosts:+hosts} in
+  :: | all::) scenario=all ;;
+  :cluster: | cluster:*:) scenario=cluster ;;
+  ::hosts | hosts::*) scenario=hosts ;;
+  *)
+    echo "SCENARIO is all, cluster or hosts. CONTROL, NODES, FAULTS and LOAD need cluster; NETWORK and PROFILE need hosts." >&2
+    exit 2
+    ;;
+esac
 
 scripts/prerequisites.sh >&2
 build=(--package guideway-node --package guideway-chaos-tests --package guideway-mutant --bins --locked)
@@ -16,5 +25,6 @@ else
   build+=(--profile test)
 fi
 cargo build "${build[@]}" >&2
-seed=${SEED:-$((RANDOM * 32768 + RANDOM))}
-exec "${CARGO_TARGET_DIR:-target}/$folder/chaos" "$seed" "${MINUTES:-5}" "${CONTROL:-}" "${NODES:-}" "${FAULTS:-}" "${LOAD:-}"
+seed=${SEED:-$((RANDOM * 32768 + RANDOM))} binaries=${CARGO_TARGET_DIR:-target}/$folder
+[[ $scenario == cluster ]] || "$binaries/chaos-hosts" "$seed" "${MINUTES:-5}" "${NETWORK:-}" "${PROFILE:-}"
+[[ $scenario == hosts ]] || exec "$binaries/chaos" "$seed" "${MINUTES:-5}" "${CONTROL:-}" "${NODES:-}" "${FAULTS:-}" "${LOAD:-}"

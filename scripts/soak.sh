@@ -34,6 +34,9 @@ GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promis
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 chaos::
 # Forwarded connections through twenty power cuts.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 forwarding_survival::
+# Every mode on shared hosts.
+SEED=1 MINUTES=30 NETWORK=layer2 scripts/chaos.sh
+SEED=2 MINUTES=30 NETWORK=bgp scripts/chaos.sh
 # As many sessions, and then as many flows, as nodes have to carry while others are lost.
 SEED=1 MINUTES=10 LOAD=sessions scripts/chaos.sh
 SEED=1 MINUTES=10 LOAD=flows scripts/chaos.sh

@@ -14,7 +14,7 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 packages=(bind9 bind9-dnsutils bird2 chromium curl frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
   postgresql prometheus python3 python3-venv redis-server shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
-  busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils)
+  busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
 
 # What each test says it needs, beside root and kubectl. NEED: the programs that a test has in mind whose first lines say "Needs NEED".
 declare -A programs=(
@@ -22,6 +22,7 @@ declare -A programs=(
   [BIRD]=bird
   [Chromium]=chromium
   [clang]='clang-19 llvm-strip-19'
+  [firewalld]='dbus-daemon firewall-cmd firewalld'
   [FRR]=vtysh
   [HAProxy]=haproxy
   [MariaDB]='mariadb mariadb-install-db mariadbd'
@@ -72,7 +73,8 @@ install_packages() {
   fi
   # Asked by the packages' own scripts whether their services may start; 101 says no.
   local policy=/usr/sbin/policy-rc.d code=0
-  local is_ours=
+  local is_ours='' had_firewalld=yes
+  have firewalld || had_firewalld=
   if [[ ! -e $policy ]]; then
     is_ours=yes
     # shellcheck disable=SC2064  # the path is known now and not at the end
@@ -83,6 +85,8 @@ install_packages() {
   export DEBIAN_FRONTEND=noninteractive
   apt-get -o DPkg::Lock::Timeout=300 update &&
     apt-get -o DPkg::Lock::Timeout=300 install -y --no-install-recommends "${packages[@]}" || code=$?
+  # Otherwise the next boot would close this machine's ports.
+  [[ -n $had_firewalld ]] || systemctl disable firewalld || true
   trap - EXIT
   [[ -z $is_ours ]] || rm -f "$policy"
   return "$code"

@@ -29,8 +29,7 @@ pub struct Boxes {
     prefix: String,
     network: [u8; 3],
     count: u8,
-    /// What makes one box a distant one, if one is.
-    cable: Option<Cable>,
+    cables: Vec<Cable>,
     folder: TempDir,
 }
 
@@ -57,7 +56,7 @@ impl Boxes {
             prefix: format!("gw{:x}-{serial}", std::process::id()),
             network,
             count,
-            cable: None,
+            cables: Vec::new(),
             folder: tempfile::tempdir().expect("a temporary folder can be made"),
         };
         let switch = boxes.switch();
@@ -156,14 +155,19 @@ impl Boxes {
 
     /// Lets packets take so long between a box and all others, each way; one box at a time.
     pub fn move_away(&mut self, number: u8, delay_ms: u32) {
-        self.cable = None;
-        let port = format!("port{number}");
-        self.cable = Some(Cable::lay(&self.switch(), &port, self.folder.path(), delay_ms));
+        self.cables.clear();
+        self.delay_port(("switch", &format!("port{number}")), delay_ms);
+    }
+
+    /// Delays the frames of a port of the bridge `switch` or `second`, each way.
+    pub fn delay_port(&mut self, port: (&'static str, &str), delay_ms: u32) {
+        let cable = Cable::lay(&self.switch(), port, self.folder.path(), delay_ms);
+        self.cables.push(cable);
     }
 
     /// Ends what [`Boxes::move_away`] has begun.
     pub fn move_back(&mut self) {
-        self.cable = None;
+        self.cables.clear();
     }
 
     /// Moves the calling thread into a box: the sockets it makes, the threads it starts and the programs it runs are there.
@@ -238,7 +242,7 @@ impl Boxes {
 
 impl Drop for Boxes {
     fn drop(&mut self) {
-        self.cable = None;
+        self.cables.clear();
         for name in (1..=self.count).map(|number| self.name(number)).chain([self.switch()]) {
             // What lines of shell have started may outlive them, and would keep the namespace.
             let left = program::run(program::command("ip").args(["netns", "pids", &name])).unwrap_or_default();

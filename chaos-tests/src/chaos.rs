@@ -21,6 +21,7 @@
 mod blackout;
 mod detour;
 mod faults;
+pub mod hosts;
 mod losses;
 pub mod oracle;
 mod report;

@@ -7,9 +7,12 @@
 pub mod bgp;
 mod binaries;
 pub mod clients;
+mod endpoint_link;
 pub mod guest_node;
+mod host;
 pub mod load;
 pub mod measure;
+pub mod profile;
 pub mod route;
 pub mod servers;
 pub mod site;
@@ -23,11 +26,13 @@ use std::path::PathBuf;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use self::profile::{Feature, Profile};
 use crate::api::Api;
 use crate::boxes::Boxes;
 use crate::guest::Guest;
 use crate::hardware::Hardware;
-use crate::process::Process;
+use crate::in_place::reported_pid;
+use crate::process::{self, Process};
 use crate::{binary, credentials, manifest, program, unit, unprivileged, wait};
 
 /// The nodes.
@@ -61,6 +66,8 @@ pub struct Layout {
     pub members: u8,
     /// Keys of the nodes' configuration file with their values, in TOML.
     pub settings: BTreeMap<&'static str, &'static str>,
+    /// The nodes' hosts and the cabling.
+    pub profile: Profile,
 }
 
 impl Default for Layout {
@@ -73,6 +80,7 @@ impl Default for Layout {
                 ("shutdown.deadline", "\"1s\""),
                 ("access_log.to", "\"off\""),
             ]),
+            profile: Profile::default(),
         }
     }
 }
@@ -81,6 +89,9 @@ impl Default for Layout {
 #[derive(Debug)]
 pub struct Lab {
     running: BTreeMap<u8, Process>,
+    /// The PIDs of the processes that have taken over in an in-place upgrade.
+    upgraded: BTreeMap<u8, u32>,
+    daemons: BTreeMap<(u8, Feature), Process>,
     guest: Option<Guest>,
     hardware: BTreeMap<u8, Hardware>,
     /// What stands before `run` in a node's command line.
@@ -114,6 +125,8 @@ impl Lab {
         boxes.enter(OUTSIDE);
         let mut lab = Lab {
             running: BTreeMap::new(),
+            upgraded: BTreeMap::new(),
+            daemons: BTreeMap::new(),
             guest: None,
             hardware: BTreeMap::new(),
             program: "guideway".to_owned(),
@@ -125,6 +138,10 @@ impl Lab {
         for number in 1..=layout.boxes {
             lab.boxes
                 .ip(number, &format!("addr add {}/64 dev eth0 nodad", lab.v6(number.into())));
+            if lab.has(Feature::TwoNics) {
+                lab.boxes
+                    .ip(number, &format!("addr add {}/64 dev eth1 nodad", lab.second_v6(number)));
+            }
         }
         if let Setup::Sandboxed(capabilities) = setup {
             // The build directory may be closed to other users.
@@ -154,6 +171,7 @@ impl Lab {
             self.hardware
                 .insert(node, Hardware::make(&folder.join("hardware"), &folder.join("data")));
         }
+        self.set_up_host(node);
         self.enrol(node);
         credentials::read(&self.kubeconfig(node));
         if matches!(self.setup, Setup::Sandboxed(_)) {
@@ -229,6 +247,11 @@ impl Lab {
         Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, last).into()
     }
 
+    /// An IPv6 address of the second network, which has them only with [`Feature::TwoNics`].
+    pub fn second_v6(&self, last: u8) -> IpAddr {
+        Ipv6Addr::new(0x2001, 0xdb8, 1, 0, 0, 0, 0, last.into()).into()
+    }
+
     /// The API of a node, on the second network.
     pub fn api(&self, node: u8) -> Api {
         Api::new(&format!("https://{}:7443", self.boxes.second_host(node)))
@@ -281,10 +304,34 @@ impl Lab {
         &self.hardware[&node]
     }
 
+    /// Upgrades a node in place to the same binary.
+    pub fn upgrade(&mut self, node: u8) {
+        let output = self.guideway(node, "upgrade --timeout 50");
+        let output = output.unwrap_or_else(|failure| panic!("{failure}\n{}", self.output()));
+        self.upgraded.insert(node, reported_pid(&output));
+    }
+
+    /// Sends a signal to the process that serves on a node.
+    pub fn signal(&self, node: u8, signal: Signal) {
+        let upgraded = self.upgraded.get(&node).copied();
+        process::signal(upgraded.unwrap_or_else(|| self.process(node).pid()), signal);
+    }
+
     /// Ends the process of a node with this signal, and waits until it is gone.
     pub fn end(&mut self, node: u8, signal: Signal) {
+        if let Some(pid) = self.upgraded.remove(&node) {
+            process::signal(pid, signal);
+            // The directory of a zombie's threads empties when the last has closed the files.
+            wait::until("the upgraded process ends", || {
+                let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+                let has_ended = !process::is_running(pid) && threads <= 1;
+                has_ended.then_some(()).ok_or_else(|| self.output())
+            });
+        }
         if let Some(mut process) = self.running.remove(&node) {
-            process.end(signal);
+            if process.exited().is_none() {
+                process.end(signal);
+            }
         }
     }
 
@@ -293,7 +340,7 @@ impl Lab {
         if let Some(guest) = self.guest.take_if(|_| node == guest_node::GUEST) {
             return guest.cut_power();
         }
-        self.process(node).signal(Signal::STOP);
+        self.signal(node, Signal::STOP);
         self.boxes
             .on_switch(&format!("ip link set port{node} down; ip link set second{node} down"));
         self.end(node, Signal::KILL);
@@ -302,11 +349,7 @@ impl Lab {
 
     /// Ends [`Lab::cut_power`], without waiting for the node.
     pub fn power_on(&mut self, node: u8) {
-        // A tc filter and its flow table outlive the process, but not a power cut.
-        self.must(
-            node,
-            "for device in lo eth0 eth1; do tc qdisc del dev $device clsact 2>/dev/null || true; done",
-        );
+        self.clear_tc(node);
         self.boxes
             .on_switch(&format!("ip link set port{node} up; ip link set second{node} up"));
         self.run(node);

@@ -161,15 +161,20 @@ impl Session {
 /// # Errors
 /// A socket call failed.
 pub fn connect_from(listener: SocketAddr, client: SocketAddr) -> io::Result<TcpStream> {
+    connect_within(listener, client, TIMEOUT)
+}
+
+/// [`connect_from`] with another timeout for the handshake, reads and writes.
+pub(crate) fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(listener), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_linger(Some(Duration::ZERO))?;
     socket.set_tcp_nodelay(true)?;
     socket.bind(&client.into())?;
-    socket.connect_timeout(&listener.into(), TIMEOUT)?;
+    socket.connect_timeout(&listener.into(), timeout)?;
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     Ok(stream)
 }
 

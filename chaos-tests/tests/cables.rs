@@ -2,7 +2,9 @@
 //!
 //! Needs root, which makes network namespaces, and the tools: ip, nft.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use guideway_chaos_tests::lab::clients::Connection;
 use guideway_chaos_tests::lab::route::{Mode, Route};
@@ -11,6 +13,7 @@ use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology}
 use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
+use socket2::{Domain, Protocol, Socket, Type};
 
 const MOVES: &str = "guideway_vip_moves_total";
 
@@ -34,7 +37,7 @@ pub(crate) fn let_heartbeats_pass(site: &Site) {
 }
 
 /// Clients on `eth0`; endpoints, source addresses and Raft on `eth1`. Node 1 has the addresses, and an open connection.
-fn two_nics(mode: Mode) -> (Site, Route, Connection) {
+fn two_nics(mode: Mode, answers_pings: bool) -> (Site, Route, Connection) {
     let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &Site::layout());
     let behind = |last| IpAddr::from(site.lab.boxes().second_host(last));
     let sources = [format!("{}-{}", behind(200), behind(202))];
@@ -43,6 +46,9 @@ fn two_nics(mode: Mode) -> (Site, Route, Connection) {
         &sources,
         json!({"purpose": "Source"}),
     ));
+    if !answers_pings {
+        site.filter_pings(&ENDPOINTS);
+    }
     let mut route = Route::new(&site, "TCP", mode);
     route.endpoints = vec![(behind(ENDPOINTS[0]), 1)];
     route.apply(&site);
@@ -54,7 +60,7 @@ fn two_nics(mode: Mode) -> (Site, Route, Connection) {
 
 #[test]
 fn owner_that_reaches_no_endpoint_gives_up_the_address() {
-    let (site, route, _) = two_nics(Mode::Proxy);
+    let (site, route, _) = two_nics(Mode::Proxy, true);
     let (address, endpoint) = (site.addresses[IPV4], route.endpoints[0].0);
     let moves = site.sample(&NODES, MOVES, &[]);
     drop_on_switch(&site, &format!("ip daddr {endpoint}"));
@@ -75,8 +81,65 @@ fn owner_that_reaches_no_endpoint_gives_up_the_address() {
 }
 
 #[test]
+fn endpoints_that_filter_pings_are_probed_by_syn() {
+    let (site, route, _) = two_nics(Mode::Proxy, false);
+    let (node, endpoint) = (site.lab.boxes().second_host(1), route.endpoints[0].0);
+    drop_on_switch(&site, &format!("ip saddr {node} ip daddr {endpoint}"));
+    site.lab.sole_owner(site.addresses[IPV4], &[2, 3]);
+    route.connect_to(IPV4, ENDPOINTS[0]);
+}
+
+#[test]
+fn blocked_source_address_is_named_before_a_client_connects() {
+    let (site, route, connection) = two_nics(Mode::Nat, true);
+    let source = connection.greeting.peer.ip();
+    site.lab.must(
+        ENDPOINTS[0],
+        &format!(
+            "nft 'add table ip host; add chain ip host in {{ type filter hook input priority 0; }}; \
+             add rule ip host in ip saddr {source} drop'"
+        ),
+    );
+    let status = site.wait_for_status("box-1 has a host problem (SourceAddressBlocked)", true);
+    assert!(
+        status.contains(&format!("not the NAT source address {source}")),
+        "{status}"
+    );
+    site.lab.sole_owner(site.addresses[IPV4], &[2, 3]);
+    route.connect_to(IPV4, ENDPOINTS[0]);
+    site.lab.must(ENDPOINTS[0], "nft delete table ip host");
+    site.wait_for_status("SourceAddressBlocked", false);
+}
+
+#[test]
+fn dry_run_counts_resets_when_probes_do_not_arrive() {
+    let site = Site::start(Topology::Layer2);
+    let route = Route::served(&site, "TCP", Mode::Proxy);
+    site.gather_on(1);
+    let _connection = route.connect(IPV4);
+    let wait_for_dry_run = |resets| {
+        wait::until(&format!("the dry run counts a reset: {resets}"), || {
+            let drain = manifest::node_drain("box-1");
+            let output = site.lab.guideway(2, &format!("apply --dry-run -f - <<<'{drain}'"))?;
+            (output.contains("be reset") == resets).then_some(()).ok_or(output)
+        });
+    };
+    wait_for_dry_run(false);
+    // A source guard would do the same to second chances: the packets are for another address than the port's.
+    let peer = site.lab.boxes().second_host(1);
+    site.lab.boxes().on_switch(&format!(
+        "nft 'add table netdev faults; add chain netdev faults guard {{ type filter hook egress device port1 priority 0; }}; \
+         add rule netdev faults guard ip daddr {peer} drop'"
+    ));
+    site.wait_for_status("box-1 has a host problem (InterfaceIsolated)", true);
+    wait_for_dry_run(true);
+    site.lab.pass_frames();
+    wait_for_dry_run(false);
+}
+
+#[test]
 fn nat_connection_survives_the_loss_of_either_cable() {
-    let (site, route, mut connection) = two_nics(Mode::Nat);
+    let (site, route, mut connection) = two_nics(Mode::Nat, true);
     let address = site.addresses[IPV4];
     for cable in ["port1", "second1"] {
         site.lab.move_to(address, 1);
@@ -145,13 +208,12 @@ fn addresses_stay_when_the_switch_suppresses_broadcast() {
 }
 
 #[test]
-fn lost_records_are_reported() {
+fn lost_records_are_reported_without_traffic() {
     let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Nat);
+    let _route = Route::served(&site, "TCP", Mode::Nat);
     site.gather_on(1);
     let wait_for_problems = |count| {
         wait::until(&format!("{count} nodes miss records"), || {
-            route.connect(IPV4);
             let found = site.sample(&NODES, "guideway_forwarding_host_problem", &[("reason", "RecordsLost")]);
             if found == count { Ok(()) } else { Err(found.to_string()) }
         });
@@ -163,6 +225,33 @@ fn lost_records_are_reported() {
     wait_for_problems(2.0);
     site.lab.pass_frames();
     wait_for_problems(0.0);
+}
+
+#[test]
+fn routed_neighbour_advertisement_claims_no_address() {
+    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let address = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100);
+    let mac_option = [2, 1, 2, 0, 0, 0, 0, 1];
+    let advertisement = [&[136, 0, 0, 0, 0x20, 0, 0, 0][..], &address.octets(), &mac_option].concat();
+    let socket = Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::ICMPV6)).expect("a raw socket");
+    let (hop_limit, stop) = (AtomicU32::new(255), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let _stop = wait::StopOnDrop(&stop);
+        scope.spawn(|| {
+            while !stop.load(Relaxed) {
+                socket.set_unicast_hops_v6(hop_limit.load(Relaxed)).expect("an option");
+                for node in NODES.map(|node| SocketAddr::new(site.lab.v6(node.into()), 0)) {
+                    socket.send_to(&advertisement, &node.into()).expect("a route");
+                }
+                wait::pause();
+            }
+        });
+        let route = Route::new(&site, "TCP", Mode::Proxy);
+        route.apply(&site);
+        site.wait_for_status("another host (MAC 02:00:00:00:00:01)", true);
+        hop_limit.store(254, Relaxed);
+        site.lab.settled(address.into());
+    });
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod bad_store;
 mod balancing;
 mod cables;
 mod chaos;
+mod chaos_hosts;
 mod client_certificates;
 mod contract;
 mod debugging;

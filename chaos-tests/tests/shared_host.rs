@@ -5,10 +5,11 @@
 use std::io::ErrorKind;
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::SMALL;
+use guideway_chaos_tests::lab::servers::{BULK, SMALL};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE};
-use guideway_chaos_tests::{program, repository, wait};
+use guideway_chaos_tests::lab::{NODES, clients};
+use guideway_chaos_tests::wait;
+use rustix::process::Signal;
 use serde_json::json;
 
 const REPAIRS: &str = "guideway_forwarding_host_repairs_total";
@@ -75,16 +76,8 @@ fn foreign_tcx_program_is_overtaken() {
     let route = Route::served(&site, "TCP", Mode::Nat);
     site.gather_on(1);
     let mut connection = route.connect(IPV4);
-    let attach = site.lab.boxes().folder(OUTSIDE).join("tcx");
-    let source = repository::root().join("chaos-tests/tests/shared_host/tcx.c");
-    program::must(program::command("cc").arg(source).arg("-o").arg(&attach));
     // Without TCX the same takes a filter, which cannot be overtaken.
-    if site
-        .lab
-        .must(1, &format!("{} eth0 || echo $?", attach.display()))
-        .trim()
-        == "3"
-    {
+    if !site.lab.tcx(1, "first eth0") {
         site.lab
             .must(1, crate::kernels::FOREIGN_FILTER.replace("DEVICE", "eth0").as_str());
         site.wait_for_takeover(&[2, 3]);
@@ -93,6 +86,31 @@ fn foreign_tcx_program_is_overtaken() {
     }
     connection.assert_echoes(SMALL.bytes);
     route.connect(IPV4);
+}
+
+#[test]
+fn killed_node_resets_nothing_beside_a_tcx_program() {
+    let mut site = Site::start(Topology::Layer2);
+    let route = Route::served(&site, "TCP", Mode::Nat);
+    site.gather_on(1);
+    let mut connection = route.connect(IPV4);
+    site.lab.end(1, Signal::KILL);
+    // The first packets still reach node 1.
+    clients::echo(&mut connection.stream, 1, BULK.bytes).expect("an echo");
+    site.lab.run(1);
+    site.gather_on(1);
+    connection.assert_echoes(SMALL.bytes);
+}
+
+#[test]
+fn vpn_that_starts_later_captures_no_second_chance() {
+    let site = Site::start(Topology::Layer2);
+    let route = Route::served(&site, "TCP", Mode::Proxy);
+    assert_second_chance(&site, &route, (1, 2), || site.lab.restart_vpn(1));
+
+    site.lab.must(1, "ip rule add pref 1 table main");
+    let status = site.wait_for_status("box-1 has a host problem (SecondChanceUnavailable)", true);
+    assert!(status.contains("another routing rule captures"), "{status}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, RunConfig, Verdict};
+use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, RunConfig};
 
 const USAGE: &str = "usage: chaos SEED MINUTES [CONTROL [3 | 5 [all | plain [LOAD]]]]: \
                      SEED a whole number; MINUTES from 1 to 1440; \
@@ -25,17 +25,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    // The run moves its thread into a network namespace, and the thread must exit before that is removed.
-    let run = std::thread::spawn(move || chaos::run(&config, &mut std::io::stderr()));
-    let report = run.join().unwrap_or_else(|_| Report::unfinished(config.seed));
-    if writeln!(std::io::stdout(), "{report}").is_err() {
-        return ExitCode::from(2);
-    }
-    match report.verdict {
-        Verdict::Ok => ExitCode::SUCCESS,
-        Verdict::Violated => ExitCode::FAILURE,
-        Verdict::Unknown => ExitCode::from(3),
-    }
+    Report::exit_with(config.seed, move || chaos::run(&config, &mut std::io::stderr()))
 }
 
 fn config(arguments: &[String]) -> Result<RunConfig, String> {

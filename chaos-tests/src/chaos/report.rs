@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::Write;
+use std::process::ExitCode;
 
 use serde::Serialize;
 
@@ -40,6 +42,22 @@ pub enum Verdict {
 }
 
 impl Report {
+    /// Performs a run, prints its report, and returns the exit code of its verdict.
+    pub fn exit_with(seed: u64, run: impl FnOnce() -> Report + Send + 'static) -> ExitCode {
+        // The run moves its thread into a network namespace, and the thread must exit before that is removed.
+        let report = std::thread::spawn(run)
+            .join()
+            .unwrap_or_else(|_| Report::unfinished(seed));
+        if writeln!(std::io::stdout(), "{report}").is_err() {
+            return ExitCode::from(2);
+        }
+        match report.verdict {
+            Verdict::Ok => ExitCode::SUCCESS,
+            Verdict::Violated => ExitCode::FAILURE,
+            Verdict::Unknown => ExitCode::from(3),
+        }
+    }
+
     /// The report of a run that could not finish.
     pub fn unfinished(seed: u64) -> Report {
         Report {

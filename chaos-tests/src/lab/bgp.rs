@@ -27,7 +27,7 @@ impl Speakers {
     /// Starts the daemon of this format on a node.
     pub fn add(&mut self, lab: &Lab, node: u8, format: &str) {
         lab.boxes()
-            .ip(node, &format!("route add default via {}", lab.v4(OUTSIDE)));
+            .ip(node, &format!("route replace default via {}", lab.v4(OUTSIDE)));
         let arguments = format!(
             "bgp-config --format {format} --peer {} --peer {}",
             lab.v4(OUTSIDE),

@@ -39,7 +39,15 @@ pub struct Connection {
 impl Connection {
     /// Connects and reads the greeting.
     pub fn open(server: SocketAddr, from: IpAddr) -> io::Result<Connection> {
-        let mut stream = traffic::connect_from(server, SocketAddr::new(from, 0))?;
+        Connection::greeted(traffic::connect_from(server, SocketAddr::new(from, 0))?)
+    }
+
+    /// [`Connection::open`] with a timeout for the handshake, and for each read.
+    pub fn open_within(server: SocketAddr, from: IpAddr, timeout: Duration) -> io::Result<Connection> {
+        Connection::greeted(traffic::connect_within(server, SocketAddr::new(from, 0), timeout)?)
+    }
+
+    fn greeted(mut stream: TcpStream) -> io::Result<Connection> {
         Ok(Connection {
             client: stream.local_addr()?,
             greeting: Greeting::read(&mut stream)?,
@@ -107,6 +115,12 @@ impl Flow {
             exchange(&self.socket, block(self.sent, bytes)).map_err(|error| error.to_string())
         });
         assert_eq!(greeting, self.greeting, "{self:?}");
+    }
+
+    /// Sends one datagram, and waits a second for the reply.
+    pub fn probe(&mut self) -> io::Result<Greeting> {
+        self.sent += 1;
+        exchange(&self.socket, block(self.sent, SMALL.bytes))
     }
 }
 

@@ -14,10 +14,11 @@ use crate::process::Process;
 use crate::{manifest, samples, wait};
 
 /// The groups of rows; each has a lab of its own.
-pub const GROUPS: [&str; 9] = [
+pub const GROUPS: [&str; 10] = [
     "power",
     "process",
     "links",
+    "endpoints",
     "moves",
     "many",
     "keepalived",
@@ -28,6 +29,9 @@ pub const GROUPS: [&str; 9] = [
 
 /// Measures one of [`GROUPS`] and prints its rows. Moves the calling thread into a namespace.
 pub fn run(group: &str, runs: u32, minutes: u32) {
+    if group == "endpoints" {
+        return super::endpoint_link::run(runs);
+    }
     let mut lab = Lab::start(if group == "saturated" {
         &Setup::Hardware
     } else {

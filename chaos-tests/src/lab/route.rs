@@ -44,17 +44,25 @@ impl Mode {
 
     /// The mode of a session, from the source address that its endpoint sees.
     pub fn of(peer: IpAddr) -> Mode {
-        let last = match peer {
-            IpAddr::V4(address) => address.octets()[3],
-            IpAddr::V6(address) => address.octets()[15],
-        };
-        if NODES.contains(&last) {
+        if Mode::proxy_of(peer).is_some() {
             Mode::Proxy
-        } else if last >= FIRST_SOURCE {
+        } else if last_byte(peer) >= FIRST_SOURCE {
             Mode::Nat
         } else {
             Mode::DirectReturn
         }
+    }
+
+    /// The node that proxies a session, from the same address.
+    pub fn proxy_of(peer: IpAddr) -> Option<u8> {
+        Some(last_byte(peer)).filter(|last| NODES.contains(last))
+    }
+}
+
+fn last_byte(address: IpAddr) -> u8 {
+    match address {
+        IpAddr::V4(address) => address.octets()[3],
+        IpAddr::V6(address) => address.octets()[15],
     }
 }
 
@@ -116,7 +124,7 @@ impl Route {
     /// Starts a server of the route's protocol in a box.
     pub fn start_server(&self, site: &Site, number: u8, port: u16) -> Server {
         site.lab.inside(number, || match self.protocol {
-            "UDP" => Server::udp(number, port, &[site.host(number), site.addresses].concat()),
+            "UDP" => Server::udp(number, port, &[site.backend_host(number), site.addresses].concat()),
             _ => Server::tcp(number, port),
         })
     }
@@ -125,7 +133,7 @@ impl Route {
     pub fn set_weights(&mut self, site: &Site, boxes: &[(u8, u32)]) {
         let endpoints = boxes
             .iter()
-            .flat_map(|(number, weight)| site.host(*number).map(|address| (address, *weight)));
+            .flat_map(|(number, weight)| site.backend_host(*number).map(|address| (address, *weight)));
         self.endpoints = endpoints.collect();
     }
 

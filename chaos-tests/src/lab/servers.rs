@@ -82,7 +82,7 @@ pub const SMALL: Pace = Pace {
     command: 1,
 };
 
-/// Blocks of many segments.
+/// Bulk transfer: each block spans many TCP segments.
 pub const BULK: Pace = Pace {
     bytes: 32_768,
     interval: Duration::from_millis(100),

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use serde_json::{Value, json};
 
 use super::bgp::{self, Speakers};
+use super::profile::Feature;
 use super::route::Mode;
 use super::{Lab, Layout, NODES, OUTSIDE, Setup, name};
 use crate::api::path_of;
@@ -81,7 +82,14 @@ impl Site {
     /// Starts the nodes, with a pool for listeners.
     pub fn start_without_sources(topology: Topology, setup: &Setup, layout: &Layout) -> Site {
         descriptors::allow_all();
-        let lab = Lab::start_with(setup, layout);
+        let mut lab = Lab::start_with(setup, layout);
+        let (bridge, port) = match lab.has(Feature::TwoNics) {
+            true => ("second", "second"),
+            false => ("switch", "port"),
+        };
+        for number in ENDPOINTS.into_iter().filter(|_| layout.profile.has(Feature::Distance)) {
+            lab.boxes.delay_port((bridge, &format!("{port}{number}")), 1);
+        }
         let (addresses, speakers) = match topology {
             Topology::Layer2 => {
                 lab.add_pool();
@@ -156,7 +164,9 @@ impl Site {
     }
 
     fn sources(&self) -> impl Iterator<Item = IpAddr> {
-        (FIRST_SOURCE..).take(NODES.len()).flat_map(|last| self.host(last))
+        (FIRST_SOURCE..)
+            .take(NODES.len())
+            .flat_map(|last| self.backend_host(last))
     }
 
     fn wait_for_sources(&self) {
@@ -178,6 +188,14 @@ impl Site {
     /// The addresses of the data network that end in a number, such as that of a box.
     pub fn host(&self, last: u8) -> [IpAddr; 2] {
         [self.lab.v4(last), self.lab.v6(last.into())]
+    }
+
+    /// The same on the network of the endpoints and NAT source addresses.
+    pub fn backend_host(&self, last: u8) -> [IpAddr; 2] {
+        match self.lab.has(Feature::TwoNics) {
+            true => [self.lab.boxes.second_host(last).into(), self.lab.second_v6(last)],
+            false => self.host(last),
+        }
     }
 
     /// The first of ten unused ports.
@@ -234,6 +252,16 @@ impl Site {
         }
     }
 
+    /// Makes boxes ignore pings.
+    pub fn filter_pings(&self, boxes: &[u8]) {
+        for number in boxes {
+            self.lab.must(
+                *number,
+                "cd /proc/sys/net; echo 1 >ipv4/icmp_echo_ignore_all; echo 1 >ipv6/icmp/echo_ignore_all",
+            );
+        }
+    }
+
     /// Runs each check in both modes, all at once, so that a failure hides no other.
     pub fn check_both_modes(&self, checks: &[fn(&Site, Mode)]) {
         std::thread::scope(|scope| {
@@ -282,6 +310,20 @@ impl Site {
             .unwrap_or_default()
     }
 
+    /// The nodes' last log lines and their forwarding metrics.
+    pub fn diagnostics(&self) -> String {
+        let mut report = self.lab.output();
+        report.extend(self.lab.guest.as_ref().map(Guest::log));
+        for &node in self.lab.members() {
+            let page = self.metrics(node);
+            let lines = page
+                .lines()
+                .filter(|line| line.starts_with("guideway_forwarding_") && !line.ends_with(" 0"));
+            report.extend(lines.map(|line| format!("box {node}: {line}\n")));
+        }
+        report
+    }
+
     /// The lines of all nodes' access logs.
     pub fn access_log(&self) -> Vec<Value> {
         let paths = NODES.map(|node| self.lab.boxes().folder(node).join("access.log"));
@@ -307,18 +349,8 @@ fn routed_sources() -> impl Iterator<Item = IpAddr> {
 
 impl Drop for Site {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            return;
+        if std::thread::panicking() {
+            writeln!(std::io::stderr(), "{}", self.diagnostics()).ok();
         }
-        let mut report = self.lab.output();
-        report.extend(self.lab.guest.as_ref().map(Guest::log));
-        for &node in self.lab.members() {
-            let page = self.metrics(node);
-            let lines = page
-                .lines()
-                .filter(|line| line.starts_with("guideway_forwarding_") && !line.ends_with(" 0"));
-            report.extend(lines.map(|line| format!("box {node}: {line}\n")));
-        }
-        writeln!(std::io::stderr(), "{report}").ok();
     }
 }

@@ -1,0 +1,45 @@
+//! The causes that a node names: what `guideway status`, the conditions and the alerts are made of.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::api::Api;
+
+const LISTS: [&str; 5] = [
+    "guideway.dev/v1alpha1/nodes",
+    "guideway.dev/v1alpha1/floatingaddresses",
+    "gateway.networking.k8s.io/v1/gateways",
+    "gateway.networking.k8s.io/v1/tcproutes",
+    "gateway.networking.k8s.io/v1/udproutes",
+];
+
+/// Conditions that are `True` while all is well.
+const CONDITIONS: [&str; 4] = ["Announced", "FailoverReady", "Programmed", "guideway.dev/Healthy"];
+
+/// Each cause as object and reason. Reads the node's local state, which needs no quorum.
+pub(super) fn read(api: &Api) -> Result<BTreeSet<String>, String> {
+    let mut causes = BTreeSet::new();
+    for list in LISTS {
+        let response = api.get(&format!("/apis/{list}?resourceVersion=0"));
+        let response = response.map_err(|error| error.to_string())?;
+        if !response.is_success() {
+            return Err(response.text());
+        }
+        for object in elements(&response.json()["items"]) {
+            let (name, status) = (&object["metadata"]["name"], &object["status"]);
+            let parents = elements(&status["parents"]).flat_map(|parent| elements(&parent["conditions"]));
+            let failed = parents.chain(elements(&status["conditions"])).filter(|condition| {
+                condition["status"] == "False" && CONDITIONS.iter().any(|kind| condition["type"] == *kind)
+            });
+            let problems = failed.chain(elements(&status["hostProblems"]));
+            causes.extend(problems.map(|problem| format!("{name}: {}", problem["reason"])));
+            causes.extend((status["live"] == false).then(|| format!("{name}: not live")));
+        }
+    }
+    Ok(causes)
+}
+
+fn elements(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
