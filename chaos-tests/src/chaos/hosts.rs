@@ -209,12 +209,13 @@ impl Run {
         for node in NODES {
             let metric = "guideway_forwarding_peers_synchronized";
             self.site.wait_sample(&[node], metric, &[], 2.0);
-            wait::until("no condition is left", || {
+            let stale = wait::until("only diagnoses of routes are left", || {
                 match causes::read(&self.site.lab.api(node)) {
-                    Ok(causes) if causes.is_empty() => Ok(()),
+                    Ok(causes) if causes.iter().all(|cause| cause.starts_with(causes::DIAGNOSIS)) => Ok(causes),
                     causes => Err(format!("{causes:?}")),
                 }
             });
+            self.outages.set_stale_causes(stale);
         }
     }
 }

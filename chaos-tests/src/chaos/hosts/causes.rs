@@ -14,8 +14,11 @@ const LISTS: [&str; 5] = [
     "gateway.networking.k8s.io/v1/udproutes",
 ];
 
+/// The condition of a route's diagnosis. It stays for two minutes on a node that gets no more traffic.
+pub(super) const DIAGNOSIS: &str = "guideway.dev/Healthy";
+
 /// Conditions that are `True` while all is well.
-const CONDITIONS: [&str; 4] = ["Announced", "FailoverReady", "Programmed", "guideway.dev/Healthy"];
+const CONDITIONS: [&str; 4] = ["Announced", "FailoverReady", "Programmed", DIAGNOSIS];
 
 /// Each cause as object and reason. Reads the node's local state, which needs no quorum.
 pub(super) fn read(api: &Api) -> Result<BTreeSet<String>, String> {
@@ -33,7 +36,10 @@ pub(super) fn read(api: &Api) -> Result<BTreeSet<String>, String> {
                 condition["status"] == "False" && CONDITIONS.iter().any(|kind| condition["type"] == *kind)
             });
             let problems = failed.chain(elements(&status["hostProblems"]));
-            causes.extend(problems.map(|problem| format!("{name}: {}", problem["reason"])));
+            causes.extend(problems.map(|problem| {
+                let kind = problem["type"].as_str().unwrap_or("host problem");
+                format!("{kind} of {name}: {}", problem["reason"])
+            }));
             causes.extend((status["live"] == false).then(|| format!("{name}: not live")));
         }
     }

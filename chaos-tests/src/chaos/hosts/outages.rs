@@ -35,6 +35,8 @@ struct Log {
     targets: Vec<Target>,
     /// When a node named a cause.
     named: Vec<Instant>,
+    /// Causes that are left from earlier steps, and explain nothing.
+    stale: BTreeSet<String>,
     served: u64,
 }
 
@@ -76,6 +78,10 @@ impl Outages {
 
     pub(super) fn served(&self) -> u64 {
         self.log().served
+    }
+
+    pub(super) fn set_stale_causes(&self, causes: BTreeSet<String>) {
+        self.log().stale = causes;
     }
 
     /// Waits until every route serves new sessions. Describes those that do not.
@@ -174,7 +180,7 @@ impl Log {
 fn watch_causes(log: &Weak<Mutex<Log>>, api: &Api) {
     while let Some(log) = log.upgrade() {
         let is_failing = lock(&log).is_failing();
-        if is_failing && causes::read(api).is_ok_and(|causes| !causes.is_empty()) {
+        if is_failing && causes::read(api).is_ok_and(|causes| !causes.is_subset(&lock(&log).stale)) {
             lock(&log).named.push(Instant::now());
         }
         drop(log);
