@@ -22,7 +22,11 @@ fn run(network: Network, profile: Profile, steps: &[(Option<Change>, Fault)]) ->
         fault: Some(fault),
         victim: 1,
         is_fault_first: false,
-        duration: Duration::from_secs(if fault == Fault::Blackhole { 9 } else { 1 }),
+        duration: Duration::from_secs(match fault {
+            Fault::PeerPort => 18,
+            Fault::Blackhole => 9,
+            _ => 1,
+        }),
     });
     let mut journal = Vec::new();
     let report = hosts::run(&config, steps, &mut journal);
@@ -56,6 +60,13 @@ fn bgp_with_replies_through_other_nodes() {
 #[test]
 fn bgp_survives_the_loss_of_either_cable() {
     let steps = [(None, Fault::Cut(Cable::Front)), (None, Fault::Cut(Cable::Back))];
+    assert_ok(Network::Bgp, Profile::of([Feature::TwoNics]), &steps);
+}
+
+/// After 15 s without Raft the node hands its Layer 2 source addresses over.
+#[test]
+fn bgp_node_without_source_addresses_withdraws() {
+    let steps = [(Some(Change::Weights([2, 1, 1])), Fault::PeerPort)];
     assert_ok(Network::Bgp, Profile::of([Feature::TwoNics]), &steps);
 }
 

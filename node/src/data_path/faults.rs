@@ -21,6 +21,8 @@ pub(crate) enum Fault {
     Isolated(IpAddr),
     /// With the route's `namespace/name`.
     SourceBlocked(String),
+    /// Other nodes hold all of this node's NAT source addresses of the listener's family.
+    NoSource,
 }
 
 impl fmt::Display for Fault {
@@ -30,6 +32,7 @@ impl fmt::Display for Fault {
             Fault::NoCarrier(address) => write!(f, "NAT also needs the interface of {address}, which has no carrier"),
             Fault::Unreachable(route) => write!(f, "no endpoint of route {route} answers its probes any more"),
             Fault::Isolated(address) => write!(f, "NAT needs the interface of {address}, where it hears no other node"),
+            Fault::NoSource => write!(f, "other nodes hold its NAT source addresses"),
             Fault::SourceBlocked(route) => write!(f, "no endpoint of route {route} answers its NAT source address"),
         }
     }

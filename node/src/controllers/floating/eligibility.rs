@@ -2,7 +2,7 @@
 //!
 //! Each round the node looks for faults. While it has one, it asks its peers for theirs. If none responds, the fault may have cut off the
 //! peer transport too; the heartbeats then decide, because an impaired owner hands a Layer 2 address only to a standby. A BGP
-//! address is then withdrawn only if the node can serve none of its routes.
+//! address is then withdrawn only if the node can serve none of its routes, or a peer has taken its NAT source addresses.
 
 mod decision;
 mod probes;
@@ -117,6 +117,14 @@ fn nat_listeners(plan: &Plan) -> BTreeSet<IpAddr> {
         .collect()
 }
 
+/// Whether other nodes hold all of this node's source addresses of a family, so that it can open no NAT flow.
+fn has_lost_sources(data_path: &DataPath, view: &View, is_ipv4: bool) -> bool {
+    let (node, sources) = (data_path.node(), data_path.state().source_addresses());
+    let own = (sources.iter()).filter(|(address, home)| **home == node && address.is_ipv4() == is_ipv4);
+    let mut owners = own.map(|(address, _)| view.reports.get(address)?.owner).peekable();
+    owners.peek().is_some() && owners.all(|owner| owner.is_some_and(|owner| owner.node != node))
+}
+
 fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &Probes) -> BTreeMap<IpAddr, Findings> {
     let is_bypassed = data_path
         .forwarding()
@@ -148,14 +156,16 @@ fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &P
             },
         );
     }
+    let without_source = [false, true].map(|is_ipv4| has_lost_sources(data_path, view, is_ipv4));
     for target in targets {
         let (findings, fault) = (found.entry(target.address).or_default(), || {
             Fault::Unreachable(target.route.clone())
         });
-        if probes.is_source_blocked(target) {
-            let blocked = Fault::SourceBlocked(target.route.clone());
-            findings.faults.insert(blocked.clone());
-            findings.possible.insert(blocked);
+        let blocked = (probes.is_source_blocked(target)).then(|| Fault::SourceBlocked(target.route.clone()));
+        let has_no_source = target.is_nat && without_source[usize::from(target.address.is_ipv4())];
+        for fault in blocked.into_iter().chain(has_no_source.then_some(Fault::NoSource)) {
+            findings.faults.insert(fault.clone());
+            findings.possible.insert(fault);
         }
         let reachability = probes.reachability(target);
         findings.serves_nothing &= reachability == Reachability::Lost;
@@ -191,7 +201,7 @@ async fn compare_with_peers(consensus: &Consensus, state: &State, decisions: &mu
             .flatten()
             .filter_map(|faults| faults.get(&assignment.address));
         let has_better_peer = peers.any(|peer| decision.is_better(peer));
-        let may_yield_alone = assignment.announce == Announce::Layer2 || decision.serves_nothing();
+        let may_yield_alone = assignment.announce == Announce::Layer2 || decision.yields_unasked();
         decision.conclude(has_better_peer || (is_cut_off && may_yield_alone));
     }
 }

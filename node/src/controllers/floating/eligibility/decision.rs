@@ -42,8 +42,9 @@ impl Decision {
         !self.findings.faults.is_empty()
     }
 
-    pub(super) fn serves_nothing(&self) -> bool {
-        self.findings.serves_nothing
+    /// Whether withdrawing is right without the peers' findings: it loses nothing, or a peer is known to have taken over.
+    pub(super) fn yields_unasked(&self) -> bool {
+        self.findings.serves_nothing || self.findings.faults.contains(&Fault::NoSource)
     }
 
     /// Whether a peer with these possible faults lacks one of this node's, and has no other.
