@@ -59,7 +59,10 @@ fn bgp_with_replies_through_other_nodes() {
 
 #[test]
 fn bgp_survives_the_loss_of_either_cable() {
-    let steps = [(None, Fault::Cut(Cable::Front)), (None, Fault::Cut(Cable::Back))];
+    let steps = [
+        (None, Fault::Cut(Cable::Front)),
+        (Some(Change::Weights([1, 2, 0])), Fault::Cut(Cable::Back)),
+    ];
     assert_ok(Network::Bgp, Profile::of([Feature::TwoNics]), &steps);
 }
 

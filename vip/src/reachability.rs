@@ -19,6 +19,8 @@ const MAX_PACKETS: usize = 400;
 const BUFFER_BYTES: usize = 1 << 20;
 /// Hosts that have never replied probably filter pings, and are asked at least once in this many rounds.
 const MAX_BACKOFF: u32 = 64;
+/// Hosts that are remembered as having replied. At the limit, those that are in no group are forgotten.
+const MAX_RESPONSIVE: usize = 4096;
 
 /// The result for a group of hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,24 +36,42 @@ pub enum Reachability<T> {
 
 /// Selects one host of each group to probe per round, and all of them while that one is silent. Pure.
 #[derive(Debug)]
-pub struct Groups<T>(BTreeMap<Vec<T>, (Reachability<T>, u32)>);
+pub struct Groups<T> {
+    /// Each group's result, and the number of its rounds.
+    groups: BTreeMap<Vec<T>, (Reachability<T>, u32)>,
+    /// The hosts that have ever replied, so that a fault is also noticed just after a group has changed.
+    responsive: BTreeSet<T>,
+}
 
 impl<T> Default for Groups<T> {
     fn default() -> Self {
-        Groups(BTreeMap::new())
+        Groups {
+            groups: BTreeMap::new(),
+            responsive: BTreeSet::new(),
+        }
     }
 }
 
 impl<T: Copy + Ord> Groups<T> {
     /// Evaluates the replies to the last round, if they are complete, and returns the hosts of these groups to probe next.
     pub fn round(&mut self, groups: BTreeSet<Vec<T>>, replies: Option<&BTreeSet<T>>) -> BTreeSet<T> {
-        let before = std::mem::take(&mut self.0);
+        let before = std::mem::take(&mut self.groups);
+        if self.responsive.len() > MAX_RESPONSIVE {
+            let current: BTreeSet<&T> = groups.iter().flatten().collect();
+            self.responsive.retain(|host| current.contains(host));
+        }
+        if let Some(replies) = replies {
+            let replied = groups.iter().flatten().filter(|host| replies.contains(host));
+            self.responsive.extend(replied);
+        }
         let mut targets = BTreeSet::new();
         for hosts in groups {
             let (mut state, rounds) = before.get(&hosts).copied().unwrap_or_default();
+            // The hosts of a new group have not been probed yet.
+            let should_reply = rounds > 0 && hosts.iter().any(|host| self.responsive.contains(host));
             state = match replies.map(|replies| hosts.iter().find(|host| replies.contains(host))) {
                 Some(Some(host)) => Reachability::Reached(*host),
-                Some(None) if state != Reachability::Unknown => Reachability::Lost,
+                Some(None) if should_reply => Reachability::Lost,
                 Some(None) | None => state,
             };
             match state {
@@ -59,19 +79,19 @@ impl<T: Copy + Ord> Groups<T> {
                 Reachability::Unknown if !rounds.is_power_of_two() && !rounds.is_multiple_of(MAX_BACKOFF) => {}
                 Reachability::Unknown | Reachability::Lost => targets.extend(&hosts),
             }
-            self.0.insert(hosts, (state, rounds.wrapping_add(1)));
+            self.groups.insert(hosts, (state, rounds.wrapping_add(1)));
         }
         targets
     }
 
     /// The result of the last round.
     pub fn reachability(&self, hosts: &[T]) -> Reachability<T> {
-        self.0.get(hosts).map(|(state, _)| *state).unwrap_or_default()
+        self.groups.get(hosts).map(|(state, _)| *state).unwrap_or_default()
     }
 
     /// Whether the hosts have been probed, and none has ever replied.
     pub fn is_filtered(&self, hosts: &[T]) -> bool {
-        matches!(self.0.get(hosts), Some((Reachability::Unknown, 2..)))
+        matches!(self.groups.get(hosts), Some((Reachability::Unknown, 2..)))
     }
 }
 
@@ -148,5 +168,27 @@ impl Pinger {
             }
         }
         (packets < MAX_PACKETS).then_some(hosts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn round(groups: &mut Groups<u8>, hosts: &[u8], replies: &[u8]) -> Reachability<u8> {
+        let replies = replies.iter().copied().collect();
+        groups.round(BTreeSet::from([hosts.to_vec()]), Some(&replies));
+        groups.reachability(hosts)
+    }
+
+    #[test]
+    fn changed_group_is_lost_if_one_of_its_hosts_has_replied_before() {
+        for (changed, expected) in [([2, 4], Reachability::Lost), ([3, 4], Reachability::Unknown)] {
+            let groups = &mut Groups::default();
+            assert_eq!(round(groups, &[1, 2, 3], &[]), Reachability::Unknown);
+            assert_eq!(round(groups, &[1, 2, 3], &[1, 2]), Reachability::Reached(1));
+            assert_eq!(round(groups, &changed, &[1]), Reachability::Unknown);
+            assert_eq!(round(groups, &changed, &[]), expected);
+        }
     }
 }
