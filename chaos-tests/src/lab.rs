@@ -352,6 +352,7 @@ impl Lab {
         self.clear_tc(node);
         self.boxes
             .on_switch(&format!("ip link set port{node} up; ip link set second{node} up"));
+        self.wait_for_network(node);
         self.run(node);
     }
 

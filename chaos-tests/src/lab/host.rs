@@ -87,6 +87,18 @@ impl Lab {
         self.attach_foreign_tcx(node);
     }
 
+    /// Waits as `network-online.target` does: systemd-networkd adds a link's addresses only once it has a carrier.
+    pub(super) fn wait_for_network(&self, node: u8) {
+        if self.has(Feature::Networkd) {
+            let command = format!(
+                "ip addr show eth0 | grep ' {}/' && ip addr show eth1 | grep ' {}/'",
+                self.v4(node),
+                self.boxes.second_host(node)
+            );
+            wait::until("both NICs have their addresses", || self.try_run(node, &command));
+        }
+    }
+
     /// Removes the tc filters and TCX programs, which outlive a process but not a power cut.
     pub(super) fn clear_tc(&self, node: u8) {
         self.must(
