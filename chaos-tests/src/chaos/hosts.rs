@@ -163,6 +163,9 @@ impl Run {
         if let Some(fault) = step.fault {
             if fault.ends_proxied_connections() {
                 self.sessions.abandon(step.victim);
+                if let Some(Change::DrainEndpoint(endpoint)) = step.change {
+                    self.sessions.abandon_flows(step.victim, endpoint);
+                }
             }
             self.inject(fault, step.victim);
             *self.faults.entry(fault.name()).or_default() += 1;

@@ -30,6 +30,7 @@ pub(super) struct Sessions {
     pub(super) verified: u64,
     pub(super) lost: u64,
     abandoned: u64,
+    unpinned: u64,
 }
 
 struct Session {
@@ -85,6 +86,20 @@ impl Sessions {
         }
     }
 
+    /// Closes the UDP flows that a node proxies to an endpoint. If the node fails while that endpoint is being drained, nobody may be
+    /// left to pin them; see the limitations in `docs/sessions.md`.
+    pub(super) fn abandon_flows(&mut self, node: u8, endpoint: u8) {
+        let is_affected =
+            |greeting: &Greeting| greeting.endpoint == endpoint && Mode::proxy_of(greeting.peer.ip()) == Some(node);
+        for sessions in &mut self.generations {
+            let flows = sessions.extract_if(
+                ..,
+                |session| matches!(&session.kind, Kind::Flow(flow) if is_affected(&flow.greeting)),
+            );
+            self.unpinned += flows.count() as u64;
+        }
+    }
+
     /// Gets an echo through every session. Drops those that fail, and describes them by route.
     pub(super) fn verify(&mut self) -> Vec<String> {
         for session in self.generations.iter().flatten() {
@@ -121,8 +136,9 @@ impl fmt::Display for Sessions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} long-lived sessions passed {} checks; {} were lost, and {} ended with the node that proxied them",
-            self.opened, self.verified, self.lost, self.abandoned
+            "{} long-lived sessions passed {} checks; {} were lost, {} connections ended with the node that proxied them, \
+             and {} proxied flows lost their node while their endpoint was drained",
+            self.opened, self.verified, self.lost, self.abandoned, self.unpinned
         )
     }
 }
@@ -135,7 +151,10 @@ impl Kind {
         };
         loop {
             match flow.probe() {
-                Ok(Greeting { endpoint, .. }) if endpoint == flow.greeting.endpoint => return Ok(()),
+                Ok(greeting) if greeting.endpoint == flow.greeting.endpoint => {
+                    flow.greeting = greeting;
+                    return Ok(());
+                }
                 Ok(greeting) if removed.contains(&flow.greeting.endpoint) => flow.greeting = greeting,
                 Ok(greeting) => return Err(io::Error::other(format!("it moved to {greeting:?}"))),
                 Err(error) if Instant::now() > deadline => return Err(error),
