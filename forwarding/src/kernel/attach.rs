@@ -20,7 +20,8 @@ const PRIORITY: u16 = 25;
 const HANDLE_MINOR: u16 = 0x6777;
 const HANDLE: TcHandle = TcHandle::new(0, HANDLE_MINOR);
 
-/// The interfaces that have the current program, by index. Dropping this leaves the filters in place, and detaches from TCX.
+/// The interfaces that have the current program, by index. Dropping this detaches nothing: after an upgrade the old process
+/// may exit before the new one has attached.
 #[derive(Debug, Default)]
 pub(crate) struct Attachments(BTreeMap<u32, Attachment>);
 
@@ -65,7 +66,7 @@ impl Attachments {
         self.0.retain(|index, attachment| {
             let stays = *index == LOOPBACK || host.interfaces.contains_key(index);
             if !stays {
-                detach(*index, &attachment.name);
+                attachment.detach();
             }
             stays
         });
@@ -106,31 +107,32 @@ impl Attachments {
     }
 
     pub(crate) fn detach(&mut self) {
-        for (index, attachment) in std::mem::take(&mut self.0) {
-            detach(index, &attachment.name);
-        }
+        std::mem::take(&mut self.0).values().for_each(Attachment::detach);
     }
 }
 
 impl Attachment {
     fn move_first(&mut self, kernel: &mut Kernel) -> bool {
-        let mut attach = || {
-            let program = program(&mut kernel.object, "forward").ok()?;
-            let id = program.info().ok()?.id();
-            // A program can be in the list only once.
-            tcx::detach(self.index, id);
-            tcx::attach_first(self.index, program.fd().ok()?.as_fd()).ok()?;
-            Some(id)
-        };
-        self.tcx = attach();
+        self.tcx = attach_tcx(kernel, self.index);
         self.tcx.is_some()
+    }
+
+    /// The filter of an interface that no longer exists has gone with it.
+    fn detach(&self) {
+        self.tcx.into_iter().for_each(|id| tcx::detach(self.index, id));
+        let link = SchedClassifierLink::attached(&self.name, hook(self.index).1, PRIORITY, HANDLE, None);
+        let _detached = link.is_ok_and(|link| link.detach().is_ok());
     }
 }
 
-impl Drop for Attachment {
-    fn drop(&mut self) {
-        self.tcx.into_iter().for_each(|id| tcx::detach(self.index, id));
-    }
+/// Attaches ahead of all TCX programs, and returns the program's ID.
+fn attach_tcx(kernel: &mut Kernel, index: u32) -> Option<u32> {
+    let program = program(&mut kernel.object, "forward").ok()?;
+    let id = program.info().ok()?.id();
+    // A program can be in the list only once.
+    tcx::detach(index, id);
+    tcx::attach_first(index, program.fd().ok()?.as_fd()).ok()?;
+    Some(id)
 }
 
 fn own_filter(netlink: &Netlink, index: u32) -> Result<Option<Filter>, LoadError> {
@@ -162,10 +164,4 @@ fn attach(kernel: &mut Kernel, index: u32, name: &str) -> Result<(), LoadError> 
     // The link holds no resource, and dropping it would remove the filter.
     std::mem::forget(program.take_link(link)?);
     Ok(())
-}
-
-/// The filter of an interface that no longer exists has gone with it.
-fn detach(index: u32, name: &str) {
-    let link = SchedClassifierLink::attached(name, hook(index).1, PRIORITY, HANDLE, None);
-    let _detached = link.is_ok_and(|link| link.detach().is_ok());
 }
