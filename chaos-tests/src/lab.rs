@@ -328,10 +328,10 @@ impl Lab {
                 has_ended.then_some(()).ok_or_else(|| self.output())
             });
         }
-        if let Some(mut process) = self.running.remove(&node) {
-            if process.exited().is_none() {
-                process.end(signal);
-            }
+        if let Some(mut process) = self.running.remove(&node)
+            && process.exited().is_none()
+        {
+            process.end(signal);
         }
     }
 

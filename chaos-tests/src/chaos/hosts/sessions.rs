@@ -184,7 +184,8 @@ fn hold(mut connection: Connection, pause: Duration) -> (String, Kind) {
             }
             let result = clients::echo(&mut connection.stream, number % 1000, SMALL.bytes);
             let has_failed = result.is_err();
-            if (request.is_ok() || has_failed) && (report.send(result).is_err() || has_failed) {
+            let is_dropped = (request.is_ok() || has_failed) && report.send(result).is_err();
+            if has_failed || is_dropped {
                 return;
             }
         }
