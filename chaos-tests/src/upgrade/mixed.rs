@@ -13,10 +13,11 @@ use rustix::process::Signal;
 
 use super::{check_equal_states, check_writes, write};
 use crate::lab::load::Load;
+use crate::lab::profile::Profile;
 use crate::lab::route::{Mode, Route};
 use crate::lab::servers::SMALL;
 use crate::lab::site::{FAMILIES, Site, Topology};
-use crate::lab::{NODES, clients, others};
+use crate::lab::{NODES, Setup, clients, others};
 use crate::wait::{self, StopOnDrop};
 use crate::{in_place, process};
 
@@ -51,7 +52,10 @@ pub struct MixedCluster {
 impl MixedCluster {
     /// Starts the nodes with [`binary::guideway`](crate::binary::guideway), and opens connections through each.
     pub fn start() -> MixedCluster {
-        let site = Site::start(Topology::Layer2);
+        // 0.2.0 works neither beside a VPN's marks nor beside a TCX program.
+        let mut layout = Site::layout();
+        layout.profile = Profile::of([]);
+        let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
         // br_netfilter drops the replication records of 0.2.0, whose pending checksum points behind the datagram.
         let disable = "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
         site.lab.boxes().on_switch(disable);
