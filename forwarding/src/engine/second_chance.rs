@@ -44,8 +44,11 @@ impl Running {
                 && peer.status.local.contains(&address)
                 && let Some(hop) = self.hop_to(&peer.status, address.is_ipv4(), interface)
             {
-                let state = self.peer_probes.state(*node, Path::Segment(hop.ifindex));
-                ring.extend((peer.is_connected || state == PathState::Working).then_some((*node, hop, state)));
+                let on = |interface| self.peer_probes.state(*node, Path::Segment(interface));
+                // A peer that has lost the clients' segment would pass packets on by a link where reverse path filters drop them.
+                let broken = interface.map(on).filter(|state| *state == PathState::Broken);
+                let is_alive = peer.is_connected || on(hop.ifindex) == PathState::Working;
+                ring.extend(is_alive.then(|| (*node, hop, broken.unwrap_or_else(|| on(hop.ifindex)))));
             }
         }
         // A broken link would keep packets from the nodes behind it. If all look broken, only the probes may be filtered.
