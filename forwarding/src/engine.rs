@@ -4,6 +4,7 @@ mod bypass;
 mod endpoint_probes;
 mod events;
 mod findings;
+mod keys;
 mod listing;
 mod merge;
 mod peer_probes;
@@ -30,6 +31,7 @@ use rustix::time::{ClockId, clock_gettime};
 use self::bypass::BypassProbes;
 use self::endpoint_probes::EndpointProbes;
 use self::findings::Shortages;
+use self::keys::RecordKey;
 use self::peer_probes::PeerProbes;
 use self::peers::Peer;
 use self::probes::Probes;
@@ -77,6 +79,8 @@ pub(crate) struct Engine {
     pub(crate) is_standing_by: bool,
     /// The flow table of the previous process.
     pub(crate) inherited: Option<Slots>,
+    /// The record key of the previous process, until the program is loaded.
+    inherited_key: Option<RecordKey>,
     /// As of the last tick.
     pub(crate) problems: BTreeMap<HostProblem, String>,
     metrics: Metrics,
@@ -156,6 +160,7 @@ impl Engine {
             is_stale: false,
             is_standing_by: false,
             inherited: None,
+            inherited_key: None,
             problems: BTreeMap::new(),
             metrics: Metrics::register(),
         }
@@ -167,14 +172,11 @@ impl Engine {
             return;
         }
         // A removed member knows the key.
-        if let Some(running) = &mut self.running
-            && inputs
-                .cluster
-                .peers
-                .keys()
-                .any(|node| !cluster.peers.contains_key(node))
-        {
-            running.record_key = random();
+        if (inputs.cluster.peers.keys().chain(inputs.peers.keys())).any(|node| !cluster.peers.contains_key(node)) {
+            self.inherited_key = None;
+            if let Some(running) = &mut self.running {
+                running.record_key = random();
+            }
         }
         inputs.peers.retain(|node, _| cluster.peers.contains_key(node));
         inputs.local.retain(|address| cluster.addresses.contains_key(address));
@@ -258,6 +260,9 @@ impl Engine {
         if self.running.is_some() {
             self.inputs.peers.values_mut().for_each(Peer::start_over);
         }
+        if let Some(key) = self.inherited_key.take() {
+            running.inherit_keys(&self.inputs, key)?;
+        }
         running.program(&self.inputs)?;
         if let Some(inherited) = &self.inherited {
             running.import(inherited);
@@ -328,6 +333,12 @@ impl Engine {
                 routing,
                 "restored tc filters or policy routing that another program removed"
             );
+        }
+    }
+
+    pub(crate) fn detach_tcx(&mut self) {
+        if let Some(running) = &mut self.running {
+            running.attachments.detach_tcx();
         }
     }
 

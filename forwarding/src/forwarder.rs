@@ -209,6 +209,11 @@ impl Forwarder {
         self.shared.engine().has_second_chance()
     }
 
+    /// Whether the program is loaded.
+    pub fn is_loaded(&self) -> bool {
+        self.shared.engine().running.is_some()
+    }
+
     /// Whether the node may take addresses: it has a plan, and the flows of the live peers that it can reach.
     pub fn is_ready(&self) -> bool {
         self.shared.engine().is_ready()
@@ -309,6 +314,22 @@ impl Forwarder {
         (engine.is_standing_by, engine.inherited) = (true, table.map(Slots::map).transpose()?);
         (engine.inputs.import(state))
             .ok_or_else(|| io::Error::other("the old process has another version of kernel forwarding"))
+    }
+
+    /// For an in-place upgrade: what [`Forwarder::import_keys`] needs in the next process.
+    pub fn export_keys(&self) -> Vec<u8> {
+        self.shared.engine().export_keys()
+    }
+
+    /// Continues with the record key of another process, and with the keys of the peers that it could not reach. Call it after
+    /// [`Forwarder::take_over`]. Keys in an unknown format are ignored; the replication stream then distributes new ones.
+    pub fn import_keys(&self, keys: &[u8]) {
+        self.shared.engine().import_keys(keys);
+    }
+
+    /// Leaves only the tc filters attached, for a next process that would not replace the TCX programs.
+    pub fn detach_tcx(&self) {
+        self.shared.engine().detach_tcx();
     }
 
     /// Leaves the interfaces to another process: this one attaches nothing and ends no flow until [`Forwarder::activate`], and removes

@@ -196,6 +196,15 @@ impl Kernel {
         self.state.get(&0, 0).unwrap_or_default()
     }
 
+    /// Sets the number of the last replication record. The program must not be attached yet.
+    pub(crate) fn set_sequence(&mut self, sequence: u64) -> Result<(), MapError> {
+        let state = abi::State {
+            sequence,
+            ..self.state()
+        };
+        self.state.set(0, state, 0)
+    }
+
     /// Slots from here on have never been used.
     pub(crate) fn used_slots(&self) -> u32 {
         u32::try_from(self.state().slots).map_or(self.slots.len(), |used| used.min(self.slots.len()))

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use aya::programs::{SchedClassifier, TcAttachType};
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
@@ -151,5 +152,27 @@ fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
             ends(&new.forward(&tcp((client(true, number), vip(true), IN), "", (101, Some(501)), b"x"))),
             Some(path)
         );
+    }
+}
+
+/// The old process may exit before the new one has attached.
+#[test]
+fn a_process_that_stands_by_leaves_its_tcx_program_attached() {
+    // Fails before Linux 6.6, which has no TCX.
+    let attached = || SchedClassifier::query_tcx("eth0", TcAttachType::Ingress).map(|(_, programs)| programs.len());
+    for is_detached in [false, true] {
+        let old = Node::serving(
+            socket(true, Protocol::Tcp),
+            pool(true, &[1], mode(ForwardingMode::Nat)),
+            ClientSettings::default(),
+        );
+        let before = attached().ok();
+        assert_ne!(before, Some(0));
+        old.forwarder.stand_by();
+        if is_detached {
+            old.forwarder.detach_tcx();
+        }
+        drop(old);
+        assert_eq!(attached().ok(), before.map(|count| if is_detached { 0 } else { count }));
     }
 }

@@ -293,7 +293,7 @@ impl Running {
         peers.filter_map(|(node, _)| inputs.cluster.peers.get(node)?.address)
     }
 
-    fn program_sender(&mut self, node: NodeId, peer: &Peer, is_new_session: bool) -> Result<(), MapError> {
+    pub(super) fn program_sender(&mut self, node: NodeId, peer: &Peer, is_new_session: bool) -> Result<(), MapError> {
         let node = number(node);
         if is_new_session {
             self.kernel.senders.set(node, None)?;

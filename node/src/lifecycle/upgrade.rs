@@ -34,3 +34,4 @@ pub(super) const PEER_SOCKET: &str = "peer.listen";
 pub(super) const CONTROL_SOCKET: &str = "control";
 const FLOATING_ADDRESSES: &str = "floating-addresses";
 pub(super) const FORWARDING: &str = "forwarding";
+pub(super) const FORWARDING_KEYS: &str = "forwarding-keys";

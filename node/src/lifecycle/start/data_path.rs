@@ -17,8 +17,8 @@ use crate::controllers::reserved::ListenerFilter;
 use crate::data_path::DataPath;
 use crate::data_path::forwarding::Forwarding;
 use crate::lifecycle::StartError;
-use crate::lifecycle::upgrade::FORWARDING;
 use crate::lifecycle::upgrade::take_over::Predecessor;
+use crate::lifecycle::upgrade::{FORWARDING, FORWARDING_KEYS};
 use crate::parts::Parts;
 use crate::rpc::Phase;
 
@@ -82,9 +82,14 @@ fn start_forwarding(
     let node = consensus.node_id();
     let settings = forwarding::forwarder_config(config, node, parts.replicates_flows());
     let started = Forwarding::start(settings, data_plane).map_err(StartError::Forwarding)?;
-    if let Some(mut section) = predecessor.and_then(|predecessor| predecessor.sections.take(FORWARDING)) {
+    if let Some(predecessor) = predecessor
+        && let Some(mut section) = predecessor.sections.take(FORWARDING)
+    {
         let taken = started.forwarder.take_over(&section.payload, section.descriptors.pop());
         taken.map_err(StartError::Forwarding)?;
+        if let Some(keys) = predecessor.sections.take(FORWARDING_KEYS) {
+            started.forwarder.import_keys(&keys.payload);
+        }
     }
     let state = consensus.watch().borrow().state.clone();
     let cluster = forwarding::cluster(&state, node, &guideway_vip::View::default(), &[].into());

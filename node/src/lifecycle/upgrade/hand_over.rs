@@ -12,7 +12,7 @@ use guideway_dataplane::plane::handover::{ExportError, Frozen};
 use super::control::{ControlSocket, Request, Response, Upgraded};
 use super::protocol::{FORMATS, Message, Offer};
 use super::successor::{Successor, SuccessorError};
-use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, PEER_SOCKET};
+use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, FORWARDING_KEYS, PEER_SOCKET};
 use crate::lifecycle::{Node, stop};
 use crate::system::sections::{Section, Sections};
 use crate::system::{notify, old_processes};
@@ -24,6 +24,9 @@ const PAUSE_TIMEOUT_PER_SESSION: Duration = Duration::from_micros(20);
 
 /// With this many old processes a further upgrade is refused.
 const MAX_OLD_PROCESSES: usize = 32;
+
+/// This release replaces only the tc filters. A TCX program would stay ahead of them, with a table that nobody updates.
+const VERSION_WITHOUT_TCX: &str = "0.2.0";
 
 /// How this process was started.
 pub(in crate::lifecycle) struct Origin {
@@ -100,6 +103,8 @@ impl Node {
         let (payload, table) = self.forwarding.forwarder.export()?;
         let descriptors = table.into_iter().collect();
         sections.insert(FORWARDING, Section { payload, descriptors })?;
+        let (payload, descriptors) = (self.forwarding.forwarder.export_keys(), Vec::new());
+        sections.insert(FORWARDING_KEYS, Section { payload, descriptors })?;
         Ok(sections)
     }
 
@@ -191,6 +196,9 @@ impl Node {
         let (pid, sessions) = (successor.child.id(), frozen.counts());
         self.workers.stop.send_replace(true);
         self.forwarding.forwarder.stand_by();
+        if version == VERSION_WITHOUT_TCX {
+            self.forwarding.forwarder.detach_tcx();
+        }
         let serving = (successor.begin("resuming traffic", PAUSE_TIMEOUT * 2))
             .and_then(|()| successor.wait_for(|message| matches!(message, Message::Serving).then_some(())));
         let pause = paused.elapsed();
