@@ -1,13 +1,16 @@
 //! Promise: drains, upgrades, partitions and node losses also keep connections when they coincide.
 //!
-//! Needs root, which makes network namespaces, and the tools: ip, nft.
+//! Needs root, which makes network namespaces, and BIRD, and the tools: ip, nft.
 
 use std::net::SocketAddr;
 
 use guideway_chaos_tests::in_place::Current;
+use guideway_chaos_tests::lab::clients::Connection;
+use guideway_chaos_tests::lab::profile::{Feature, Profile};
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::servers::SMALL;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::{OUTSIDE, Setup};
 use guideway_chaos_tests::{manifest, wait};
 
 use crate::cables::{drop_on_switch, let_heartbeats_pass};
@@ -28,9 +31,84 @@ fn upgrade_of_a_drained_node_keeps_second_chances() {
     let mut process = Current::default();
     process.follow(&site.lab.guideway(1, "upgrade --timeout 60").expect("an upgrade"));
     let_heartbeats_pass(&site);
+    assert_all_echo(&mut connections);
+}
+
+/// With so many, ECMP sends some to each of the other nodes.
+fn proxied_by(route: &Route, node: u8) -> Vec<Connection> {
+    let connections = FAMILIES.into_iter().cycle().map(|family| route.connect(family));
+    let own = connections.filter(|connection| Mode::proxy_of(connection.greeting.peer.ip()) == Some(node));
+    own.take(24).collect()
+}
+
+fn assert_all_echo(connections: &mut [Connection]) {
     connections
         .iter_mut()
         .for_each(|connection| connection.assert_echoes(SMALL.bytes));
+}
+
+#[test]
+fn drained_node_is_upgraded_while_a_peer_port_is_blocked() {
+    let mut site = Site::start(Topology::Ecmp);
+    let route = Route::served(&site, "TCP", Mode::Proxy);
+    let mut connections = proxied_by(&route, 3);
+    site.lab.api(1).apply(&manifest::node_drain("box-3"));
+    site.wait_for_takeover(&[1, 2]);
+    for side in ["saddr", "daddr"] {
+        let address = site.lab.boxes().second_host(2);
+        drop_on_switch(&site, &format!("ip {side} {address} tcp dport 7444"));
+    }
+    let_heartbeats_pass(&site);
+    site.lab.upgrade(3);
+    let_heartbeats_pass(&site);
+    assert_all_echo(&mut connections);
+}
+
+#[test]
+fn second_chances_avoid_a_node_without_its_client_link() {
+    let mut layout = Site::layout();
+    layout.profile = Profile::of([Feature::Vpn, Feature::TwoNics]);
+    let site = Site::start_with(Topology::Ecmp, &Setup::Plain, &layout);
+    let route = Route::served(&site, "TCP", Mode::Proxy);
+    let mut connections = proxied_by(&route, 3);
+    site.lab.api(1).apply(&manifest::node_drain("box-3"));
+    site.wait_for_takeover(&[1, 2]);
+    site.lab.boxes().on_switch("ip link set port2 down");
+    // As a network manager does with a link that has no carrier.
+    site.lab.must(2, "ip addr flush dev eth0");
+    site.wait_for_takeover(&[1]);
+    let_heartbeats_pass(&site);
+    assert_all_echo(&mut connections);
+}
+
+/// firewalld drops packets while it reloads, and the other nodes take the owner for lost.
+#[test]
+fn owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive() {
+    let (site, route) = served_by_node_1(Mode::Proxy);
+    let mut alive = FAMILIES.map(|family| route.connect(family));
+    let gone = route.connect(IPV4);
+    site.lab.must(
+        OUTSIDE,
+        "nft 'add table ip host; add chain ip host out { type filter hook output priority 0; }; \
+         add rule ip host out tcp flags & rst == rst drop'",
+    );
+    drop(gone);
+    site.lab.must(OUTSIDE, "nft delete table ip host");
+
+    site.lab.must(
+        1,
+        "nft 'add table inet reload; add chain inet reload out { type filter hook output priority 0; }; \
+         add rule inet reload out udp dport 7446 drop'",
+    );
+    site.wait_for_takeover(&[2, 3]);
+    site.lab.must(1, "nft delete table inet reload");
+    let_heartbeats_pass(&site);
+    assert_all_echo(&mut alive);
+
+    drop(alive);
+    let (api, drain) = (site.lab.api(2), manifest::node_drain("box-1"));
+    api.apply(&drain);
+    api.wait_condition(&drain, "Drained", "True");
 }
 
 #[test]
@@ -46,9 +124,7 @@ fn records_are_sent_while_the_peer_port_is_blocked() {
     let mut connections = FAMILIES.map(|family| route.connect(family));
     site.lab.cut_power(1);
     site.wait_for_takeover(&[2, 3]);
-    connections
-        .iter_mut()
-        .for_each(|connection| connection.assert_echoes(SMALL.bytes));
+    assert_all_echo(&mut connections);
 }
 
 #[test]

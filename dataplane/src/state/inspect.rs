@@ -30,6 +30,8 @@ pub(crate) enum Query {
     Detail(LocalSessionId),
     /// Close these.
     Close(Vec<LocalSessionId>, CloseReason),
+    /// Turn TCP keepalive on toward the clients of these.
+    EnableKeepalive(Vec<LocalSessionId>),
 }
 
 /// A partial result.
@@ -38,7 +40,8 @@ pub(crate) enum Chunk {
     Rows(Vec<SessionRow>),
     Counts(BTreeMap<SocketAddr, u64>),
     Detail(Box<SessionDetail>),
-    Closed(usize),
+    /// How many sessions were closed or changed.
+    Affected(usize),
 }
 
 /// One worker's share of a query. Dropping it ends that worker's reply.

@@ -14,6 +14,7 @@ use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 use crate::io::clock::CachedClock;
 use crate::io::sockets;
+use crate::io::sockets::tuning::Tuning;
 use crate::io::token::Token;
 use crate::state::Shared;
 use crate::tcp::interest::Interest;
@@ -150,6 +151,12 @@ impl Sessions {
                 self.handle_event(key, Event::Killed(reason));
             }
         }
+    }
+
+    /// Returns whether the session exists and now probes its client.
+    pub(crate) fn enable_keepalive(&self, key: Key) -> bool {
+        let record = self.records.get(key);
+        record.is_some_and(|record| Tuning::LIVENESS.tune(&record.client.socket).is_ok())
     }
 
     pub(crate) fn handle_event(&mut self, key: Key, event: Event) {

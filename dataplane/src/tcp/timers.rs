@@ -159,11 +159,12 @@ impl Record {
         }
     }
 
-    /// Whether the client has sent segments without data in this idle period.
+    /// Whether the client has sent segments without data in this idle period, other than replies to this node's probes.
     pub(super) fn hears_keepalive(&self) -> bool {
         let idle_period = idle_period(self.stats.touched);
         self.segment_sample
             .filter(|segment_sample| segment_sample.idle_period == idle_period)
+            .filter(|_| rustix::net::sockopt::socket_keepalive(&self.client.socket) != Ok(true))
             .is_some_and(|segment_sample| {
                 tcp_info::segments_received(&self.client.socket).is_some_and(|now| now != segment_sample.segments.get())
             })

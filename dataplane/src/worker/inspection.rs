@@ -15,8 +15,8 @@ use crate::worker::Worker;
 
 /// Slots scanned per round, which takes well under 0.1 ms.
 const SLICE: u32 = 512;
-/// Sessions closed in one round; each costs a few system calls.
-const CLOSES: usize = 64;
+/// Sessions closed or changed in one round; each costs a few system calls.
+const BATCH: usize = 64;
 
 /// Queries in progress, oldest first. Callers block on their reply, so there are few.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(super) struct Inspections {
 struct Inspection {
     request: QueryRequest,
     protocol: Protocol,
-    /// The next slot to scan, or the number of close requests done.
+    /// The next slot to scan, or the number of IDs done.
     next: u32,
 }
 
@@ -86,11 +86,14 @@ impl Worker {
                 None => return inspection.request.finish(),
             },
             Query::Close(ids, reason) => {
-                let start = *next as usize;
-                let batch: Vec<LocalSessionId> = ids.iter().skip(start).take(CLOSES).copied().collect();
-                let is_done = start + batch.len() >= ids.len();
-                *next += u32::try_from(batch.len()).unwrap_or(u32::MAX);
-                (Chunk::Closed(self.close_some(&batch, *reason)), is_done)
+                let (batch, is_done) = next_batch(ids, next);
+                (Chunk::Affected(self.close_some(&batch, *reason)), is_done)
+            }
+            Query::EnableKeepalive(ids) => {
+                let (batch, is_done) = next_batch(ids, next);
+                let connections = batch.into_iter().filter(|id| id.protocol == Protocol::Tcp);
+                let enabled = connections.filter(|id| self.sessions.enable_keepalive(key(*id)));
+                (Chunk::Affected(enabled.count()), is_done)
             }
         };
         match (inspection.request.send(chunk), is_done) {
@@ -168,6 +171,15 @@ impl Worker {
         }
         closed
     }
+}
+
+/// The next IDs, and whether they are the last.
+fn next_batch(ids: &[LocalSessionId], next: &mut u32) -> (Vec<LocalSessionId>, bool) {
+    let start = *next as usize;
+    let batch: Vec<LocalSessionId> = ids.iter().skip(start).take(BATCH).copied().collect();
+    *next += u32::try_from(batch.len()).unwrap_or(u32::MAX);
+    let is_done = start + batch.len() >= ids.len();
+    (batch, is_done)
 }
 
 fn key(id: LocalSessionId) -> Key {

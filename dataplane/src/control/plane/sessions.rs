@@ -85,19 +85,32 @@ impl DataPlane {
     /// Resets sessions and returns how many were still active. Blocks. Sessions of a worker that times out are not
     /// counted.
     pub fn close_sessions(&self, ids: &[LocalSessionId], reason: CloseReason) -> Answer<usize> {
+        let forwarded = self.external().map_or(0, |external| {
+            let forwarded = ids.iter().filter(|id| id.forwarding() != ForwardingMode::Proxy);
+            forwarded.filter(|id| external.close(**id, reason)).count()
+        });
+        let mut answer = self.change_sessions(ids, |ids| Query::Close(ids, reason));
+        answer.found += forwarded;
+        answer
+    }
+
+    /// Turns TCP keepalive on toward the clients of proxied connections, so that those whose client is gone end within 40 s. Returns
+    /// how many were still active. Blocks.
+    pub fn enable_keepalive(&self, ids: &[LocalSessionId]) -> Answer<usize> {
+        self.change_sessions(ids, Query::EnableKeepalive)
+    }
+
+    /// Sends each worker a query for its share of the sessions, and sums those affected.
+    fn change_sessions(&self, ids: &[LocalSessionId], query: impl Fn(Vec<LocalSessionId>) -> Query) -> Answer<usize> {
         let mut by_worker: BTreeMap<usize, Vec<LocalSessionId>> = BTreeMap::new();
         for id in ids {
             by_worker.entry(usize::from(id.seat)).or_default().push(*id);
         }
         by_worker.retain(|worker, _| *worker < self.shared.workers.len());
-        let queries = by_worker.into_iter();
-        let queries = queries.map(|(worker, ids)| (worker, Query::Close(ids, reason)));
-        let mut found = self.external().map_or(0, |external| {
-            let forwarded = ids.iter().filter(|id| id.forwarding() != ForwardingMode::Proxy);
-            forwarded.filter(|id| external.close(**id, reason)).count()
-        });
+        let queries = by_worker.into_iter().map(|(worker, ids)| (worker, query(ids)));
+        let mut found = 0;
         let silent = inspect::query_workers(&self.shared, queries.collect(), |chunk| {
-            if let Chunk::Closed(count) = chunk {
+            if let Chunk::Affected(count) = chunk {
                 found += count;
             }
         });

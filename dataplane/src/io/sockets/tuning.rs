@@ -25,6 +25,16 @@ pub(crate) struct Tuning {
 }
 
 impl Tuning {
+    /// Finds a client that has reset the connection within 10 s, and one that is unreachable within 40 s.
+    pub(crate) const LIVENESS: Tuning = Tuning {
+        keepalive: Some(Keepalive {
+            idle: Some(Duration::from_secs(10)),
+            interval: Some(Duration::from_secs(5)),
+            probes: Some(6),
+        }),
+        user_timeout: None,
+    };
+
     /// The client options of a socket's listener. On a TLS port they are set after routing.
     pub(crate) fn of_listener(plan: &Plan, key: SocketKey) -> Tuning {
         match crate::core::plan_change::service(plan, key) {

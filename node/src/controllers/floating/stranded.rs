@@ -1,7 +1,10 @@
 //! Proxied TCP connections whose address has left the node.
 //!
-//! After a planned move the new owner passes their packets on (the second chance), until the last of them has ended. Otherwise no packet
-//! of their clients arrives any more, and they are reset: they would stay until their idle timeout, and keep a Drain waiting.
+//! The new owner passes their packets on (the second chance), until the last of them has ended. Without a second chance no packet of
+//! their clients arrives any more, and they are reset: they would stay until their idle timeout, and keep a Drain waiting.
+//!
+//! After a failover the node cannot know whether it got the packets all along, as when a firewall's reload drops only its heartbeats, or
+//! whether the new owner has reset some clients. TCP keepalive finds that out for each connection.
 //!
 //! UDP flows are left to expire: their pins keep them on the same endpoint at the new owner, however long they are silent.
 
@@ -28,13 +31,16 @@ const EMPTY_LOOKS: u8 = 3;
 
 pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::Receiver<View>) {
     let (mut known, mut lost, mut look_until) = (BTreeSet::new(), BTreeSet::new(), None);
-    let (mut empty_looks, mut next_retained_look) = (BTreeMap::new(), Instant::now());
+    let (mut probed, mut empty_looks, mut next_retained_look) = (BTreeSet::new(), BTreeMap::new(), Instant::now());
     loop {
         let state = data_path.state();
         let is_drained = state.draining_nodes().any(|(drained, _)| drained == node);
         let view = views.borrow_and_update().clone();
         let stranded = addresses(node, &view, is_drained);
         let newly_lost = without_second_chance(&data_path, &view, &stranded - &known).await;
+        let failed_over = &failed_over(&view, &stranded) - &lost;
+        probe_clients(&data_path, &(&failed_over - &probed) - &newly_lost).await;
+        probed = failed_over;
         if !newly_lost.is_empty() {
             look_until = Some(Instant::now() + SECOND_LOOK);
         }
@@ -76,19 +82,41 @@ pub(super) fn addresses(node: NodeId, view: &View, is_leaving: bool) -> BTreeSet
 pub(super) async fn without_second_chance(
     data_path: &DataPath,
     view: &View,
-    mut left: BTreeSet<IpAddr>,
+    left: BTreeSet<IpAddr>,
 ) -> BTreeSet<IpAddr> {
-    if !left.is_empty()
-        && data_path
-            .block_on_forwarder(|forwarder| forwarder.has_second_chance())
-            .await
-            == Some(true)
-    {
-        // The node that took over from a lost owner has reset the clients.
-        let owner = |address: &IpAddr| view.reports.get(address).and_then(|report| report.owner);
-        left.retain(|address| owner(address).is_some_and(|owner| owner.reason == MoveReason::OwnerLost));
+    if left.is_empty() {
+        return left;
     }
-    left
+    let state = data_path.block_on_forwarder(|forwarder| (forwarder.has_second_chance(), forwarder.is_loaded()));
+    match state.await.unwrap_or_default() {
+        (true, _) => BTreeSet::new(),
+        // The fault that caused a failover may have interrupted the second chance only briefly.
+        (false, true) => &left - &failed_over(view, &left),
+        (false, false) => left,
+    }
+}
+
+/// Selects the addresses whose owner has taken over from a lost one.
+fn failed_over(view: &View, addresses: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+    let owner = |address: &IpAddr| view.reports.get(address).and_then(|report| report.owner);
+    let is_failover = |address: &&IpAddr| owner(address).is_some_and(|owner| owner.reason == MoveReason::OwnerLost);
+    addresses.iter().filter(is_failover).copied().collect()
+}
+
+async fn probe_clients(data_path: &DataPath, addresses: BTreeSet<IpAddr>) {
+    if addresses.is_empty() {
+        return;
+    }
+    let probe = move |data_plane: &DataPlane| {
+        let (connections, _) = connections_at(data_plane, addresses);
+        data_plane.enable_keepalive(&connections).found
+    };
+    if let Some(connections @ 1..) = data_path.block_on_sessions(probe).await {
+        tracing::info!(
+            connections,
+            "enabled TCP keepalive on connections whose floating address has failed over"
+        );
+    }
 }
 
 fn connections_at(data_plane: &DataPlane, addresses: BTreeSet<IpAddr>) -> (Vec<LocalSessionId>, bool) {
