@@ -90,8 +90,9 @@ fn bird(lab: &Lab, number: u8, config: &str) -> Process {
     std::fs::write(folder.join("bird.conf"), config).expect("the folder is writable");
     let folder = folder.display();
     lab.must(number, &format!("bird -p -c {folder}/bird.conf"));
-    lab.boxes()
-        .start(number, &format!("bird -f -c {folder}/bird.conf -s {folder}/bird.ctl"))
+    // BFD gives up after 300 ms. Routers have their own CPUs, whereas here a busy machine would end every session at once.
+    let command = format!("nice -n -20 bird -f -c {folder}/bird.conf -s {folder}/bird.ctl");
+    lab.boxes().start(number, &command)
 }
 
 fn frr(lab: &Lab, node: u8, config: &str) -> Vec<Process> {
