@@ -11,13 +11,14 @@ use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{ListenerService, Plan, Unmatched};
 use guideway_resources::resource::AnyRoute;
 use proptest::prelude::*;
+use serde_json::json;
 
 use self::candidates::{Candidate, candidates};
 use self::names::{best, labels};
 use self::routes::{check_pool, serving_route};
 use super::compile_small;
 use crate::command::Proposal;
-use crate::fixture::preparations;
+use crate::fixture::{World, gateway, preparations, route, secret, stored, terminate, tls_route};
 use crate::state::State;
 use crate::state::tests::strategies::{Step, compatible_steps, steps};
 
@@ -115,6 +116,26 @@ fn activated(state: &State) -> State {
         }
     }
     state
+}
+
+#[test]
+fn tcp_route_wins_a_tie_with_a_tls_route() {
+    let mut world = World::new();
+    world.create(secret("site"));
+    let listener = terminate("tls", 443, "a.test", "site");
+    world.create(gateway("edge", json!([listener])));
+    world.create(tls_route(
+        "a",
+        "edge",
+        &["a.test"],
+        json!([{"name": "web", "port": 80}]),
+    ));
+    let tcp_route = world.creation(route("b", "edge", json!([{"name": "web", "port": 80}])));
+    stored(world.apply_in_same_second(tcp_route));
+    let plan = compile_small(&world.state, None);
+    check(&world.state, &plan);
+    let routes = plan.listeners[0].service.routes();
+    assert_eq!(routes.iter().map(|route| &route.name).collect::<Vec<_>>(), ["b"]);
 }
 
 proptest! {

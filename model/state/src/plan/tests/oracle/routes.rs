@@ -34,7 +34,11 @@ pub(super) fn attached<'a>(state: &'a State, candidate: &Candidate<'_>) -> Vec<(
             (route, narrower.collect())
         })
         .collect();
-    found.sort_by_key(|(route, _)| (seconds(route.metadata), &route.metadata.namespace, &route.metadata.name));
+    // The specification breaks ties only within a kind. Between kinds, the TCPRoute wins.
+    found.sort_by_key(|(route, _)| {
+        let (meta, is_tls) = (route.metadata, route.kind == Kind::TlsRoute);
+        (seconds(meta), is_tls, &meta.namespace, &meta.name)
+    });
     found
 }
 
