@@ -249,6 +249,7 @@ fn every_documented_cause_has_a_test() {
         "diagnosis/tls",
         "forwarding_diagnosis",
         "gateway_tls",
+        "tenant_create",
     ]
     .map(|file| {
         let path = format!("chaos-tests/tests/{file}.rs");
