@@ -3,6 +3,7 @@
 //! Needs root, which makes network namespaces, and BIRD, and the tools: ip, nft.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use guideway_chaos_tests::in_place::Current;
 use guideway_chaos_tests::lab::clients::Connection;
@@ -12,6 +13,7 @@ use guideway_chaos_tests::lab::servers::SMALL;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
 use guideway_chaos_tests::lab::{OUTSIDE, Setup};
 use guideway_chaos_tests::{manifest, wait};
+use rustix::process::Signal;
 
 use crate::cables::{drop_on_switch, let_heartbeats_pass};
 
@@ -79,6 +81,32 @@ fn second_chances_avoid_a_node_without_its_client_link() {
     site.wait_for_takeover(&[1]);
     let_heartbeats_pass(&site);
     assert_all_echo(&mut connections);
+}
+
+/// Node 3 passes the packets of node 2's connections through node 1.
+#[test]
+fn node_that_stalls_after_an_upgrade_resets_no_second_chance() {
+    let (mut site, route) = served_by_node_1(Mode::Proxy);
+    let _keeps_node_1_in_the_ring = FAMILIES.map(|family| route.connect(family));
+    site.gather_on(2);
+    let mut connections = FAMILIES.map(|family| route.connect(family));
+    site.gather_on(3);
+    site.lab.upgrade(1);
+    site.lab.signal(1, Signal::STOP);
+    let (metric, sent) = ("guideway_vip_heartbeats_total", [("result", "sent")]);
+    site.wait_sample(&[3], metric, &sent, site.sample(&[3], metric, &sent) + 100.0);
+    let done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _stop = wait::StopOnDrop(&done);
+        scope.spawn(|| {
+            while !done.load(Ordering::Relaxed) {
+                assert_all_echo(&mut connections);
+                wait::pause();
+            }
+        });
+        site.lab.signal(1, Signal::CONT);
+        site.wait_for_members();
+    });
 }
 
 /// firewalld drops packets while it reloads, and the other nodes take the owner for lost.

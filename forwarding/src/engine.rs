@@ -66,6 +66,8 @@ pub(crate) struct Inputs {
     /// The peers whose version sends and takes probes.
     pub(crate) probing_peers: BTreeSet<NodeId>,
     peers: BTreeMap<NodeId, Peer>,
+    /// When the peers' timeouts were last checked.
+    connections_updated: i64,
 }
 
 pub(crate) struct Engine {
@@ -154,6 +156,7 @@ impl Engine {
                 unbound: BTreeSet::new(),
                 probing_peers: BTreeSet::new(),
                 peers: BTreeMap::new(),
+                connections_updated: now(),
             },
             running: None,
             error: None,

@@ -83,8 +83,14 @@ impl Inputs {
 
     /// Returns whether a peer has been lost or found.
     pub(super) fn update_connections(&mut self, now: i64) -> bool {
+        // This process could not ask during a stall. Without peers it would reset the second chances that they pass to it.
+        let elapsed = now - std::mem::replace(&mut self.connections_updated, now);
+        let stall = (elapsed - CURRENT).max(0);
         let mut has_changed = false;
         for (node, peer) in &mut self.peers {
+            if peer.is_connected {
+                peer.answered = peer.answered.map(|at| now.min(at + stall));
+            }
             let is_live = self.cluster.peers.get(node).is_some_and(|member| member.is_live);
             let is_connected = peer
                 .answered
