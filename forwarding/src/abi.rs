@@ -414,7 +414,6 @@ pub(crate) enum Counter {
     TooBig,
     TtlExpired,
     AclDenied,
-    Banned,
     RateLimited,
     ConnectionLimit,
     EndpointLimit,
@@ -431,7 +430,7 @@ pub(crate) enum Counter {
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 24] = [
+    pub(crate) const ALL: [(Counter, &str); 23] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -443,7 +442,6 @@ impl Counter {
         (Counter::TooBig, "too_big"),
         (Counter::TtlExpired, "ttl_expired"),
         (Counter::AclDenied, "acl_denied"),
-        (Counter::Banned, "banned"),
         (Counter::RateLimited, "rate_limited"),
         (Counter::ConnectionLimit, "connection_limit"),
         (Counter::EndpointLimit, "endpoint_limit"),

@@ -89,7 +89,6 @@ pub enum Reason {
     FlowLimit,
     PortsExhausted,
     Overload,
-    Banned,
 }
 
 /// Reports to both observers, in order.

@@ -3,7 +3,6 @@
 //! Needs root.
 
 mod admission;
-mod bans;
 mod bed;
 mod handshake;
 mod model;

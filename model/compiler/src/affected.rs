@@ -101,7 +101,6 @@ impl Affected {
             | Object::ClusterRoleBinding(_)
             | Object::KubernetesSource(_)
             | Object::FloatingAddress(_)
-            | Object::Ban(_)
             | Object::ApiToken(_) => {}
         }
     }

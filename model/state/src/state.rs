@@ -2,7 +2,6 @@
 
 pub(crate) mod addresses;
 mod apply;
-mod bans;
 mod batch;
 mod changes;
 mod cluster_keys;

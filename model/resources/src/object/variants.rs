@@ -32,7 +32,6 @@ macro_rules! for_each_variant {
             $crate::object::Object::Endpoints($inner) => $body,
             $crate::object::Object::ResourceQuota($inner) => $body,
             $crate::object::Object::ExposurePolicy($inner) => $body,
-            $crate::object::Object::Ban($inner) => $body,
         }
     };
 }
@@ -84,7 +83,6 @@ macro_rules! for_each_pair {
             ($crate::object::Object::Endpoints($first), $crate::object::Object::Endpoints($second)) => $body,
             ($crate::object::Object::ResourceQuota($first), $crate::object::Object::ResourceQuota($second)) => $body,
             ($crate::object::Object::ExposurePolicy($first), $crate::object::Object::ExposurePolicy($second)) => $body,
-            ($crate::object::Object::Ban($first), $crate::object::Object::Ban($second)) => $body,
             _ => $otherwise,
         }
     };
@@ -202,10 +200,6 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::ResourceQuota;
                 $body
             }
-            $crate::kind::Kind::Ban => {
-                type $inner = $crate::resource::Ban;
-                $body
-            }
             $crate::kind::Kind::ExposurePolicy => {
                 type $inner = $crate::resource::ExposurePolicy;
                 $body
@@ -254,7 +248,6 @@ impl_from_each! {
     Endpoints
     ResourceQuota
     ExposurePolicy
-    Ban
 }
 
 pub(crate) use for_each_pair;

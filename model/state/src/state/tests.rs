@@ -1,7 +1,6 @@
 //! Scenario and property tests of `State::apply`.
 
 mod addresses;
-mod bans;
 mod drains;
 mod findings;
 mod health;

@@ -77,13 +77,7 @@ impl PortRanges {
         }
         !matches!(
             key.kind,
-            Kind::EndpointSlice
-                | Kind::Endpoints
-                | Kind::Drain
-                | Kind::Secret
-                | Kind::ConfigMap
-                | Kind::ApiToken
-                | Kind::Ban
+            Kind::EndpointSlice | Kind::Endpoints | Kind::Drain | Kind::Secret | Kind::ConfigMap | Kind::ApiToken
         )
     }
 }

@@ -88,7 +88,6 @@ impl State {
             | Object::ClusterRole(_)
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
-            | Object::Ban(_)
             | Object::ApiToken(_) => None,
         }
     }
