@@ -66,6 +66,7 @@ tarball() {
   install -D -m 644 -t "$root/lib/systemd/system" deploy/systemd/guideway.service
   install -D -m 644 -t "$root/lib/sysctl.d" deploy/sysctl/50-guideway.conf
   install -m 644 deploy/logrotate/guideway "$root/share/doc/guideway/examples/logrotate"
+  cp --recursive --no-preserve=mode deploy/fail2ban "$root/share/doc/guideway/examples"
   install -m 644 LICENSE "$root/share/doc/guideway"
   tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -cf - "$name" |
     gzip "-${level}n" >"$out/$name.tar.gz"
@@ -82,6 +83,7 @@ deb_files() {
   sed 's#/usr/local/bin/#/usr/bin/#g' deploy/systemd/guideway.service >"$root/lib/systemd/system/guideway.service"
   install -D -m 644 -t "$root/usr/lib/sysctl.d" deploy/sysctl/50-guideway.conf
   install -D -m 644 -t "$root/etc/logrotate.d" deploy/logrotate/guideway
+  cp --recursive --no-preserve=mode deploy/fail2ban "$root/etc"
   install -m 644 deploy/debian/copyright "$doc"
   printf 'guideway (%s) unstable; urgency=medium\n\n  * Guideway %s; see changelog.gz.\n\n -- %s  %s\n' \
     "$deb_version" "$version" "$maintainer" "$(date --utc --rfc-email --date="@$SOURCE_DATE_EPOCH")" |
@@ -102,7 +104,7 @@ deb() {
   control=${control/@VERSION@/"$deb_version"}
   control=${control/@ARCHITECTURE@/"$architecture"}
   echo "${control/@MAINTAINER@/"$maintainer"}" >"$root/DEBIAN/control"
-  echo /etc/logrotate.d/guideway >"$root/DEBIAN/conffiles"
+  printf '%s\n' /etc/fail2ban/{action,filter}.d/guideway.conf /etc/logrotate.d/guideway >"$root/DEBIAN/conffiles"
   (cd "$root" && find lib usr -type f -print0 | sort --zero-terminated | xargs --null md5sum >DEBIAN/md5sums)
   file=$out/guideway_${deb_version}_$architecture.deb
   dpkg-deb --root-owner-group -Zgzip "-z$level" --build "$root" "$file" >/dev/null

@@ -11,7 +11,7 @@ source scripts/go-flags.sh
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
-packages=(bind9 bind9-dnsutils bird2 chromium curl frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
+packages=(bind9 bind9-dnsutils bird2 chromium curl fail2ban frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
   postgresql prometheus python3 python3-venv redis-server shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
   busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
@@ -22,6 +22,7 @@ declare -A programs=(
   [BIRD]=bird
   [Chromium]=chromium
   [clang]='clang-19 llvm-strip-19'
+  [fail2ban]='fail2ban-client fail2ban-regex fail2ban-server'
   [firewalld]='dbus-daemon firewall-cmd firewalld'
   [FRR]=vtysh
   [HAProxy]=haproxy
@@ -73,7 +74,8 @@ install_packages() {
   fi
   # Asked by the packages' own scripts whether their services may start; 101 says no.
   local policy=/usr/sbin/policy-rc.d code=0
-  local is_ours='' had_firewalld=yes
+  local is_ours='' had_firewalld=yes had_fail2ban=yes
+  have fail2ban-server || had_fail2ban=
   have firewalld || had_firewalld=
   if [[ ! -e $policy ]]; then
     is_ours=yes
@@ -87,6 +89,7 @@ install_packages() {
     apt-get -o DPkg::Lock::Timeout=300 install -y --no-install-recommends "${packages[@]}" || code=$?
   # Otherwise the next boot would close this machine's ports.
   [[ -n $had_firewalld ]] || systemctl disable firewalld || true
+  [[ -n $had_fail2ban ]] || systemctl disable fail2ban || true
   trap - EXIT
   [[ -z $is_ours ]] || rm -f "$policy"
   return "$code"

@@ -165,6 +165,11 @@ pub fn drain(name: &str, endpoint: SocketAddr) -> Value {
     })
 }
 
+/// A Ban with this spec.
+pub fn ban(name: &str, spec: &Value) -> Value {
+    json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "Ban", "metadata": {"name": name}, "spec": spec})
+}
+
 /// A Namespace.
 pub fn namespace(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})

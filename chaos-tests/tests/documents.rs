@@ -78,7 +78,9 @@ fn in_force(object: &Value) -> Result<(), String> {
             (&object["status"]["ancestors"][0]["conditions"], &["Accepted"])
         }
         "Drain" => (&object["status"]["conditions"], &["Accepted"]),
-        "IPAddressPool" | "Backend" | "Service" | "EndpointSlice" | "ExposurePolicy" | "ResourceQuota" => return Ok(()),
+        "IPAddressPool" | "Ban" | "Backend" | "Service" | "EndpointSlice" | "ExposurePolicy" | "ResourceQuota" => {
+            return Ok(());
+        }
         other => panic!("{other} has no rule in this test"),
     };
     wanted
@@ -98,7 +100,7 @@ fn run(kubectl: &Kubectl, block: &Block, place: &str) {
 /// Pages use the same ports, so each starts with an empty configuration.
 fn clean(kubectl: &Kubectl) {
     let kinds = "gateways,tcproutes,udproutes,tlsroutes,backends.guideway.dev,services,endpointslices,\
-                 backendtrafficpolicies,clienttrafficpolicies,drains,\
+                 backendtrafficpolicies,clienttrafficpolicies,drains,bans,\
                  backendtlspolicies,resourcequotas,exposurepolicies,ipaddresspools";
     // First, since their generated Gateways cannot be deleted.
     kubectl.must(&["delete", "services", "--all"]);

@@ -228,6 +228,7 @@ impl ListenerState {
     pub(crate) fn refusal(&self, reason: CloseReason, shared: &Arc<Shared>) -> Refusal {
         let by_policy = [
             CloseReason::AclDenied,
+            CloseReason::Banned,
             CloseReason::RateLimited,
             CloseReason::ConnectionLimit,
         ];
@@ -243,6 +244,9 @@ impl ListenerState {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> (u64, Result<Selection, CloseReason>) {
+        if shared.is_banned(&self.counters.names.listener, client) {
+            return (0, Err(CloseReason::Banned));
+        }
         let permit = match self.admit(client, earlier, shared, now) {
             Ok(permit) => permit,
             Err(reason) => return (0, Err(reason)),

@@ -20,6 +20,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_plan::Plan;
+use guideway_plan::ban::BanTable;
 use guideway_plan::health::Watched;
 use guideway_plan::node::{BindResult, SocketKey};
 use guideway_plan::pin::{Holder, PinKey, Pins};
@@ -80,6 +81,7 @@ pub(crate) struct Shared {
     /// The number of updates that brought a new conflict with this node's pins.
     pub(crate) pin_conflicts: AtomicU64,
     pub(crate) desired_pins: Needs,
+    pub(crate) bans: ArcSwap<BanTable>,
     /// Locally unhealthy endpoints, which get no new sessions while others are available.
     pub(crate) avoided: ArcSwap<UnhealthySet>,
     /// Endpoints that sessions could not connect to since they were last taken.
@@ -179,6 +181,11 @@ impl Shared {
         self.descriptors.release(PER_FLOW);
         self.udp.flows.fetch_sub(1, Ordering::AcqRel);
         self.sessions.fetch_sub(1, Ordering::AcqRel);
+    }
+
+    /// Whether a Ban keeps a client from a listener.
+    pub(crate) fn is_banned(&self, listener: &ListenerName, client: SocketAddr) -> bool {
+        self.bans.load().is_banned(listener, client.ip())
     }
 
     /// This node's identity as a pin holder.

@@ -1,5 +1,6 @@
 /* Admission control for new flows: source ACLs, connection limits and rate limits. */
 #pragma once
+#include "bans.h"
 #include "selection.h"
 
 INLINE int is_admitted(struct scratch *s)
@@ -53,6 +54,8 @@ GLOBAL int admit(void)
 {
 	SCRATCH(PACKET, ACL_DENIED);
 	const struct listener *listener = &s->listener;
+	if (is_banned(s))
+		return BANNED;
 	if (!is_admitted(s))
 		return ACL_DENIED;
 #pragma unroll

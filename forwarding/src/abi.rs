@@ -414,6 +414,7 @@ pub(crate) enum Counter {
     TooBig,
     TtlExpired,
     AclDenied,
+    Banned,
     RateLimited,
     ConnectionLimit,
     EndpointLimit,
@@ -430,7 +431,7 @@ pub(crate) enum Counter {
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 23] = [
+    pub(crate) const ALL: [(Counter, &str); 24] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -442,6 +443,7 @@ impl Counter {
         (Counter::TooBig, "too_big"),
         (Counter::TtlExpired, "ttl_expired"),
         (Counter::AclDenied, "acl_denied"),
+        (Counter::Banned, "banned"),
         (Counter::RateLimited, "rate_limited"),
         (Counter::ConnectionLimit, "connection_limit"),
         (Counter::EndpointLimit, "endpoint_limit"),

@@ -82,6 +82,7 @@ fn close_reason(reason: Reason) -> CloseReason {
         Reason::NoEndpoint => CloseReason::NoEndpoint,
         Reason::RejectedShare => CloseReason::RejectedShare,
         Reason::AclDenied => CloseReason::AclDenied,
+        Reason::Banned => CloseReason::Banned,
         Reason::RateLimited => CloseReason::RateLimited,
         Reason::ConnectionLimit => CloseReason::ConnectionLimit,
         Reason::EndpointLimit => CloseReason::EndpointLimit,

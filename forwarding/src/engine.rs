@@ -23,6 +23,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_plan::NodeId;
+use guideway_plan::ban::BanTable;
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
@@ -56,6 +57,7 @@ pub(crate) struct Inputs {
     /// `None` before the first plan.
     pub(crate) services: Option<Services>,
     pub(crate) pins: Arc<Pins>,
+    pub(crate) bans: Arc<BanTable>,
     pub(crate) avoided: BTreeSet<(PoolId, SocketAddr)>,
     /// UDP flows that stay with the proxy, by listener and client.
     pub(crate) proxied: BTreeSet<(Arc<ListenerName>, SocketAddr)>,
@@ -150,6 +152,7 @@ impl Engine {
                 cluster: Cluster::default(),
                 services: None,
                 pins: Arc::default(),
+                bans: Arc::default(),
                 avoided: BTreeSet::new(),
                 proxied: BTreeSet::new(),
                 local: BTreeSet::new(),
@@ -186,6 +189,14 @@ impl Engine {
         inputs.local.extend(&cluster.held);
         inputs.cluster = cluster;
         self.is_stale = true;
+    }
+
+    pub(crate) fn set_bans(&mut self, bans: Arc<BanTable>) {
+        self.inputs.bans = bans;
+        if let Some(running) = self.running.as_mut().filter(|running| running.has_table()) {
+            // The next tick tries again, and reports the error.
+            self.is_stale |= running.program_bans(&self.inputs).is_err();
+        }
     }
 
     /// The slots that the program needs; none if it is not needed.

@@ -15,6 +15,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use guideway_netlink::Monitor;
+use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Finding, Subject};
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::Pins;
@@ -125,6 +126,11 @@ impl Forwarder {
         let mut engine = self.shared.engine();
         engine.set_cluster(cluster);
         engine.reconcile(false);
+    }
+
+    /// Replaces the clients that get no new flow, and blocks until the kernel has them. Existing flows are unaffected.
+    pub fn set_bans(&self, bans: Arc<BanTable>) {
+        self.shared.engine().set_bans(bans);
     }
 
     /// Replaces the pins that new flows follow, from the next sweep on.

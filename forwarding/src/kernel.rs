@@ -1,6 +1,7 @@
 //! The loaded program and its maps.
 
 mod attach;
+mod bans;
 mod mirror;
 mod probe;
 mod routes;
@@ -18,6 +19,7 @@ use aya::{Ebpf, EbpfError, EbpfLoader, VerifierLogLevel};
 use rustix::thread::{CapabilitySet, capabilities};
 
 pub(crate) use self::attach::Attachments;
+use self::bans::BanTrie;
 pub(crate) use self::mirror::Mirror;
 pub use self::probe::{Privileges, probe};
 use self::routes::RouteTrie;
@@ -132,6 +134,7 @@ pub(crate) struct Kernel {
     pub(crate) hops: Mirror<abi::Address, Hop>,
     pub(crate) mtus: Mirror<u32, u32>,
     pub(crate) routes: RouteTrie,
+    pub(crate) bans: BanTrie,
     pub(crate) pending_probes: aya::maps::HashMap<MapData, u32, u32>,
     pub(crate) senders: Mirror<u32, abi::Sender>,
     pub(crate) windows: aya::maps::HashMap<MapData, u32, [u64; abi::WINDOW]>,
@@ -159,6 +162,7 @@ impl Kernel {
             .map_max_entries("pins", slots)
             .map_max_entries("counts", slots)
             .map_max_entries("listeners", scaled(MAX_PORTS))
+            .map_max_entries("ban_scopes", scaled(MAX_PORTS))
             .map_max_entries("rates", scaled(RECENT))
             .map_max_entries("fragments", scaled(RECENT / 8))
             .load(OBJECT)
@@ -179,6 +183,7 @@ impl Kernel {
             hops: Mirror::new(take("hops")?)?,
             mtus: Mirror::new(take("mtus")?)?,
             routes: RouteTrie::new(take("routes")?)?,
+            bans: BanTrie::new(take("bans")?, take("ban_scopes")?)?,
             pending_probes: take("pending_probes")?.try_into()?,
             senders: Mirror::new(take("senders")?)?,
             windows: take("windows")?.try_into()?,

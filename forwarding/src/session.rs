@@ -89,6 +89,7 @@ pub enum Reason {
     FlowLimit,
     PortsExhausted,
     Overload,
+    Banned,
 }
 
 /// Reports to both observers, in order.

@@ -3,6 +3,7 @@
 //! Needs root.
 
 mod admission;
+mod bans;
 mod bed;
 mod handshake;
 mod model;

@@ -3,6 +3,7 @@
 mod address;
 mod apply;
 mod backup;
+mod ban;
 mod bgp_config;
 mod check_host;
 mod cluster;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use guideway_consensus::Consensus;
 use guideway_dataplane::DataPlane;
 use guideway_forwarding::Forwarder;
+use guideway_model::ban::BanTable;
 use guideway_model::node::{DriverFacts, NodeFigures, NodeId};
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
@@ -102,6 +103,14 @@ impl DataPath {
 
     pub(crate) fn set_address_faults(&self, faults: AddressFaults) {
         self.address_faults.send_replace(faults);
+    }
+
+    /// Gives the Bans in force to the proxy and to the kernel. Blocks.
+    pub(crate) fn set_bans(&self, bans: Arc<BanTable>) {
+        if let Some(data_plane) = self.data_plane().as_ref() {
+            data_plane.set_bans(Arc::clone(&bans));
+        }
+        self.forwarding.forwarder.set_bans(bans);
     }
 
     /// The number of sessions that the kernel forwards for this node. Does not block.

@@ -68,6 +68,7 @@ in_chroot() {
   done
   guideway check-config --config /usr/share/doc/guideway/examples/guideway.toml >/dev/null
   logrotate --debug /etc/logrotate.d/guideway
+  ls /etc/fail2ban/{action,filter}.d/guideway.conf
   systemd-analyze verify guideway.service
   # The unit's own command line and environment.
   read -r -a command < <(sed -n 's/^Environment=//p' "$unit" | tr '\n' ' ' && sed -n 's/^ExecStart=//p' "$unit")

@@ -200,6 +200,24 @@ test("a session is found by its client's address, explained and killed", async (
   await expect(page.getByText(/has ended/).first()).toBeVisible();
 });
 
+test("a session's client is banned", async () => {
+  const client = "127.20.9.8";
+  const visit = await demo.connect(client);
+  await open("sessions");
+  await page.getByRole("searchbox", { name: "Search sessions" }).fill(client);
+  await page.locator(".sessions a.line", { hasText: client }).click();
+  await page.getByRole("button", { name: "Ban client" }).click();
+  await page.getByRole("combobox", { name: "Duration" }).selectOption("1 day");
+  await expect(page.getByTestId("blast")).toContainText(`refuses new sessions from ${client}`);
+  await shot("session-ban");
+  await page.getByRole("button", { name: "Confirm ban" }).click();
+  await expect(page.getByText(`Banned ${client}`)).toBeVisible();
+  await visit.closed;
+  await expect(demo.connect(client)).rejects.toThrow(/ECONNRESET/);
+  expect(demo.guideway(["get", "bans"])).toMatch(/127\.20\.9\.8 +\* +2[34]h/);
+  expect(demo.guideway(["unban", client])).toContain("deleted");
+});
+
 test("an endpoint is drained and empties", async () => {
   await open("routes");
   const route = page.getByRole("article", { name: "TCPRoute shop/web" });

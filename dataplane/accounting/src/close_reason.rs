@@ -85,11 +85,16 @@ pub enum CloseReason {
     EndpointDown,
     /// An operator closed the session.
     Killed,
+    /// A Ban covers the client.
+    Banned,
 }
 
 impl CloseReason {
+    /// The reasons of version 0.2.0, which released this array's length. [`CloseReason::VARIANTS`] has all.
+    pub const ALL: [CloseReason; 39] = *CloseReason::VARIANTS.first_chunk().expect("reasons are only added");
+
     /// All reasons, in declaration order.
-    pub const ALL: [CloseReason; 39] = [
+    pub const VARIANTS: &[CloseReason] = &[
         CloseReason::ClientFin,
         CloseReason::BackendFin,
         CloseReason::ClientRst,
@@ -129,6 +134,7 @@ impl CloseReason {
         CloseReason::Drained,
         CloseReason::EndpointDown,
         CloseReason::Killed,
+        CloseReason::Banned,
     ];
 
     /// The name in metrics and logs.
@@ -173,10 +179,11 @@ impl CloseReason {
             CloseReason::Drained => "drained",
             CloseReason::EndpointDown => "endpoint_down",
             CloseReason::Killed => "killed",
+            CloseReason::Banned => "banned",
         }
     }
 
-    /// Position in [`CloseReason::ALL`].
+    /// Position in [`CloseReason::VARIANTS`].
     pub const fn index(self) -> usize {
         self as usize
     }
@@ -194,10 +201,10 @@ mod tests {
 
     #[test]
     fn reason_indexes_and_labels_are_unique() {
-        for (index, reason) in CloseReason::ALL.into_iter().enumerate() {
+        for (index, reason) in CloseReason::VARIANTS.iter().enumerate() {
             assert_eq!(reason.index(), index);
         }
-        let words: std::collections::BTreeSet<_> = CloseReason::ALL.iter().map(|reason| reason.word()).collect();
-        assert_eq!(words.len(), CloseReason::ALL.len());
+        let words: std::collections::BTreeSet<_> = CloseReason::VARIANTS.iter().map(|reason| reason.word()).collect();
+        assert_eq!(words.len(), CloseReason::VARIANTS.len());
     }
 }

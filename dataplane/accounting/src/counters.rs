@@ -34,7 +34,7 @@ use crate::traffic::{TrafficCounters, TrafficRegistry, now};
 /// Samples kept for a histogram between two flushes; a full one is flushed at once.
 const SAMPLES: usize = 128;
 
-const REASONS: usize = CloseReason::ALL.len();
+const REASONS: usize = CloseReason::VARIANTS.len();
 const FAILURES: usize = ConnectFailure::ALL.len();
 
 /// A session's listener and route, for metric labels and the access log.
@@ -503,7 +503,7 @@ impl ListenerHandles {
             let mut labels = listener_labels(names);
             labels.push(metrics::Label::from_static_parts(
                 "reason",
-                CloseReason::ALL[reason].word(),
+                CloseReason::VARIANTS[reason].word(),
             ));
             metrics::counter!(list::SESSIONS_CLOSED.name, labels)
         })

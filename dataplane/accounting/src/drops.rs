@@ -40,11 +40,16 @@ pub enum DropReason {
     /// An ICMP error came back for it, and it was not sent to another endpoint, or every endpoint that was tried
     /// refused it.
     Refused,
+    /// A Ban covers the client.
+    Banned,
 }
 
 impl DropReason {
+    /// The reasons of version 0.2.0, which released this array's length. [`DropReason::VARIANTS`] has all.
+    pub const ALL: [DropReason; 17] = *DropReason::VARIANTS.first_chunk().expect("reasons are only added");
+
     /// All reasons, in declaration order.
-    pub const ALL: [DropReason; 17] = [
+    pub const VARIANTS: &[DropReason] = &[
         DropReason::NoRoute,
         DropReason::NoEndpoint,
         DropReason::RejectedShare,
@@ -62,6 +67,7 @@ impl DropReason {
         DropReason::HandoverFull,
         DropReason::HandoverLost,
         DropReason::Refused,
+        DropReason::Banned,
     ];
 
     /// The metric label value.
@@ -84,10 +90,11 @@ impl DropReason {
             DropReason::HandoverFull => "handover_full",
             DropReason::HandoverLost => "handover_lost",
             DropReason::Refused => "refused",
+            DropReason::Banned => CloseReason::Banned.word(),
         }
     }
 
-    /// Position in [`DropReason::ALL`].
+    /// Position in [`DropReason::VARIANTS`].
     pub const fn index(self) -> usize {
         self as usize
     }
@@ -99,6 +106,7 @@ impl DropReason {
             CloseReason::NoEndpoint => DropReason::NoEndpoint,
             CloseReason::RejectedShare => DropReason::RejectedShare,
             CloseReason::AclDenied => DropReason::AclDenied,
+            CloseReason::Banned => DropReason::Banned,
             CloseReason::RateLimited => DropReason::RateLimited,
             CloseReason::FlowLimit => DropReason::FlowLimit,
             CloseReason::PortsExhausted => DropReason::PortsExhausted,
@@ -116,11 +124,11 @@ mod tests {
 
     #[test]
     fn reason_indexes_and_labels_are_unique() {
-        for (index, reason) in DropReason::ALL.into_iter().enumerate() {
+        for (index, reason) in DropReason::VARIANTS.iter().enumerate() {
             assert_eq!(reason.index(), index);
         }
-        let words: std::collections::BTreeSet<_> = DropReason::ALL.iter().map(|reason| reason.word()).collect();
-        assert_eq!(words.len(), DropReason::ALL.len());
+        let words: std::collections::BTreeSet<_> = DropReason::VARIANTS.iter().map(|reason| reason.word()).collect();
+        assert_eq!(words.len(), DropReason::VARIANTS.len());
     }
 
     #[test]
@@ -130,6 +138,7 @@ mod tests {
             CloseReason::NoEndpoint,
             CloseReason::RejectedShare,
             CloseReason::AclDenied,
+            CloseReason::Banned,
             CloseReason::RateLimited,
             CloseReason::FlowLimit,
             CloseReason::PortsExhausted,

@@ -15,6 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use guideway_accounting::Accounting;
 use guideway_plan::Plan;
+use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Counts, Subject};
 use guideway_plan::health::{Ejection, Watched};
 use guideway_plan::node::{BindResult, SocketKey};
@@ -172,6 +173,11 @@ impl DataPlane {
         }
     }
 
+    /// Replaces the clients whose new sessions are refused. Existing sessions are unaffected.
+    pub fn set_bans(&self, bans: Arc<BanTable>) {
+        self.shared.bans.store(bans);
+    }
+
     /// Sets the locally unhealthy endpoints. Regardless of the cluster's health status, they get no new sessions while
     /// their pool has others. Existing sessions are unaffected.
     pub fn avoid(&self, unreached: impl IntoIterator<Item = Watched>) {
@@ -317,6 +323,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         pin_serial: AtomicU64::new(0),
         pin_conflicts: AtomicU64::new(0),
         desired_pins: Needs::default(),
+        bans: ArcSwap::default(),
         avoided: ArcSwap::default(),
         suspects: Mutex::default(),
         ejections: Arc::default(),

@@ -2,6 +2,7 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,12 +10,14 @@ use guideway_accounting::{ListenerCounters, Names};
 use guideway_maglev::Seed;
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{
-    BackendSettings, ClientSettings, ListenerName, OpaqueListener, ProxyIn, Route, TlsHandling, TlsListener, TlsPort,
-    Unmatched,
+    BackendSettings, ClientSettings, ListenerName, OpaqueListener, ProxyIn, Refusal, Route, TlsHandling, TlsListener,
+    TlsPort, Unmatched,
 };
 
-use crate::admission::PortGuard;
+use crate::admission::{Permit, PortGuard};
+use crate::core::close_reason::CloseReason;
 use crate::core::expiry::Timeouts;
+use crate::core::time::Micros;
 use crate::listener::ListenerState;
 use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::settings::SessionSettings;
@@ -152,8 +155,31 @@ impl SniRouter {
         Some((listener, route.map(|(_, route)| route)))
     }
 
+    /// Admits a session before its ClientHello, or says how to refuse it. On a port of several Gateways, a Ban that names
+    /// Gateways applies only after routing.
+    pub(crate) fn admit(
+        &self,
+        client: SocketAddr,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> Result<Option<Box<Permit>>, (CloseReason, Refusal)> {
+        if shared.is_banned(&self.counters.names.listener, client) {
+            let drops = |listener: &TlsListener| listener.settings.guard.refusal == Refusal::Drop;
+            let all_drop = self.port.listeners.iter().all(drops);
+            return Err((
+                CloseReason::Banned,
+                if all_drop { Refusal::Drop } else { Refusal::Reset },
+            ));
+        }
+        let Some(guard) = self.guard(shared) else {
+            return Ok(None);
+        };
+        let entered = guard.enter(client.ip(), shared, now);
+        entered.map_err(|reason| (reason, guard.refusal()))
+    }
+
     /// The port's admission control before routing, if it has limits.
-    pub(crate) fn guard(&self, shared: &Shared) -> Option<&PortGuard> {
+    fn guard(&self, shared: &Shared) -> Option<&PortGuard> {
         let scopes = &shared.guards.scopes;
         let scope = || Arc::clone(self.scope.get_or_init(|| scopes.scope(ScopeKey::Port(self.socket))));
         let make = || PortGuard::of(&self.port.listeners, scope);

@@ -77,12 +77,9 @@ impl Sessions {
     /// Starts a session on a TLS port.
     pub(super) fn start_tls_preread(&mut self, router: &Rc<SniRouter>, socket: OwnedFd, client: SocketAddr) {
         let session = self.stats.await_listener(&router.counters, client);
-        let guard = router.guard(&self.shared);
-        let permit = match guard.map(|guard| guard.enter(client.ip(), &self.shared, self.clock.now())) {
-            Some(Ok(permit)) => permit,
-            None => None,
-            Some(Err(reason)) => {
-                let refusal = guard.map(|guard| guard.refusal()).unwrap_or_default();
+        let permit = match router.admit(client, &self.shared, self.clock.now()) {
+            Ok(permit) => permit,
+            Err((reason, refusal)) => {
                 self.stats.unrouted(&session);
                 return self.reject(&session, socket, reason, refusal);
             }

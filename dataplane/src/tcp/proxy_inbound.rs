@@ -185,13 +185,11 @@ impl Preread<'_> {
             Service::Tls(router) => {
                 let router = Rc::clone(router.newest());
                 record.session_settings = Rc::clone(&router.session_settings);
-                if let Some(guard) = router.guard(self.shared) {
-                    match guard.enter(record.stats.client.ip(), self.shared, self.now) {
-                        Ok(permit) => record.permit = permit,
-                        Err(reason) => {
-                            sockets::refuse(&record.client.socket, guard.refusal());
-                            return Some(refused(reason, false));
-                        }
+                match router.admit(record.stats.client, self.shared, self.now) {
+                    Ok(permit) => record.permit = permit,
+                    Err((reason, refusal)) => {
+                        sockets::refuse(&record.client.socket, refusal);
+                        return Some(refused(reason, false));
                     }
                 }
                 self.needs_timer = true;

@@ -19,17 +19,21 @@ use crate::udp::state::UdpState;
 use crate::udp::stats::UdpStats;
 
 impl UdpListenerState {
-    /// Checks the source ACL for a new flow. This runs before any shared state is touched, because denied traffic is
-    /// unbounded.
+    /// Checks the Bans and the source ACL for a new flow. This runs before any shared state is changed, because denied
+    /// traffic is unbounded.
     pub(super) fn serves(&self, arrival: &Arrival, state: &mut UdpState) -> bool {
-        let client = arrival.id.client().ip();
-        let serves = self.base.guard(&state.shared).is_none_or(|guard| guard.serves(client));
-        if !serves {
-            let datagrams = arrival.datagrams() as usize;
-            state.stats.dropped(self, DropReason::AclDenied, datagrams);
-            state.stats.rejected(self, arrival.id, CloseReason::AclDenied);
-        }
-        serves
+        let (client, shared) = (arrival.id.client(), &state.shared);
+        let reason = if shared.is_banned(&self.base.counters.names.listener, client) {
+            CloseReason::Banned
+        } else if self.base.guard(shared).is_some_and(|guard| !guard.serves(client.ip())) {
+            CloseReason::AclDenied
+        } else {
+            return true;
+        };
+        let datagrams = arrival.datagrams() as usize;
+        state.stats.dropped(self, DropReason::refused(reason), datagrams);
+        state.stats.rejected(self, arrival.id, reason);
+        false
     }
 
     /// Admits a new flow and rate-limits its first datagrams. A replacement flow keeps its earlier permit.

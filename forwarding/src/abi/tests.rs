@@ -45,6 +45,7 @@ fn layouts_and_constants_match_the_program() {
         "sizeof(union chunk) == {CHUNK_BYTES} && COUNTERS == {}",
         Counter::ALL.len()
     ));
+    claims.push(format!("MAX_BANS == 2 * {}", guideway_plan::resource::Ban::MAX_ENTRIES));
     for (counter, _) in Counter::ALL {
         claims.push(format!(
             "{} == {}",

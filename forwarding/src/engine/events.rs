@@ -61,6 +61,7 @@ impl Running {
         // Without a reset the client retransmits, which is right for a shortage that may pass.
         let (reason, resets, shortage) = match counter {
             Counter::AclDenied => (Reason::AclDenied, true, None),
+            Counter::Banned => (Reason::Banned, true, None),
             Counter::RateLimited => (Reason::RateLimited, true, None),
             Counter::ConnectionLimit if event.tuple.protocol == abi::UDP => (Reason::FlowLimit, false, None),
             Counter::ConnectionLimit => (Reason::ConnectionLimit, true, None),

@@ -249,9 +249,14 @@ impl Running {
             }
         }
         self.programmed.listener_ids = ids;
+        self.program_bans(inputs)?;
         self.program_pins(inputs)?;
         self.kernel.listeners.replace(wanted)?;
         self.free_tables(&used)
+    }
+
+    pub(super) fn program_bans(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        self.kernel.bans.replace(&inputs.bans, &self.programmed.listener_ids)
     }
 
     fn reach(&mut self, inputs: &Inputs, service: &Service, pool: &Pool) -> Reach {

@@ -20,7 +20,7 @@ pub(crate) struct RouteTrie {
     contents: BTreeMap<(u32, abi::Route), u32>,
 }
 
-fn key(ifindex: u32, destination: IpAddr, prefix: u8) -> (u32, abi::Route) {
+pub(super) fn key(ifindex: u32, destination: IpAddr, prefix: u8) -> (u32, abi::Route) {
     let route = abi::Route {
         ifindex,
         is_ipv6: destination.is_ipv6().into(),

@@ -101,6 +101,7 @@ impl Affected {
             | Object::ClusterRoleBinding(_)
             | Object::KubernetesSource(_)
             | Object::FloatingAddress(_)
+            | Object::Ban(_)
             | Object::ApiToken(_) => {}
         }
     }

@@ -3,6 +3,7 @@
 //! Pure, and independent of the state machine. Items have the same paths as in `guideway_model`.
 #![forbid(unsafe_code)]
 
+pub mod ban;
 pub mod diagnosis;
 pub mod digest;
 pub mod floating;

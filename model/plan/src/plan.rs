@@ -96,7 +96,7 @@ pub struct Route {
 
 impl ListenerName {
     /// The name prefix that distinguishes a ListenerSet from a Gateway.
-    const SET: &str = "ListenerSet:";
+    pub(crate) const SET: &str = "ListenerSet:";
 
     /// The placeholder for a namespace, Gateway or listener name when several share a port.
     pub const SHARED: &str = "*";

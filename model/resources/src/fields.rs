@@ -120,6 +120,7 @@ fn groups(kind: Kind) -> &'static [Group] {
             ("spec", guideway::BACKEND_TRAFFIC_POLICY),
             ("spec.healthCheck", guideway::HEALTH_CHECK),
         ],
+        Kind::Ban => &[("spec", guideway::BAN)],
         Kind::Drain => &[("spec", guideway::DRAIN)],
         Kind::ApiToken => &[("spec", guideway::API_TOKEN)],
         Kind::KubernetesSource => &[("spec", guideway::KUBERNETES_SOURCE)],

@@ -68,6 +68,8 @@ pub enum Kind {
     ExposurePolicy,
     /// guideway.dev/v1alpha1 KubernetesSource
     KubernetesSource,
+    /// guideway.dev/v1alpha1 Ban
+    Ban,
 }
 
 /// How the API names a kind.
@@ -432,6 +434,18 @@ const KINDS: &[KindInfo] = &[
         namespaced: false,
         has_status: false,
     },
+    KindInfo {
+        kind: Kind::Ban,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "Ban",
+        plural: "bans",
+        singular: "ban",
+        short_names: &[],
+        namespaced: false,
+        has_status: false,
+    },
 ];
 
 impl Kind {
@@ -468,6 +482,7 @@ impl Kind {
             Kind::ResourceQuota | Kind::ExposurePolicy => level::TENANCY,
             Kind::KubernetesSource => level::KUBERNETES_SOURCES,
             Kind::Endpoints => level::ENFORCED_SETTINGS,
+            Kind::Ban => level::BANS,
             _ => level::OLDEST_LEVEL,
         }
     }

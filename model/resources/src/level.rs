@@ -2,6 +2,8 @@
 
 /// The level of the first release.
 pub const OLDEST_LEVEL: u32 = 6;
+/// Introduced Bans.
+pub const BANS: u32 = 8;
 /// Introduced the condition `guideway.dev/Healthy`.
 pub const DIAGNOSED: u32 = 6;
 /// Introduced the Endpoints kind, and enforcement of settings that level 6 only stored.

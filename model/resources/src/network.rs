@@ -22,7 +22,7 @@ pub struct NoNetwork;
 
 impl Network {
     /// The network address and prefix length.
-    pub(crate) fn parts(&self) -> (IpAddr, u8) {
+    pub fn parts(&self) -> (IpAddr, u8) {
         (self.net.network(), self.net.prefix_len())
     }
 

@@ -13,10 +13,10 @@ use crate::meta::rules::NameRule;
 use crate::meta::{self, ObjectMeta};
 use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
-    AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, ClientTrafficPolicy, ClusterRole,
-    ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress, Gateway,
-    GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, PolicyStatus, ReferenceGrant, ResourceQuota,
-    Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
+    AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, Ban, ClientTrafficPolicy,
+    ClusterRole, ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress,
+    Gateway, GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, PolicyStatus, ReferenceGrant,
+    ResourceQuota, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
 };
 use crate::validation::{Cause, FieldErrors};
 
@@ -98,6 +98,8 @@ pub enum Object {
     ResourceQuota(Arc<ResourceQuota>),
     /// guideway.dev/v1alpha1
     ExposurePolicy(Arc<ExposurePolicy>),
+    /// guideway.dev/v1alpha1
+    Ban(Arc<Ban>),
 }
 
 /// How to handle unknown and duplicate fields (Kubernetes `fieldValidation`).
@@ -153,6 +155,7 @@ impl Object {
             Object::Endpoints(_) => Kind::Endpoints,
             Object::ResourceQuota(_) => Kind::ResourceQuota,
             Object::ExposurePolicy(_) => Kind::ExposurePolicy,
+            Object::Ban(_) => Kind::Ban,
         }
     }
 

@@ -8,6 +8,7 @@ mod api_token;
 mod backend;
 mod backend_tls_policy;
 mod backend_traffic_policy;
+mod ban;
 mod blob;
 mod cidr;
 mod client_traffic_policy;
@@ -55,6 +56,7 @@ pub use self::backend_traffic_policy::{
     BackendTrafficPolicySpec, BackendUdp, CircuitBreaker, ClientIpAffinity, LoadBalancerType,
     PerEndpointCircuitBreaker, UdpBalancing, UdpMode,
 };
+pub use self::ban::{Ban, BanGateway, BanSpec};
 pub use self::blob::Blob;
 pub use self::cidr::{Cidr, NotACidr};
 pub use self::client_traffic_policy::{

@@ -30,7 +30,7 @@ const OWN_GROUP: &str = "guideway.dev";
 /// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, and closing sessions.
 /// - `edit`, for one namespace: its configuration, including Secrets.
 /// - `view`: reads configuration (except Secrets), sessions, pins, nodes, endpoint health and metrics.
-/// - `operator`: what `view` allows, drains, moving floating addresses and closing sessions; no configuration.
+/// - `operator`: what `view` allows, drains, bans, moving floating addresses and closing sessions; no configuration.
 #[expect(clippy::too_many_lines, reason = "a table of rules per role")]
 pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     match name {
@@ -83,6 +83,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
                 rules.push(rule(READ, &[""], &["resourcequotas"]));
                 rules.push(rule(READ, &[OWN_GROUP], &["exposurepolicies"]));
             }
+            if level >= level::BANS {
+                rules.push(rule(READ, &[OWN_GROUP], &["bans"]));
+            }
             rules.push(PolicyRule {
                 verbs: strings(&["get"]),
                 non_resource_urls: strings(&["/metrics"]),
@@ -100,6 +103,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             rules.push(rule(WRITE, &[OWN_GROUP], &["drains"]));
             if level >= level::FLOATING_ADDRESSES {
                 rules.push(rule(&["patch", "update"], &[OWN_GROUP], &["floatingaddresses"]));
+            }
+            if level >= level::BANS {
+                rules.push(rule(WRITE, &[OWN_GROUP], &["bans"]));
             }
             rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
             rules
@@ -143,6 +149,7 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::KubernetesSource
         | Kind::ResourceQuota
         | Kind::ExposurePolicy
+        | Kind::Ban
         | Kind::FloatingAddress => false,
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 mod apply;
+mod bans;
 mod batch;
 mod changes;
 mod cluster_keys;

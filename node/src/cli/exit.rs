@@ -10,6 +10,7 @@ use crate::admin_kubeconfig::AdminError;
 use crate::cli::address::AddressError;
 use crate::cli::apply::ApplyError;
 use crate::cli::backup::BackupCommandError;
+use crate::cli::ban::BanError;
 use crate::cli::bgp_config::BgpError;
 use crate::cli::check_host::HostError;
 use crate::cli::delete::DeleteError;
@@ -122,6 +123,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Drain(#[from] DrainError),
     #[error(transparent)]
+    Ban(#[from] BanError),
+    #[error(transparent)]
     Get(#[from] GetError),
     #[error(transparent)]
     Delete(#[from] DeleteError),
@@ -198,7 +201,7 @@ impl Failure {
             Failure::Import(_) => FAILED,
             Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
             Failure::Tenant(TenantError::Yaml(_)) | Failure::Delete(DeleteError::File { .. }) => FAILED,
-            Failure::Tenant(_) => CLUSTER,
+            Failure::Tenant(_) | Failure::Ban(_) => CLUSTER,
             Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
             Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,

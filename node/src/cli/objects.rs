@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use super::exit::Failure;
 use super::output::print;
-use super::{ServerArgs, access, delete, drain, expose, get, tenant};
+use super::{ServerArgs, access, ban, delete, drain, expose, get, tenant};
 use crate::client::Client;
 
 /// Matches the API's request timeout.
@@ -34,6 +34,20 @@ pub(super) enum Task {
         server: ServerArgs,
         #[command(flatten)]
         args: drain::UndrainArgs,
+    },
+    /// Refuse the clients of an address or CIDR on every node
+    Ban {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: ban::BanArgs,
+    },
+    /// Lift the bans of an address or CIDR
+    Unban {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: ban::UnbanArgs,
     },
     /// Set up namespaces for tenants that are not trusted
     Tenant {
@@ -66,6 +80,8 @@ pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
             Task::Expose { server, args } => print(&expose::execute(&connect(&server)?, &args).await?),
             Task::Drain { server, args } => print(&drain::drain(&connect(&server)?, &args).await?),
             Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),
+            Task::Ban { server, args } => print(&ban::ban(&connect(&server)?, &args).await?),
+            Task::Unban { server, args } => print(&ban::unban(&connect(&server)?, &args).await?),
             Task::Tenant { server, task } => print(&tenant::execute(&connect(&server)?, &task).await?),
             Task::Get { server, args } => get::execute(&connect(&server)?, &args).await,
             Task::Delete { server, args } => delete::execute(&connect(&server)?, &args).await,

@@ -225,6 +225,7 @@ impl ExternalSessions for Forwarding {
         let reason = match reason {
             CloseReason::Drained => Reason::Drained,
             CloseReason::EndpointDown => Reason::EndpointDown,
+            CloseReason::Banned => Reason::Banned,
             _ => Reason::Killed,
         };
         self.forwarder.close_session(id, reason)

@@ -57,6 +57,8 @@ pub(crate) struct NodeMetrics {
     graces_dropped: Counter,
     events: Gauge,
     join_tokens: Gauge,
+    bans: Gauge,
+    ban_entries: Gauge,
     endpoints_departed: Gauge,
     pin_batches_committed: Counter,
     pin_batches_failed: Counter,
@@ -114,6 +116,8 @@ impl NodeMetrics {
             graces_dropped: metrics::counter!("guideway_node_graces_dropped_total"),
             events: metrics::gauge!("guideway_node_events"),
             join_tokens: metrics::gauge!("guideway_node_join_tokens"),
+            bans: metrics::gauge!("guideway_node_bans"),
+            ban_entries: metrics::gauge!("guideway_node_ban_entries"),
             endpoints_departed: metrics::gauge!("guideway_node_endpoints_departed"),
             pin_batches_committed: batches("committed"),
             pin_batches_failed: batches("failed"),
@@ -143,6 +147,12 @@ impl NodeMetrics {
     pub(crate) fn name_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.name_reports_committed, &self.name_reports_failed);
         reporter(consensus, "DNS report", counters)
+    }
+
+    /// The Bans that the data paths enforce.
+    pub(crate) fn bans(&self, bans: usize, entries: usize) {
+        self.bans.set(count(bans));
+        self.ban_entries.set(count(entries));
     }
 
     /// The size of the configuration history.
@@ -395,6 +405,16 @@ fn describe_retained() {
         crate::telemetry::user_events::GAUGE,
         Unit::Count,
         "User-action events retained on this node; at 1024 the oldest is evicted"
+    );
+    metrics::describe_gauge!(
+        "guideway_node_bans",
+        Unit::Count,
+        "Bans that this node enforces; beyond 20000, new ones are refused"
+    );
+    metrics::describe_gauge!(
+        "guideway_node_ban_entries",
+        Unit::Count,
+        "Entries of those Bans, one for each CIDR and Gateway; a write that would exceed 250000 is refused"
     );
     metrics::describe_gauge!(
         "guideway_node_join_tokens",

@@ -3226,6 +3226,41 @@ export interface components {
              */
             term: number;
         };
+        /**
+         * @description guideway.dev/v1alpha1 Ban: client addresses that listeners refuse, on every node and in every forwarding mode. It does not
+         *     apply to the API or to traffic between nodes.
+         */
+        "dev.guideway.v1alpha1.Ban": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Desired state. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.BanSpec"];
+        };
+        /** @description `spec` of a Ban. */
+        "dev.guideway.v1alpha1.BanSpec": {
+            /** @description Addresses and CIDRs of the clients. Behind the PROXY protocol, the client is the one in the header. */
+            cidrs: components["schemas"]["dev.guideway.v1alpha1.CIDR"][];
+            /** @description When the Ban ends and is deleted. Default: never. */
+            until?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description Also close the clients' open connections and UDP flows. Default false. */
+            closeSessions?: boolean;
+            /** @description The Gateways that refuse the clients, each with its ListenerSets. Default: all. */
+            gateways?: components["schemas"]["dev.guideway.v1alpha1.BanGateway"][];
+        };
+        /** @description A Gateway to which a Ban applies. */
+        "dev.guideway.v1alpha1.BanGateway": {
+            /** @description Namespace of the Gateway. */
+            namespace: string;
+            /** @description Name of the Gateway. */
+            name: string;
+        };
         /** @description A member of the cluster, as observed at the time of the request. */
         "dev.guideway.v1alpha1.Node": {
             /** @description Group and version of the object's schema. */

@@ -49,6 +49,7 @@ export const resources = {
   endpointHealth: own("EndpointHealth", "endpointhealths"),
   auditRecord: own("AuditRecord", "auditrecords", false),
   drain: own("Drain", "drains", false),
+  ban: own("Ban", "bans", false),
   addressPool: own("IPAddressPool", "ipaddresspools", false),
   kubernetesSource: own("KubernetesSource", "kubernetessources", false),
   floatingAddress: own("FloatingAddress", "floatingaddresses", false),

@@ -4,6 +4,7 @@ import { useMemo, useState } from "react";
 import { ApiError, ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { RouteReview, Session } from "../api/types";
+import { BanClient } from "../parts/ban";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/basics";
 import { Chart } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
@@ -63,6 +64,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             Close session
           </button>
         )}
+        {spec?.client && <BanClient client={spec.client} />}
       </PageHead>
       {ended && <div className="said info">This session has ended. Showing data from {moment(found.data?.at)}.</div>}
       {!ended && <Fault error={found.error} what={`Failed to refresh the session. Showing data from ${moment(found.data?.at)}.`} />}

@@ -30,6 +30,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("gateway.networking.k8s.io", "BackendTLSPolicy") => BACKEND_TLS_POLICY,
         ("guideway.dev", "ApiToken") => API_TOKEN,
         ("guideway.dev", "Backend") => BACKEND,
+        ("guideway.dev", "Ban") => BAN,
         ("guideway.dev", "AuditRecord") => live::AUDIT_RECORD,
         ("guideway.dev", "Drain") => live::DRAIN,
         ("guideway.dev", "EndpointHealth") => live::ENDPOINT_HEALTH,
@@ -342,6 +343,27 @@ static API_TOKEN: &[Column] = &[
     AGE,
     wide("Groups", "Groups of the token's user.", |object| {
         all(items(object, "/spec/groups").map(plain))
+    }),
+];
+
+static BAN: &[Column] = &[
+    NAME,
+    column("CIDRs", "Banned addresses and CIDRs.", |object| {
+        short_list(items(object, "/spec/cidrs").map(plain))
+    }),
+    column("Gateways", "Gateways that refuse them.", |object| {
+        let Some(gateways) = object["spec"]["gateways"].as_array() else {
+            return Value::from("*");
+        };
+        let qualified = |gateway: &Value| format!("{}/{}", plain(&gateway["namespace"]), plain(&gateway["name"]));
+        short_list(gateways.iter().map(qualified))
+    }),
+    column("Expires", "Remaining duration of the Ban.", |object| {
+        until(object, "/spec/until", "expired", "never")
+    }),
+    AGE,
+    wide("Close Sessions", "Whether open sessions are closed.", |object| {
+        Value::from((object["spec"]["closeSessions"] == true).to_string())
     }),
 ];
 

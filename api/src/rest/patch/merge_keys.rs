@@ -89,6 +89,7 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::ClusterRole
             | Kind::RoleBinding
             | Kind::ClusterRoleBinding
+            | Kind::Ban
             | Kind::ApiToken
             | Kind::IpAddressPool
             | Kind::KubernetesSource

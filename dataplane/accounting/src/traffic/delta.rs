@@ -8,7 +8,7 @@ use guideway_plan::traffic::{Latencies, Outcome};
 use super::outcome::{is_error, outcome};
 use crate::close_reason::CloseReason;
 
-const REASONS: usize = CloseReason::ALL.len();
+const REASONS: usize = CloseReason::VARIANTS.len();
 
 /// What has happened between two flushes. [`Stats`](guideway_plan::traffic::Stats) describes the fields.
 #[derive(Debug)]

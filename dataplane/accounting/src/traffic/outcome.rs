@@ -24,6 +24,7 @@ pub(super) fn outcome(reason: CloseReason, protocol: Protocol) -> Outcome {
         | CloseReason::ProxyTimeout => Outcome::Timeout,
         CloseReason::ClientRst | CloseReason::BackendRst => Outcome::Reset,
         CloseReason::AclDenied
+        | CloseReason::Banned
         | CloseReason::RateLimited
         | CloseReason::ConnectionLimit
         | CloseReason::FlowLimit

@@ -46,7 +46,7 @@ impl Series {
 
     pub(super) fn read(&self, window: Option<Window>, now: UnixMillis) -> Stats {
         let totals = &self.totals;
-        let reasons = CloseReason::ALL
+        let reasons = CloseReason::VARIANTS
             .iter()
             .zip(totals.closed)
             .filter(|(_, count)| *count > 0);

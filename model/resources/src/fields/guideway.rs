@@ -133,6 +133,11 @@ fn targets_only(found: &Found<'_>, kinds: &[&str]) -> bool {
     targets.all(|target| kinds.iter().any(|kind| target == kind))
 }
 
+pub(super) const BAN: &[Row] = &[
+    applies("", "cidrs until closeSessions"),
+    applies("gateways[]", "namespace name"),
+];
+
 pub(super) const DRAIN: &[Row] = &[
     applies("target.endpoint", "ip port"),
     applies("target.backend", "namespace name"),

@@ -32,6 +32,7 @@ macro_rules! for_each_variant {
             $crate::object::Object::Endpoints($inner) => $body,
             $crate::object::Object::ResourceQuota($inner) => $body,
             $crate::object::Object::ExposurePolicy($inner) => $body,
+            $crate::object::Object::Ban($inner) => $body,
         }
     };
 }
@@ -83,6 +84,7 @@ macro_rules! for_each_pair {
             ($crate::object::Object::Endpoints($first), $crate::object::Object::Endpoints($second)) => $body,
             ($crate::object::Object::ResourceQuota($first), $crate::object::Object::ResourceQuota($second)) => $body,
             ($crate::object::Object::ExposurePolicy($first), $crate::object::Object::ExposurePolicy($second)) => $body,
+            ($crate::object::Object::Ban($first), $crate::object::Object::Ban($second)) => $body,
             _ => $otherwise,
         }
     };
@@ -200,6 +202,10 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::ResourceQuota;
                 $body
             }
+            $crate::kind::Kind::Ban => {
+                type $inner = $crate::resource::Ban;
+                $body
+            }
             $crate::kind::Kind::ExposurePolicy => {
                 type $inner = $crate::resource::ExposurePolicy;
                 $body
@@ -248,6 +254,7 @@ impl_from_each! {
     Endpoints
     ResourceQuota
     ExposurePolicy
+    Ban
 }
 
 pub(crate) use for_each_pair;

@@ -312,6 +312,7 @@ impl State {
             });
         }
         self.admit_drain(&object, None)?;
+        self.admit_ban(&object, None)?;
         self.admit_addresses(&object, None)?;
         self.admit_exposure(&object, None)?;
         self.admit_usage(&object, None)?;
@@ -366,6 +367,7 @@ impl State {
                 check_built_in_role(stored, &object)?;
                 self.check_monitoring_role(stored, Some(&object))?;
                 self.admit_drain(&object, Some(stored))?;
+                self.admit_ban(&object, Some(stored))?;
                 self.admit_addresses(&object, Some(stored))?;
                 self.admit_exposure(&object, Some(stored))?;
                 self.admit_usage(&object, Some(stored))?;

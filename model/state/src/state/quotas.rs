@@ -34,7 +34,9 @@ impl State {
     /// How many objects there may be before one of this kind is refused.
     pub(super) fn object_limit(&self, kind: Kind) -> usize {
         let is_reserved = self.level >= State::TENANCY && !kind.info().namespaced;
-        State::OBJECTS_KEPT + if is_reserved { State::RESERVED_OBJECTS } else { 0 }
+        // Programs create Bans in numbers, and must not use up the reserve either.
+        let reserve = State::RESERVED_OBJECTS / if kind == Kind::Ban { 2 } else { 1 };
+        State::OBJECTS_KEPT + if is_reserved { reserve } else { 0 }
     }
 
     /// Checks a create (`stored` is `None`) or a replace.

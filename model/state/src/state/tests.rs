@@ -1,6 +1,7 @@
 //! Scenario and property tests of `State::apply`.
 
 mod addresses;
+mod bans;
 mod drains;
 mod findings;
 mod health;

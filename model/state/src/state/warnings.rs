@@ -46,6 +46,16 @@ impl State {
                 let error = parent.and_then(|parent| context.parent_error(&parent, &set.metadata.namespace));
                 warnings.extend(error.map(|error| format!("spec.parentRef: {error}")));
             }
+            Object::Ban(ban) => {
+                for (index, gateway) in ban.spec.gateways.iter().enumerate() {
+                    let key = Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway);
+                    if context.get(&key).is_none() {
+                        warnings.push(format!(
+                            "spec.gateways[{index}]: there is no {key}, so it refuses nobody; create it or correct the name"
+                        ));
+                    }
+                }
+            }
             Object::ClientTrafficPolicy(policy) => warnings.extend(context.unused_by_listeners(policy)),
             Object::ResourceQuota(quota)
                 if self.level < State::TENANT_ISOLATION && quota.runtime_limit(RuntimeMeasure::Flows).is_some() =>

@@ -77,7 +77,13 @@ impl PortRanges {
         }
         !matches!(
             key.kind,
-            Kind::EndpointSlice | Kind::Endpoints | Kind::Drain | Kind::Secret | Kind::ConfigMap | Kind::ApiToken
+            Kind::EndpointSlice
+                | Kind::Endpoints
+                | Kind::Drain
+                | Kind::Secret
+                | Kind::ConfigMap
+                | Kind::ApiToken
+                | Kind::Ban
         )
     }
 }

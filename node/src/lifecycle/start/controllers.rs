@@ -18,7 +18,7 @@ use crate::controllers::leader::LeaderTask;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
-use crate::controllers::{change_log, forwarding};
+use crate::controllers::{bans, change_log, forwarding};
 use crate::rpc::{Phase, RpcClient};
 
 pub(super) fn start(
@@ -37,6 +37,11 @@ pub(super) fn start(
         traffic.floating.view(),
     ));
     servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
+    servers.spawn(bans::run(
+        consensus.clone(),
+        planes.data_path.clone(),
+        telemetry.metrics.clone(),
+    ));
     workers.spawn(change_log::run(consensus.watch(), telemetry.readiness.clone()));
     let reporter = BindReporter {
         consensus: consensus.clone(),

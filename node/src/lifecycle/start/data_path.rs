@@ -10,10 +10,10 @@ use guideway_model::{Incarnation, NodeId};
 use super::Startup;
 use super::consensus::Member;
 use crate::config::{AccessLogTarget, Config};
-use crate::controllers::forwarding;
 use crate::controllers::observer::{WakeUps, Wakes};
 use crate::controllers::pins::{PinPublisher, Pinned};
 use crate::controllers::reserved::ListenerFilter;
+use crate::controllers::{bans, forwarding};
 use crate::data_path::DataPath;
 use crate::data_path::forwarding::Forwarding;
 use crate::lifecycle::StartError;
@@ -53,6 +53,8 @@ pub(super) fn start(
     }));
     let forwarding = start_forwarding(config, (consensus, &data_plane), &**parts, predecessor)?;
     let data_path = DataPath::new(consensus, member.plan.clone(), data_plane.clone(), forwarding.clone());
+    // Before the first plan, so that a restart admits no banned client.
+    data_path.set_bans(bans::table(&data_path.state()));
     startup
         .phase
         .send_replace(Phase::DataPath(member.replica.clone(), data_path.clone()));

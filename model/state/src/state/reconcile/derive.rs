@@ -88,6 +88,7 @@ impl State {
             | Object::ClusterRole(_)
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
+            | Object::Ban(_)
             | Object::ApiToken(_) => None,
         }
     }

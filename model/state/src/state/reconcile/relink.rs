@@ -92,6 +92,8 @@ impl State {
             Kind::IpAddressPool | Kind::FloatingAddress => {}
             // RBAC objects and tokens do not affect traffic.
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
+            // They have no status, and each node compiles them apart from the plan.
+            Kind::Ban => {}
             // Its objects are written by commands of their own.
             Kind::KubernetesSource => {}
             // Admission, allocation and `Affected` deal with them.

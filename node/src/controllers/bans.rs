@@ -1,0 +1,102 @@
+//! Enforces Bans on this node.
+//!
+//! One task does three things side by side. It gives both data paths the Bans in force whenever one changes or expires, closes the
+//! sessions that they cover (`closing.rs`), and on the leader deletes those that have expired (`expiry.rs`). Expiry follows this node's
+//! clock, so it needs no quorum. The task runs until the servers stop, because a node that is shutting down still forwards.
+
+mod closing;
+mod expiry;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_consensus::Consensus;
+use guideway_model::ban::BanTable;
+use guideway_model::meta::UnixMillis;
+use guideway_model::resource::Ban;
+use guideway_model::{Kind, State};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::data_path::DataPath;
+use crate::system::clock;
+use crate::telemetry::metrics::NodeMetrics;
+
+/// How often the state and the clock are looked at. Changes within one interval are compiled together.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// What the tables of the data paths were compiled from.
+#[derive(Clone, Copy)]
+struct Source {
+    revision: u64,
+    next_expiry: Option<UnixMillis>,
+}
+
+/// The Bans in force now.
+pub(crate) fn table(state: &State) -> Arc<BanTable> {
+    let now = now(state);
+    Arc::new(state.ban_table(|ban| !ban.has_expired(now)))
+}
+
+/// Returns only if compiling panics.
+pub(crate) async fn run(consensus: Consensus, data_path: DataPath, metrics: NodeMetrics) {
+    let (to_close, closing) = watch::channel(Arc::default());
+    tokio::select! {
+        () = follow(&data_path, &to_close, &metrics) => {}
+        () = closing::run(&data_path, closing) => {}
+        () = expiry::run(&consensus) => {}
+    }
+}
+
+async fn follow(data_path: &DataPath, to_close: &watch::Sender<Arc<BanTable>>, metrics: &NodeMetrics) {
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut source: Option<Source> = None;
+    loop {
+        ticks.tick().await;
+        let state = data_path.state();
+        if let Some(source) = source.as_mut().filter(|source| source.is_current(&state)) {
+            source.revision = state.revision();
+            continue;
+        }
+        let (data_path, metrics) = (data_path.clone(), metrics.clone());
+        let installed = tokio::task::spawn_blocking(move || install(&state, &data_path, &metrics));
+        let Ok((installed, closing)) = installed.await else {
+            return;
+        };
+        source = Some(installed);
+        // Only now, or a client could reconnect between the scan and the refusal.
+        to_close.send_replace(Arc::new(closing));
+    }
+}
+
+/// Gives the Bans in force to both data paths, and returns those that close sessions. Blocks.
+fn install(state: &State, data_path: &DataPath, metrics: &NodeMetrics) -> (Source, BanTable) {
+    let now = now(state);
+    let is_in_force = |ban: &Ban| !ban.has_expired(now);
+    let in_force = || state.bans().filter(|ban| is_in_force(ban));
+    data_path.set_bans(Arc::new(state.ban_table(is_in_force)));
+    metrics.bans(in_force().count(), in_force().map(Ban::entries).sum());
+    let source = Source {
+        revision: state.revision(),
+        next_expiry: in_force().filter_map(|ban| ban.spec.until).min().map(UnixMillis::from),
+    };
+    (
+        source,
+        state.ban_table(|ban| is_in_force(ban) && ban.spec.close_sessions),
+    )
+}
+
+impl Source {
+    /// ListenerSets matter because they share the Bans of their Gateway.
+    fn is_current(&self, state: &State) -> bool {
+        let is_unchanged = state.changes_since(self.revision).is_ok_and(|mut changes| {
+            changes.all(|change| !matches!(change.object.kind(), Kind::Ban | Kind::ListenerSet))
+        });
+        is_unchanged && self.next_expiry.is_none_or(|expiry| now(state) < expiry)
+    }
+}
+
+fn now(state: &State) -> UnixMillis {
+    clock::now().max(state.time())
+}

@@ -1,0 +1,56 @@
+//! Closes this node's sessions that a Ban with `closeSessions` covers, in both data paths.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_dataplane::{CloseReason, DataPlane};
+use guideway_model::ban::BanTable;
+use guideway_model::session::{SessionRow, SessionState};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::data_path::DataPath;
+
+/// Scans after the last change. Later ones find the sessions that this node has taken over from a lost node or an old process.
+const SCANS: u32 = 10;
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after each scan, which bounds their cost while Bans change all the time.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+
+/// Scans after each change of `tables`, until that channel closes.
+pub(super) async fn run(data_path: &DataPath, mut tables: watch::Receiver<Arc<BanTable>>) {
+    let mut scans = 0;
+    loop {
+        tokio::select! {
+            changed = tables.changed() => if changed.is_ok() { scans = SCANS } else { return },
+            () = sleep(SCAN_INTERVAL), if scans > 0 => {}
+        }
+        let table = Arc::clone(&tables.borrow_and_update());
+        if table.is_empty() {
+            scans = 0;
+            continue;
+        }
+        scans -= 1;
+        let closed = data_path.block_on_sessions(move |data_plane| close(data_plane, &table));
+        if let Some(sessions) = closed.await.filter(|sessions| *sessions > 0) {
+            tracing::info!(sessions, "closed the sessions of banned clients");
+        }
+        sleep(MIN_PAUSE).await;
+    }
+}
+
+fn close(data_plane: &DataPlane, table: &BanTable) -> usize {
+    let mut ids = Vec::new();
+    data_plane.visit_sessions(|row| {
+        if !is_unread(&row) && table.is_banned(&row.listener, row.client.ip()) {
+            ids.push(row.id);
+        }
+    });
+    data_plane.close_sessions(&ids, CloseReason::Banned).found
+}
+
+/// Such a session may be waiting for a PROXY header that names another client. Admission control is still ahead of it.
+fn is_unread(row: &SessionRow) -> bool {
+    row.state == SessionState::Greeting && row.peer.is_none() && row.sni.is_none()
+}
