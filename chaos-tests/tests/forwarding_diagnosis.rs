@@ -21,7 +21,7 @@ const DROPPED: &str = "guideway_forwarding_packets_dropped_total";
 
 /// Returns the message.
 #[track_caller]
-fn assert_diagnosed(site: &Site, route: &Route, reason: &str, detail: &str) -> String {
+pub(crate) fn assert_diagnosed(site: &Site, route: &Route, reason: &str, detail: &str) -> String {
     let found = site
         .lab
         .api(2)
@@ -120,8 +120,19 @@ fn add_client(site: &Site, last: u8) -> IpAddr {
     site.lab.v4(last)
 }
 
+/// Gives the outside box an address whose incoming packets are dropped, so that its connections stay half-open.
+pub(crate) fn add_silent_client(site: &Site) -> IpAddr {
+    let address = add_client(site, 50);
+    let chain = "add table inet spoofed; add chain inet spoofed input { type filter hook input priority 0; }";
+    site.lab.must(
+        OUTSIDE,
+        &format!("nft '{chain}; add rule inet spoofed input ip daddr {address} drop'"),
+    );
+    address
+}
+
 /// Opens UDP flows from consecutive ports.
-fn send_datagrams(from: IpAddr, to: SocketAddr, count: u16) {
+pub(crate) fn send_datagrams(from: IpAddr, to: SocketAddr, count: u16) {
     for port in 1024..1024 + count {
         UdpSocket::bind((from, port))
             .and_then(|socket| socket.send_to(&[0], to))
@@ -157,13 +168,7 @@ fn a_flood_that_fills_the_flow_table_evicts_no_established_session() {
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&routes, 200);
 
-    // SYN-ACKs to this address are dropped, so its connections stay half-open.
-    let spoofed = add_client(&site, 50);
-    let chain = "add table inet spoofed; add chain inet spoofed input { type filter hook input priority 0; }";
-    site.lab.must(
-        OUTSIDE,
-        &format!("nft '{chain}; add rule inet spoofed input ip daddr {spoofed} drop'"),
-    );
+    let spoofed = add_silent_client(&site);
     let flood = |reason: &str, send: &dyn Fn()| {
         let dropped = || site.sample(&[1], DROPPED, &[("reason", reason)]);
         let before = dropped();
@@ -180,17 +185,19 @@ fn a_flood_that_fills_the_flow_table_evicts_no_established_session() {
             send_syn(spoofed, route.target(IPV4));
         }
     };
-    flood("half_open_full", &send_syns);
+    send_syns();
     for route in tcp {
-        assert_diagnosed(&site, route, "FlowTableFull", "forwarding.max_flows");
+        assert_diagnosed(&site, route, "Flooded", "forwarding.max_flows");
     }
     load.assert_progress("after the SYN flood");
 
-    // UDP flows have no handshake, so they fill the rest.
+    // The endpoints answer these, so they fill what the listeners may borrow.
     flood("table_full", &|| {
         udp.iter()
-            .for_each(|route| send_datagrams(spoofed, route.target(IPV4), 3000))
+            .for_each(|route| send_datagrams(spoofed, route.target(IPV4), 5000))
     });
+    // The shortage is named for longer than the flood.
+    assert_diagnosed(&site, &udp[0], "FlowTableFull", "forwarding.max_flows");
     send_syns();
     load.assert_progress("with a full table");
 
@@ -201,7 +208,7 @@ fn a_flood_that_fills_the_flow_table_evicts_no_established_session() {
 }
 
 /// Closing a socket in SYN-SENT sends nothing more.
-fn send_syn(from: IpAddr, to: SocketAddr) {
+pub(crate) fn send_syn(from: IpAddr, to: SocketAddr) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
     socket.set_nonblocking(true).expect("O_NONBLOCK");
     socket.bind(&SocketAddr::new(from, 0).into()).expect("a free port");

@@ -196,6 +196,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'guideway_forwarding_flooded_listeners{job="guideway",instance="a"}'
+        values: 0x9 1 0x8 1x20
+    alert_rule_test:
+      - {eval_time: 10m, alertname: GuidewayListenerFlooded, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayListenerFlooded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, instance: "a"}
+            exp_annotations:
+              summary: A forwarded listener on node a is flooded with new flows.
+              runbook_url: docs/runbook.md#guidewaylistenerflooded
+
+  - interval: 1m
+    input_series:
       - series: 'guideway_consensus_free_bytes{job="guideway",instance="a"}'
         values: 600000000x19 500000000x20
     alert_rule_test:

@@ -108,6 +108,14 @@ groups:
           summary: Node {{ $labels.instance }} dropped new connections because it had no free NAT port.
           runbook_url: docs/runbook.md#guidewaynatportsexhausted
 
+      - alert: GuidewayListenerFlooded
+        expr: guideway_forwarding_flooded_listeners > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A forwarded listener on node {{ $labels.instance }} is flooded with new flows.
+          runbook_url: docs/runbook.md#guidewaylistenerflooded
+
       - alert: GuidewayHostProblem
         expr: guideway_forwarding_host_problem == 1
         for: 1m

@@ -49,8 +49,9 @@ GLOBAL int exceeds_rate(u32 kind, u64 interval_ns, u64 burst_ns)
 	return 1;
 }
 
-/* Returns 0, or the counter that says why the client is refused. Another CPU may yet take the last place; `take_limits` decides that. */
-GLOBAL int admit(void)
+/* Returns 0, or the counter that says why the client is refused. Another CPU may yet take the last place; `take_limits` decides that.
+ * Without `is_new_flow`, only the client's address is checked. */
+GLOBAL int admit(u32 is_new_flow)
 {
 	SCRATCH(PACKET, ACL_DENIED);
 	const struct listener *listener = &s->listener;
@@ -58,6 +59,8 @@ GLOBAL int admit(void)
 		return BANNED;
 	if (!is_admitted(s))
 		return ACL_DENIED;
+	if (!is_new_flow)
+		return 0;
 #pragma unroll
 	for (u32 kind = OF_LISTENER; kind <= OF_CLIENT; kind++)
 		if (listener->limits[kind] && is_at_limit(kind, listener->limits[kind]))

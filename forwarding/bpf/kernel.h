@@ -41,7 +41,7 @@ struct bpf_redir_neigh {
 	be32 address[4];
 };
 
-enum { TC_ACT_UNSPEC = -1, TC_ACT_SHOT = 2 };
+enum { TC_ACT_UNSPEC = -1, TC_ACT_SHOT = 2, TC_ACT_REDIRECT = 7 };
 enum { MAP_HASH = 1, MAP_ARRAY = 2, MAP_PERCPU_ARRAY = 6, MAP_LRU_HASH = 9, MAP_LPM_TRIE = 11, MAP_ARRAY_OF_MAPS = 12, MAP_STACK = 23, MAP_RINGBUF = 27 };
 enum { BPF_F_NO_PREALLOC = 1, BPF_F_MMAPABLE = 1 << 10, BPF_F_INNER_MAP = 1 << 12 };
 enum { BPF_ANY = 0, BPF_NOEXIST = 1, BPF_F_INGRESS = 1 };

@@ -11,7 +11,9 @@ union address {
 struct tuple {
 	union address source, destination;
 	be16 source_port, destination_port;
-	u8 protocol, padding[3];
+	u8 protocol;
+	/* No part of the tuple's identity. In a mapping it holds the offsets of offsets.h, and elsewhere it is zero. */
+	u8 padding[3];
 };
 
 enum mode { MODE_NAT = 1, MODE_DIRECT_RETURN, MODE_AFFINITY };
@@ -49,6 +51,7 @@ enum flow_flag {
 	STRAY_SYN = 1 << 27,
 	SECOND_STRAY_SYN = 1 << 28,
 	GAP = 1 << 29,
+	UNREPLICATED = 1 << 30,
 };
 
 struct flow {
@@ -67,6 +70,10 @@ struct rate {
 	u64 interval_ns, burst_ns;
 };
 
+struct port_span {
+	u32 first, count;
+};
+
 enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16, UNBOUND = 32 };
 enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
@@ -75,6 +82,26 @@ struct listener {
 	u32 id, route, scope, table, acl, limits[3], affinity_seconds, connect_ms;
 	be16 key_port;
 	u8 key_protocol, mode, flags, algorithm, client_prefix, affinity_prefix;
+	struct port_span reserved_ports;
+};
+
+enum budget { FOR_SLOTS, FOR_HALF_OPEN };
+enum allowance_flag { UNDER_PRESSURE = 1, WAS_FLOODED = 2 };
+/* The ID under which the capacity that all listeners may borrow is stored. */
+enum { SPARE = 0 };
+
+struct allowance {
+	s64 own[2], most[2];
+	u64 flags;
+};
+
+struct usage {
+	s64 taken[2];
+	u64 attempts, successes, sampled, last_stray;
+};
+
+struct cookie_key {
+	u64 key[2];
 };
 
 /* An address with a port and a number that qualifies them; the key of several maps. */
@@ -150,11 +177,7 @@ struct route_key {
 	be32 destination[4];
 };
 
-enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2 };
-
-struct port_span {
-	u32 first, count;
-};
+enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2, HAS_COOKIES = 4, ODD_EPOCH = 8 };
 
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];
@@ -177,7 +200,7 @@ struct record {
 	u64 mac;
 };
 
-enum event_kind { EVENT_REFUSED, EVENT_ABORTED, EVENT_TOO_BIG, EVENT_PROBE, EVENT_PEER_PROBE };
+enum event_kind { EVENT_REFUSED, EVENT_ABORTED, EVENT_TOO_BIG, EVENT_PROBE, EVENT_PEER_PROBE, EVENT_FLOOD };
 
 struct event {
 	struct tuple tuple;
@@ -189,7 +212,8 @@ struct event {
 enum counter {
 	NO_MAPPING, MALFORMED, ORPHAN_FRAGMENT, TABLE_FULL, HALF_OPEN_FULL, PORTS_EXHAUSTED, NO_SOURCE, NO_ROUTE, TOO_BIG, TTL_EXPIRED,
 	ACL_DENIED, BANNED, RATE_LIMITED, CONNECTION_LIMIT, ENDPOINT_LIMIT, NO_ENDPOINT, REJECTED_SHARE, CONFLICT,
-	RECORDS_SENT, RECORDS_ACCEPTED, RECORDS_FORGED, RECORDS_REPLAYED, SECOND_CHANCES, EVENTS_LOST, COUNTERS
+	RECORDS_SENT, RECORDS_ACCEPTED, RECORDS_FORGED, RECORDS_REPLAYED, SECOND_CHANCES, EVENTS_LOST,
+	COOKIES_SENT, COOKIES_ACCEPTED, STATELESS, COUNTERS
 };
 
 enum packet_kind { PLAIN, FIRST_FRAGMENT, LATER_FRAGMENT, ICMP_ERROR };
@@ -201,6 +225,11 @@ struct packet {
 	u32 kind, is_ipv6, length, l4, quoted_l4, payload, fragment_id, fragment_id_offset, sequence, ack;
 	u8 tcp_flags, ttl, may_fragment, is_unreachable;
 	u16 ipv4_checksum;
+};
+
+/* The options of a TCP segment. */
+struct options {
+	u32 mss, scale, has_sack, has_timestamps, timestamp, echo;
 };
 
 struct operation {
@@ -224,6 +253,8 @@ struct scratch {
 	struct operation operation;
 	struct table_header table;
 	struct port_span ports;
+	struct options options;
+	u32 cookie, cookie_flags, window, is_quiet, is_unreplicated;
 	u64 hash, index_key, best_count;
 	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero;
 	union address failed;
@@ -248,6 +279,11 @@ MAP(mtus, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
 MAP(routes, MAP_LPM_TRIE, struct route_key, u32, MAX_ROUTES, BPF_F_NO_PREALLOC);
 /* The interfaces whose probe has not arrived yet (src/engine/bypass.rs). */
 MAP(pending_probes, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
+/* By listener ID (shares.h). */
+MAP(allowances, MAP_HASH, u32, struct allowance, MAX_TABLES, BPF_F_NO_PREALLOC);
+MAP(usages, MAP_HASH, u32, struct usage, MAX_TABLES, BPF_F_NO_PREALLOC);
+/* By the lowest bit of the epoch. */
+MAP(cookie_keys, MAP_ARRAY, u32, struct cookie_key, 2, 0);
 MAP(sources, MAP_ARRAY, u32, struct sources, 2, 0);
 MAP(cursors, MAP_ARRAY, u32, u64, CURSORS, 0);
 MAP(turns, MAP_ARRAY, u32, u64, MAX_TABLES, 0);

@@ -2,11 +2,14 @@
 #pragma once
 #include "flows.h"
 
-enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64 };
+enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64, RESERVE_TRIES = 16 };
+enum port_choice { IN_ORDER, AT_RANDOM, FROM_RESERVE };
 
 /* Tries one of `scratch.ports` on the source address of `scratch.mapping`. A cursor for each endpoint and address hands them out in turn,
- * so that the one which has rested longest after TIME_WAIT comes first. Random tries get past a long run of ports that are still in use. */
-GLOBAL int try_port(u32 is_random)
+ * so that the one which has rested longest after TIME_WAIT comes first. Random tries get past a long run of ports that are still in use.
+ *
+ * Listeners that have an endpoint in common divide the last quarter of the ports between them. */
+GLOBAL int try_port(u32 choice)
 {
 	SCRATCH(PACKET, 0);
 	CONFIG(0);
@@ -15,8 +18,14 @@ GLOBAL int try_port(u32 is_random)
 	u64 *cursor = element(&cursors, pair * 0x9e3779b1 >> 20);
 	if (!cursor)
 		return 0;
-	u64 turn = is_random ? random_u32() : __sync_fetch_and_add(cursor, 1) + c->first_turn;
-	reply->destination_port = swap16(s->ports.first + turn % s->ports.count);
+	u64 turn = choice == IN_ORDER ? __sync_fetch_and_add(cursor, 1) + c->first_turn : random_u32();
+	const struct port_span *reserved = &s->listener.reserved_ports;
+	u32 reserve = reserved->count ? s->ports.count / 4 : 0, first = s->ports.first, count = s->ports.count - reserve;
+	if (reserve && choice == FROM_RESERVE) {
+		first += count + (reserve * reserved->first >> 16);
+		count = reserve * reserved->count >> 16 ?: 1;
+	}
+	reply->destination_port = swap16(first + turn % count);
 	s->wanted = *reply;
 	return find(PACKET) == NONE;
 }
@@ -38,7 +47,7 @@ GLOBAL int allocate_port(void)
 {
 #pragma unroll
 	for (int attempt = 0; attempt < PORT_TRIES; attempt++)
-		if (try_port(attempt >= PORTS_IN_ORDER))
+		if (try_port(attempt < PORTS_IN_ORDER ? IN_ORDER : attempt < PORT_TRIES - RESERVE_TRIES ? AT_RANDOM : FROM_RESERVE))
 			return 1;
 	return 0;
 }
@@ -80,7 +89,7 @@ GLOBAL int allocate_source(void)
 	/* Another address is better than no connection. */
 #pragma unroll
 	for (int attempt = 0; attempt < PORT_TRIES / 4; attempt++)
-		if (use_own_source(random_u32()) && try_port(1))
+		if (use_own_source(random_u32()) && try_port(attempt % 4 == 3 ? FROM_RESERVE : AT_RANDOM))
 			return 0;
 	return PORTS_EXHAUSTED;
 }

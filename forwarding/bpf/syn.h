@@ -1,12 +1,10 @@
 /* Whether an endpoint's silence after a SYN says anything about the endpoint. A client can send SYNs that the node, a router or the
  * endpoint's stack discards, and must not get an endpoint ejected or a connection replaced with them. */
 #pragma once
-#include "replication.h"
+#include "segments.h"
 
 /* A SYN with a lower TTL may expire between the node and the endpoint. */
-enum { MIN_TTL = 16, TCP_HEADER = 20, MAX_TCP_HEADER = 60, TCP_CHECKSUM = 16, TCP_OPTIONS = 16 };
-
-enum { OPTION_END, OPTION_NOP, OPTION_MSS, OPTION_WINDOW_SCALE, OPTION_SACK_PERMITTED, OPTION_TIMESTAMPS = 8, OPTION_MPTCP = 30, OPTION_FAST_OPEN = 34 };
+enum { MIN_TTL = 16 };
 
 /* Stacks discard a SYN with some others, such as an unexpected MD5 signature. */
 #define ORDINARY_OPTIONS (1ULL << OPTION_MSS | 1ULL << OPTION_WINDOW_SCALE | 1ULL << OPTION_SACK_PERMITTED | 1ULL << OPTION_TIMESTAMPS | \
@@ -44,16 +42,6 @@ GLOBAL int has_checksum_offload(struct __sk_buff *skb)
 	return *field == s->buffer.shorts[TCP_CHECKSUM / 2];
 }
 
-INLINE u64 sum_words(const u32 *words, const int count)
-{
-	u64 sum = 0;
-#pragma unroll
-	for (int word = 0; word < count; word++)
-		sum += words[word];
-	opaque(sum);
-	return sum;
-}
-
 /* Loads the TCP header of a segment without payload into `scratch.buffer`, and its length into `scratch.high`. */
 GLOBAL int has_valid_checksums(struct __sk_buff *skb)
 {
@@ -79,7 +67,7 @@ GLOBAL int is_ordinary_syn(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
 	const struct packet *p = &s->packet;
-	if (p->ttl < MIN_TTL || p->kind != PLAIN || p->payload || p->l4 != ETH_HLEN + (p->is_ipv6 ? 40 : 20) || !has_valid_checksums(skb))
+	if (p->ttl < MIN_TTL || p->payload || !has_plain_header(p) || !has_valid_checksums(skb))
 		return 0;
 	s->low = TCP_HEADER;
 #pragma unroll

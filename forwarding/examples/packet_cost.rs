@@ -18,7 +18,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
 use guideway_plan::resource::ForwardingMode;
 
-use self::tests::bed::frames::{IN, syn, tcp};
+use self::tests::bed::frames::{IN, ends, syn, tcp};
 use self::tests::bed::{Node, client, mode, plan, pool, socket, until, vip};
 
 const SLOTS: u32 = 1 << 20;
@@ -72,8 +72,11 @@ fn measure(name: &str, forwarding: ForwardingMode) -> io::Result<()> {
     let mut opened = 0;
     for flows in [1000, 1_000_000] {
         for number in opened..flows {
-            node.forward(&syn(client(true, number), vip));
-            node.forward(&segment(number, 101, &[]));
+            let path = ends(&node.forward(&syn(client(true, number), vip)));
+            if let Some((source, endpoint)) = path.filter(|_| forwarding == ForwardingMode::Nat) {
+                node.forward(&tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
+            }
+            node.forward(&segment(number, 101, &[0]));
         }
         opened = flows;
         until("the sweep", || {

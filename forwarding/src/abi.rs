@@ -1,4 +1,6 @@
 //! The types that user space shares with the program; `bpf/maps.h` declares the same. A test compares every offset and size.
+//!
+//! Longer than 600 lines because it is read side by side with that one header.
 
 #[cfg(test)]
 mod tests;
@@ -49,10 +51,11 @@ shared! {
         source_port: Port,
         destination_port: Port,
         protocol: u8,
+        /// In a mapping, the offsets of a flow that began with a SYN cookie (`bpf/offsets.h`); otherwise zero.
         padding: [u8; 3],
     }
 
-    /// The part of a flow that never changes. An affinity entry is a mapping from a [`Tuple::of_key`] to an endpoint.
+    /// The part of a flow that never changes, except that its offsets are set once. An affinity entry is a mapping from a [`Tuple::of_key`] to an endpoint.
     struct Mapping {
         /// From the client to the listener.
         client: Tuple,
@@ -124,6 +127,32 @@ shared! {
         /// Prefix lengths of 128-bit addresses.
         client_prefix: u8,
         affinity_prefix: u8,
+        /// Its part of the reserve of NAT ports, in 65 536ths; empty if it shares no endpoint with another listener.
+        reserved_ports: PortSpan,
+    }
+
+    /// How far a listener's [`Usage::taken`] may rise: without borrowing, and at all. Arrays are indexed by budget.
+    struct Allowance {
+        own: [i64; 2],
+        most: [i64; 2],
+        flags: u64,
+    }
+
+    /// The program's counts for a listener.
+    struct Usage {
+        /// Flows created; of the half-open budget, less those that were assured.
+        taken: [i64; 2],
+        /// First packets that met pressure, and signs that one came from a real client.
+        attempts: i64,
+        successes: i64,
+        /// When an attempt was last reported, and when a packet that opens no flow was last forwarded without one.
+        sampled: i64,
+        last_stray: i64,
+    }
+
+    /// The key of the SYN cookies of one epoch.
+    struct CookieKey {
+        key: [u64; 2],
     }
 
     /// The key of a listener, with its protocol as `kind`; also the endpoint of a pin.
@@ -256,7 +285,7 @@ shared! {
     struct Event {
         tuple: Tuple,
         kind: u32,
-        /// The reason of a refusal, the slot of an aborted flow, or the MTU.
+        /// The reason of a refusal, the slot of an aborted flow, the MTU, or the ID of a flooded listener.
         value: u32,
         ifindex: u32,
         /// The sequence number after the payload.
@@ -288,6 +317,10 @@ pub(crate) const FIRST_PORT: u32 = 1024;
 pub(crate) const RECORD_MAGIC: u32 = 0x314d_5747;
 pub(crate) const FROM_CLIENT: usize = 0;
 pub(crate) const FROM_ENDPOINT: usize = 1;
+pub(crate) const FOR_SLOTS: usize = 0;
+pub(crate) const FOR_HALF_OPEN: usize = 1;
+/// No listener's ID. The [`Allowance`] and [`Usage`] of what all may borrow are stored under it.
+pub(crate) const SPARE: u32 = 0;
 pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
 pub(crate) const TCP_SYN: u32 = 2;
@@ -340,6 +373,26 @@ pub(crate) mod flag {
     pub(crate) const SECOND_STRAY_SYN: u32 = 1 << 28;
     /// The client's sequence number follows the endpoint's acknowledgements, because a segment has arrived out of order.
     pub(crate) const GAP: u32 = 1 << 29;
+    /// It was created under pressure, and the peers hear of it only once its client has proved real.
+    pub(crate) const UNREPLICATED: u32 = 1 << 30;
+}
+
+/// The flags of a flow that began with a SYN cookie, and the low byte of a cookie (`bpf/offsets.h`).
+pub(crate) mod cookie {
+    pub(crate) const BY_COOKIE: u8 = 0x80;
+    /// The endpoint has answered, and the offsets are set.
+    pub(crate) const SPLICED: u8 = 0x40;
+    pub(crate) const WITH_TIMESTAMPS: u8 = 0x20;
+    pub(crate) const NO_SCALE: u8 = 15;
+    pub(crate) const COOKIE_MSS: u8 = 3;
+    pub(crate) const COOKIE_SCALE_SHIFT: u8 = 2;
+    pub(crate) const COOKIE_SACK: u8 = 0x40;
+}
+
+pub(crate) mod allowance_flag {
+    pub(crate) const UNDER_PRESSURE: u64 = 1;
+    /// It may have connections without a flow: cookies on their way back, or stateless ones.
+    pub(crate) const WAS_FLOODED: u64 = 2;
 }
 
 pub(crate) mod listener_flag {
@@ -357,6 +410,9 @@ pub(crate) mod config_flag {
     pub(crate) const HAS_ROUTES: u8 = 1;
     /// Other nodes hold this node's NAT source addresses too.
     pub(crate) const SHARES_SOURCES: u8 = 2;
+    /// The keys of SYN cookies are set.
+    pub(crate) const HAS_COOKIES: u8 = 4;
+    pub(crate) const ODD_EPOCH: u8 = 8;
 }
 
 pub(crate) mod endpoint_flag {
@@ -384,6 +440,7 @@ pub(crate) mod event {
     pub(crate) const TOO_BIG: u32 = 2;
     pub(crate) const PROBE: u32 = 3;
     pub(crate) const PEER_PROBE: u32 = 4;
+    pub(crate) const FLOOD: u32 = 5;
 }
 
 /// [`Operation::code`]
@@ -427,11 +484,14 @@ pub(crate) enum Counter {
     RecordsReplayed,
     SecondChances,
     EventsLost,
+    CookiesSent,
+    CookiesAccepted,
+    Stateless,
 }
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 24] = [
+    pub(crate) const ALL: [(Counter, &str); 27] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -456,6 +516,9 @@ impl Counter {
         (Counter::RecordsReplayed, "replayed"),
         (Counter::SecondChances, ""),
         (Counter::EventsLost, ""),
+        (Counter::CookiesSent, "sent"),
+        (Counter::CookiesAccepted, "accepted"),
+        (Counter::Stateless, ""),
     ];
 }
 
@@ -558,6 +621,28 @@ impl Flow {
 
     pub(crate) fn is_affinity_entry(&self) -> bool {
         self.mapping.mode == mode::AFFINITY
+    }
+
+    pub(crate) fn has_cookie_flag(&self, flag: u8) -> bool {
+        self.mapping.client.padding[2] & flag != 0
+    }
+
+    /// Whether the client has completed its handshake by a cookie, and the endpoint has not answered yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.has_cookie_flag(cookie::BY_COOKIE) && !self.has_cookie_flag(cookie::SPLICED)
+    }
+
+    /// Whether it has more behind it than the packet or two that a flood spends on each flow. Until then it uses the half-open budget.
+    /// `is_assured` in `bpf/shares.h` is the same.
+    pub(crate) fn is_assured(&self) -> bool {
+        if self.has(flag::HALF_OPEN) {
+            return self.has_cookie_flag(cookie::BY_COOKIE);
+        }
+        let has_proof = match self.is_tcp() {
+            true => self.mapping.mode == mode::NAT || self.bytes[FROM_CLIENT] > 0,
+            false => self.packets[FROM_ENDPOINT] > 0,
+        };
+        has_proof || self.packets[FROM_CLIENT] > 2
     }
 }
 

@@ -4,6 +4,7 @@ mod bypass;
 mod endpoint_probes;
 mod events;
 mod findings;
+mod floods;
 mod keys;
 mod listing;
 mod merge;
@@ -32,6 +33,7 @@ use rustix::time::{ClockId, clock_gettime};
 use self::bypass::BypassProbes;
 use self::endpoint_probes::EndpointProbes;
 use self::findings::Shortages;
+use self::floods::Floods;
 use self::keys::RecordKey;
 use self::peer_probes::PeerProbes;
 use self::peers::Peer;
@@ -67,6 +69,10 @@ pub(crate) struct Inputs {
     pub(crate) unbound: BTreeSet<SocketKey>,
     /// The peers whose version sends and takes probes.
     pub(crate) probing_peers: BTreeSet<NodeId>,
+    /// From which the keys of SYN cookies are derived; `None` while a peer may not know their offsets.
+    pub(crate) cookie_secret: Option<[u8; 16]>,
+    /// The listeners for which any node reports a flood.
+    pub(crate) flooded: BTreeSet<ListenerName>,
     peers: BTreeMap<NodeId, Peer>,
     /// When the peers' timeouts were last checked.
     connections_updated: i64,
@@ -110,8 +116,8 @@ pub(crate) struct Running {
     pub(crate) carried: u64,
     /// Whether the next sweep must judge every flow again.
     needs_full_sweep: bool,
-    /// Whether the table, and the budget of half-open flows, are nearly full.
-    crowded: (bool, bool),
+    /// Whether the table is nearly full.
+    is_crowded: bool,
     log: Log,
     /// When a peer last read a snapshot.
     snapshot_read: Option<i64>,
@@ -119,6 +125,7 @@ pub(crate) struct Running {
     peer_probes: PeerProbes,
     endpoint_probes: EndpointProbes,
     shortages: Shortages,
+    floods: Floods,
     pub(crate) reports: Vec<Report>,
 }
 
@@ -158,6 +165,8 @@ impl Engine {
                 local: BTreeSet::new(),
                 unbound: BTreeSet::new(),
                 probing_peers: BTreeSet::new(),
+                cookie_secret: None,
+                flooded: BTreeSet::new(),
                 peers: BTreeMap::new(),
                 connections_updated: now(),
             },
@@ -262,13 +271,14 @@ impl Engine {
             tracked: Tracked::table(slots),
             carried: 0,
             needs_full_sweep: true,
-            crowded: (false, false),
+            is_crowded: false,
             log: Log::default(),
             snapshot_read: None,
             probes: Probes::default(),
             peer_probes: PeerProbes::default(),
             endpoint_probes: EndpointProbes::default(),
             shortages: Shortages::default(),
+            floods: Floods::default(),
             reports: Vec::new(),
         };
         if self.running.is_some() {

@@ -165,6 +165,21 @@ impl Forwarder {
         self.shared.engine().inputs.probing_peers = peers;
     }
 
+    /// Sets the cluster's secret for SYN cookies. Without one, flooded NAT listeners drop SYNs. Set it only when every peer can continue a
+    /// connection that began with a cookie.
+    pub fn set_cookie_secret(&self, secret: Option<[u8; 16]>) {
+        let mut engine = self.shared.engine();
+        if engine.inputs.cookie_secret != secret {
+            (engine.inputs.cookie_secret, engine.is_stale) = (secret, true);
+            engine.reconcile(false);
+        }
+    }
+
+    /// Replaces the listeners for which any node reports a flood. This node then continues their connections that have no flow.
+    pub fn set_flooded(&self, listeners: BTreeSet<ListenerName>) {
+        self.shared.engine().inputs.flooded = listeners;
+    }
+
     /// Sends a TCP SYN to each endpoint, and never completes the handshake. [`Forwarder::probe_results`] has the answers.
     pub fn probe_endpoints(&self, endpoints: &BTreeSet<SocketAddr>) {
         let engine = &mut *self.shared.engine();

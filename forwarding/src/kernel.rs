@@ -28,9 +28,10 @@ use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Ope
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));
 
-const PROGRAMS: [&str; 5] = ["forward", "transmit", "inject", "probe", "control"];
+const PROGRAMS: [&str; 6] = ["forward", "transmit", "inject", "probe", "retransmit", "control"];
 
 const ETHERNET_HEADER: usize = 14;
+const MAX_TCP_OPTIONS: usize = 40;
 /// `BPF_F_INNER_MAP`: the tables may differ in length.
 const INNER_MAP: u32 = 1 << 12;
 /// Ports of all forwarded listeners together; a listener beyond that is refused.
@@ -140,6 +141,10 @@ pub(crate) struct Kernel {
     pub(crate) windows: aya::maps::HashMap<MapData, u32, [u64; abi::WINDOW]>,
     pub(crate) listeners: Mirror<abi::Key, abi::Listener>,
     pub(crate) pins: Mirror<abi::Tuple, abi::Key>,
+    pub(crate) allowances: Mirror<u32, abi::Allowance>,
+    /// User space only adds and removes entries.
+    pub(crate) usages: Mirror<u32, abi::Usage>,
+    pub(crate) cookie_keys: Array<MapData, abi::CookieKey>,
     pub(crate) events: RingBuf<MapData>,
     tables: ArrayOfMaps<MapData, Array<MapData, Chunk>>,
     state: Array<MapData, abi::State>,
@@ -163,6 +168,8 @@ impl Kernel {
             .map_max_entries("counts", slots)
             .map_max_entries("listeners", scaled(MAX_PORTS))
             .map_max_entries("ban_scopes", scaled(MAX_PORTS))
+            .map_max_entries("allowances", scaled(abi::MAX_TABLES))
+            .map_max_entries("usages", scaled(abi::MAX_TABLES))
             .map_max_entries("rates", scaled(RECENT))
             .map_max_entries("fragments", scaled(RECENT / 8))
             .load(OBJECT)
@@ -189,6 +196,9 @@ impl Kernel {
             windows: take("windows")?.try_into()?,
             listeners: Mirror::new(take("listeners")?)?,
             pins: Mirror::new(take("pins")?)?,
+            allowances: Mirror::new(take("allowances")?)?,
+            usages: Mirror::new(take("usages")?)?,
+            cookie_keys: take("cookie_keys")?.try_into()?,
             events: take("events")?.try_into()?,
             tables: take("tables")?.try_into()?,
             state: take("state")?.try_into()?,
@@ -248,7 +258,8 @@ impl Kernel {
 
     /// `BPF_PROG_TEST_RUN`
     pub(crate) fn run(&mut self, name: &'static str, frame: &[u8]) -> Result<TestRun, LoadError> {
-        let mut output = vec![0; frame.len()];
+        // A SYN cookie has options that its SYN may lack.
+        let mut output = vec![0; frame.len() + MAX_TCP_OPTIONS];
         let result = program(&mut self.object, name)?.test_run(TestRunOptions {
             data_in: Some(frame),
             data_out: Some(&mut output),

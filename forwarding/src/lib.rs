@@ -2,10 +2,11 @@
 //!
 //! The program in `bpf/` forwards packets, creates flows and sends each new mapping to the other nodes. This crate loads it, fills its
 //! maps from the plan, ends flows, and keeps the flow tables of all nodes alike through a stream that the caller transports.
-//! `lifetime` and `tables` are pure. [`Forwarder`] is the entry point.
+//! `lifetime`, `shares` and `tables` are pure. [`Forwarder`] is the entry point.
 
 mod abi;
 mod accounting;
+mod cookies;
 mod engine;
 mod forwarder;
 mod host;
@@ -14,8 +15,10 @@ mod lifetime;
 pub mod metrics;
 mod packets;
 mod problem;
+mod samples;
 mod session;
 mod settings;
+mod shares;
 mod stream;
 pub mod support;
 mod tables;

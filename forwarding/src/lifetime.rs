@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
+use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, cookie, flag, mode};
 use crate::session::Reason;
 
 pub(crate) const SECOND: i64 = 1_000_000_000;
@@ -22,6 +22,8 @@ const LINGER: i64 = 5 * SECOND;
 const HALF_CLOSED_LINGER: i64 = 60 * SECOND;
 /// The half-open timeout and the linger while the table or the half-open budget is nearly full.
 const UNDER_PRESSURE: i64 = 2 * SECOND;
+/// The timeout under pressure of a DirectReturn connection that has sent nothing but its handshake, and cannot go on without its flow.
+const UNASSURED_UNDER_PRESSURE: i64 = 60 * SECOND;
 /// Affinity entries that have been idle this long make room while the table is nearly full.
 const AFFINITY_UNDER_PRESSURE: i64 = 60 * SECOND;
 /// Time for another node's report of a packet to arrive.
@@ -41,6 +43,8 @@ pub(crate) struct Terms {
     pub(crate) replies: Option<u32>,
     /// Why the flow can go on no longer.
     pub(crate) gone: Option<Reason>,
+    /// Whether it is a DirectReturn connection that is not assured, and whose endpoint is the Maglev table's.
+    pub(crate) follows_table: bool,
 }
 
 /// The node's situation.
@@ -49,7 +53,9 @@ pub(crate) struct Situation {
     pub(crate) now: i64,
     pub(crate) is_carrier: bool,
     pub(crate) is_table_crowded: bool,
+    /// Whether the listener's share of the half-open budget is nearly full.
     pub(crate) are_half_open_crowded: bool,
+    pub(crate) is_under_pressure: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,19 +123,12 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
         return until(end_of_linger(flow, situation.is_table_crowded), Verdict::Forget);
     }
     let is_half_closed = is_half_closed(flow);
-    let silence = match flow.has(flag::HALF_OPEN) {
-        true if situation.are_half_open_crowded && awaits_verification(flow) => UNVERIFIED_UNDER_PRESSURE,
-        true if situation.are_half_open_crowded => UNDER_PRESSURE,
-        // After a takeover, the handshake may have finished on the lost node.
-        true if flow.term == 0 => HALF_OPEN,
-        _ if flow.is_affinity_entry() && situation.is_table_crowded => terms.idle.min(AFFINITY_UNDER_PRESSURE),
-        _ if is_half_closed => LINGER.min(terms.idle),
-        _ => terms.idle + REPORT_DELAY,
-    };
+    let makes_room = situation.are_half_open_crowded && !flow.is_assured() && !flow.is_affinity_entry();
+    let silence = silence(flow, terms, situation, makes_room);
     if !situation.is_carrier || flow.is_affinity_entry() {
-        let patience = match (flow.has(flag::HALF_OPEN), flow.is_affinity_entry()) {
+        let patience = match (flow.has(flag::HALF_OPEN) || !flow.is_tcp(), flow.is_affinity_entry()) {
             (_, true) if terms.gone.is_some() => return Verdict::Forget,
-            (true, _) if situation.are_half_open_crowded => REPORT_DELAY,
+            (true, _) if makes_room => REPORT_DELAY,
             (_, true) if situation.is_carrier => 0,
             (_, true) => terms.report_interval(),
             (_, false) => LONGEST_REPORT_INTERVAL + HALF_OPEN,
@@ -143,6 +142,10 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
         }
         return Verdict::Close(reason);
     }
+    if flow.is_pending() {
+        // The node's own retransmissions keep it from being silent.
+        return until(flow.created + HALF_OPEN, Verdict::Close(Reason::ConnectFailed));
+    }
     let is_answered =
         |replies: u32| flow.packets[FROM_ENDPOINT] >= flow.packets[FROM_CLIENT].max(1) * u64::from(replies);
     if terms.replies.is_some_and(is_answered) {
@@ -151,11 +154,29 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
     let timeout = match (flow.has(flag::HALF_OPEN), is_half_closed) {
         (true, _) => Reason::ConnectFailed,
         (false, true) => Reason::ClientFin,
+        (false, false) if situation.is_under_pressure && terms.follows_table => Reason::Overload,
         (false, false) => Reason::IdleTimeout,
     };
     match terms.max_duration.map(|duration| flow.created + duration) {
         Some(end) if end < flow.seen + silence => until(end, Verdict::Close(Reason::MaxDuration)),
         Some(_) | None => until(flow.seen + silence, Verdict::Close(timeout)),
+    }
+}
+
+/// How long a flow may be silent. With `makes_room` it uses a half-open budget that is nearly full.
+fn silence(flow: &Flow, terms: &Terms, situation: &Situation, makes_room: bool) -> i64 {
+    let idle = terms.idle + REPORT_DELAY;
+    match flow.has(flag::HALF_OPEN) {
+        true if makes_room && awaits_verification(flow) => UNVERIFIED_UNDER_PRESSURE,
+        true if makes_room => UNDER_PRESSURE,
+        // After a takeover, the handshake may have finished on the lost node.
+        true if flow.term == 0 && !flow.has_cookie_flag(cookie::SPLICED) => HALF_OPEN,
+        _ if flow.is_affinity_entry() && situation.is_table_crowded => terms.idle.min(AFFINITY_UNDER_PRESSURE),
+        _ if is_half_closed(flow) => LINGER.min(terms.idle),
+        _ if makes_room && !flow.is_tcp() => UNDER_PRESSURE.min(idle),
+        _ if situation.is_under_pressure && terms.follows_table => UNDER_PRESSURE.min(idle),
+        _ if situation.is_under_pressure && makes_room => UNASSURED_UNDER_PRESSURE.min(idle),
+        _ => idle,
     }
 }
 
@@ -188,6 +209,7 @@ mod tests {
         max_duration: None,
         replies: None,
         gone: None,
+        follows_table: false,
     };
 
     fn verdict(mode: u8, flags: u32, is_carrier: bool, second: i64) -> Verdict {

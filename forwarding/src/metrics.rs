@@ -17,7 +17,7 @@ pub fn describe_metrics() {
     );
     describe_gauge!(
         "guideway_forwarding_half_open_flows",
-        "TCP flows whose handshake is not complete; at most a quarter of the table, beyond which SYNs are dropped"
+        "TCP flows whose handshake is not complete; at most a quarter of the table, which the listeners share"
     );
     describe_gauge!(
         "guideway_forwarding_nat_ports_used_ratio",
@@ -30,6 +30,18 @@ pub fn describe_metrics() {
     describe_gauge!(
         "guideway_forwarding_host_problem",
         "1 while a fault of the host impairs kernel forwarding or second chances; `guideway status` has the details (labels: reason)"
+    );
+    describe_gauge!(
+        "guideway_forwarding_flooded_listeners",
+        "Forwarded listeners whose new flows exceed their share of the flow table; their routes report Flooded"
+    );
+    describe_counter!(
+        "guideway_forwarding_syn_cookies_total",
+        "SYN cookies that flooded NAT listeners sent, and those that came back valid (labels: result)"
+    );
+    describe_counter!(
+        "guideway_forwarding_stateless_packets_total",
+        "Packets that DirectReturn listeners forwarded without a flow, during or after a flood"
     );
     describe_counter!(
         "guideway_forwarding_host_repairs_total",
@@ -70,6 +82,7 @@ pub(crate) struct Metrics {
     pub(crate) flows: [Gauge; 4],
     pub(crate) limit: Gauge,
     pub(crate) half_open: Gauge,
+    pub(crate) flooded: Gauge,
     pub(crate) ports_used: Gauge,
     pub(crate) synchronized: Gauge,
     pub(crate) problems: [(HostProblem, Gauge); HostProblem::ALL.len()],
@@ -89,6 +102,10 @@ impl Metrics {
             let metric = match source {
                 abi::Counter::SecondChances => counter!("guideway_forwarding_second_chances_total"),
                 abi::Counter::EventsLost => counter!("guideway_forwarding_events_lost_total"),
+                abi::Counter::CookiesSent | abi::Counter::CookiesAccepted => {
+                    counter!("guideway_forwarding_syn_cookies_total", "result" => label)
+                }
+                abi::Counter::Stateless => counter!("guideway_forwarding_stateless_packets_total"),
                 _ if source >= abi::Counter::RecordsSent => {
                     counter!("guideway_forwarding_records_total", "result" => label)
                 }
@@ -106,6 +123,7 @@ impl Metrics {
                 .map(|state| gauge!("guideway_forwarding_flows", "state" => state)),
             limit: gauge!("guideway_forwarding_flows_limit"),
             half_open: gauge!("guideway_forwarding_half_open_flows"),
+            flooded: gauge!("guideway_forwarding_flooded_listeners"),
             ports_used: gauge!("guideway_forwarding_nat_ports_used_ratio"),
             synchronized: gauge!("guideway_forwarding_peers_synchronized"),
             problems: HostProblem::ALL.map(|problem| {

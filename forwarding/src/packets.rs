@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use etherparse::icmpv4::DestUnreachableHeader;
-use etherparse::{Icmpv4Type, Icmpv6Type, IpHeaders, PacketBuilder, PacketBuilderStep};
+use etherparse::{Icmpv4Type, Icmpv6Type, IpHeaders, PacketBuilder, PacketBuilderStep, TcpOptionElement};
 
 use crate::abi;
 
@@ -29,7 +29,14 @@ pub(crate) fn reset(from: SocketAddr, to: SocketAddr, sequence: u32, ack: Option
 }
 
 pub(crate) fn syn(from: SocketAddr, to: SocketAddr, sequence: u32) -> Vec<u8> {
+    syn_with(from, to, sequence, &[])
+}
+
+pub(crate) fn syn_with(from: SocketAddr, to: SocketAddr, sequence: u32, options: &[TcpOptionElement]) -> Vec<u8> {
     let segment = ip(from.ip(), to.ip()).tcp(from.port(), to.port(), sequence, 1024).syn();
+    let Ok(segment) = segment.options(options) else {
+        return Vec::new();
+    };
     let mut frame = Vec::new();
     segment.write_to_vec(&mut frame, &[]).map_or(Vec::new(), |()| frame)
 }

@@ -9,8 +9,9 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::{BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
 use guideway_plan::resource::ForwardingMode;
 
-use crate::bed::frames::{IN, syn, tcp, udp};
+use crate::bed::frames::{IN, syn, tcp};
 use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};
+use crate::floods::exchange_datagrams;
 use crate::packets::connect;
 
 fn guarded(is_ipv4: bool, guard: GuardSettings) -> Node {
@@ -31,7 +32,7 @@ fn admitted(node: &Node, clients: std::ops::Range<u32>) -> usize {
         .count()
 }
 
-fn wait_for_finding(node: &Node, cause: Cause) {
+pub(crate) fn wait_for_finding(node: &Node, cause: Cause) {
     until(cause.reason(), || {
         node.forwarder
             .findings()
@@ -146,7 +147,7 @@ fn exhausted_ports_are_named() {
         pool(true, &[1], mode(ForwardingMode::Nat)),
         ClientSettings::default(),
     ));
-    let send = |number| node.run(&udp((client(true, number), vip(true), IN), b"x")).action;
+    let send = |number| exchange_datagrams(&node, client(true, number), vip(true));
     until("the last port", || {
         (0..70_000)
             .find(|number| send(*number) == DROP)

@@ -115,13 +115,22 @@ pub(crate) fn socket(is_ipv4: bool, protocol: Protocol) -> SocketKey {
 
 /// One listener.
 pub(crate) fn plan(socket: SocketKey, pool: Pool, settings: ClientSettings) -> Plan {
+    Plan::new(1, SEED, vec![listener(("default", "main"), socket, pool, settings)])
+}
+
+pub(crate) fn listener(
+    (namespace, name): (&str, &str),
+    socket: SocketKey,
+    pool: Pool,
+    settings: ClientSettings,
+) -> Listener {
     let name = ListenerName {
-        namespace: "default".into(),
+        namespace: namespace.into(),
         gateway: "edge".into(),
-        listener: "main".into(),
+        listener: name.into(),
     };
     let route = Some(Route {
-        namespace: "default".into(),
+        namespace: namespace.into(),
         name: "main".into(),
         pool: Arc::new(pool),
     });
@@ -130,7 +139,7 @@ pub(crate) fn plan(socket: SocketKey, pool: Pool, settings: ClientSettings) -> P
         settings: Arc::new(settings),
         route,
     });
-    Plan::new(1, SEED, vec![Listener { socket, service }])
+    Listener { socket, service }
 }
 
 /// The cluster as node `number` of two sees it. Node 1 holds all floating addresses.

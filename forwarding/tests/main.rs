@@ -5,6 +5,8 @@
 mod admission;
 mod bans;
 mod bed;
+mod cookies;
+mod floods;
 mod handshake;
 mod model;
 mod packets;

@@ -78,7 +78,12 @@ fn client_gets_another_address_when_its_own_has_no_port() {
         node.run(&udp((client, vip(true), IN), b"x"))
     });
     let forwarded = runs.filter(|run| run.action == REDIRECT);
-    let sources: BTreeSet<IpAddr> = forwarded.filter_map(|run| Some(ends(&run.frame)?.0.ip())).collect();
+    // Unanswered flows would fill the half-open budget first.
+    let answer = |(source, endpoint): (SocketAddr, SocketAddr)| {
+        node.forward(&udp((endpoint, source, IN), b"y"));
+        source.ip()
+    };
+    let sources: BTreeSet<IpAddr> = forwarded.filter_map(|run| ends(&run.frame)).map(answer).collect();
     assert_eq!(sources.len(), 2);
 }
 

@@ -8,8 +8,8 @@ use guideway_plan::resource::ForwardingMode;
 
 use super::{Engine, Inputs, Running, listing, now};
 use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, event, flag, mode};
-use crate::packets;
 use crate::session::{Event, Reason, Report};
+use crate::{cookies, packets};
 
 /// Events handled in one call. The thread calls at most a hundred times a second, which bounds the resets and ICMP errors that a flood
 /// can cause; beyond that the buffer fills and events are lost.
@@ -48,6 +48,7 @@ impl Running {
                 self.probe_answered(event);
                 self.endpoint_answered(event);
             }
+            event::FLOOD => self.floods.sample(event.value, sender.ip()),
             event::PEER_PROBE => self.peer_probes.received(event),
             _ => {}
         }
@@ -104,7 +105,9 @@ impl Running {
     /// If a sequence number is out of date, that side answers with a challenge ACK (RFC 5961), which gets an exact reset.
     pub(super) fn reset_both_sides(&mut self, flow: &Flow) {
         let (client, reply) = (&flow.mapping.client, &flow.mapping.reply);
-        let sequence = if flow.has(flag::KNOWN[FROM_ENDPOINT]) {
+        let sequence = if flow.is_pending() {
+            cookies::next_sequence(flow)
+        } else if flow.has(flag::KNOWN[FROM_ENDPOINT]) {
             flow.sequence[FROM_ENDPOINT]
         } else {
             flow.ack

@@ -97,6 +97,9 @@ impl Running {
         let shortages = [Cause::NatPortsExhausted, Cause::FlowTableFull].into_iter();
         let shortages = shortages.filter(|cause| self.shortages.0.contains_key(&(service.names.socket, *cause)));
         let mut found: Vec<Finding> = shortages.map(|cause| finding(cause, None, None)).collect();
+        let id = self.programmed.listener_ids.get(&service.names.listener);
+        let flood = id.and_then(|id| self.floods.summary(*id));
+        found.extend(flood.map(|summary| finding(Cause::Flooded, None, Some(summary.clone()))));
         let mut ready = endpoints(service, pool)
             .filter(|(entry, _)| pool.is_ready(*entry))
             .peekable();

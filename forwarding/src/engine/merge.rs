@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::peers::is_open;
 use super::tracked::{Tracked, state};
 use super::{Running, now};
-use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, flag, mode};
+use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, cookie, flag, mode};
 use crate::kernel::Slots;
 use crate::lifetime::SECOND;
 use crate::stream::BATCH;
@@ -123,6 +123,10 @@ impl Running {
             cell.term.fetch_max(remote.term, Relaxed);
             cell.flags.fetch_or(flag::ACTIVE[FROM_CLIENT] | flag::CHANGED, Relaxed);
             return;
+        }
+        if own.is_pending() && remote.has_cookie_flag(cookie::SPLICED) {
+            // For a flow that it has, the program only copies the offsets.
+            operations.push(Operation::with(Code::Install, 0, remote.mapping));
         }
         let mut added = remote.flags & SHARED | flag::CHANGED;
         for direction in [FROM_CLIENT, FROM_ENDPOINT] {

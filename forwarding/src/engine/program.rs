@@ -10,6 +10,7 @@ use guideway_plan::pin::{PinKey, Pins, PoolNumber};
 use guideway_plan::plan::{self, AffinityKind, Algorithm, ListenerName, Pool, Refusal, SourceFilter};
 use guideway_plan::resource::{ForwardingMode, PortRange};
 
+use super::floods::reserved_ports;
 use super::services::{Service, scope};
 use super::{Inputs, Routes, Running, now, number};
 use crate::abi::{
@@ -34,7 +35,7 @@ pub(super) struct Programmed {
     acls: BTreeMap<SocketKey, (u32, Arc<SourceFilter>)>,
     free_tables: Vec<u32>,
     last_table: u32,
-    listener_ids: BTreeMap<Arc<ListenerName>, u32>,
+    pub(super) listener_ids: BTreeMap<Arc<ListenerName>, u32>,
     last_listener_id: u32,
     /// The pools whose pins are written, with their scopes, and those pins.
     pinned: BTreeMap<PoolNumber, u32>,
@@ -92,6 +93,7 @@ impl Running {
 
     /// Writes the settings with a new lease, and the pins that have changed.
     pub(super) fn renew(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+        let cookie_flags = self.program_cookie_keys(inputs)?;
         let mtus = self.routes.host.interfaces.values().map(|interface| interface.mtu);
         let (home_ports, borrowed_ports) = affinity_ports(inputs);
         let config = abi::Config {
@@ -111,7 +113,8 @@ impl Running {
             port: inputs.config.port.to_be_bytes(),
             max_tries: inputs.config.max_tries.min(MAX_TRIES),
             flags: u8::from(!self.kernel.routes.is_empty()) * config_flag::HAS_ROUTES
-                + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES,
+                + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES
+                + cookie_flags,
             default_ifindex: self.kernel.routes.default_interfaces(),
             first_turn: (self.session >> 32) as u32,
             home_ports,
@@ -211,11 +214,13 @@ impl Running {
             .collect();
         self.program_hops()?;
         let (mut wanted, mut used, mut ids) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let reserved_ports = reserved_ports(inputs);
         for ((service, pool), reach) in inputs.forwarded().zip(reaches) {
             let listener = abi::Listener {
                 id: self.listener_id(&service.names.listener),
                 table: self.program_table(service, pool, reach)?,
                 acl: self.program_acl(service)?,
+                reserved_ports: reserved_ports.get(&service.names.socket).copied().unwrap_or_default(),
                 ..encode_listener(inputs, service, pool)
             };
             used.extend([listener.table, listener.acl]);
@@ -248,8 +253,10 @@ impl Running {
                 );
             }
         }
+        let shared = self.program_shares(inputs, &ids);
         self.programmed.listener_ids = ids;
         self.program_bans(inputs)?;
+        shared?;
         self.program_pins(inputs)?;
         self.kernel.listeners.replace(wanted)?;
         self.free_tables(&used)

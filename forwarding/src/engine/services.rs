@@ -11,6 +11,7 @@ use guideway_plan::plan::{
     AffinityKind, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, Pool, Route,
 };
 use guideway_plan::resource::{ForwardingMode, PortRange};
+use siphasher::sip::SipHasher24;
 
 use super::Inputs;
 use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
@@ -234,6 +235,18 @@ impl Inputs {
             .then_some(service)
     }
 
+    /// Whether the packets of a DirectReturn flow would reach the same endpoint without it.
+    fn follows_table(&self, flow: &Flow, service: &Service) -> bool {
+        let (Some(services), Some(pool)) = (&self.services, &service.pool) else {
+            return false;
+        };
+        let (client, endpoint) = (&flow.mapping.client, flow.mapping.reply.source());
+        let key = pool.flow_key(pool.key_socket(dialed(client), service.range), client.source());
+        let hash = SipHasher24::new_with_key(&services.seed).hash(key.as_bytes());
+        let chosen = pool.table.choose(hash).filter(|entry| pool.is_ready(*entry));
+        service.mode == ForwardingMode::DirectReturn && chosen.is_some() && chosen == service.entry(endpoint)
+    }
+
     pub(crate) fn terms(&self, flow: &Flow, service: Option<&Service>) -> Terms {
         let endpoint = flow.mapping.reply.source();
         let mut terms = Terms {
@@ -241,6 +254,7 @@ impl Inputs {
             max_duration: None,
             replies: None,
             gone: None,
+            follows_table: false,
         };
         if flow.is_affinity_entry() {
             let kept = self
@@ -264,6 +278,9 @@ impl Inputs {
             terms.max_duration = client
                 .and_then(|client| client.max_connection_duration)
                 .map(nanoseconds);
+            terms.follows_table = flow.mapping.mode == mode::DIRECT_RETURN
+                && !flow.is_assured()
+                && service.is_some_and(|service| self.follows_table(flow, service));
         } else {
             let udp = backend.map(|backend| &backend.udp);
             terms.idle = nanoseconds(

@@ -64,6 +64,7 @@ impl Engine {
         let inputs = &self.inputs;
         if sweep.next == 0 {
             sweep.is_full = std::mem::take(&mut running.needs_full_sweep);
+            running.begin_counting();
             if let Some(census) = &mut sweep.census {
                 census.sources = Running::own_sources(inputs).collect();
             }
@@ -81,12 +82,10 @@ impl Engine {
             return true;
         }
         let (capacity, half_open) = (running.kernel.slots.len(), running.kernel.state().half_open);
-        let is_crowded = |count: u64, limit: u32| count * 4 > u64::from(limit) * 3;
-        let crowded = (
-            is_crowded(sweep.counts.iter().sum::<u32>().into(), capacity),
-            is_crowded(half_open, running.max_half_open()),
-        );
-        running.needs_full_sweep |= std::mem::replace(&mut running.crowded, crowded) != crowded;
+        let is_crowded = u64::from(sweep.counts.iter().sum::<u32>()) * 4 > u64::from(capacity) * 3;
+        running.needs_full_sweep |= std::mem::replace(&mut running.is_crowded, is_crowded) != is_crowded;
+        running.end_counting(inputs, sweep.counts.iter().sum());
+        self.metrics.flooded.set(running.floods.under_pressure() as f64);
         self.metrics.follow(|counter| running.kernel.counter(counter));
         self.metrics.limit.set(if running.has_table() { capacity } else { 0 });
         self.metrics.half_open.set(half_open as f64);
@@ -148,6 +147,7 @@ impl Running {
         }
         if tracked.has(state::FREEING) {
             if is_due {
+                self.floods.release(tracked, now - cell.created.load(Relaxed));
                 *tracked = Tracked::default();
                 operations.push(Operation::on(Code::Free, slot));
             }
@@ -170,7 +170,7 @@ impl Running {
         let tracked = Tracked::of(&mut self.tracked, slot);
         if flow.flags & (flag::CLOSED | flag::UNLINKED) == flag::CLOSED && tracked.is_settled(&flow) {
             // Most visits are of this kind, and need nothing from the plan.
-            let end = lifetime::end_of_linger(&flow, self.crowded.0);
+            let end = lifetime::end_of_linger(&flow, self.is_crowded);
             return linger(tracked, slot, end, now, operations);
         }
         let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);
@@ -184,6 +184,7 @@ impl Running {
             .service(&flow.mapping.client)
             .filter(|_| !flow.is_affinity_entry());
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
+        let is_promoted = is_live && promote(cell, &mut flow);
         if !flow.is_affinity_entry() {
             self.account(slot, &flow, service, is_carrier, operations);
         }
@@ -194,12 +195,7 @@ impl Running {
             return self.free_soon(slot, now);
         }
         let terms = inputs.terms(&flow, service);
-        let situation = Situation {
-            now,
-            is_carrier,
-            is_table_crowded: self.crowded.0,
-            are_half_open_crowded: self.crowded.1,
-        };
+        let situation = self.situation(slot, now, is_carrier);
         match lifetime::judge(&flow, &terms, &situation) {
             Verdict::Forget => operations.push(Operation::on(Code::Unlink, slot)),
             Verdict::Close(reason) => self.close(inputs, slot, &flow, reason, operations),
@@ -213,7 +209,8 @@ impl Running {
                     && inputs.is_lost(flow.carrier)
                     && tracked.set(state::RELAYED, true);
                 let has_changed = is_verified || (is_active && is_live && before & flag::CHANGED != 0);
-                let is_urgent = takes_over || relays || has_changed;
+                let is_urgent = takes_over || relays || has_changed || is_promoted;
+                due = due.min(self.retransmit_syn(&flow, now));
                 due = due.min(self.replicate(slot, &flow, &terms, &situation, is_urgent));
                 if is_carrier && flow.has(flag::STICKY) {
                     operations.push(Operation::on(Code::RefreshAffinity, slot));
@@ -226,8 +223,22 @@ impl Running {
         }
     }
 
+    fn situation(&mut self, slot: u32, now: i64, is_carrier: bool) -> Situation {
+        let (is_crowded, is_under_pressure) = self.floods.state(Tracked::of(&mut self.tracked, slot).listener);
+        Situation {
+            now,
+            is_carrier,
+            is_table_crowded: self.is_crowded,
+            are_half_open_crowded: is_crowded,
+            is_under_pressure,
+        }
+    }
+
     /// Logs a flow for the peers if they need to hear of it. Returns when that is due next.
     fn replicate(&mut self, slot: u32, flow: &Flow, terms: &Terms, situation: &Situation, is_urgent: bool) -> i64 {
+        if flow.has(flag::UNREPLICATED) {
+            return i64::MAX;
+        }
         let tracked = Tracked::of(&mut self.tracked, slot);
         // The carrier decides on the idle timeout, so it must hear of other nodes' packets soon.
         let interval = terms
@@ -252,6 +263,9 @@ impl Running {
         operations: &mut Vec<Operation>,
     ) {
         let (tracked, endpoint) = (Tracked::of(&mut self.tracked, slot), flow.mapping.reply.source());
+        let ids = &self.programmed.listener_ids;
+        self.floods
+            .count(tracked, flow, || ids.get(&service?.names.listener).copied());
         // A replica may arrive before the plan that has its listener.
         if tracked.names.is_none() || (service.is_some() && !tracked.has(state::OPEN)) {
             tracked.names = Some(service.map_or_else(
@@ -343,24 +357,23 @@ impl Running {
         };
         let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
         let has_ended = lifetime::ending(flow).is_some();
-        let aborts = lingers && !has_ended && reason != Reason::ClientFin;
+        // After Overload the connection goes on without its flow.
+        let aborts = lingers && !has_ended && !matches!(reason, Reason::ClientFin | Reason::Overload);
+        let fails_client = flow.is_pending() && !flow.has(flag::UNLINKED | flag::RST[FROM_CLIENT]);
         let has_expired =
             !has_ended && matches!(reason, Reason::IdleTimeout | Reason::ClientFin | Reason::ConnectFailed);
         let flags = flag::CLOSED | if aborts { flag::ABORTED } else { 0 } | if has_expired { flag::EXPIRED } else { 0 };
         cell.seen.store(now(), Relaxed);
         cell.flags.fetch_or(flags | flag::CHANGED, Relaxed);
-        self.log.push(
-            now(),
-            Flow {
-                flags: flow.flags | flags,
-                ..*flow
-            },
-        );
+        if !flow.has(flag::UNREPLICATED) {
+            let flags = flow.flags | flags;
+            self.log.push(now(), Flow { flags, ..*flow });
+        }
         if flow.has(flag::STICKY) {
             operations.push(Operation::on(Code::RefreshAffinity, slot));
         }
         operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
-        if aborts && inputs.cluster.holds(flow.mapping.client.destination().ip()) {
+        if (aborts || fails_client) && inputs.cluster.holds(flow.mapping.client.destination().ip()) {
             self.reset_both_sides(flow);
         }
         let service = inputs.service(&flow.mapping.client);
@@ -412,6 +425,17 @@ fn take_over(cell: &Slot, flow: &mut Flow, own: u32) {
     (flow.carrier, flow.term) = (own, flow.term.saturating_add(1));
     cell.carrier.store(flow.carrier, Relaxed);
     cell.term.store(flow.term, Relaxed);
+}
+
+/// Starts to replicate a flow that was created under pressure, once its client has proved real. Returns whether it did.
+fn promote(cell: &Slot, flow: &mut Flow) -> bool {
+    // An endpoint answers a spoofed datagram too.
+    let is_real = flow.has(flag::UNREPLICATED) && flow.is_assured() && flow.packets[FROM_CLIENT] > 1;
+    if is_real {
+        flow.flags &= !flag::UNREPLICATED;
+        cell.flags.fetch_and(!flag::UNREPLICATED, Relaxed);
+    }
+    is_real
 }
 
 /// Completes a handshake whose SYN-ACK has passed another node. Returns whether it did.

@@ -21,6 +21,8 @@ pub(super) mod state {
     pub(crate) const FREEING: u8 = 32;
     /// It is closed, and the sweep need not read its slot before it is due.
     pub(crate) const LINGERING: u8 = 64;
+    /// It counts toward the half-open budget.
+    pub(crate) const UNASSURED: u8 = 128;
 }
 
 /// The user-space state of one slot. Times are in tenths of a second, to keep it small.
@@ -31,6 +33,8 @@ pub(crate) struct Tracked {
     pub(super) accounted: [u64; 2],
     pub(super) due: u32,
     pub(super) reported: u32,
+    /// The ID of the listener whose share it counts toward, or 0.
+    pub(super) listener: u32,
     /// The endpoint's port in the pool, which on a port range is not the flow's.
     pub(super) endpoint_port: u16,
     pub(super) state: u8,

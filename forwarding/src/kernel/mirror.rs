@@ -1,4 +1,4 @@
-//! A BPF hash map that only user space writes, with a copy of its contents.
+//! A BPF hash map whose entries only user space adds and removes, with a copy of its contents.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,11 @@ impl<K: Pod + Ord, V: Pod + PartialEq> Mirror<K, V> {
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
         self.contents.get(key)
+    }
+
+    /// The value in the kernel, for a map whose values the program changes.
+    pub(crate) fn read(&self, key: &K) -> Option<V> {
+        self.map.get(key, 0).ok()
     }
 
     /// Sets or removes an entry, with a system call only if that changes it.

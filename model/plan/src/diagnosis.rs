@@ -102,6 +102,8 @@ pub enum Cause {
     NatPortsExhausted,
     /// The flow table of kernel forwarding, or its share for half-open connections, was full.
     FlowTableFull,
+    /// A forwarded listener gets more new flows than its share of the flow table allows.
+    Flooded,
 }
 
 /// The denominator of a [`Cause`]'s failure ratio.
@@ -171,6 +173,7 @@ impl Cause {
     pub const fn level(self) -> u32 {
         match self {
             Cause::ForwardingLoop => level::FORWARDING_LOOPS,
+            Cause::Flooded => level::TENANT_ISOLATION,
             _ if self.is_of_kernel_forwarding() => level::KERNEL_FORWARDING,
             _ => level::DIAGNOSED,
         }
@@ -185,6 +188,7 @@ impl Cause {
                 | Cause::DirectReturnNotConfigured
                 | Cause::NatPortsExhausted
                 | Cause::FlowTableFull
+                | Cause::Flooded
         )
     }
 
@@ -232,6 +236,7 @@ impl Cause {
             Cause::DirectReturnNotConfigured => "DirectReturnNotConfigured",
             Cause::NatPortsExhausted => "NATPortsExhausted",
             Cause::FlowTableFull => "FlowTableFull",
+            Cause::Flooded => "Flooded",
         }
     }
 
@@ -285,7 +290,8 @@ impl Cause {
             | Cause::EndpointNotForwardable
             | Cause::DirectReturnNotConfigured
             | Cause::NatPortsExhausted
-            | Cause::FlowTableFull => Basis::Sessions,
+            | Cause::FlowTableFull
+            | Cause::Flooded => Basis::Sessions,
         }
     }
 
@@ -303,7 +309,8 @@ impl Cause {
             | Cause::EndpointNotForwardable
             | Cause::DirectReturnNotConfigured
             | Cause::NatPortsExhausted
-            | Cause::FlowTableFull => 0,
+            | Cause::FlowTableFull
+            | Cause::Flooded => 0,
             Cause::NoReplies
             | Cause::ClientsDenied
             | Cause::SessionLimit
@@ -408,13 +415,14 @@ mod tests {
     use super::*;
 
     /// Reasons that the data plane does not count.
-    const WITHOUT_TRAFFIC: [&str; 13] = [
+    const WITHOUT_TRAFFIC: [&str; 14] = [
         "EndpointNotAllowed",
         "ForwardingNotSupported",
         "EndpointNotForwardable",
         "DirectReturnNotConfigured",
         "NATPortsExhausted",
         "FlowTableFull",
+        "Flooded",
         "AddressNotUsable",
         "BackendTLSNotValid",
         "ForwardingLoop",

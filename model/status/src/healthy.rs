@@ -244,6 +244,11 @@ fn from_findings(
     // Prefer these root causes, which also appear as missing endpoints or failed connections.
     let mut causes = found.keys().copied();
     let root = causes.find(|cause| *cause == Cause::ForwardingLoop || cause.is_of_kernel_forwarding());
+    // A flood in turn explains a full flow table.
+    let root = root.map(|root| match root {
+        Cause::FlowTableFull if found.contains_key(&Cause::Flooded) => Cause::Flooded,
+        root => root,
+    });
     let Some(worst) = root.or(found.keys().next().copied()) else {
         return Derived::holds(HEALTHY, "Healthy", nothing);
     };

@@ -6,13 +6,15 @@
 
 pub(crate) mod replication;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_consensus::Consensus;
 use guideway_forwarding::{Cluster, FloatingAddress, Member};
+use guideway_model::diagnosis::Cause;
+use guideway_model::plan::ListenerName;
 use guideway_model::{NodeId, State};
 use guideway_vip::View;
 use tokio::sync::watch;
@@ -31,6 +33,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Binaries that support this cluster level exchange probes, whatever level the cluster has.
 const PROBING_LEVEL: u32 = 8;
+
+/// From this cluster level on, every node can continue a connection that began with a SYN cookie.
+const SYN_COOKIE_LEVEL: u32 = 8;
 
 pub(crate) fn forwarder_config(config: &Config, node: NodeId, replicates: bool) -> guideway_forwarding::Config {
     guideway_forwarding::Config {
@@ -105,6 +110,7 @@ pub(crate) async fn follow(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut resolved, mut next_lookup, mut next_listing) = (BTreeMap::new(), Instant::now(), Instant::now());
     let (mut known, mut is_used) = (None, false);
+    let keyrings = consensus.credentials().watch_keyring();
     forwarding.expect_proxied_flows();
     while !forwarding.forwarder.has_failed() {
         let (state, view) = (
@@ -121,6 +127,7 @@ pub(crate) async fn follow(
         known = inputs;
         is_used = !view.reports.is_empty() || forwarding.has_routes();
         let own = Arc::clone(&forwarding);
+        let cookie_secret = (state.level() >= SYN_COOKIE_LEVEL).then(|| keyrings.borrow().active().syn_cookie_secret());
         let update = move || {
             if let Some(cluster) = cluster {
                 own.forwarder.set_cluster(cluster);
@@ -129,6 +136,8 @@ pub(crate) async fn follow(
             let probing = state.nodes().filter(|(_, record)| record.facts.level >= PROBING_LEVEL);
             own.forwarder.set_probing_peers(probing.map(|(peer, _)| peer).collect());
             own.forwarder.set_pins(Arc::new(state.pins().clone()));
+            own.forwarder.set_cookie_secret(cookie_secret);
+            own.forwarder.set_flooded(flooded(&state));
             own.update_avoided();
         };
         if tokio::task::spawn_blocking(update).await.is_err() {
@@ -150,6 +159,15 @@ pub(crate) async fn follow(
             _ = async { tokio::join!(ticks.tick(), async { if !is_used { wait_for_use(&mut states, &forwarding).await } }) } => {}
         }
     }
+}
+
+/// The listeners for which a live node reports a flood.
+fn flooded(state: &State) -> BTreeSet<ListenerName> {
+    let live = state.nodes().filter(|(_, record)| record.live);
+    live.flat_map(|(_, record)| &record.findings)
+        .filter(|(_, findings)| findings.iter().any(|finding| finding.cause == Cause::Flooded))
+        .map(|(subject, _)| subject.listener.clone())
+        .collect()
 }
 
 async fn wait_for_use<T>(states: &mut watch::Receiver<T>, forwarding: &Forwarding) {

@@ -105,6 +105,7 @@ fn describe_cause(cause: Cause) -> &'static str {
         Cause::FlowTableFull => {
             "new sessions were dropped because the flow table, or its share for half-open connections, was full"
         }
+        Cause::Flooded => "new flows exceed the listener's share of the flow table",
         Cause::ForwardingLoop => "are listeners of this cluster that loop back to this route, and get no sessions",
     }
 }
@@ -256,6 +257,10 @@ pub fn advice(cause: Cause) -> &'static str {
         Cause::NatPortsExhausted => "add addresses to the IPAddressPool with purpose Source, or add endpoints",
         Cause::FlowTableFull => {
             "raise forwarding.max_flows on every node; if guideway_forwarding_half_open_flows is high, look for a SYN flood"
+        }
+        Cause::Flooded => {
+            "open sessions continue; if this is a flood, filter it upstream, since its source addresses may be spoofed, and \
+             otherwise raise forwarding.max_flows on every node"
         }
         Cause::ForwardingLoop => {
             "point the Backend or EndpointSlice at the servers, not at the address and port of a Gateway; if an endpoint is a \

@@ -92,7 +92,8 @@ fn describe_cause(cause: Cause) -> &'static str {
         | Cause::EndpointNotForwardable
         | Cause::DirectReturnNotConfigured
         | Cause::NatPortsExhausted
-        | Cause::FlowTableFull => "",
+        | Cause::FlowTableFull
+        | Cause::Flooded => "",
         Cause::ForwardingLoop => "are listeners of this cluster that lead back to this route, and get no sessions",
     }
 }
@@ -234,7 +235,8 @@ pub(super) fn advice(cause: Cause) -> &'static str {
         | Cause::EndpointNotForwardable
         | Cause::DirectReturnNotConfigured
         | Cause::NatPortsExhausted
-        | Cause::FlowTableFull => "",
+        | Cause::FlowTableFull
+        | Cause::Flooded => "",
         Cause::ForwardingLoop => {
             "point the Backend or EndpointSlice at the servers, not at the address and port of a Gateway; if an endpoint is a \
              hostname, check what it resolves to"

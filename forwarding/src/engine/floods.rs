@@ -1,0 +1,324 @@
+//! Counts each listener's flows, tells the program how many more it may create, and follows floods (`docs/floods.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use aya::maps::MapError;
+use guideway_plan::node::{Protocol, SocketKey};
+use guideway_plan::plan::{ListenerName, Pool};
+use guideway_plan::resource::ForwardingMode;
+
+use super::program::endpoints;
+use super::services::Service;
+use super::tracked::{Tracked, state};
+use super::{Inputs, Running, now};
+use crate::abi::{
+    Allowance, FIRST_PORT, FOR_HALF_OPEN, FOR_SLOTS, Flow, PortSpan, SPARE, Usage, allowance_flag, config_flag, flag,
+};
+use crate::cookies;
+use crate::lifetime::{SECOND, nanoseconds};
+use crate::samples::Samples;
+use crate::shares::{self, Pressure};
+
+/// A flow that is freed this soon without having been assured counts for about as long again. Otherwise SYNs that are followed by resets
+/// would cost records, but never fill a budget.
+const SHORT_LIFE: i64 = 2 * SECOND;
+/// The part of those that each sweep forgets.
+const DECAY: i64 = 10;
+/// How long after a flood its cookies are accepted.
+const COOKIE_MEMORY: i64 = 128 * SECOND;
+/// However low a listener's limits are, it may have this many half-open flows.
+const FEWEST_HALF_OPEN: i64 = 64;
+/// The SYN of a flow that began with a cookie is repeated this often.
+const RETRANSMISSION: i64 = SECOND;
+
+#[derive(Default)]
+pub(super) struct Floods {
+    /// By listener ID.
+    listeners: BTreeMap<u32, Share>,
+    /// Flows that are not assured, of any listener.
+    half_open: i64,
+    used_slots: i64,
+    /// Like [`Share::usage`] and [`Share::next_usage`], for what is borrowed.
+    spare: Usage,
+    next_spare: Usage,
+    /// What the cookie keys in the kernel were derived from.
+    keys: Option<([u8; 16], u64)>,
+}
+
+#[derive(Default)]
+struct Share {
+    name: Option<Arc<ListenerName>>,
+    divisor: u32,
+    most_half_open: i64,
+    /// How long after a flood it may have connections without a flow.
+    memory: i64,
+    /// By budget.
+    used: [i64; 2],
+    short_lived: i64,
+    /// The program's counts before the last sweep, and before the one that is under way.
+    usage: Usage,
+    next_usage: Usage,
+    pressure: Pressure,
+    is_crowded: bool,
+    flooded_until: i64,
+    samples: Samples,
+}
+
+impl Floods {
+    /// Brings the counts up to date with a flow.
+    pub(super) fn count(&mut self, tracked: &mut Tracked, flow: &Flow, listener: impl FnOnce() -> Option<u32>) {
+        if tracked.listener == SPARE
+            && let Some(listener) = listener()
+        {
+            self.add(tracked, -1);
+            tracked.listener = listener;
+            self.add(tracked, 1);
+        }
+        if tracked.has(state::UNASSURED) == flow.is_assured() {
+            self.add(tracked, -1);
+            tracked.set(state::UNASSURED, !flow.is_assured());
+            self.add(tracked, 1);
+        }
+    }
+
+    /// Stops counting a flow whose slot is freed at this age.
+    pub(super) fn release(&mut self, tracked: &Tracked, age: i64) {
+        self.add(tracked, -1);
+        if tracked.has(state::UNASSURED)
+            && age < SHORT_LIFE
+            && let Some(share) = self.listeners.get_mut(&tracked.listener)
+        {
+            share.short_lived += 1;
+        }
+    }
+
+    fn add(&mut self, tracked: &Tracked, amount: i64) {
+        let half_open = amount * i64::from(tracked.has(state::UNASSURED));
+        self.half_open += half_open;
+        if let Some(share) = self.listeners.get_mut(&tracked.listener) {
+            share.used[FOR_SLOTS] += amount;
+            share.used[FOR_HALF_OPEN] += half_open;
+        }
+    }
+
+    /// Whether a listener has nearly used up its half-open flows, and whether it is under pressure.
+    pub(super) fn state(&self, listener: u32) -> (bool, bool) {
+        let share = self.listeners.get(&listener);
+        share.map_or((false, false), |share| (share.is_crowded, share.pressure.is_on()))
+    }
+
+    pub(super) fn sample(&mut self, listener: u32, source: IpAddr) {
+        if let Some(share) = self.listeners.get_mut(&listener) {
+            share.samples.add(source);
+        }
+    }
+
+    /// The description of a listener's flood.
+    pub(super) fn summary(&self, listener: u32) -> Option<&String> {
+        self.listeners.get(&listener)?.samples.summary.as_ref()
+    }
+
+    pub(super) fn under_pressure(&self) -> usize {
+        self.listeners.values().filter(|share| share.pressure.is_on()).count()
+    }
+}
+
+impl Share {
+    /// Takes the counts of the sweep that has just ended.
+    fn observe(&mut self, now: i64, capacity: i64, is_flooded_elsewhere: bool) {
+        let before = std::mem::replace(&mut self.usage, self.next_usage);
+        let attempts = self.usage.attempts - before.attempts;
+        let threshold = (self.most_half_open.min(capacity) / 4).max(1);
+        (self.pressure).observe(now, attempts, self.usage.successes - before.successes, threshold);
+        if self.pressure.is_on() {
+            self.samples.observe(now, attempts);
+        } else if self.usage.sampled + SECOND < now {
+            self.samples = Samples::default();
+        }
+        if self.pressure.is_on() || is_flooded_elsewhere || self.usage.last_stray != before.last_stray {
+            self.flooded_until = now + self.memory;
+        }
+        self.short_lived = self.short_lived * (DECAY - 1) / DECAY;
+    }
+
+    fn in_use(&self, budget: usize) -> i64 {
+        self.used[budget] + if budget == FOR_HALF_OPEN { self.short_lived } else { 0 }
+    }
+}
+
+impl Running {
+    /// Sets the forwarded listeners, after their IDs are assigned.
+    pub(super) fn program_shares(
+        &mut self,
+        inputs: &Inputs,
+        ids: &BTreeMap<Arc<ListenerName>, u32>,
+    ) -> Result<(), MapError> {
+        let namespaces: Vec<&str> = ids.keys().map(|name| name.namespace.as_str()).collect();
+        let mut old = std::mem::take(&mut self.floods.listeners);
+        for ((name, id), divisor) in ids.iter().zip(shares::divisors(&namespaces)) {
+            let share = old.remove(id).unwrap_or_default();
+            let share = Share {
+                name: Some(Arc::clone(name)),
+                divisor,
+                most_half_open: i64::MAX / 2,
+                ..share
+            };
+            self.floods.listeners.insert(*id, share);
+        }
+        for (service, pool) in inputs.forwarded() {
+            let id = ids.get(&service.names.listener);
+            if let Some(share) = id.and_then(|id| self.floods.listeners.get_mut(id)) {
+                share.most_half_open = share.most_half_open.min(most_half_open(inputs, service, pool));
+                share.memory = memory(inputs, service, pool);
+            }
+        }
+        let wanted = ids.values().chain([&SPARE]).map(|id| (*id, Usage::default()));
+        // The mirror's copies stay zero, so it writes only new entries.
+        self.kernel.usages.replace(wanted.collect())?;
+        self.write_allowances()
+    }
+
+    /// Reads the program's counts. The sweep that follows finds every flow that they include.
+    pub(super) fn begin_counting(&mut self) {
+        for (id, share) in &mut self.floods.listeners {
+            share.next_usage = self.kernel.usages.read(id).unwrap_or(share.usage);
+        }
+        self.floods.next_spare = self.kernel.usages.read(&SPARE).unwrap_or(self.floods.spare);
+    }
+
+    pub(super) fn end_counting(&mut self, inputs: &Inputs, used_slots: u32) {
+        let (now, capacity) = (now(), self.max_half_open().into());
+        (self.floods.used_slots, self.floods.spare) = (used_slots.into(), self.floods.next_spare);
+        for share in self.floods.listeners.values_mut() {
+            let was_on = share.pressure.is_on();
+            let is_flooded = share.name.as_ref().is_some_and(|name| inputs.flooded.contains(&**name));
+            share.observe(now, capacity, is_flooded);
+            self.needs_full_sweep |= share.pressure.is_on() != was_on;
+        }
+        self.programmed.has_failed |= self.write_allowances().is_err();
+    }
+
+    fn write_allowances(&mut self) -> Result<(), MapError> {
+        let capacities = [self.kernel.slots.len(), self.max_half_open()].map(i64::from);
+        let floods = &mut self.floods;
+        if floods.listeners.is_empty() {
+            return self.kernel.allowances.replace(BTreeMap::new());
+        }
+        let short_lived: i64 = floods.listeners.values().map(|share| share.short_lived).sum();
+        let used = [floods.used_slots, floods.half_open + short_lived];
+        let rooms = [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| {
+            let listeners = floods.listeners.values();
+            let listeners: Vec<(u32, i64)> = listeners.map(|share| (share.divisor, share.in_use(budget))).collect();
+            shares::divide(capacities[budget], used[budget], &listeners)
+        });
+        let spare = Allowance {
+            own: [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| floods.spare.taken[budget] + rooms[budget].spare),
+            ..Allowance::default()
+        };
+        let (mut wanted, now) = (BTreeMap::from([(SPARE, spare)]), now());
+        for (index, (id, share)) in floods.listeners.iter_mut().enumerate() {
+            let (half_open, room, taken) = (share.in_use(FOR_HALF_OPEN), &rooms[FOR_HALF_OPEN], share.usage.taken);
+            let limit = share.most_half_open.min(half_open + room.own[index] + room.spare);
+            let is_crowded = share.pressure.is_on() || half_open * 4 > limit * 3;
+            self.needs_full_sweep |= is_crowded && !share.is_crowded;
+            share.is_crowded = is_crowded;
+            let allowance = Allowance {
+                own: [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| taken[budget] + rooms[budget].own[index]),
+                most: [i64::MAX, taken[FOR_HALF_OPEN] + share.most_half_open - half_open],
+                flags: u64::from(share.pressure.is_on()) * allowance_flag::UNDER_PRESSURE
+                    + u64::from(now < share.flooded_until) * allowance_flag::WAS_FLOODED,
+            };
+            wanted.insert(*id, allowance);
+        }
+        self.kernel.allowances.replace(wanted)
+    }
+
+    /// Writes the keys of this epoch and the last. Returns the flags of the program's settings that go with them.
+    pub(super) fn program_cookie_keys(&mut self, inputs: &Inputs) -> Result<u8, MapError> {
+        let Some(secret) = inputs.cookie_secret else {
+            return Ok(0);
+        };
+        let epoch = cookies::epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+        if self.floods.keys != Some((secret, epoch)) {
+            for epoch in [epoch.wrapping_sub(1), epoch] {
+                (self.kernel.cookie_keys).set(u32::from(epoch % 2 == 1), cookies::key(&secret, epoch), 0)?;
+            }
+            self.floods.keys = Some((secret, epoch));
+        }
+        Ok(config_flag::HAS_COOKIES + u8::from(epoch % 2 == 1) * config_flag::ODD_EPOCH)
+    }
+
+    /// A client that got a cookie does not retransmit its SYN, so this does, and the program redispatches as it would for the client.
+    /// Returns when that is due next.
+    pub(super) fn retransmit_syn(&mut self, flow: &Flow, now: i64) -> i64 {
+        // Only the node that accepted the cookie knows the client's timestamp.
+        if !flow.is_pending() || flow.term != 0 || flow.ifindex == 0 {
+            return i64::MAX;
+        }
+        if flow.has(flag::REFUSED) || now >= flow.seen + RETRANSMISSION {
+            let frame = [&cookies::syn(flow)[..], &flow.ifindex.to_ne_bytes()].concat();
+            if let Err(error) = self.kernel.run("retransmit", &frame) {
+                tracing::debug!(%error, "failed to repeat a SYN");
+            }
+        }
+        flow.seen + RETRANSMISSION
+    }
+}
+
+/// The half-open flows beyond which a flood would use up something else than the table.
+fn most_half_open(inputs: &Inputs, service: &Service, pool: &Pool) -> i64 {
+    let count = |count: usize| i64::try_from(count.max(1)).unwrap_or(1);
+    let (is_nat, guard) = (service.mode == ForwardingMode::Nat, &service.settings.guard);
+    let ports = is_nat.then(|| {
+        let sources = Running::own_sources(inputs).filter(|source| source.is_ipv4() == service.address.is_ipv4());
+        let ready = endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry));
+        let part = if service.affinity_seconds() > 0 { 4 } else { 2 };
+        count(sources.count()) * count(ready.count()) * i64::from(65_536 - FIRST_PORT) / part
+    });
+    // With cookies, spoofed SYNs count toward no limit.
+    let has_cookies = is_nat && service.names.socket.protocol == Protocol::Tcp && inputs.cookie_secret.is_some();
+    let connections = [guard.connections, guard.connections_per_route].into_iter().flatten();
+    let per_second = guard.rate.map(|rate| {
+        let amount = i64::try_from(rate.amount).unwrap_or(i64::MAX);
+        amount.saturating_mul(SECOND) / nanoseconds(rate.period).max(1)
+    });
+    let limits = connections.map(|limit| i64::from(limit) / 2).chain(per_second);
+    let most = limits.filter(|_| has_cookies).chain(ports).min();
+    most.unwrap_or(i64::MAX).max(FEWEST_HALF_OPEN)
+}
+
+/// A DirectReturn connection without a flow lasts as long as one with a flow would.
+fn memory(inputs: &Inputs, service: &Service, pool: &Pool) -> i64 {
+    if service.mode == ForwardingMode::Nat || service.names.socket.protocol == Protocol::Udp {
+        return COOKIE_MEMORY;
+    }
+    let of_backends = pool
+        .ready()
+        .filter_map(|entry| service.backend_settings(entry)?.tcp_idle_timeout);
+    let own = service.settings.tcp_idle_timeout.unwrap_or(inputs.config.idle_timeout);
+    nanoseconds(of_backends.fold(own, Ord::max))
+}
+
+/// The reserved ports of the NAT listeners that have an endpoint in common with another.
+pub(super) fn reserved_ports(inputs: &Inputs) -> BTreeMap<SocketKey, PortSpan> {
+    let mut first: BTreeMap<(Protocol, SocketAddr), &Service> = BTreeMap::new();
+    let mut sharing: BTreeSet<(SocketKey, &str)> = BTreeSet::new();
+    for (service, pool) in inputs
+        .forwarded()
+        .filter(|(service, _)| service.mode == ForwardingMode::Nat)
+    {
+        for (_, endpoint) in endpoints(service, pool) {
+            let other = *first
+                .entry((service.names.socket.protocol, endpoint))
+                .or_insert(service);
+            if other.names.socket != service.names.socket {
+                sharing.extend([other, service].map(|one| (one.names.socket, one.names.listener.namespace.as_str())));
+            }
+        }
+    }
+    let (sockets, namespaces): (Vec<SocketKey>, Vec<&str>) = sharing.into_iter().unzip();
+    sockets.into_iter().zip(shares::reserved_ports(&namespaces)).collect()
+}
