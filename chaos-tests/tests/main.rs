@@ -31,6 +31,7 @@ mod flood;
 mod forwarding_bans;
 mod forwarding_combined;
 mod forwarding_diagnosis;
+mod forwarding_floods;
 mod forwarding_packets;
 mod forwarding_parity;
 mod forwarding_policies;
