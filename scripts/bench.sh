@@ -9,15 +9,16 @@ target=${CARGO_TARGET_DIR:-target}
 peers=${PEERS:-direct,haproxy,haproxy-splice,nginx,guideway,guideway-epoll}${BASELINE:+,guideway=$BASELINE}
 out=${OUT:-$target/bench}
 
-# The figures of bench.py, and the two that have programs of their own.
-loopback='' forwarding='' packet_cost=''
+# The figures of bench.py, and those that have programs of their own.
+loopback='' forwarding='' floods='' packet_cost=''
 IFS=, read -ra figures <<<"${FIGURES:-all}"
 for figure in "${figures[@]}"; do
   case $figure in
     forwarding) forwarding=yes ;;
+    floods) floods=yes ;;
     packet_cost) packet_cost=yes ;;
     all)
-      loopback=all forwarding=yes
+      loopback=all forwarding=yes floods=yes
       # It measures the source tree, which a given binary may not match.
       [[ -n ${GUIDEWAY_BIN:-} ]] || packet_cost=yes
       ;;
@@ -37,7 +38,7 @@ install_packages() {
   have ip || packages+=(iproute2)
   have openssl || packages+=(openssl)
   if { wanted haproxy || [[ -n $forwarding ]]; } && ! have haproxy; then packages+=(haproxy); fi
-  if [[ -n $forwarding ]] && ! have nft; then packages+=(nftables); fi
+  if [[ -n $forwarding$floods ]] && ! have nft; then packages+=(nftables); fi
   if wanted nginx && [[ ! -e /usr/lib/nginx/modules/ngx_stream_module.so ]]; then packages+=(nginx libnginx-mod-stream); fi
   if needs_sozu && ! have protoc; then packages+=(protobuf-compiler); fi
   [[ ${#packages[@]} -gt 0 ]] || return 0
@@ -54,7 +55,7 @@ build() {
   if needs_sozu; then
     cargo install sozu --version 2.3.3 --locked --root "$target/bench"
   fi
-  if { wanted guideway || [[ -n $forwarding ]]; } && [[ -z ${GUIDEWAY_BIN:-} ]]; then
+  if { wanted guideway || [[ -n $forwarding$floods ]]; } && [[ -z ${GUIDEWAY_BIN:-} ]]; then
     cargo build --release --locked --package guideway-node
   fi
   if [[ -n $packet_cost ]]; then
@@ -86,6 +87,9 @@ if [[ -e $out/results.json ]]; then
 fi
 if [[ -n $forwarding ]]; then
   bench/forwarding.py --runs "${RUNS:-5}" --secs "${SECS:-1}" --out "$out/forwarding.json" >>"$out/results.md" || code=$?
+fi
+if [[ -n $floods ]]; then
+  { echo && bench/floods.py; } >>"$out/results.md" || code=$?
 fi
 if [[ -n $packet_cost ]]; then
   printf '\n## Cost per packet and flow\n\n' >>"$out/results.md"
