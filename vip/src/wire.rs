@@ -8,6 +8,8 @@ use crate::core::{Heartbeat, Mac};
 
 /// Begins every heartbeat: a magic number and the format version.
 const HEADER: &[u8; 4] = b"GWH1";
+/// Begins the flow records and peer probes of kernel forwarding, which use the same port.
+const RECORD_HEADER: &[u8; 4] = b"GWM1";
 const TAG_BYTES: usize = 32;
 /// Most bytes of a heartbeat's body, so that a datagram fits the smallest IPv6 MTU.
 const BODY_BYTES: usize = 1150;
@@ -63,6 +65,11 @@ impl HeartbeatKey {
         keys.find(|key| hmac::verify(key, signed, tag).is_ok())?;
         postcard::from_bytes(body).ok()
     }
+}
+
+/// Whether a datagram is meant for the forwarding program. It reaches the heartbeat socket while that program is not attached.
+pub(crate) fn is_flow_record(datagram: &[u8]) -> bool {
+    datagram.starts_with(RECORD_HEADER)
 }
 
 /// A host that says, by ARP or NDP, that an address is its own.

@@ -135,6 +135,7 @@ impl Link {
                         metrics.heartbeats_received.increment(1);
                         self.core.receive(&heartbeat, now);
                     }
+                    None if wire::is_flow_record(&buffer[..length]) => {}
                     None => metrics.heartbeats_rejected.increment(1),
                 }
             }
