@@ -263,7 +263,7 @@ pub(crate) fn share(config: Config) -> Result<Shared, StartError> {
     share_with(config, Clock::start())
 }
 
-fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
+fn validate(config: &Config) -> Result<(), StartError> {
     if config.source_addresses.len() > usize::from(u8::MAX) {
         return Err(StartError::TooManySources {
             count: config.source_addresses.len(),
@@ -279,6 +279,11 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
             return Err(StartError::ZeroTimeout { field });
         }
     }
+    Ok(())
+}
+
+fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
+    validate(&config)?;
     let resource = |what| {
         move |errno: Errno| StartError::Resource {
             what,
