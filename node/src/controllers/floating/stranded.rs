@@ -32,6 +32,7 @@ const EMPTY_LOOKS: u8 = 3;
 pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::Receiver<View>) {
     let (mut known, mut lost, mut look_until) = (BTreeSet::new(), BTreeSet::new(), None);
     let (mut probed, mut empty_looks, mut next_retained_look) = (BTreeSet::new(), BTreeMap::new(), Instant::now());
+    let mut probe_until = None;
     loop {
         let state = data_path.state();
         let is_drained = state.draining_nodes().any(|(drained, _)| drained == node);
@@ -39,7 +40,13 @@ pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::R
         let stranded = addresses(node, &view, is_drained);
         let newly_lost = without_second_chance(&data_path, &view, &stranded - &known).await;
         let failed_over = &failed_over(&view, &stranded) - &lost;
-        probe_clients(&data_path, &(&failed_over - &probed) - &newly_lost).await;
+        if !failed_over.is_subset(&probed) {
+            probe_until = Some(Instant::now() + SECOND_LOOK);
+        }
+        if let Some(until) = probe_until {
+            probe_until = (Instant::now() < until).then_some(until);
+            probe_clients(&data_path, &failed_over - &newly_lost).await;
+        }
         probed = failed_over;
         if !newly_lost.is_empty() {
             look_until = Some(Instant::now() + SECOND_LOOK);
