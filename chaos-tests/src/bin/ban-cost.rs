@@ -31,6 +31,11 @@ struct Target {
 }
 
 fn main() -> io::Result<()> {
+    // Removing the lab kills every process whose main thread is in one of its namespaces.
+    std::thread::spawn(run).join().expect("the benchmark completes")
+}
+
+fn run() -> io::Result<()> {
     let site = Site::start(Topology::Layer2);
     site.lab
         .must(OUTSIDE, &format!("ip route add local {NETWORK}/{PREFIX} dev lo"));
