@@ -40,7 +40,7 @@ fn listener_limit_drops_only_new_flows() {
         let again: Vec<_> = served.iter().map(|client| mirror(client, udp_port.address())).collect();
         assert_eq!(first, again);
         assert_eq!(bed.plane.figures().flows, 5);
-        // A higher limit counts at once.
+        // A raised limit takes effect immediately.
         let udp = UdpSettings::default();
         let wider = listener(
             udp_port.key(),

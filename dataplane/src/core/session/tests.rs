@@ -293,6 +293,6 @@ fn outstanding_lists_incomplete_operations() {
 }
 
 #[test]
-fn machine_is_small() {
+fn state_machine_size_is_bounded() {
     assert!(size_of::<Session>() <= 8, "{}", size_of::<Session>());
 }
