@@ -4,13 +4,13 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-for_cluster=${CONTROL:-}${NODES:-}${FAULTS:-}${LOAD:-} for_hosts=${NETWORK:-}${PROFILE:-}
+for_cluster=${CONTROL:-}${NODES:-}${FAULTS:-}${LOAD:-} for_hosts=${NETWORK:-}${PROFILE:-}${HOST_FAULTS:-}
 case ${SCENARIO:-}:${for_cluster:+cluster}:${for_hosts:+hosts} in
   :: | all::) scenario=all ;;
   :cluster: | cluster:*:) scenario=cluster ;;
   ::hosts | hosts::*) scenario=hosts ;;
   *)
-    echo "SCENARIO is all, cluster or hosts. CONTROL, NODES, FAULTS and LOAD need cluster; NETWORK and PROFILE need hosts." >&2
+    echo "SCENARIO is all, cluster or hosts. CONTROL, NODES, FAULTS and LOAD need cluster; NETWORK, PROFILE and HOST_FAULTS need hosts." >&2
     exit 2
     ;;
 esac
@@ -26,5 +26,5 @@ else
 fi
 cargo build "${build[@]}" >&2
 seed=${SEED:-$((RANDOM * 32768 + RANDOM))} binaries=${CARGO_TARGET_DIR:-target}/$folder
-[[ $scenario == cluster ]] || "$binaries/chaos-hosts" "$seed" "${MINUTES:-5}" "${NETWORK:-}" "${PROFILE:-}"
+[[ $scenario == cluster ]] || "$binaries/chaos-hosts" "$seed" "${MINUTES:-5}" "${NETWORK:-}" "${PROFILE:-}" "${HOST_FAULTS:-}"
 [[ $scenario == hosts ]] || exec "$binaries/chaos" "$seed" "${MINUTES:-5}" "${CONTROL:-}" "${NODES:-}" "${FAULTS:-}" "${LOAD:-}"
