@@ -7,6 +7,8 @@
 //!  normal ── a first packet finds no room ──▶ under pressure ◀─┐ enough attempts without success
 //!     ▲──────────────── HOLD passes ──────────────┴────────────┘
 //! ```
+//!
+//! A TCP listener that has room only because its handshakes expire early counts as having none.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::Plan;
@@ -183,4 +184,21 @@ fn completed_handshakes_cause_no_pressure() {
         let (_, endpoint) = connect(&node, client(true, number), vips[0]);
         assert_eq!(endpoint.port(), 8080);
     }
+}
+
+#[test]
+fn syn_flood_that_stays_within_the_budget_gets_cookies() {
+    let (node, vips) = shared_node(4096, Protocol::Tcp, &["a"]);
+    node.forwarder.set_cookie_secret(Some([7; 16]));
+    let gets_cookie = |number| {
+        let run = node.run(&syn(client(true, number), vips[0]));
+        ends(&run.frame).is_some_and(|(source, _)| source == vips[0])
+    };
+    assert!(!(0..770).any(gets_cookie));
+    // Fewer SYNs in all than the budget of 1 024, at most 25 a second.
+    let start = Instant::now();
+    until("a SYN gets a cookie", || {
+        let step = u32::try_from(start.elapsed().as_millis() / 40).unwrap_or(u32::MAX);
+        gets_cookie(770 + step.min(240)).then_some(())
+    });
 }
