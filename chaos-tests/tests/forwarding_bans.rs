@@ -18,7 +18,7 @@ fn bans_apply_to_forwarded_routes() {
     everyone(&site);
 }
 
-fn wait_for_refusal(route: &Route, family: usize) {
+pub(crate) fn wait_for_refusal(route: &Route, family: usize) {
     wait::until(&format!("{} refuses", route.target(family)), || {
         match route.try_connect(family) {
             // The proxy would complete the handshake first.

@@ -16,8 +16,8 @@ use guideway_chaos_tests::wait;
 use crate::forwarding_diagnosis::{add_silent_client, assert_diagnosed, send_syn};
 
 const FLOODED: &str = "guideway_forwarding_flooded_listeners";
-const COOKIES: &str = "guideway_forwarding_syn_cookies_total";
-const STATELESS: &str = "guideway_forwarding_stateless_packets_total";
+pub(crate) const COOKIES: &str = "guideway_forwarding_syn_cookies_total";
+pub(crate) const STATELESS: &str = "guideway_forwarding_stateless_packets_total";
 const RECORDS: &str = "guideway_forwarding_records_total";
 
 fn start(topology: Topology) -> Site {
@@ -27,7 +27,7 @@ fn start(topology: Topology) -> Site {
 }
 
 /// Floods the routes until so many listeners are under pressure, summed over the nodes. Returns a function that renews the pressure.
-fn flood<'a>(site: &Site, routes: &'a [Route], listeners: f64) -> impl Fn() + use<'a> {
+pub(crate) fn flood<'a>(site: &Site, routes: &'a [Route], listeners: f64) -> impl Fn() + use<'a> {
     let source = add_silent_client(site);
     let send = move || {
         let targets = routes.iter().map(|route| route.target(IPV4)).cycle();
@@ -44,7 +44,7 @@ fn flood<'a>(site: &Site, routes: &'a [Route], listeners: f64) -> impl Fn() + us
 }
 
 /// What the client's kernel has negotiated.
-fn assert_has_options(site: &Site, connection: &Connection) {
+pub(crate) fn assert_has_options(site: &Site, connection: &Connection) {
     let found = site
         .lab
         .must(OUTSIDE, &format!("ss -Htino sport = :{}", connection.client.port()));

@@ -1,15 +1,22 @@
-//! NIC drivers, bonds, bridges and bad links under Debian's kernels.
+//! NIC drivers, bonds, bridges, bad links, floods and Bans under Debian's kernels.
 //!
 //! Needs root, and QEMU, and test-kernels, the make target that runs these. Runs alone.
 
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
+use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
 use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::servers::BULK;
 use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site};
-use guideway_chaos_tests::wait;
+use guideway_chaos_tests::{manifest, wait};
+use serde_json::json;
 
 use super::{CHECK_HOST, FOREIGN_FILTER, GuestSite, STALL_TIMEOUT, host_check};
+use crate::forwarding_bans::wait_for_refusal;
+use crate::forwarding_diagnosis::assert_diagnosed;
+use crate::forwarding_floods::{COOKIES, STATELESS, assert_has_options, flood};
 
 /// With one CPU, and the proxy on this driver.
 fn start(kernel: &'static str, nic: &'static str, wiring: Wiring, proxy: &'static str) -> GuestSite {
@@ -178,6 +185,60 @@ fn lro_bypass_and_vrf_are_reported_by_name() {
     lab.site.wait_for_status("eno1 is in the VRF blue", true);
     lab.site.wait_for_takeover(&[1, 2]);
     lab.forwarded_load().finish();
+}
+
+#[test]
+fn bans_and_syn_cookies_work_on_linux_6_1() {
+    ban_and_flood("6.1", "virtio_net");
+}
+
+#[test]
+fn bans_and_syn_cookies_work_on_linux_6_12() {
+    ban_and_flood("6.12", "e1000e");
+}
+
+fn ban_and_flood(kernel: &'static str, nic: &'static str) {
+    let mut lab = GuestSite::start(Machine::new(kernel), nic, Wiring::Plain, Site::layout());
+    lab.assert_serves();
+    lab.forwarded.retain(|route| route.protocol == "TCP");
+    let (site, routes) = (&lab.site, &lab.forwarded);
+    assert_ban_applies(site, routes);
+
+    let renew = flood(site, routes, 2.0);
+    let mut connections = Vec::new();
+    for route in routes {
+        renew();
+        for mut connection in FAMILIES.map(|family| route.connect(family)) {
+            connection.assert_echoes(BULK.bytes);
+            if route.mode == Mode::Nat {
+                assert_has_options(site, &connection);
+            }
+            connections.push(connection);
+        }
+        assert_diagnosed(site, route, "Flooded", "box-3");
+    }
+    drop(renew);
+    site.wait_sample(&[GUEST], COOKIES, &[("result", "accepted")], 2.0);
+    site.wait_sample(&[GUEST], STATELESS, &[], 1.0);
+    lab.assert_survives_power_cut();
+    for mut connection in connections {
+        connection.assert_echoes(BULK.bytes);
+    }
+}
+
+fn assert_ban_applies(site: &Site, routes: &[Route]) {
+    let targets = || routes.iter().flat_map(|route| FAMILIES.map(|family| (route, family)));
+    let mut open: Vec<_> = targets().map(|(route, family)| route.connect(family)).collect();
+    let ban = manifest::ban("clients", &json!({"cidrs": site.host(OUTSIDE), "closeSessions": true}));
+    site.lab.api(1).apply(&ban);
+    for (connection, (route, family)) in open.iter_mut().zip(targets()) {
+        connection.assert_reset();
+        wait_for_refusal(route, family);
+    }
+    site.lab.api(1).delete(&ban);
+    for (route, family) in targets() {
+        wait::until("the Ban is lifted", || route.probe(family, route.port));
+    }
 }
 
 /// The tests of `forwarding/tests/`, which compare the program's output byte by byte.
