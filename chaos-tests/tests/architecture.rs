@@ -43,6 +43,7 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
             "kubernetes",
             "maglev",
             "model",
+            "netlink",
             "vip",
         ],
     ),

@@ -70,6 +70,18 @@ fn router_follows_the_nodes(format: &str) {
     lab.api(2).delete(&drain);
     served_by(&lab, &NODES);
 
+    // Only the daemons' traffic is lost, so nothing else tells the node.
+    let rule = "add table inet faults; add chain inet faults input { type filter hook input priority 0; }; \
+                add rule inet faults input udp dport 3784 drop; add rule inet faults input tcp sport 179 drop; \
+                add rule inet faults input tcp dport 179 drop";
+    wait_for_bgp_problems(&lab, &[]);
+    lab.must(2, &format!("nft '{rule}'"));
+    served_by(&lab, &[1, 3]);
+    wait_for_bgp_problems(&lab, &["box-2"]);
+    lab.must(2, "nft delete table inet faults");
+    served_by(&lab, &NODES);
+    wait_for_bgp_problems(&lab, &[]);
+
     // The link stays up, so only BFD can tell before the hold time.
     ["ingress", "egress"]
         .iter()
@@ -84,4 +96,17 @@ fn router_follows_the_nodes(format: &str) {
     served_by(&lab, &[1]);
     lab.process(3).signal(Signal::CONT);
     served_by(&lab, &[1, 3]);
+}
+
+fn wait_for_bgp_problems(lab: &Lab, expected: &[&str]) {
+    wait::until(&format!("{expected:?} report BgpSessionsDown"), || {
+        let mut nodes = lab.api(1).nodes()?;
+        nodes.retain(|node| {
+            node.object["status"]["hostProblems"]
+                .to_string()
+                .contains("BgpSessionsDown")
+        });
+        let found: Vec<_> = nodes.iter().map(|node| &node.object["metadata"]["name"]).collect();
+        (found == expected).then_some(()).ok_or(format!("{found:?}"))
+    });
 }

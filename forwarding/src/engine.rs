@@ -73,6 +73,7 @@ pub(crate) struct Inputs {
     pub(crate) cookie_secret: Option<[u8; 16]>,
     /// The listeners for which any node reports a flood.
     pub(crate) flooded: BTreeSet<ListenerName>,
+    pub(crate) are_bgp_sessions_down: bool,
     peers: BTreeMap<NodeId, Peer>,
     /// When the peers' timeouts were last checked.
     connections_updated: i64,
@@ -167,6 +168,7 @@ impl Engine {
                 probing_peers: BTreeSet::new(),
                 cookie_secret: None,
                 flooded: BTreeSet::new(),
+                are_bgp_sessions_down: false,
                 peers: BTreeMap::new(),
                 connections_updated: now(),
             },

@@ -180,6 +180,11 @@ impl Forwarder {
         self.shared.engine().inputs.flooded = listeners;
     }
 
+    /// Sets whether [`HostProblem::BgpSessionsDown`] is among the host's problems.
+    pub fn set_bgp_sessions_down(&self, are_down: bool) {
+        self.shared.engine().inputs.are_bgp_sessions_down = are_down;
+    }
+
     /// Sends a TCP SYN to each endpoint, and never completes the handshake. [`Forwarder::probe_results`] has the answers.
     pub fn probe_endpoints(&self, endpoints: &BTreeSet<SocketAddr>) {
         let engine = &mut *self.shared.engine();

@@ -1,4 +1,4 @@
-//! Faults of the host that impair kernel forwarding or second chances.
+//! Faults of the host that impair kernel forwarding, second chances or floating addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -35,10 +35,12 @@ pub enum HostProblem {
     InterfaceIsolated,
     /// An endpoint answers the node's own address, but not one of its NAT source addresses.
     SourceAddressBlocked,
+    /// The host's BGP daemon has no session.
+    BgpSessionsDown,
 }
 
 impl HostProblem {
-    pub(crate) const ALL: [HostProblem; 8] = [
+    pub(crate) const ALL: [HostProblem; 9] = [
         HostProblem::ProgramNotLoaded,
         HostProblem::ProgramNotAttached,
         HostProblem::SecondChanceUnavailable,
@@ -47,6 +49,7 @@ impl HostProblem {
         HostProblem::RecordsLost,
         HostProblem::InterfaceIsolated,
         HostProblem::SourceAddressBlocked,
+        HostProblem::BgpSessionsDown,
     ];
 
     /// Its name in the API and in metrics.
@@ -60,6 +63,7 @@ impl HostProblem {
             HostProblem::RecordsLost => "RecordsLost",
             HostProblem::InterfaceIsolated => "InterfaceIsolated",
             HostProblem::SourceAddressBlocked => "SourceAddressBlocked",
+            HostProblem::BgpSessionsDown => "BgpSessionsDown",
         }
     }
 }

@@ -5,6 +5,7 @@
 mod link;
 mod monitor;
 mod routes;
+mod sockets;
 
 use std::io;
 use std::net::IpAddr;
@@ -20,6 +21,7 @@ use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType};
 pub use self::link::{Filter, Link};
 pub use self::monitor::Monitor;
 pub use self::routes::RouteEntry;
+pub use self::sockets::TcpSocket;
 
 /// The index of the loopback interface in every network namespace.
 pub const LOOPBACK: u32 = 1;

@@ -24,6 +24,11 @@ impl Engine {
 
     fn find_problems(&self) -> BTreeMap<HostProblem, String> {
         let mut found = BTreeMap::new();
+        if self.inputs.are_bgp_sessions_down {
+            let message = "the host has no BGP session, so no router learns this node's addresses; check the daemon with `birdc show \
+                           protocols` or `vtysh -c 'show bgp summary'`, and allow TCP port 179 and BFD to the routers";
+            found.insert(HostProblem::BgpSessionsDown, message.to_owned());
+        }
         // Withholding the capabilities is a choice, which forwarded listeners report.
         if let Some(error) = self
             .error

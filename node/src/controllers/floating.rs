@@ -1,11 +1,12 @@
 //! Wires floating addresses into the node.
 //!
-//! Five tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
+//! Six tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
 //! announcer's view to the cluster (`reports.rs`), one gives up addresses that the node cannot serve (`eligibility.rs`),
-//! and one resets connections whose address has left (`stranded.rs`). The
+//! one watches the BGP daemon (`bgp_sessions.rs`), and one resets connections whose address has left (`stranded.rs`). The
 //! announcer's own threads outlive them, so that an address which no other node can take stays until the sessions have drained.
 
 pub(crate) mod api;
+mod bgp_sessions;
 mod eligibility;
 mod reports;
 mod settings;
@@ -68,6 +69,7 @@ impl Floating {
             stop,
             eligibility::follow(consensus.clone(), data_path, Arc::clone(&announcer), view.clone()),
         ));
+        tasks.spawn(until(stop, bgp_sessions::follow(sources.data_path.clone())));
         let stopping = watch::Sender::new(false);
         let reporter = NodeMetrics::address_reports(&consensus);
         tasks.spawn(until(
