@@ -15,7 +15,8 @@ done
 if [[ -z ${GUIDEWAY:-} ]]; then
   scripts/prerequisites.sh
   scripts/ui.sh
-  cargo build --package guideway-node --bin guideway
+  # The same settings as demo.sh, so that the two share one build.
+  CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=false cargo build --package guideway-node --bin guideway
   GUIDEWAY=${CARGO_TARGET_DIR:-target}/debug/guideway
 fi
 guideway=$(realpath "$GUIDEWAY")
