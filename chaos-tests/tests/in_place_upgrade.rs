@@ -155,6 +155,18 @@ fn old_process_survives_a_hung_successor() {
 }
 
 #[test]
+fn a_busy_successor_may_exceed_the_timeout() {
+    let mut fixture = Fixture::start(&[], &[]);
+    let line = format!(
+        r#"exec bash -c 'while ((SECONDS < 5)); do :; done; exec "$0" "$@"' '{}' "$@""#,
+        binary::guideway().display()
+    );
+    let script = fixture.script("busy", &line);
+    let upgraded = fixture.node.try_upgrade(&["--binary", &script, "--timeout", "3"]);
+    upgraded.unwrap_or_else(|failure| panic!("{failure}\n{}", fixture.node.log()));
+}
+
+#[test]
 fn bad_binary_or_configuration_is_explained() {
     let mut fixture = Fixture::start(&[], &[]);
     let load = fixture.load(SMALL);
@@ -312,7 +324,10 @@ fn no_node_is_marked_down_and_no_quorum_is_needed() {
         binary::mutant().display()
     );
     let script = fixture.script("hangs", &line);
-    fixture.assert_fails(&["--binary", &script, "--timeout", "3"], "did not respond");
+    fixture.assert_fails(
+        &["--binary", &script, "--timeout", "3"],
+        "allow more time with --timeout",
+    );
     for node in others.iter_mut().chain([&mut fixture.node]) {
         node.upgrade();
         node.api()

@@ -9,6 +9,7 @@ use clap::Args;
 use super::ConfigArg;
 use crate::config::{Config, LoadError};
 use crate::lifecycle::upgrade::control::{self, Request, Response, Upgraded};
+use crate::lifecycle::upgrade::progress::MAX_EXTENSION;
 use crate::text::duration;
 
 /// How many of the node's timeouts the command waits: an upgrade has several steps, and another may be ahead of it.
@@ -21,7 +22,7 @@ pub(super) struct UpgradeArgs {
     /// Binary to run. Default: the path that the node was started from
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// How long each step of the new process may take before it is killed, in seconds
+    /// How long the new process may make no progress before it is killed, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=600))]
     timeout: u64,
 }
@@ -55,7 +56,7 @@ pub(super) async fn execute(args: UpgradeArgs) -> Result<String, UpgradeError> {
         config: absolute(&args.config.config).map_err(UpgradeError::Path)?,
         timeout: Duration::from_secs(args.timeout),
     };
-    let connected = control::connect(&data_dir, request.timeout * TIMEOUTS).await;
+    let connected = control::connect(&data_dir, request.timeout * TIMEOUTS + MAX_EXTENSION).await;
     let path = data_dir.join(control::FILE);
     let channel = match connected {
         Ok(channel) => channel,

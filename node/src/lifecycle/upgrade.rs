@@ -18,10 +18,12 @@
 //! Until then it also answers the leader's pings and keeps the floating addresses.
 //!
 //! Both sides block the main thread, which runs nothing but [`run`](super::run). Every wait of the old process has a
-//! timeout. The new one waits until the old one answers, kills it or exits.
+//! timeout, which a busy new process extends unless traffic is paused.
+//! The new one waits until the old one answers, kills it or exits.
 
 pub(crate) mod control;
 pub(super) mod hand_over;
+pub(crate) mod progress;
 mod protocol;
 pub(super) mod retire;
 mod successor;

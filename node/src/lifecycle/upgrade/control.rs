@@ -31,7 +31,7 @@ pub(crate) struct Request {
     /// `None` is the path that the node was started from.
     pub(crate) binary: Option<PathBuf>,
     pub(crate) config: PathBuf,
-    /// Timeout for each step of the new process.
+    /// How long the new process may make no progress.
     pub(crate) timeout: Duration,
 }
 

@@ -46,7 +46,7 @@ enum HandOverError {
     IsInit,
     #[error("{MAX_OLD_PROCESSES} old processes still have TLS sessions; wait for them, or end some with SIGTERM")]
     TooManyOldProcesses,
-    #[error("the store did not close in time; see the node's log")]
+    #[error("the store did not close in time; see the node's log, or allow more time with --timeout")]
     Store,
     #[error("cannot export the node's state: {0}")]
     Sections(#[from] io::Error),
@@ -178,6 +178,7 @@ impl Node {
         let sessions = u32::try_from(self.data_plane.figures().sessions).unwrap_or(u32::MAX);
         let pause_timeout = PAUSE_TIMEOUT + PAUSE_TIMEOUT_PER_SESSION * sessions;
         successor.begin("receiving the sessions", timeout.min(pause_timeout))?;
+        successor.is_traffic_paused = true;
         let paused = Instant::now();
         let frozen = export.freeze()?;
         for (part, descriptors) in frozen.parts() {
@@ -225,7 +226,7 @@ impl Node {
                 sessions,
                 pause,
             }),
-            Err(SuccessorError::Hung { .. }) => Err(format!(
+            Err(SuccessorError::PausedTooLong { .. }) => Err(format!(
                 "the handover was committed, but the new process (pid {pid}) has not confirmed that it serves; check \
                  `guideway status`"
             )),

@@ -5,8 +5,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::progress::{self, Waited};
 use super::protocol::Message;
 use crate::system::channel::Channel;
 use crate::system::notify;
@@ -26,8 +27,24 @@ pub(super) enum SuccessorError {
     Spawn { path: PathBuf, source: io::Error },
     #[error("the new process failed while {step}: {reason}")]
     Failed { step: &'static str, reason: String },
-    #[error("the new process did not respond for {} while {step}, and was killed", duration::format(*timeout))]
+    #[error(
+        "the new process did not respond for {} while {step}, and was killed; see the node's log, or allow more time with \
+         --timeout",
+        duration::format(*timeout)
+    )]
     Hung { step: &'static str, timeout: Duration },
+    #[error(
+        "the new process did not respond for {} while {step}, and was killed so that traffic resumes; try again when the \
+         node has less load",
+        duration::format(*timeout)
+    )]
+    PausedTooLong { step: &'static str, timeout: Duration },
+    #[error(
+        "the new process was still {step} after {}, and was killed; reduce the node's load, or allow more time with \
+         --timeout 600",
+        duration::format(progress::MAX_EXTENSION)
+    )]
+    TooSlow { step: &'static str },
     #[error("the new binary is too old: it cannot take over from a running node; restart the node to run it")]
     TooOld,
     #[error("the new process ended ({status}) while {step}; see the node's log")]
@@ -40,6 +57,9 @@ pub(super) enum SuccessorError {
 pub(super) struct Successor {
     pub(super) child: Child,
     channel: Channel,
+    spawned: Instant,
+    /// While traffic is paused, no timeout is extended.
+    pub(super) is_traffic_paused: bool,
     step: &'static str,
     timeout: Duration,
 }
@@ -55,6 +75,8 @@ impl Successor {
             Ok(Successor {
                 child: command.spawn()?,
                 channel: Channel::new(near),
+                spawned: Instant::now(),
+                is_traffic_paused: false,
                 step: "starting",
                 timeout: Duration::ZERO,
             })
@@ -95,7 +117,15 @@ impl Successor {
 
     /// Receives the next message, and fails if `wanted` returns `None` for it.
     pub(super) fn wait_for<T>(&mut self, wanted: impl FnOnce(Message) -> Option<T>) -> Result<T, SuccessorError> {
-        let step = self.step;
+        let (step, timeout) = (self.step, self.timeout);
+        if !self.is_traffic_paused {
+            match progress::wait(&self.channel, self.child.id(), self.spawned, timeout) {
+                Ok(Waited::Readable) => {}
+                Ok(Waited::Idle) => return Err(SuccessorError::Hung { step, timeout }),
+                Ok(Waited::Busy) => return Err(SuccessorError::TooSlow { step }),
+                Err(error) => return Err(self.explain(error)),
+            }
+        }
         match self.channel.receive::<Message>().map(|frame| frame.message) {
             Ok(Message::Failed { reason }) => Err(SuccessorError::Failed { step, reason }),
             Ok(message) => wanted(message).ok_or_else(|| self.explain(io::Error::other("unexpected message"))),
@@ -113,6 +143,7 @@ impl Successor {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, TimedOut, UnexpectedEof, WouldBlock};
         let (step, timeout) = (self.step, self.timeout);
         match source.kind() {
+            WouldBlock | TimedOut if self.is_traffic_paused => return SuccessorError::PausedTooLong { step, timeout },
             WouldBlock | TimedOut => return SuccessorError::Hung { step, timeout },
             BrokenPipe | ConnectionReset | UnexpectedEof => {}
             _ => return SuccessorError::Channel { step, source },
