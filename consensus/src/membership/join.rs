@@ -341,9 +341,19 @@ pub async fn join(data_dir: &Path, joining: Joining) -> Result<NodeId, JoinError
                 return written.await.map_err(|error| io(std::io::Error::other(error)))?;
             }
             // Another member may be reachable, or may already have applied the token.
-            Err(error @ (JoinError::Unreachable { .. } | JoinError::Token { .. } | JoinError::Undecided { .. })) => {
-                last = error;
-            }
+            Err(error @ (JoinError::Token { .. } | JoinError::Undecided { .. })) => last = error,
+            Err(JoinError::Unreachable { member, problem }) => match &mut last {
+                // A member that is down must not hide what the others have answered.
+                JoinError::Unreachable { problem: all, .. } => {
+                    for line in problem.lines() {
+                        if !all.contains(line) {
+                            *all += &format!("\n{line}");
+                        }
+                    }
+                }
+                JoinError::NoMember => last = JoinError::Unreachable { member, problem },
+                _ => {}
+            },
             Err(error) => return Err(error),
         }
     }
@@ -426,8 +436,22 @@ fn join_error(member: String, error: &CallError) -> JoinError {
         Some(fault) => JoinError::Token { member, fault },
         None => JoinError::Unreachable {
             member,
-            problem: error.to_string(),
+            problem: with_remedy(error),
         },
+    }
+}
+
+/// Describes a failed call. Only one that got no answer points to the network.
+fn with_remedy(error: &CallError) -> String {
+    match error {
+        CallError::NotSent { address, .. } | CallError::TimedOut { address, .. } | CallError::Lost { address, .. } => {
+            let port = address.rsplit(':').next().unwrap_or_default();
+            format!(
+                "{error}\nCheck that this is the peer.listen of a running node (`guideway status` lists them), and that every \
+                 firewall between the nodes, including their own, allows TCP port {port}."
+            )
+        }
+        CallError::AuthenticationFailed { .. } | CallError::Refused { .. } => error.to_string(),
     }
 }
 

@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use rustls::{AlertDescription, Error};
+use rustls::{AlertDescription, CertificateError, Error};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
@@ -31,11 +31,20 @@ pub(super) enum DialError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// This node rejected the server's certificate.
-    #[error("peer certificate rejected: {0}")]
+    #[error("peer certificate rejected: {}", reason(_0))]
     Rejection(Error),
     /// The server rejected this node.
     #[error("the peer rejected this node: {meaning} (TLS alert {code})", meaning = meaning(*_0), code = u8::from(*_0))]
     AuthenticationFailed(AlertDescription),
+}
+
+/// The verifier's own message, which rustls would call an unexpected error.
+fn reason(error: &Error) -> String {
+    match error {
+        Error::General(message) => message.clone(),
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => "it is from another cluster's CA".to_owned(),
+        other => other.to_string(),
+    }
 }
 
 /// Explains a member's TLS alert.

@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use guideway_identity::{Authority, Digest, fingerprint, parse_peer, verify_issued};
+use guideway_model::meta::{Timestamp, UnixMillis};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature};
@@ -251,12 +252,26 @@ impl ServerVerifier {
                 let mut others = chain.iter().skip(1);
                 let authority = others.find(|certificate| fingerprint(certificate) == Ok(*authority));
                 let authority = authority.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
-                verify_issued(chain, authority, now, true).map_err(|error| rejection(&error))?;
+                verify_issued(chain, authority, now, true).map_err(|error| rejection(&describe(&error)))?;
                 let leaf = chain.first().map(AsRef::as_ref).unwrap_or_default();
                 parse_peer(leaf).map(|_| ()).map_err(|error| rejection(&error))
             }
         }
     }
+}
+
+/// Describes why a member's certificate is invalid. Members renew theirs, so a validity error means a wrong clock.
+fn describe(error: &webpki::Error) -> String {
+    let (now, limit, bound, skew) = match error {
+        webpki::Error::CertNotValidYet { time, not_before } => (time, not_before, "from", "behind"),
+        webpki::Error::CertExpired { time, not_after } => (time, not_after, "until", "ahead of"),
+        _ => return "it is not a valid node certificate of the cluster's CA".to_owned(),
+    };
+    let [now, limit] = [now, limit].map(|time| Timestamp::from(UnixMillis(time.as_secs().saturating_mul(1000))));
+    format!(
+        "it is valid {bound} {limit}, and this host's clock shows {now}, so the clock is {skew} the member's; synchronize \
+         both clocks with NTP, then try again"
+    )
 }
 
 impl ServerCertVerifier for ServerVerifier {

@@ -68,14 +68,11 @@ pub(crate) enum JoinError {
         name: String,
     },
     /// The member is unreachable, or the join was rejected or not committed.
-    #[error(
-        "join through {member} failed: {problem}\n\
-         Check that this is the peer.listen of a running node (`guideway status` lists them), then try again."
-    )]
+    #[error("join through {member} failed: {problem}")]
     Member {
         /// The address of the contacted member.
         member: String,
-        /// Why it failed.
+        /// The cause and its remedy.
         problem: String,
     },
     /// The token was rejected.
@@ -219,13 +216,12 @@ fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> Joi
                 problem: format!("the cluster rejected {}: {other}", config.name),
             },
         },
-        Cause::Unreachable { problem, .. } => JoinError::Member {
-            member,
-            problem: format!("the member is unreachable: {problem}"),
-        },
+        Cause::Unreachable { problem, .. } => JoinError::Member { member, problem },
         Cause::Undecided { problem, .. } => JoinError::Member {
             member,
-            problem: format!("the member could not commit the request: {problem}"),
+            problem: format!(
+                "the member could not commit the request: {problem}; check `guideway status` there, then try again"
+            ),
         },
     }
 }
