@@ -73,6 +73,10 @@ pub(crate) enum Computed {
     Revision,
     /// Restores an earlier revision.
     Rollback,
+    /// Confirms a revision that awaits it.
+    Confirmation,
+    /// Reports whether the nodes serve a change.
+    RolloutReview,
     /// Descriptions of the stored kinds that Kubernetes does not have built in.
     CustomResourceDefinition,
     /// Authentication and authorization reviews.
@@ -153,7 +157,7 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 22] = [
+const COMPUTED: [Resource; 24] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -221,6 +225,26 @@ const COMPUTED: [Resource; 22] = [
     Resource {
         namespaced: false,
         ..computed(Computed::Rollback, "Rollback", "rollbacks", "rollback", &[])
+    },
+    Resource {
+        namespaced: false,
+        ..computed(
+            Computed::Confirmation,
+            "Confirmation",
+            "confirmations",
+            "confirmation",
+            &[],
+        )
+    },
+    Resource {
+        namespaced: false,
+        ..computed(
+            Computed::RolloutReview,
+            "RolloutReview",
+            "rolloutreviews",
+            "rolloutreview",
+            &[],
+        )
     },
     access(
         AccessReview::SelfSubjectAccess,
@@ -336,7 +360,7 @@ impl Resource {
             Source::Computed(Computed::TrafficStats | Computed::ClosedSession) => READ_VERBS,
             Source::Computed(Computed::AuditRecord) => LIST_VERBS,
             Source::Computed(Computed::Revision) => READ_VERBS,
-            Source::Computed(Computed::Rollback) => REVIEW_VERBS,
+            Source::Computed(Computed::Rollback | Computed::Confirmation | Computed::RolloutReview) => REVIEW_VERBS,
             Source::Computed(Computed::Session) => SESSION_VERBS,
             Source::Computed(
                 Computed::RouteReview | Computed::PoolReview | Computed::ChangeSet | Computed::Access(_),
@@ -347,7 +371,10 @@ impl Resource {
     /// Whether a create is only a query, with no side effects.
     pub(crate) fn is_review(&self) -> bool {
         self.verbs() == REVIEW_VERBS
-            && !matches!(self.source, Source::Computed(Computed::ChangeSet | Computed::Rollback))
+            && !matches!(
+                self.source,
+                Source::Computed(Computed::ChangeSet | Computed::Rollback | Computed::Confirmation)
+            )
     }
 
     /// Whether the resource supports list but not watch.

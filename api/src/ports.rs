@@ -13,12 +13,14 @@ use tokio::sync::watch;
 
 mod audit;
 mod probes;
+mod rollouts;
 mod sessions;
 mod traffic;
 mod user_events;
 
 pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPlace, AuditQuery, AuditTest, FoundAuditLines};
 pub use self::probes::{FoundProbes, Probes};
+pub use self::rollouts::{FoundRollout, RolloutQuery, RouteObservation};
 pub use self::sessions::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
@@ -51,6 +53,11 @@ pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
     /// The traffic statistics of every live node. The default is that of a cluster without a data plane.
     fn traffic_stats(&self, _query: StatsQuery) -> BoxFuture<'_, FoundStats> {
         Box::pin(ready(FoundStats::default()))
+    }
+
+    /// Whether every live node serves a change. The default is that of a cluster without a data plane.
+    fn rollout(&self, _query: RolloutQuery) -> BoxFuture<'_, FoundRollout> {
+        Box::pin(ready(FoundRollout::default()))
     }
 
     /// The recently closed sessions of every live node. The default is that of a cluster without a data plane.

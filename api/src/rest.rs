@@ -5,6 +5,7 @@ pub(crate) mod decode;
 pub(crate) mod delete;
 pub(crate) mod dry_run;
 pub(crate) mod list;
+pub(crate) mod losses;
 pub(crate) mod managed_fields;
 pub(crate) mod patch;
 mod secrets;

@@ -43,7 +43,7 @@ pub mod page;
 pub mod postgres;
 pub mod process;
 pub mod program;
-mod random;
+pub mod random;
 pub mod redis;
 pub mod released;
 pub mod repository;

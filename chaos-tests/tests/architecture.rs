@@ -102,7 +102,7 @@ const LAYERS: [(&str, &str); 9] = [
     (
         "model/state",
         "admin_request built_in_roles cluster_keys history naming outcome user_event command state wire fixture \
-         impact inventory plan rbac review",
+         serving impact inventory plan rbac review",
     ),
     (
         "api",

@@ -145,7 +145,7 @@ fn a_ban_can_name_gateways(site: &Site) {
     assert!(printed.err.contains("there is no Gateway default/typo"), "{printed:?}");
     site.wait_answer(&NODES, site.other, client, &Answer::Rejected);
     assert_eq!(site.ask(0, site.tcp, client), served());
-    site.cli.must(&format!("ban {client}"));
+    site.cli.must(&format!("ban {client} --reset gateway"));
     site.wait_answer(&NODES, site.tcp, client, &Answer::Rejected);
     site.cli.must(&format!("unban {client}"));
 }

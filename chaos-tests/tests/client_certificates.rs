@@ -149,7 +149,36 @@ fn only_valid_client_certificates_are_accepted() {
     let shown = &session["status"]["clientCertificate"];
     assert_eq!(shown["subject"], "CN=alice,O=Example", "{session}");
     assert_eq!(shown["alternativeNames"], json!(["URI:spiffe://example.test/alice"]));
+    damaged_crl_is_ignored(&cluster, &members, &strangers, [&eve, &mallory], required);
     missing_crl_fails_closed(&cluster, &alice, required);
+}
+
+/// The last good CRL stays in force, and does not hold back a change of the CA bundle.
+fn damaged_crl_is_ignored(
+    cluster: &Cluster,
+    members: &Authority,
+    strangers: &Authority,
+    [stranger, revoked]: [&Certificate; 2],
+    required: u16,
+) {
+    let api = cluster.api(0);
+    strangers.revoke(&strangers.sign("trudy"));
+    let both = |extension| [members, strangers].map(|authority| authority.text(extension)).concat();
+    api.apply(&config_map("revoked", &json!({"ca.crl": both("crl")})));
+    api.apply(&config_map("revoked", &json!({"ca.crl": "404 Not Found"})));
+    api.apply(&config_map("members", &json!({"ca.crt": both("crt")})));
+    let is_accepted = |shown| outcome(&mut dial(cluster.listener(0, required), "-tls1_3", Some(shown)));
+    wait::until("a client of the added CA", || {
+        is_accepted(stranger)
+            .then_some(())
+            .ok_or_else(|| "it is refused".to_owned())
+    });
+    assert!(!is_accepted(revoked));
+    let status = api.read(&policy("required", &[], false))["status"].to_string();
+    assert!(
+        status.contains("guideway.dev/UpToDate") && status.contains("the new CRL is unusable"),
+        "{status}"
+    );
 }
 
 /// Without its CRL the listener fails closed, and the policy says why.

@@ -57,8 +57,33 @@ fn missing_source_pool(site: &Site) {
     route.apply(site);
     assert_diagnosed(site, &route, "PortNotBound", "purpose Source");
     site.lab.api(2).wait_condition(&route.gateway(), "Programmed", "False");
+    expose_fails_without_source_pool(site, &route);
     site.add_sources();
     route.serve(site);
+}
+
+/// The status from before the change says that the service is programmed.
+fn expose_fails_without_source_pool(site: &Site, route: &Route) {
+    let (address, to) = (
+        site.addresses[IPV4],
+        SocketAddr::new(site.host(ENDPOINTS[0])[IPV4], route.port),
+    );
+    let expose = format!(
+        "expose db --address {address} --port {} --to {to} --check none",
+        site.ports()
+    );
+    site.lab.guideway(1, &expose).expect("a proxied service");
+    // The second command keeps the stored mode.
+    for flags in ["--forwarding NAT", ""] {
+        let failure = site
+            .lab
+            .guideway(1, &format!("{expose} {flags} --timeout 2s"))
+            .expect_err("no source pool");
+        assert!(failure.contains("The objects stay"), "{failure}");
+    }
+    site.lab
+        .guideway(1, &format!("{expose} --reset forwarding"))
+        .expect("a proxied service");
 }
 
 fn settings_that_need_the_proxy(site: &Site) {

@@ -141,7 +141,7 @@ fn flows_are_limited(bank: &Tenant<'_>) {
     }
     echo(2).expect_err("a flow above the quota");
     assert_eq!(udp.received().len(), 2);
-    site.admin.must(&format!("tenant create bank --endpoints {local}"));
+    site.admin.must("tenant create bank --reset max-flows");
     wait::until("a flow within the raised quota", || echo(2));
 }
 

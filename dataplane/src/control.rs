@@ -187,6 +187,12 @@ impl Control {
         self.shared.generation.store(plan.generation, Ordering::Relaxed);
         #[expect(clippy::cast_precision_loss, reason = "a generation beyond 2^53 is not reached")]
         self.shared.metrics.generation.set(plan.generation as f64);
+        if self.next.is_none() {
+            let is_active = &self.shared.is_plan_active;
+            self.shared
+                .inbox
+                .unless_planned(|| is_active.store(true, Ordering::Release));
+        }
         self.observer.plan_active(plan.generation);
         self.start_scan(before.as_deref(), &plan);
     }

@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) credentials: Mutex<Arc<Credentials>>,
     /// Generation that every worker runs.
     pub(crate) generation: AtomicU64,
+    /// Whether the latest plan has taken effect.
+    pub(crate) is_plan_active: AtomicBool,
     /// The generation whose pin scan is complete; 0 if none.
     pub(crate) walked: AtomicU64,
     /// The cluster's pins, for keys without a local flow or affinity entry.

@@ -5,10 +5,11 @@
 //! schedule.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use guideway_plan::health::{LastProbe, Opinion, Watched};
+use guideway_plan::health::{Check, LastProbe, Opinion, Probe, Watched};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -119,6 +120,22 @@ impl Prober {
             took_us: u64::try_from(took.as_micros()).unwrap_or(u64::MAX),
             age_ms: u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX),
         })
+    }
+
+    /// Opens and closes one TCP connection from the probes' source address, outside the schedule.
+    ///
+    /// # Errors
+    /// Why the connection failed.
+    pub async fn connect_once(&self, endpoint: SocketAddr, timeout_ms: u64) -> Result<(), String> {
+        let check = Arc::new(Check {
+            timeout_ms,
+            probe: Probe::Tcp(Vec::new()),
+            ..Check::passive()
+        });
+        match probe::send(&Watched { endpoint, check }, &self.inner.sockets).await {
+            Found::Passed => Ok(()),
+            Found::Failed(reason) | Found::Nothing(reason) => Err(reason),
+        }
     }
 
     /// How many endpoints are probed, each once for each of its checks.

@@ -14,7 +14,7 @@ mod compat;
 pub use guideway_plan::{ban, diagnosis, digest, floating, flow, session};
 pub use guideway_resources::{certificate, duration, fields, kind, object, resource, schema, sealing};
 pub use guideway_state::{
-    admin_request, cluster_keys, command, history, impact, naming, outcome, review, user_event, wire,
+    admin_request, cluster_keys, command, history, impact, naming, outcome, review, serving, user_event, wire,
 };
 
 pub use crate::command::{Command, Proposal};
@@ -106,7 +106,7 @@ pub mod status {
         pub use guideway_status::condition::{
             ACCEPTED, ANNOUNCED, CONFLICTED, DRAINED, FAILOVER_READY, HEALTHY, INSECURE_FRONTEND_VALIDATION,
             LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, OVERLAPPING_TLS_CONFIG, PARTIALLY_INVALID, PROGRAMMED,
-            RESOLVED_REFS, SUPERSEDED, SUPPORTED_VERSION,
+            RESOLVED_REFS, SUPERSEDED, SUPPORTED_VERSION, UP_TO_DATE,
         };
     }
 }
@@ -117,5 +117,5 @@ pub mod traffic {
         AddressMatch, ClosedField, ClosedId, ClosedQuery, ClosedSession, History, Key, Latencies, NameMatch, Outcome,
         Rates, Resolution, RouteName, Stats, StatsQuery, Window,
     };
-    pub use guideway_state::inventory::{Availability, Item, inventory};
+    pub use guideway_state::inventory::{Availability, Item, inventory, inventory_with};
 }

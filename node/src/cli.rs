@@ -22,7 +22,9 @@ mod manifest;
 mod markdown;
 mod objects;
 mod output;
+mod problems;
 mod recover;
+mod rollout;
 mod selection;
 mod sessions;
 mod setup;
@@ -49,7 +51,7 @@ use self::output::print;
 use self::setup::SetupArgs;
 use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::cli::check_host::CheckHostArgs;
-use crate::client::{self, Access};
+use crate::client::Access;
 use crate::config::{self, Config, LoadError};
 use crate::demo::{self, DemoOptions};
 use crate::lifecycle::{membership, run};
@@ -371,11 +373,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         Command::Address(args) => print(&address::execute(access(&args.server)?, args.task).await?),
         Command::Kubernetes { task } => kubernetes::execute(task).await,
         Command::BgpConfig(args) => print(&bgp_config::print(access(&args.server)?, &args.bgp).await?),
-        Command::Apply(args) => {
-            let report = apply::execute(access(&args.server)?, &args.objects).await?;
-            client::warn(&report.warnings);
-            print(&report.text)
-        }
+        Command::Apply(args) => apply::execute(access(&args.server)?, &args.objects).await,
         Command::Stats(args) => {
             let table = stats::execute(access(&args.server)?, &args.stats).await;
             print(&table.map_err(Failure::Stats)?)

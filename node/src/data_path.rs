@@ -34,6 +34,8 @@ pub(crate) struct DataPath {
     data_plane: Arc<Mutex<Option<Arc<DataPlane>>>>,
     forwarding: Arc<Forwarding>,
     address_faults: watch::Sender<AddressFaults>,
+    /// The log index up to which this node serves the state, and has reported the results.
+    served: watch::Sender<u64>,
     permits: Arc<Semaphore>,
 }
 
@@ -70,6 +72,7 @@ impl DataPath {
             data_plane: Arc::new(Mutex::new(Some(data_plane))),
             forwarding,
             address_faults: watch::Sender::default(),
+            served: watch::Sender::default(),
             permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS as usize)),
         }
     }
@@ -90,6 +93,14 @@ impl DataPath {
     /// The log index that the current plan was compiled from; 0 without a plan.
     pub(crate) fn planned(&self) -> u64 {
         self.plan.index()
+    }
+
+    pub(crate) fn served(&self) -> u64 {
+        *self.served.borrow()
+    }
+
+    pub(crate) fn set_served(&self, index: u64) {
+        self.served.send_replace(index);
     }
 
     /// Kernel forwarding, which outlives the data plane.

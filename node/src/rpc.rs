@@ -6,6 +6,7 @@
 
 mod client;
 mod phase;
+mod rollout;
 mod server;
 mod session_events;
 
@@ -13,7 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use guideway_api::ports::{AuditPage, AuditQuery};
+use guideway_api::ports::{AuditPage, AuditQuery, RolloutQuery, RouteObservation};
 use guideway_consensus::Consensus;
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::EffectCounts;
@@ -68,6 +69,8 @@ pub(crate) enum RpcRequest {
     ClosedSessions(ClosedQuery),
     /// The faults that impair its floating addresses.
     AddressFaults,
+    /// Whether it serves a change. It has no result until it does.
+    Rollout(RolloutQuery),
     /// Predicts the effect of commands on the node's sessions.
     Impact {
         /// Applied in order.
@@ -105,6 +108,8 @@ pub(crate) enum RpcResponse {
     /// Session counts by predicted effect.
     Impact(EffectCounts),
     AddressFaults(AddressFaults),
+    /// One element for each route of the query.
+    Rollout(Vec<RouteObservation>),
     /// No result: the data plane is not running, the request is from another version, or a worker timed out.
     Nothing,
 }

@@ -39,6 +39,7 @@ pub(crate) fn refused(refusal: Refusal) -> Status {
         Refusal::NodeTooOld { name, version, needed } => unexpected(&format!(
             "node {name} runs version {version}, which does not support cluster level {needed}"
         )),
+        Refusal::NotPending(number) => unexpected(&format!("revision {number} does not await confirmation")),
         Refusal::NodeNotLive(name) => unexpected(&format!("node {name} is not live")),
         Refusal::JoinToken { id, .. } => unexpected(&format!("join token {id} is not valid")),
     }

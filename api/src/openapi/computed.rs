@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 use crate::audit::AuditEntry;
 use crate::catalog::{AccessReview, Computed, Resource};
 use crate::resources::types::{
-    self, access, change_set, custom_resource, endpoint_health, event, node, pin, pool, review, revision, session,
-    session_group,
+    self, access, change_set, custom_resource, endpoint_health, event, node, pin, pool, review, revision, rollout,
+    session, session_group,
 };
 
 /// Prefix of component names.
@@ -86,6 +86,12 @@ fn body(source: Computed) -> Value {
         Computed::Revision => derived::<revision::RevisionBody>(),
         Computed::Rollback => create_only::<revision::RollbackSpec, revision::RollbackStatus>(
             "Restores the configuration of an earlier revision, atomically. Create-only; not stored.",
+        ),
+        Computed::Confirmation => create_only::<revision::ConfirmationSpec, revision::ConfirmationStatus>(
+            "Confirms a change, so that the cluster neither rolls it back nor reports it. Create-only; not stored.",
+        ),
+        Computed::RolloutReview => create_only::<rollout::RolloutSpec, rollout::RolloutStatus>(
+            "Reports whether every live node serves a change. Create-only; not stored.",
         ),
         Computed::ChangeSet => create_only::<change_set::ChangeSetSpec, change_set::ChangeSetStatus>(
             "Applies several objects atomically. Create-only; not stored.",

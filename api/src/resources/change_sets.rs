@@ -1,20 +1,24 @@
 //! `ChangeSet` of `guideway.dev/v1alpha1`: applies several objects atomically. Create-only and not stored.
 
+pub(super) mod commit;
+mod status;
+
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::command::Part;
 use guideway_model::object::ObjectKey;
 use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::{Command, Kind, Object, Outcome, Refusal, State};
+use guideway_model::{Command, Kind, Object, State, duration};
 use serde_json::Value;
 
+use self::commit::{Commit, Purpose, Written};
 use crate::auth::authorization;
 use crate::catalog::{Resource, Source, Verb};
 use crate::context::Server;
 use crate::http::body::Payload;
-use crate::http::errors::{not_committed, object_of, refused};
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::http::{metrics, response};
@@ -24,20 +28,25 @@ use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetS
 use crate::resources::types::{RawObject, field_names, from_json, to_json};
 use crate::rest::apply::Request;
 use crate::rest::decode;
-use crate::rest::dry_run::DryRun;
 use crate::rest::patch::MAX_ATTEMPTS;
-use crate::rest::write::{Planned, authored, stored};
+use crate::rest::write::stored;
 
 /// Maximum objects in a set; more get 422. Every node applies them while other writes wait.
 const MAX_OBJECTS: usize = 1000;
 
-/// One object that is to be applied.
+/// Maximum deletions in a set: as many as a rollback can restore.
+const MAX_DELETIONS: usize = 5000;
+
+const CONFIRM_WITHIN_MS: RangeInclusive<u64> = 1000..=24 * 3600 * 1000;
+
+/// One object that is to be applied or deleted.
 struct Item {
     /// Its path in the request, such as `spec.objects[2]`.
     path: String,
     target: Target,
     kind: Kind,
-    manifest: Value,
+    /// `None` for a deletion.
+    manifest: Option<Value>,
 }
 
 /// The planned write for one item.
@@ -46,12 +55,6 @@ struct Write {
     /// The result reported to the client.
     result: ApplyResult,
     warnings: Vec<String>,
-}
-
-/// The resulting objects, in request order.
-pub(super) struct Written {
-    objects: Vec<Object>,
-    pub(super) warnings: Vec<String>,
 }
 
 /// Handles `POST`. The response's status has each object's result.
@@ -67,11 +70,7 @@ pub(crate) async fn create(
         warnings,
     } = received(target, parameters, payload, &field_names::<ChangeSetSpec>())?;
     let invalid = |cause| Status::invalid(&target.resource, &name, vec![cause]);
-    let manifests = manifests(&mut body).map_err(invalid)?;
-    let items = manifests.into_iter().enumerate();
-    let items = items.map(|(number, manifest)| Item::read(target, number, manifest));
-    let items: Vec<Item> = items.collect::<Result<_, Cause>>().map_err(invalid)?;
-    check_unique(&items).map_err(invalid)?;
+    let (items, confirm_within_ms) = read(target, &mut body).map_err(invalid)?;
     let parameters = WriteParameters {
         field_manager: Some(parameters.field_manager.clone().unwrap_or(parameters.writer.clone())),
         ..parameters.clone()
@@ -83,39 +82,78 @@ pub(crate) async fn create(
                 .map_err(|status| status.within(&item.path))?,
         );
     }
-    let (results, applied_warnings) = apply(server, &items, &requests, parameters.dry_run).await?;
-    complete(&mut body, to_json(ChangeSetStatus { objects: results }));
+    let commit = Commit {
+        caller: &target.caller,
+        dry_run: parameters.dry_run,
+        purpose: Purpose::Change { confirm_within_ms },
+    };
+    let (status, applied_warnings) = apply(server, &items, &requests, commit).await?;
+    complete(&mut body, to_json(status));
     let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
     response::warn(&mut response, &[warnings, applied_warnings].concat());
     Ok(response)
 }
 
-/// Removes the manifests from the body, since the response has the resulting objects instead.
-fn manifests(body: &mut Value) -> Result<Vec<Value>, Cause> {
-    let error = |reason, message: String| Cause {
-        field: "spec.objects".to_owned(),
+/// Removes the spec from the body, since the response has the resulting objects instead. Returns the items, deletions last, and
+/// `confirmWithin` in milliseconds.
+fn read(set: &Target, body: &mut Value) -> Result<(Vec<Item>, Option<u64>), Cause> {
+    let error = |field: &str, reason, message: &str| Cause {
+        field: format!("spec.{field}"),
         reason,
-        message,
+        message: message.to_owned(),
     };
     let spec = body.as_object_mut().and_then(|body| body.shift_remove("spec"));
     let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
-    match spec.objects {
-        Value::Array(manifests) if manifests.len() > MAX_OBJECTS => {
+    let mut items = Vec::new();
+    for (field, list, limit) in [
+        ("objects", spec.objects, MAX_OBJECTS),
+        ("deletions", spec.deletions, MAX_DELETIONS),
+    ] {
+        let manifests = match list {
+            Value::Array(manifests) => manifests,
+            Value::Null => continue,
+            _ => {
+                return Err(error(
+                    field,
+                    CauseReason::FieldValueTypeInvalid,
+                    "must be a list of manifests",
+                ));
+            }
+        };
+        if manifests.len() > limit {
             metrics::refused(metrics::Bound::ChangeSet);
             let found = manifests.len();
-            let message =
-                format!("has {found} objects, and the limit is {MAX_OBJECTS}; split them into several change sets");
-            Err(error(CauseReason::FieldValueTooMany, message))
+            let message = format!("has {found} objects, and the limit is {limit}; split them into several change sets");
+            return Err(error(field, CauseReason::FieldValueTooMany, &message));
         }
-        Value::Array(manifests) if !manifests.is_empty() => Ok(manifests),
-        Value::Array(_) | Value::Null => Err(error(
+        for (number, manifest) in manifests.into_iter().enumerate() {
+            items.push(Item::read(
+                set,
+                format!("spec.{field}[{number}]"),
+                manifest,
+                field == "deletions",
+            )?);
+        }
+    }
+    if items.is_empty() {
+        return Err(error(
+            "objects",
             CauseReason::FieldValueRequired,
-            "must contain at least one manifest".to_owned(),
-        )),
-        _ => Err(error(
-            CauseReason::FieldValueTypeInvalid,
-            "must be a list of manifests".to_owned(),
-        )),
+            "must contain at least one manifest",
+        ));
+    }
+    check_unique(&items)?;
+    let within = spec.confirm_within.as_str().and_then(duration::parse);
+    let within_ms = within.and_then(|within| u64::try_from(within.as_millis()).ok());
+    match within_ms.filter(|ms| CONFIRM_WITHIN_MS.contains(ms)) {
+        None if !spec.confirm_within.is_null() => {
+            let message = format!(
+                "{}: must be a duration from 1s to 24h, such as \"2m\"",
+                spec.confirm_within
+            );
+            Err(error("confirmWithin", CauseReason::FieldValueInvalid, &message))
+        }
+        within_ms => Ok((items, within_ms)),
     }
 }
 
@@ -138,8 +176,7 @@ fn check_unique(items: &[Item]) -> Result<(), Cause> {
 
 impl Item {
     /// Identifies a manifest's object. The namespace defaults to the set's.
-    fn read(set: &Target, number: usize, manifest: Value) -> Result<Item, Cause> {
-        let path = format!("spec.objects[{number}]");
+    fn read(set: &Target, path: String, manifest: Value, deletes: bool) -> Result<Item, Cause> {
         let text = |field: &str| manifest[field].as_str().unwrap_or_default();
         let found = Resource::of_manifest(text("apiVersion"), text("kind"));
         let Some((resource, version, Source::Stored(kind))) = found.map(|(row, version)| (row, version, row.source))
@@ -159,7 +196,7 @@ impl Item {
             return Err(Cause {
                 field: format!("{path}.metadata.name"),
                 reason: CauseReason::FieldValueRequired,
-                message: "is required for server-side apply".to_owned(),
+                message: "is required".to_owned(),
             });
         }
         let namespace = match decode::metadata_text(&manifest, "namespace") {
@@ -180,18 +217,35 @@ impl Item {
             path,
             target,
             kind,
-            manifest,
+            manifest: (!deletes).then_some(manifest),
         })
     }
 
-    /// Authorizes the item and parses it as an apply request.
-    fn request<'a>(&'a self, server: &Server, parameters: &'a WriteParameters) -> Result<Request<'a>, Status> {
+    /// Authorizes the item and parses it as an apply request; `None` for a deletion.
+    fn request<'a>(&'a self, server: &Server, parameters: &'a WriteParameters) -> Result<Option<Request<'a>>, Status> {
+        let Some(manifest) = self.manifest.clone() else {
+            authorization::check_verb(server, &self.target, Verb::Delete.as_str(), self.target.name())?;
+            return Ok(None);
+        };
         authorization::check_verb(server, &self.target, Verb::Patch.as_str(), self.target.name())?;
-        Request::read(&self.target, self.kind, parameters, (self.manifest.clone(), Vec::new()))
+        Request::read(&self.target, self.kind, parameters, (manifest, Vec::new())).map(Some)
     }
 
     /// Plans the item's command against a state, and checks for privilege escalation.
-    fn write(&self, server: &Server, state: &State, request: &Request<'_>) -> Result<Write, Status> {
+    fn write(&self, server: &Server, state: &State, request: Option<&Request<'_>>) -> Result<Write, Status> {
+        let Some(request) = request else {
+            let key = self.target.key(self.kind);
+            let uid = Some(stored(state, &self.target, &key)?.meta().uid.clone());
+            return Ok(Write {
+                command: Command::Delete {
+                    key,
+                    expected: None,
+                    uid,
+                },
+                result: ApplyResult::Deleted,
+                warnings: Vec::new(),
+            });
+        };
         let prefixed = |warnings: &[String]| warnings.iter().map(|text| format!("{}: {text}", self.path)).collect();
         let Some(planned) = request.planned(server, state)? else {
             let object = stored(state, &self.target, &self.target.key(self.kind))?;
@@ -237,13 +291,13 @@ fn admission_warnings(state: &State, items: &[Item], writes: &[Write]) -> Vec<St
     items.iter().zip(&objects).flat_map(of_item).collect()
 }
 
-/// Applies the items, retrying on conflicts. Returns each item's result, and warnings.
+/// Applies the items, retrying on conflicts. Returns the status and the warnings.
 async fn apply(
     server: &Server,
     items: &[Item],
-    requests: &[Request<'_>],
-    dry_run: bool,
-) -> Result<(Vec<AppliedObject>, Vec<String>), Status> {
+    requests: &[Option<Request<'_>>],
+    commit: Commit<'_>,
+) -> Result<(ChangeSetStatus, Vec<String>), Status> {
     for attempt in 0..MAX_ATTEMPTS {
         // Writes have version preconditions, so the first attempt can use the local state. A rejection or a no-op needs
         // a linearizable read.
@@ -256,7 +310,7 @@ async fn apply(
         let state = server.state(freshness).await?;
         let each = items.iter().zip(requests);
         let writes = each.map(|(item, request)| {
-            let write = item.write(server, &state, request);
+            let write = item.write(server, &state, request.as_ref());
             write.map_err(|status| status.within(&item.path))
         });
         let mut writes = match writes.collect::<Result<Vec<Write>, Status>>() {
@@ -270,26 +324,32 @@ async fn apply(
             .flat_map(|write| std::mem::take(&mut write.warnings))
             .collect();
         warnings.extend(admission_warnings(&state, items, &writes));
-        let written = if results.iter().all(|result| *result == ApplyResult::Unchanged) {
+        let mut written = if results.iter().all(|result| *result == ApplyResult::Unchanged) {
             unchanged(&state, items)?
         } else {
             let commands = writes.into_iter().map(|write| write.command).collect();
             let targets: Vec<(&str, &Target)> = items.iter().map(|item| (item.path.as_str(), &item.target)).collect();
-            match submit(server, &state, &targets, commands, dry_run, None).await {
+            match commit.submit(server, &state, &targets, commands).await {
                 Err(status) if status.is_conflict() || status.is_already_exists() => continue,
                 result => result?,
             }
         };
-        warnings.extend(written.warnings);
+        // Losses come first, because a response has room for only a few warnings.
+        warnings.splice(..0, written.warnings.drain(..));
         let to_result = |((item, result), object): ((&Item, ApplyResult), &Object)| {
-            let object = server.decrypted(object)?.encode(item.target.version);
+            let object = match result {
+                // The permission to delete is not one to read.
+                ApplyResult::Deleted => status::reference(object, item.target.version),
+                _ => server.decrypted(object)?.encode(item.target.version),
+            };
             Ok(AppliedObject {
                 result,
                 object: RawObject(object),
             })
         };
         let each = items.iter().zip(results).zip(&written.objects);
-        return Ok((each.map(to_result).collect::<Result<_, Status>>()?, warnings));
+        let objects = each.map(to_result).collect::<Result<_, Status>>()?;
+        return Ok((status::of(server, &state, commit, written, objects).await, warnings));
     }
     Err(Status::too_many_requests(format!(
         "some of these objects were modified concurrently {MAX_ATTEMPTS} times during the apply; nothing was written, try \
@@ -304,75 +364,6 @@ fn unchanged(state: &State, items: &[Item]) -> Result<Written, Status> {
         .map(|item| stored(state, &item.target, &item.target.key(item.kind)).cloned());
     Ok(Written {
         objects: objects.collect::<Result<_, Status>>()?,
-        warnings: Vec::new(),
+        ..Written::default()
     })
-}
-
-/// Commits the commands atomically and audits each, or dry-runs them. `items` has each command's name for error
-/// messages, and its target.
-pub(super) async fn submit(
-    server: &Server,
-    state: &State,
-    items: &[(&str, &Target)],
-    commands: Vec<Command>,
-    dry_run: bool,
-    rollback_to: Option<u64>,
-) -> Result<Written, Status> {
-    let caller = items.first().map(|(_, target)| &target.caller);
-    let set_audited = || caller.into_iter().for_each(|caller| caller.set_audited());
-    if dry_run {
-        set_audited();
-        let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?);
-        let objects = objects_of(simulation.outcome(Command::Together(commands)), items)?;
-        let warnings = match caller {
-            Some(caller) => simulation.warnings(server, caller).await?,
-            None => Vec::new(),
-        };
-        return Ok(Written { objects, warnings });
-    }
-    let mut slot = server.audit.admit().await?;
-    let planned: Vec<Planned> = commands.iter().map(|command| Planned::of(command, state)).collect();
-    let mut command = Command::Together(commands);
-    if let Some(caller) = caller {
-        command = authored(server, caller, command, rollback_to);
-        let lines = planned.iter().zip(items);
-        slot.begin(
-            caller,
-            lines.map(|(planned, (_, target))| planned.pending_record(target)),
-        );
-    }
-    let result = match server.cluster.propose(command).await {
-        Ok(committed) => objects_of(committed.outcome, items).map(|objects| (objects, committed.index)),
-        Err(failure) => Err(not_committed(&failure)),
-    };
-    let lines = planned.iter().zip(items);
-    match &result {
-        Ok((objects, index)) => {
-            let lines = lines.zip(objects);
-            slot.write_all(lines.map(|((planned, (_, target)), object)| planned.done(server, target, object, *index)));
-            set_audited();
-        }
-        // The caller may retry a conflict, so do not audit it as a failure here.
-        Err(status) if status.is_conflict() || status.is_already_exists() => slot.cancel(),
-        Err(status) => {
-            slot.write_all(lines.map(|(planned, (_, target))| planned.failed(target, status)));
-            set_audited();
-        }
-    }
-    Ok(Written {
-        objects: result?.0,
-        warnings: Vec::new(),
-    })
-}
-
-/// The objects in an outcome; a refusal names the item that was refused.
-fn objects_of(outcome: Outcome, items: &[(&str, &Target)]) -> Result<Vec<Object>, Status> {
-    match outcome {
-        Outcome::Together(outcomes) => outcomes.into_iter().map(object_of).collect(),
-        Outcome::Refused(Refusal::Together { place: index, refusal }) => {
-            let path = items.get(index).map_or("spec.objects", |(path, _)| *path);
-            Err(refused(*refusal).within(path))
-        }
-        other => object_of(other).map(|object| vec![object]),
-    }
 }

@@ -13,14 +13,14 @@ use crate::catalog::{Computed, Verb};
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::body::Payload;
-use crate::http::query::Parameters;
+use crate::http::query::{Parameters, WriteParameters};
 use crate::http::response;
 use crate::http::shutdown::ShutdownSignal;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::{
-    access_reviews, audit_records, certificates, change_sets, closed_sessions, custom_resources, endpoint_health,
-    events, nodes, pins, pools, reviews, revisions, rollbacks, sessions, traffic_stats,
+    access_reviews, audit_records, certificates, change_sets, closed_sessions, confirmations, custom_resources,
+    endpoint_health, events, nodes, pins, pools, reviews, revisions, rollbacks, rollouts, sessions, traffic_stats,
 };
 use crate::rest::delete::DeleteOptions;
 use crate::rest::list::list_metadata;
@@ -120,24 +120,32 @@ pub(crate) async fn handle(
             let options = DeleteOptions::read(parameters, &payload)?;
             sessions::delete_collection(server, target, parameters, options).await
         }
-        (Computed::RouteReview, Verb::Create) => {
-            reviews::create(server, target, &parameters.write(&head.headers)?, &payload).await
-        }
-        (Computed::PoolReview, Verb::Create) => {
-            reviews::pools::create(server, target, &parameters.write(&head.headers)?, &payload).await
-        }
-        (Computed::Rollback, Verb::Create) => {
-            rollbacks::create(server, target, &parameters.write(&head.headers)?, &payload).await
-        }
-        (Computed::ChangeSet, Verb::Create) => {
-            change_sets::create(server, target, &parameters.write(&head.headers)?, &payload).await
-        }
-        (Computed::Access(review), Verb::Create) => {
-            access_reviews::create(server, target, review, &parameters.write(&head.headers)?, &payload)
-        }
+        (_, Verb::Create) => create(server, target, source, &parameters.write(&head.headers)?, &payload).await,
         _ => Err(Status::internal(format!(
             "{} is not implemented for {}",
             verb.as_str(),
+            target.resource.qualified()
+        ))),
+    }
+}
+
+async fn create(
+    server: &Server,
+    target: &Target,
+    source: Computed,
+    parameters: &WriteParameters,
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    match source {
+        Computed::RouteReview => reviews::create(server, target, parameters, payload).await,
+        Computed::PoolReview => reviews::pools::create(server, target, parameters, payload).await,
+        Computed::Rollback => rollbacks::create(server, target, parameters, payload).await,
+        Computed::Confirmation => confirmations::create(server, target, parameters, payload).await,
+        Computed::RolloutReview => rollouts::create(server, target, parameters, payload).await,
+        Computed::ChangeSet => change_sets::create(server, target, parameters, payload).await,
+        Computed::Access(review) => access_reviews::create(server, target, review, parameters, payload),
+        _ => Err(Status::internal(format!(
+            "create is not implemented for {}",
             target.resource.qualified()
         ))),
     }

@@ -15,17 +15,18 @@ use serde_json::Value;
 use self::visibility::Visibility;
 use crate::context::Server;
 use crate::http::blocking::blocking;
+use crate::http::clock::now;
 use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::selection::Selection;
 use crate::request::target::Target;
-use crate::resources::types::revision::{ChangedObject, RevisionBody, RevisionSpec};
+use crate::resources::types::revision::{ChangedObject, RevisionBody, RevisionSpec, RevisionStatus};
 use crate::resources::types::{self, Metadata, RawObject};
 use crate::rest::list::list_metadata;
 
 /// Fields that revisions can be selected by.
-const FIELDS: &[&str] = &["metadata.name", "spec.author"];
+const FIELDS: &[&str] = &["metadata.name", "spec.author", "status.phase"];
 
 /// Prefix of a `continue` token; the number of the next revision follows.
 const TOKEN_PREFIX: &str = "revision.";
@@ -42,9 +43,10 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
     let list = blocking(move || {
         let mut visibility = Visibility::new(&state, &target.caller.user);
         let (mut items, mut token) = (Vec::new(), None);
-        for revision in state.history().revisions().rev() {
+        for revision in state.history().with_pending().rev() {
             let values = |field: &str| match field {
                 "metadata.name" => vec![revision.number.to_string()],
+                "status.phase" => vec![status(&state, revision).phase.to_owned()],
                 _ => vec![revision.author.user.clone()],
             };
             if revision.number > first || !selection.matches(values) {
@@ -59,7 +61,7 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
                 break;
             }
             let changes = changes.iter().map(|change| summary(&change.key, change.action));
-            items.push(encode(&target, revision, changes.collect()));
+            items.push(encode(&state, &target, revision, changes.collect()));
         }
         let metadata = list_metadata(state.revision(), token.as_deref());
         target.view.list(&target, metadata, items).to_string()
@@ -95,7 +97,7 @@ fn detail(state: &State, target: &Target, since: Option<u64>, sealer: &dyn Seale
     }
     if revision.truncated && since.is_none() {
         let changes = own.iter().map(|change| summary(&change.key, change.action));
-        return Ok(encode(target, revision, changes.collect()));
+        return Ok(encode(state, target, revision, changes.collect()));
     }
     let (since, oldest) = (since.unwrap_or(number - 1), *history.restorable().start());
     if !(oldest..=number).contains(&since) {
@@ -114,7 +116,7 @@ fn detail(state: &State, target: &Target, since: Option<u64>, sealer: &dyn Seale
         let [before, after] = [before, after].map(|object| object.map(|object| decrypted_if_possible(object, sealer)));
         difference(key, before.as_ref(), after.as_ref())
     });
-    Ok(encode(target, revision, changes.collect()))
+    Ok(encode(state, target, revision, changes.collect()))
 }
 
 /// The change between two decrypted versions of an object; `None` if they have the same configuration.
@@ -160,7 +162,18 @@ fn summary(key: &ObjectKey, action: Action) -> ChangedObject {
     }
 }
 
-fn encode(target: &Target, revision: &Revision, changes: Vec<ChangedObject>) -> Value {
+fn status(state: &State, revision: &Revision) -> RevisionStatus {
+    let pending = state.history().unconfirmed().get(revision.number);
+    let confirm_by = pending.map(|pending| Timestamp::from(pending.deadline));
+    RevisionStatus {
+        phase: pending.map_or("Committed", |_| "AwaitingConfirmation"),
+        confirm_by,
+        remaining_seconds: confirm_by.map(|deadline| (deadline.unix_seconds - now().unix_seconds).max(0)),
+        message: pending.and_then(|pending| pending.failure.clone()),
+    }
+}
+
+fn encode(state: &State, target: &Target, revision: &Revision, changes: Vec<ChangedObject>) -> Value {
     let metadata = Metadata {
         name: revision.number.to_string(),
         uid: format!("revision-{}", revision.number),
@@ -175,7 +188,14 @@ fn encode(target: &Target, revision: &Revision, changes: Vec<ChangedObject>) -> 
         truncated: revision.truncated,
         changes,
     };
-    types::object(target, metadata, RevisionBody { spec })
+    types::object(
+        target,
+        metadata,
+        RevisionBody {
+            spec,
+            status: status(state, revision),
+        },
+    )
 }
 
 fn decode_token(token: &str) -> Result<u64, Status> {

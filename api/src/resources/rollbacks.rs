@@ -27,7 +27,7 @@ use crate::http::query::{Freshness, WriteParameters};
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::resources::change_sets;
+use crate::resources::change_sets::commit::{Commit, Purpose};
 use crate::resources::reviews::{Received, complete, received};
 use crate::resources::types::revision::{RollbackSpec, RollbackStatus};
 use crate::resources::types::{field_names, from_json, to_json};
@@ -59,7 +59,13 @@ pub(crate) async fn create(
             blocking(move || plan::plan(&state, (&target, name.as_str()), request, cluster.sealer()))
         };
         let Plan { steps, status } = planned.await??;
-        let warnings = match execute(server, &state, target, steps, (&status, parameters.dry_run)).await {
+        let keeps_later = request.only.is_some_and(|only| only != status.from_revision);
+        let commit = Commit {
+            caller: &target.caller,
+            dry_run: parameters.dry_run,
+            purpose: Purpose::Rollback((!keeps_later).then_some(status.to_revision)),
+        };
+        let warnings = match execute(server, &state, target, steps, (&status, commit)).await {
             Err(status) if status.is_conflict() || status.is_already_exists() => continue,
             result => result?,
         };
@@ -73,24 +79,35 @@ pub(crate) async fn create(
     )))
 }
 
-fn read(spec: &Value) -> Result<Request, Cause> {
+fn read(sent: &Value) -> Result<Request, Cause> {
+    let spec: RollbackSpec = from_json(sent);
+    let request = Request {
+        to: revision_number(sent, "spec.toRevision", &spec.to_revision)?,
+        from: revision_number(sent, "spec.fromRevision", &spec.from_revision)?,
+        only: revision_number(sent, "spec.revision", &spec.revision)?,
+    };
+    if request.to.and(request.only).is_some() {
+        return Err(Cause {
+            field: "spec.revision".to_owned(),
+            reason: CauseReason::FieldValueForbidden,
+            message: "must not be combined with spec.toRevision; remove one of them".to_owned(),
+        });
+    }
+    Ok(request)
+}
+
+/// Parses the value of an optional field of `spec`.
+pub(super) fn revision_number(spec: &Value, field: &str, value: &Value) -> Result<Option<u64>, Cause> {
     let wrong_type = |field: &str, message: String| Cause {
         field: field.to_owned(),
         reason: CauseReason::FieldValueTypeInvalid,
         message,
     };
-    if !(spec.is_object() || spec.is_null()) {
-        return Err(wrong_type("spec", "must be an object".to_owned()));
-    }
-    let number = |field: &str, value: &Value| match value.as_u64() {
+    match value.as_u64() {
+        _ if !(spec.is_object() || spec.is_null()) => Err(wrong_type("spec", "must be an object".to_owned())),
         None if !value.is_null() => Err(wrong_type(field, format!("{value}: must be a revision number"))),
         number => Ok(number),
-    };
-    let spec: RollbackSpec = from_json(spec);
-    Ok(Request {
-        to: number("spec.toRevision", &spec.to_revision)?,
-        from: number("spec.fromRevision", &spec.from_revision)?,
-    })
+    }
 }
 
 /// Authorizes the steps, then commits or dry-runs them. Returns the warnings.
@@ -99,10 +116,10 @@ async fn execute(
     state: &Arc<State>,
     rollback: &Target,
     steps: Vec<Step>,
-    (status, dry_run): (&RollbackStatus, bool),
+    (status, commit): (&RollbackStatus, Commit<'_>),
 ) -> Result<Vec<String>, Status> {
     if steps.is_empty() {
-        if dry_run {
+        if commit.dry_run {
             rollback.caller.set_audited();
         }
         return Ok(Vec::new());
@@ -128,7 +145,7 @@ async fn execute(
     let targets: Vec<Target> = steps.iter().map(|step| target_of(rollback, &step.key)).collect();
     let items: Vec<(&str, &Target)> = targets.iter().map(|target| (label.as_str(), target)).collect();
     let commands = steps.into_iter().map(|step| step.command).collect();
-    let written = change_sets::submit(server, state, &items, commands, dry_run, Some(status.to_revision)).await?;
+    let written = commit.submit(server, state, &items, commands).await?;
     warnings.extend(written.warnings);
     Ok(warnings)
 }
@@ -158,7 +175,7 @@ fn authorize(server: &Server, state: &State, target: &Target, command: &Command)
     object.map_or(Ok(()), |object| authorization::check_grant(state, target, object))
 }
 
-fn target_of(rollback: &Target, key: &ObjectKey) -> Target {
+pub(super) fn target_of(rollback: &Target, key: &ObjectKey) -> Target {
     let resource = Resource::stored(key.kind);
     Target {
         resource,

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::meta::Timestamp;
-use guideway_model::traffic::{History, Item, Key, RouteName, Stats, StatsQuery, Window, inventory};
+use guideway_model::serving::{self, Problem};
+use guideway_model::traffic::{History, Item, Key, RouteName, Stats, StatsQuery, Window, inventory_with};
 use guideway_model::{NodeId, State, duration};
 use serde_json::Value;
 
@@ -22,7 +23,7 @@ use crate::request::selection::Selection;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
 use crate::resources::types::traffic_stats::{
-    EndpointCounts, NodeCounters, StatsBody, StatsHistory, StatsScope, StatsSpec, StatsState, StatsStatus,
+    EndpointCounts, NodeCounters, StatsBody, StatsHistory, StatsProblem, StatsScope, StatsSpec, StatsState, StatsStatus,
 };
 use crate::resources::types::{self, ListenerRef, Metadata};
 
@@ -52,6 +53,7 @@ struct Row {
     name: String,
     key: Key,
     item: Item,
+    problems: Vec<Problem>,
 }
 
 /// Handles `GET` on one object.
@@ -96,12 +98,21 @@ async fn page(
     let after = selection.continue_token.as_deref().map(decode_token).transpose()?;
     let (configured, plan, namespace) = (Arc::clone(&state), server.cluster.plan(), target.namespace.clone());
     let (rows, next) = blocking(move || {
-        let all = inventory(&configured, plan.as_deref()).into_iter();
+        let mut problems = serving::problems(&configured, now().into());
+        let all = inventory_with(&configured, plan.as_deref(), &problems).into_iter();
         let visible = all.filter(|(key, _)| namespace.as_deref().is_none_or(|wanted| wanted == key.namespace()));
-        select(visible.map(Row::new), &selection, after.as_deref())
+        let rows = visible.map(|(key, item)| Row::new(problems.remove(&key).unwrap_or_default(), key, item));
+        select(rows, &selection, after.as_deref())
     })
     .await?;
 
+    if rows.is_empty() {
+        return Ok(Listing {
+            items: Vec::new(),
+            warnings: Vec::new(),
+            next,
+        });
+    }
     let query = StatsQuery {
         keys: rows.iter().map(|row| row.key.clone()).collect(),
         history: window,
@@ -171,7 +182,7 @@ fn decode_token(text: &str) -> Result<String, Status> {
 }
 
 impl Row {
-    fn new((key, item): (Key, Item)) -> Row {
+    fn new(problems: Vec<Problem>, key: Key, item: Item) -> Row {
         let of_route =
             |route: &RouteName| format!("route:{}:{}", route.name, protocol_name(route.protocol).to_lowercase());
         let name = match &key {
@@ -182,7 +193,12 @@ impl Row {
             // Without the brackets of IPv6, which a URL would have to escape.
             Key::Endpoint(route, address) => format!("{}:{}:{}", of_route(route), address.ip(), address.port()),
         };
-        Row { name, key, item }
+        Row {
+            name,
+            key,
+            item,
+            problems,
+        }
     }
 
     /// Sorts a route before its endpoints.
@@ -243,7 +259,13 @@ impl Row {
                 total: stats.into(),
             });
         }
+        let problems = self.problems.iter().map(|problem| StatsProblem {
+            reason: problem.reason.clone(),
+            message: problem.message.clone(),
+            revision: problem.revision,
+        });
         StatsStatus {
+            problems: problems.collect(),
             state: self.item.availability.into(),
             endpoints: matches!(self.key, Key::Route(_)).then_some(EndpointCounts {
                 up: self.item.endpoints_up,

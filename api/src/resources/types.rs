@@ -15,6 +15,7 @@ pub(crate) mod pin;
 pub(crate) mod pool;
 pub(crate) mod review;
 pub(crate) mod revision;
+pub(crate) mod rollout;
 pub(crate) mod session;
 pub(crate) mod session_group;
 pub(crate) mod traffic_stats;

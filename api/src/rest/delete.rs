@@ -19,6 +19,7 @@ use crate::request::target::Target;
 use crate::rest::decode::{Preconditions, check_preconditions, parse_version};
 use crate::rest::dry_run::DryRun;
 use crate::rest::list::list_metadata;
+use crate::rest::losses;
 use crate::rest::write::{submit, write_response};
 
 /// Maximum deletes in flight for one `deletecollection`.
@@ -123,7 +124,7 @@ pub(crate) async fn delete_collection(
         .filter(|object| selector.matches(object.meta()))
         .map(|object| (object.key(), object.meta().uid.clone()))
         .collect();
-    let mut warnings = Vec::new();
+    let warnings;
     let mut deleted: Vec<Object> = if options.dry_run {
         target.caller.set_audited();
         let mut simulation = DryRun::begin(Arc::clone(&state));
@@ -134,6 +135,10 @@ pub(crate) async fn delete_collection(
         warnings = simulation.warnings(server, &target.caller).await?;
         deleted
     } else {
+        // Each delete alone may stop nothing, as with the EndpointSlices of one Service.
+        let all = selected.iter().cloned().map(|(key, uid)| delete_command(key, uid));
+        let all = Command::Together(all.collect());
+        warnings = losses::predict(server, &target.caller, &all).await?.warnings;
         stream::iter(selected.into_iter().map(|(key, uid)| async move {
             match submit(server, target, delete_command(key, uid), false).await {
                 Ok(written) => Ok(Some(written.object)),

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use guideway_model::history::Action;
 use guideway_model::impact::{Deadlines, EffectCounts, Impact, impact};
+use guideway_model::serving::ChangeEffect;
 use guideway_model::{Command, Object, Outcome, Proposal, State, plan};
 
 use crate::context::Server;
@@ -23,7 +25,8 @@ const MAX_NAMED_ROUTES: usize = 6;
 /// A private copy of the state.
 pub(crate) struct DryRun {
     before: Arc<State>,
-    after: State,
+    /// Boxed, because the future of every write holds one.
+    after: Box<State>,
     commands: Vec<Command>,
 }
 
@@ -31,7 +34,7 @@ impl DryRun {
     /// Starts from the given state.
     pub(crate) fn begin(before: Arc<State>) -> DryRun {
         DryRun {
-            after: State::clone(&before),
+            after: Box::new(State::clone(&before)),
             before,
             commands: Vec::new(),
         }
@@ -56,10 +59,66 @@ impl DryRun {
         outcome
     }
 
+    /// The effect of the commands on the routes.
+    pub(crate) fn effect(&self) -> ChangeEffect {
+        ChangeEffect::between(&self.before, &self.after)
+    }
+
+    /// Whether the commands can end sessions without changing the plan, as the Drain of a node does.
+    pub(super) fn ends_sessions(&self) -> bool {
+        ends_sessions(&self.before, &self.after)
+    }
+
+    /// A warning for each pending revision that would then be rolled back only in part, or not at all.
+    pub(super) fn overridden_revisions(&self) -> Vec<String> {
+        let pending = self.before.history().unconfirmed().pending();
+        let overridden = pending.filter_map(|pending| {
+            let mut keys = pending.revision.changes.iter().map(|change| &change.key);
+            let key = keys.find(|key| Action::between(self.before.get(key), self.after.get(key)).is_some())?;
+            let number = pending.revision.number;
+            Some(format!("revision {number} awaits confirmation, but no longer rolls back the objects of this write, such as {key}"))
+        });
+        overridden.collect()
+    }
+
     /// Warnings about the commands' effect on traffic; empty if there is none.
     pub(crate) async fn warnings(self, server: &Server, caller: &Caller) -> Result<Vec<String>, Status> {
+        let (state, count) = (Arc::clone(&self.before), self.commands.len());
+        let (mut warnings, run) = blocking(move || (shortened(self.effect().losses), self)).await?;
+        let Some((tables, sessions)) = run.impact(server, caller).await? else {
+            return Ok(warnings);
+        };
+        match sessions {
+            Some(sessions) => warnings.extend(session_warnings(&state, &sessions)),
+            None => warnings.push(format!(
+                "{count} objects would change, which is too many to estimate the impact on active sessions"
+            )),
+        }
+        warnings.extend(table_warnings(&tables));
+        Ok(warnings)
+    }
+
+    /// Warnings about the active sessions that the commands end.
+    pub(super) async fn closed_sessions(self, server: &Server, caller: &Caller) -> Result<Vec<String>, Status> {
+        let mut sum = EffectCounts::default();
+        if let Some((_, Some(sessions))) = self.impact(server, caller).await? {
+            sessions.nodes.into_iter().for_each(|(_, counts)| sum += counts);
+        }
+        let effects = [
+            (sum.closed, "closed"),
+            (sum.reset, "reset because their floating address leaves the node"),
+            (sum.closed_at_deadline, "closed if they are still open at the deadline"),
+        ];
+        let effects = effects.into_iter().filter(|(count, _)| *count > 0);
+        Ok(effects
+            .map(|(count, how)| format!("{count} active sessions are {how}"))
+            .collect())
+    }
+
+    /// The impact on the tables and, up to [`MAX_COMMANDS`], on the sessions; `None` if there is none.
+    async fn impact(self, server: &Server, caller: &Caller) -> Result<Option<(Impact, Option<SessionImpact>)>, Status> {
         if self.commands.is_empty() {
-            return Ok(Vec::new());
+            return Ok(None);
         }
         let _guard = server.lock_dry_run(caller).await;
         let running = server.cluster.plan();
@@ -69,42 +128,48 @@ impl DryRun {
             commands,
         } = self;
         let within_limit = commands.len() <= MAX_COMMANDS;
-        let predicted = {
-            let (state, commands) = (Arc::clone(&state), commands.clone());
-            blocking(move || {
-                let after = if within_limit { foresee(&state, commands) } else { None }.unwrap_or(after);
-                let deadlines = Deadlines::new(&state, &after);
-                let moves = state
-                    .nodes()
-                    .any(|(node, _)| !state.addresses_leaving(&after, node).is_empty());
-                let before = plan::compile(&state, running.as_deref());
-                let after = plan::compile(&after, Some(&before));
-                let impact = impact(&before, &after);
-                // A Drain of a node changes no plan.
-                let differ = before.listeners != after.listeners || !deadlines.is_empty() || moves;
-                differ.then(|| (Arc::new(before), Arc::new(after), impact))
+        let predicted = blocking(move || {
+            let after = within_limit
+                .then(|| foresee(&state, commands.clone()))
+                .flatten()
+                .unwrap_or(*after);
+            let ends_sessions = ends_sessions(&state, &after);
+            let before = Arc::new(plan::compile(&state, running.as_deref()));
+            let after = Arc::new(plan::compile(&after, Some(&before)));
+            (before.listeners != after.listeners || ends_sessions).then(|| {
+                (
+                    impact(&before, &after),
+                    TriedChange {
+                        commands,
+                        before,
+                        after,
+                    },
+                )
             })
-        };
-        let Some((before, after, impact)) = predicted.await? else {
-            return Ok(Vec::new());
-        };
-        let mut warnings = Vec::new();
-        if within_limit {
-            let change = TriedChange {
-                commands,
-                before,
-                after,
-            };
-            warnings.extend(session_warnings(&state, &server.cluster.impact(Arc::new(change)).await));
-        } else {
-            warnings.push(format!(
-                "{} objects would change, which is too many to estimate the impact on active sessions",
-                commands.len()
-            ));
-        }
-        warnings.extend(table_warnings(&impact));
-        Ok(warnings)
+        });
+        Ok(match predicted.await? {
+            Some((tables, change)) if within_limit => {
+                Some((tables, Some(server.cluster.impact(Arc::new(change)).await)))
+            }
+            other => other.map(|(tables, _)| (tables, None)),
+        })
     }
+}
+
+fn ends_sessions(before: &State, after: &State) -> bool {
+    let mut nodes = before.nodes();
+    !Deadlines::new(before, after).is_empty()
+        || nodes.any(|(node, _)| !before.addresses_leaving(after, node).is_empty())
+}
+
+/// The first losses, and the number of the others.
+pub(crate) fn shortened(mut losses: Vec<String>) -> Vec<String> {
+    let more = losses.len().saturating_sub(MAX_NAMED_ROUTES);
+    if more > 0 {
+        losses.truncate(MAX_NAMED_ROUTES);
+        losses.push(format!("and {more} more routes stop serving"));
+    }
+    losses
 }
 
 /// The state after the commands, once every node has prepared it; `None` if the simulation fails.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::command::Part;
-use guideway_model::history::Author;
+use guideway_model::history::{Author, Safeguards};
 use guideway_model::meta::{ObjectMeta, Uid};
 use guideway_model::object::ObjectKey;
 use guideway_model::{Command, Kind, Object, State};
@@ -26,7 +26,7 @@ use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions, metadata_text};
 use crate::rest::dry_run::DryRun;
 use crate::rest::patch::MAX_ATTEMPTS;
-use crate::rest::{managed_fields, user_events};
+use crate::rest::{losses, managed_fields, user_events};
 
 /// Number of random characters appended to `generateName`.
 const SUFFIX_LENGTH: usize = 5;
@@ -136,7 +136,7 @@ async fn state_for_update(server: &Server, key: &ObjectKey, seen: &Preconditions
 pub(crate) struct Written {
     /// The object after the write.
     pub(crate) object: Object,
-    /// Admission warnings and, for a dry run, the effect on traffic.
+    /// Admission warnings and the losses; for a dry run, the whole effect on traffic.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -147,22 +147,11 @@ pub(crate) async fn submit(
     command: Command,
     dry_run: bool,
 ) -> Result<Written, Status> {
-    let mut warnings = Vec::new();
-    if let Command::Create { object, .. }
-    | Command::Replace {
-        object,
-        part: Part::Main,
-        ..
-    } = &command
-    {
-        let state = server.state(Freshness::Local).await?;
-        authorization::check_grant(&state, target, object)?;
-        warnings = state.warnings_for(object, &[]);
-    }
-    let command = {
-        let state = server.state(Freshness::Local).await?;
-        server.encrypted(command, &state)?
-    };
+    let state = server.state(Freshness::Local).await?;
+    written_object(&command).map_or(Ok(()), |object| authorization::check_grant(&state, target, object))?;
+    // Some faults of a Secret are found only while it is encrypted.
+    let command = server.encrypted(command, &state)?;
+    let mut warnings = written_object(&command).map_or(Vec::new(), |object| state.warnings_for(object, &[]));
     if dry_run {
         target.caller.set_audited();
         let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?);
@@ -177,10 +166,16 @@ pub(crate) async fn submit(
             warnings: [warnings, simulation.warnings(server, &target.caller).await?].concat(),
         });
     }
+    let prediction = losses::predict(server, &target.caller, &command).await?;
+    warnings.splice(..0, prediction.warnings);
+    let safeguards = Safeguards {
+        confirm_within_ms: None,
+        removed: prediction.effect.removed,
+    };
     let mut slot = server.audit.admit().await?;
     let planned = Planned::of(&command, &server.cluster.watch().borrow().state);
     slot.begin(&target.caller, [planned.pending_record(target)]);
-    let command = authored(server, &target.caller, command, None);
+    let command = authored(server, &target.caller, command, None, safeguards);
     let committed = server.cluster.propose(command).await;
     let result = match committed {
         Ok(committed) => object_of(committed.outcome).map(|object| (object, committed.index)),
@@ -206,18 +201,48 @@ pub(crate) async fn submit(
     })
 }
 
-/// A write with its author, so that it is recorded as a revision; unchanged at a cluster level without a history.
-pub(crate) fn authored(server: &Server, caller: &Caller, command: Command, rollback_to: Option<u64>) -> Command {
-    if server.cluster.watch().borrow().state.level() < State::HISTORY {
-        return command;
+fn written_object(command: &Command) -> Option<&Object> {
+    match command {
+        Command::Create { object, .. }
+        | Command::Replace {
+            object,
+            part: Part::Main,
+            ..
+        } => Some(object),
+        _ => None,
     }
-    Command::Authored {
-        author: Author {
-            user: caller.user.name.clone(),
-            impersonator: caller.impersonator.clone(),
-        },
-        rollback_to,
-        command: Box::new(command),
+}
+
+/// A write with its author, so that it is recorded as a revision; unchanged at a cluster level without a history.
+pub(crate) fn authored(
+    server: &Server,
+    caller: &Caller,
+    command: Command,
+    rollback_to: Option<u64>,
+    safeguards: Safeguards,
+) -> Command {
+    let level = server.cluster.watch().borrow().state.level();
+    let author = Author {
+        user: caller.user.name.clone(),
+        impersonator: caller.impersonator.clone(),
+    };
+    // At a lower level the leader refuses a deadline, and removed frontends go unreported.
+    if safeguards.confirm_within_ms.is_some() || (!safeguards.removed.is_empty() && level >= State::CONFIRMATIONS) {
+        let command = Box::new(command);
+        Command::Provisional {
+            author,
+            safeguards,
+            command,
+        }
+    } else if level >= State::HISTORY {
+        let command = Box::new(command);
+        Command::Authored {
+            author,
+            rollback_to,
+            command,
+        }
+    } else {
+        command
     }
 }
 

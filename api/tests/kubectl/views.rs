@@ -157,6 +157,8 @@ async fn every_kind_supports_get_and_explain() {
         "changesets.guideway.dev",
         "revisions.guideway.dev",
         "rollbacks.guideway.dev",
+        "confirmations.guideway.dev",
+        "rolloutreviews.guideway.dev",
         "selfsubjectaccessreviews.authorization.k8s.io",
         "selfsubjectrulesreviews.authorization.k8s.io",
         "subjectaccessreviews.authorization.k8s.io",

@@ -302,3 +302,39 @@ async fn revoked_access_stays_revoked() {
     assert_eq!(left[0]["subjects"].as_array().map(Vec::len), Some(1), "{left}");
     assert_eq!(left[0]["subjects"][0]["name"], "ann");
 }
+
+#[tokio::test]
+async fn confirmations_deletions_and_rollouts_respect_rbac() {
+    let (server, root) = start().await;
+    let path = |plural: &str| format!("/apis/guideway.dev/v1alpha1/{plural}");
+    let sets = path("namespaces/shop/changesets");
+    root.post(BINDINGS, &binding("team", "edit", &["jane"]))
+        .await
+        .expect(201);
+    let ((_, jane), (_, outsider)) = (sign_in(&server, "jane"), sign_in(&server, "outsider"));
+    let set = json!({"spec": {"objects": [secret("hunter2", false)], "confirmWithin": "1h"}});
+    let status = root.post(&sets, &set).await.expect(201)["status"].take();
+    assert_eq!(
+        numbers(&jane, "?fieldSelector=status.phase=AwaitingConfirmation").await,
+        [3]
+    );
+    let deletion = json!({"spec": {"deletions": [secret("", false)]}});
+    for (path, body) in [
+        (path("rolloutreviews"), json!({"spec": status["rollout"]})),
+        (path("confirmations"), json!({"spec": {"revision": status["revision"]}})),
+        (sets.clone(), deletion),
+    ] {
+        outsider.post(&path, &body).await.expect(403);
+        let response = jane.post(&path, &body).await.expect(201);
+        assert!(!response.to_string().contains("hunter2"), "{response}");
+    }
+    root.post(&path("confirmations"), &json!({"spec": {"revision": 3}}))
+        .await
+        .expect(409);
+    let revoking = json!({"spec": {"deletions": [binding("team", "edit", &[])], "confirmWithin": "1h"}});
+    root.post(&sets, &revoking).await.expect(403);
+    for within in [json!("0s"), json!("25h"), json!("soon"), json!(60)] {
+        let set = json!({"spec": {"objects": [secret("", false)], "confirmWithin": within}});
+        root.post(&sets, &set).await.expect(422);
+    }
+}

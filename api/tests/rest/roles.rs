@@ -80,6 +80,8 @@ const ROWS: &[Row] = &[
     row("changesets.guideway.dev", "", "*"),
     row("revisions.guideway.dev", "*", ""),
     row("rollbacks.guideway.dev", "", "*"),
+    row("confirmations.guideway.dev", "", "*"),
+    row("rolloutreviews.guideway.dev", "", "*"),
     row("selfsubjectaccessreviews.authorization.k8s.io", "", "*"),
     row("selfsubjectrulesreviews.authorization.k8s.io", "", "*"),
     row("selfsubjectreviews.authentication.k8s.io", "", "*"),

@@ -4,7 +4,12 @@ use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use guideway_identity::SealingKeys;
+use guideway_model::certificate::ServerCertificate;
 use guideway_model::sealing::{Sealer, SealerFault};
+use rustls::crypto::aws_lc_rs;
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Encrypts and decrypts Secrets with this node's keys. Clones share the keys.
 #[derive(Clone)]
@@ -49,6 +54,18 @@ impl Sealer for Sealing {
     fn open(&self, envelope: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
         let opened = self.current().open(envelope, associated_data);
         opened.map_err(|error| SealerFault(error.to_string()))
+    }
+
+    fn has_wrong_key(&self, certificate: &ServerCertificate) -> bool {
+        let Ok(key) = PrivateKeyDer::from_pem_slice(&certificate.key) else {
+            return false;
+        };
+        let chain = certificate.chain.iter().cloned().map(CertificateDer::from).collect();
+        let loaded = CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider());
+        matches!(
+            loaded,
+            Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch))
+        )
     }
 }
 

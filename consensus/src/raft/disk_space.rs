@@ -214,7 +214,9 @@ impl WriteClass {
             | Command::Replace { .. }
             | Command::Delete { .. }
             | Command::Authored { .. }
+            | Command::Provisional { .. }
             | Command::ResealRevision { .. }
+            | Command::ResealLastGood { .. }
             | Command::JoinNode { .. }
             | Command::CreateJoinToken { .. }
             | Command::RevokeJoinToken { .. }
@@ -223,6 +225,8 @@ impl WriteClass {
             | Command::Together(_) => WriteClass::Users,
             Command::ReportBinds { .. }
             | Command::ReportNonlocal { .. }
+            | Command::Confirm { .. }
+            | Command::RollBack { .. }
             | Command::ReportAddresses { .. }
             | Command::ReportFindings { .. }
             | Command::Prepared { .. }

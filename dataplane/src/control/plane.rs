@@ -157,8 +157,14 @@ impl DataPlane {
         self.shared.inbox.request(|requests| {
             // A new plan invalidates the last scan.
             self.shared.walked.store(0, Ordering::Release);
+            self.shared.is_plan_active.store(false, Ordering::Release);
             requests.plan = Some(plan);
         });
+    }
+
+    /// Whether every worker runs the latest plan, and [`DataPlane::binds`] has the results of its sockets.
+    pub fn is_plan_active(&self) -> bool {
+        self.shared.is_plan_active.load(Ordering::Acquire)
     }
 
     /// Replaces the pins that new UDP flows and affinity entries follow. They also identify [stale](crate::core::stale)
@@ -323,6 +329,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         workers,
         credentials: Mutex::default(),
         generation: AtomicU64::new(0),
+        is_plan_active: false.into(),
         walked: AtomicU64::new(0),
         pins: ArcSwap::from_pointee(Pins::default()),
         pin_serial: AtomicU64::new(0),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{HostPattern, ListenerName, TlsHandling};
 use guideway_resources::certificate;
+use guideway_resources::kind::Kind;
 use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
@@ -271,7 +272,15 @@ impl DraftBuilder<'_> {
         if let Some(certificate) = self.certificates.get(&name) {
             return Some(Arc::clone(certificate));
         }
-        let version = format!("{}/{}", secret.metadata.uid.0, secret.metadata.resource_version);
+        let mut version = format!("{}/{}", secret.metadata.uid.0, secret.metadata.resource_version);
+        // A last good version from the middle of a command has its predecessor's resource version.
+        if self
+            .state
+            .last_good(&name.key(Kind::Secret), certificate::Content::Certificate)
+            .is_some()
+        {
+            version += &format!("/{}", secret.metadata.generation);
+        }
         let before = self.before.certificates.and_then(|before| before.get(&name));
         let certificate = match before.filter(|before| before.version == version) {
             Some(before) => Arc::clone(before),

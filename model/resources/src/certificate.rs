@@ -5,6 +5,7 @@
 //! clock.
 
 mod client;
+mod content;
 mod der;
 mod facts;
 mod key;
@@ -17,6 +18,7 @@ use crate::pem::{UNREADABLE, describe_pem_error, read_authorities, read_blocks, 
 use crate::resource::{Blob, ConfigMap, Secret};
 
 pub use self::client::ClientIdentity;
+pub use self::content::{Content, Unusable};
 pub use self::facts::certificate_facts;
 pub use self::key::KeyFault;
 pub use crate::pem::{PemFault, authorities_of_pem};

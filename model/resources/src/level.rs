@@ -16,6 +16,8 @@ pub const FORWARDING_LOOPS: u32 = 7;
 pub const KERNEL_FORWARDING: u32 = 7;
 /// Introduced KubernetesSources.
 pub const KUBERNETES_SOURCES: u32 = 7;
+/// Introduced last good versions of Secrets and ConfigMaps.
+pub const LAST_GOOD: u32 = 8;
 /// Introduced the role `system:monitoring`.
 pub const MONITORING: u32 = 7;
 /// Introduced ResourceQuotas and ExposurePolicies.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::certificate::{self, CertificateFault, ServerCertificate};
 use crate::meta::Uid;
 use crate::resource::rules::Rules;
 use crate::resource::sealed::SecretFacts;
@@ -28,6 +29,12 @@ pub trait Sealer: Send + Sync {
     /// # Errors
     /// If the key is missing or authentication fails.
     fn open(&self, envelope: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault>;
+
+    /// Whether the private key is known not to match the certificate. Parsing alone cannot tell if the key's file omits
+    /// the public key, as is usual for Ed25519.
+    fn has_wrong_key(&self, _certificate: &ServerCertificate) -> bool {
+        false
+    }
 }
 
 /// A [`Sealer`] error, as a sentence fragment. It contains no secret data.
@@ -87,12 +94,19 @@ pub fn seal(
     secret.fill_defaults();
     // A stored version that fails to decrypt can still be replaced.
     let opened = stored.and_then(|stored| contents(stored, sealer).ok().flatten());
-    let facts = SecretFacts::of(&secret);
+    let mut facts = SecretFacts::of(&secret);
+    if certificate::of_secret(&secret).is_ok_and(|certificate| sealer.has_wrong_key(&certificate)) {
+        facts.certificate = Err(CertificateFault::KeyOfAnother.to_string());
+    }
     let contents = Contents {
         annotations: std::mem::take(&mut secret.metadata.annotations),
         data: std::mem::take(&mut secret.data),
     };
     let same_data = opened.as_ref().is_some_and(|opened| opened.data == contents.data);
+    // Status is derived again only when the data changes, so an older binary's result for the same data stays.
+    if let Some(before) = before.filter(|before| same_data && before.facts.certificate.is_ok()) {
+        facts.certificate.clone_from(&before.facts.certificate);
+    }
     let data_version = before.map_or(0, |before| before.data_version);
     let envelope = match before {
         Some(before) if opened.as_ref() == Some(&contents) => before.envelope.clone(),

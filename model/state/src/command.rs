@@ -15,7 +15,7 @@ use guideway_resources::probe::Watched;
 use guideway_resources::resource::Blob;
 use serde::{Deserialize, Serialize};
 
-use crate::history::Author;
+use crate::history::{Author, Safeguards};
 use crate::naming::NameReport;
 
 /// A command with the leader's timestamp.
@@ -250,6 +250,15 @@ pub enum Command {
         /// The same contents, encrypted with the active key.
         envelope: Blob,
     },
+    /// Replaces the ciphertext of the last good version of a Secret, after a key rotation. Needs cluster level 8.
+    ResealLastGood {
+        /// The Secret.
+        key: ObjectKey,
+        /// The `resourceVersion` of that version; one that is no longer kept is ignored.
+        version: u64,
+        /// The same contents, encrypted with the active key.
+        envelope: Blob,
+    },
     /// Writes objects that are mirrored from Kubernetes, and the status of their source. Needs cluster level 7.
     Mirror(Box<guideway_resources::mirror::Mirror>),
     /// Raises the cluster level after an upgrade. From then on no node can go back to a binary that lacks this level.
@@ -274,5 +283,24 @@ pub enum Command {
         incarnation: Incarnation,
         /// `None` withdraws the report.
         reports: Vec<(IpAddr, Option<AddressReport>)>,
+    },
+    /// Like `Authored`, for a write that awaits confirmation. Needs cluster level 8.
+    Provisional {
+        /// The author of the change.
+        author: Author,
+        /// The deadline, and the frontends to report until the confirmation.
+        safeguards: Safeguards,
+        /// The write; its outcome is that of this command.
+        command: Box<Command>,
+    },
+    /// Confirms revisions, or none if one of them no longer awaits it. Needs cluster level 8.
+    Confirm {
+        /// Their numbers.
+        revisions: Vec<u64>,
+    },
+    /// Rolls back a revision whose deadline has passed without a confirmation; ignored for any other. Needs cluster level 8.
+    RollBack {
+        /// Its number.
+        revision: u64,
     },
 }

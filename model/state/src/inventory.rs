@@ -9,6 +9,7 @@ use guideway_plan::plan::{Entry, ListenerName, ListenerService, Plan, Route, Sta
 use guideway_plan::traffic::{Key, RouteName};
 use guideway_resources::kind::Kind;
 
+use crate::serving::{self, Problems};
 use crate::state::State;
 
 /// Whether a listener, route or endpoint can serve new sessions.
@@ -16,10 +17,10 @@ use crate::state::State;
 pub enum Availability {
     /// It serves, and nothing below it is down.
     Up,
-    /// A route with an endpoint that is down or an invalid backendRef; a listener, namespace or cluster with a route that is
+    /// A route with an endpoint that is down or another problem; a listener, namespace or cluster with a route that is
     /// degraded or down.
     Degraded,
-    /// An endpoint that fails its health check; a route without an endpoint that is up.
+    /// An endpoint that fails its health check; a route that can serve no client; a listener that is not programmed.
     Down,
     /// An endpoint that only finishes its sessions.
     Draining,
@@ -52,6 +53,11 @@ struct RouteFacts {
 
 /// Every key that has statistics. Without a plan, no listener is served.
 pub fn inventory(state: &State, plan: Option<&Plan>) -> BTreeMap<Key, Item> {
+    inventory_with(state, plan, &serving::problems(state, state.time()))
+}
+
+/// Like [`inventory`], for a caller that already has the problems.
+pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -> BTreeMap<Key, Item> {
     let mut items = BTreeMap::from([(Key::Cluster, Item::of(Availability::Up))]);
     for namespace in state.list(Kind::Namespace, None, None) {
         items.insert(
@@ -87,7 +93,7 @@ pub fn inventory(state: &State, plan: Option<&Plan>) -> BTreeMap<Key, Item> {
     }
     // An endpoint that is down may have left the pool, or may be back in it because all others are down too.
     for (route, checked) in state.watching_routes() {
-        if let Some(facts) = routes.get_mut(&route_name(&route.namespace, &route.name, protocol_of(route.kind))) {
+        if let Some(facts) = routes.get_mut(&serving::route_name(route)) {
             let down = checked.iter().filter(|watched| state.is_down(watched));
             facts
                 .endpoints
@@ -97,7 +103,25 @@ pub fn inventory(state: &State, plan: Option<&Plan>) -> BTreeMap<Key, Item> {
     for (name, facts) in routes {
         facts.add_to(name, &mut items);
     }
+    for (key, found) in problems {
+        add_problem(&mut items, key, found.iter().any(|problem| problem.is_down));
+    }
     items
+}
+
+fn add_problem(items: &mut BTreeMap<Key, Item>, key: &Key, is_down: bool) {
+    for above in [Key::Namespace(key.namespace().to_owned()), Key::Cluster] {
+        items
+            .entry(above)
+            .and_modify(|item| item.availability = Availability::Degraded);
+    }
+    let item = items.entry(key.clone()).or_insert(Item::of(Availability::Up));
+    item.availability = match item.availability {
+        Availability::Inactive if item.route_kind.is_some() => Availability::Inactive,
+        _ if is_down => Availability::Down,
+        Availability::Up => Availability::Degraded,
+        other => other,
+    };
 }
 
 impl Item {
@@ -173,8 +197,7 @@ fn stored_routes(state: &State) -> BTreeMap<RouteName, RouteFacts> {
                 endpoints: BTreeMap::new(),
                 has_invalid_ref: false,
             };
-            let meta = route.meta();
-            routes.insert(route_name(&meta.namespace, &meta.name, protocol_of(kind)), facts);
+            routes.insert(serving::route_name(&route.key()), facts);
         }
     }
     routes
@@ -220,13 +243,5 @@ fn route_name(namespace: &str, name: &str, protocol: Protocol) -> RouteName {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
         protocol,
-    }
-}
-
-fn protocol_of(route: Kind) -> Protocol {
-    if route == Kind::UdpRoute {
-        Protocol::Udp
-    } else {
-        Protocol::Tcp
     }
 }

@@ -17,6 +17,7 @@ pub mod outcome;
 pub mod plan;
 pub mod rbac;
 pub mod review;
+pub mod serving;
 pub mod state;
 pub mod user_event;
 pub mod wire;

@@ -114,4 +114,6 @@ pub enum Refusal {
     },
     /// The upgrade cannot be finalized while the member of this name is down.
     NodeNotLive(String),
+    /// The revision of this number does not await confirmation.
+    NotPending(u64),
 }

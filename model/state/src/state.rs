@@ -19,6 +19,7 @@ mod history;
 mod holds;
 mod incumbents;
 mod join_tokens;
+mod last_good;
 mod level;
 mod members;
 mod monitoring_role;
@@ -48,6 +49,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_status::index::{HeldBack, Index};
+use guideway_status::inputs::Input;
 use guideway_status::listener::MERGED_LISTENERS;
 use imbl::{OrdMap, OrdSet};
 
@@ -87,6 +89,8 @@ pub struct State {
     auto_assigned: OrdSet<ObjectKey>,
     /// Listeners that wait for a port or hostname that another Gateway serves.
     held_back: OrdSet<HeldBack>,
+    /// Earlier versions of Secrets and ConfigMaps that stay in force because the current ones are unusable.
+    last_good: OrdMap<Input, Object>,
     names: Names,
     pools: Pools,
     generations: Generations,

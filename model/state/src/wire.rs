@@ -87,7 +87,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 32] = [
+const COMMANDS: [&str; 36] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -114,12 +114,16 @@ const COMMANDS: [&str; 32] = [
     "ReportHealth",
     "Authored",
     "ResealRevision",
+    "ResealLastGood",
     "Together",
     "ReportNames",
     "Mirror",
     "Finalize",
     "ReportNonlocal",
     "ReportAddresses",
+    "Provisional",
+    "Confirm",
+    "RollBack",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -366,6 +370,11 @@ mod tests {
                 key: key(Kind::Secret, "default", "s"),
                 envelope: guideway_resources::resource::Blob(vec![1, 2, 3]),
             },
+            Command::ResealLastGood {
+                key: key(Kind::Secret, "default", "s"),
+                version: 4,
+                envelope: guideway_resources::resource::Blob(vec![1, 2, 3]),
+            },
             Command::Together(vec![
                 Command::RemoveNode { node },
                 Command::Delete {
@@ -400,6 +409,16 @@ mod tests {
                     ([192, 0, 2, 101].into(), None),
                 ],
             },
+            Command::Provisional {
+                author: crate::history::Author {
+                    user: "jane".to_owned(),
+                    impersonator: None,
+                },
+                safeguards: crate::history::Safeguards::default(),
+                command: Box::new(crate::fixture::deletion(Kind::Service, "default", "s")),
+            },
+            Command::Confirm { revisions: vec![4] },
+            Command::RollBack { revision: 4 },
         ]
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use guideway_plan::plan::{BackendTls, Roots};
+use guideway_resources::certificate::Content;
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -25,7 +26,7 @@ use crate::listener::terminates;
 use crate::owner::Owner;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::view::StateView;
-use crate::wording;
+use crate::{inputs, up_to_date, wording};
 
 const NOT_FOR_UDP: &str = "TLS cannot protect UDP, so datagrams are dropped; limit the policy to TCP ports";
 
@@ -102,11 +103,13 @@ pub fn derive(state: &dyn StateView, policy: &BackendTlsPolicy, stamp: Stamp) ->
     };
     let found = look_up(state, policy, None);
     let resolved = resolved(state, &found);
+    let outdated = up_to_date::condition(state, inputs::of_backend_policy(state, policy));
     let mut entries = Vec::new();
     for target in &policy.spec.target_refs {
         let accepted = accepted(state, policy, &any, target, &found);
         for ancestor in ancestors(state, target, &policy.metadata.namespace) {
-            entries.push((ancestor, vec![accepted.clone(), resolved.clone()]));
+            let conditions = [&accepted, &resolved].into_iter().chain(&outdated);
+            entries.push((ancestor, conditions.cloned().collect()));
         }
     }
     status(&any, entries, stamp)
@@ -239,7 +242,7 @@ fn bundle(
         return Err(invalid(guideway_resources::mirror::OTHER_SOURCE.to_owned()));
     }
     let object = state
-        .get(&key)
+        .in_force(&key, Content::CaBundle)
         .ok_or_else(|| invalid(wording::NOT_FOUND.at(state).to_owned()))?;
     authorities(object, sealer).map_err(invalid)
 }

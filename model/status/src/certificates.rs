@@ -1,6 +1,6 @@
 //! The certificates that listeners refer to.
 
-use guideway_resources::certificate;
+use guideway_resources::certificate::{self, Content};
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -142,7 +142,7 @@ pub(crate) fn authorities(object: &Object, sealer: Option<&dyn Sealer>) -> Resul
 }
 
 fn secret<'a>(state: &'a dyn StateView, name: &Name) -> Option<&'a Secret> {
-    match state.get(&name.key(Kind::Secret))? {
+    match state.in_force(&name.key(Kind::Secret), Content::Certificate)? {
         Object::Secret(secret) => Some(secret),
         _ => None,
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use guideway_resources::certificate;
+use guideway_resources::certificate::{self, Content};
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -71,12 +71,13 @@ fn look_up(
         }
     }
     for reference in settings.flat_map(|settings| &settings.crl_refs) {
-        let found = referent(state, &own, reference, &[Kind::ConfigMap], "ca.crl").and_then(|(key, object)| {
-            let Object::ConfigMap(map) = object else {
-                return Err(invalid(&key, "it holds no lists"));
-            };
-            certificate::revocations_of_config_map(map).map_err(|problem| invalid(&key, &problem.to_string()))
-        });
+        let found =
+            referent(state, &own, reference, &[Kind::ConfigMap], (Content::Crl, "ca.crl")).and_then(|(key, object)| {
+                let Object::ConfigMap(map) = object else {
+                    return Err(invalid(&key, "it holds no lists"));
+                };
+                certificate::revocations_of_config_map(map).map_err(|problem| invalid(&key, &problem.to_string()))
+            });
         match found {
             Ok(found) => revoked.extend(found),
             Err(error) => errors.push(error),
@@ -92,7 +93,13 @@ pub(crate) fn bundle(
     reference: &ReferentReference,
     sealer: Option<&dyn Sealer>,
 ) -> Result<Vec<Vec<u8>>, Fault> {
-    let (key, object) = referent(state, own, reference, &[Kind::ConfigMap, Kind::Secret], "ca.crt")?;
+    let (key, object) = referent(
+        state,
+        own,
+        reference,
+        &[Kind::ConfigMap, Kind::Secret],
+        (Content::CaBundle, "ca.crt"),
+    )?;
     authorities(object, sealer).map_err(|problem| invalid(&key, &problem))
 }
 
@@ -101,7 +108,7 @@ fn referent<'a>(
     own: &ObjectKey,
     reference: &ReferentReference,
     kinds: &[Kind],
-    data_key: &str,
+    (content, data_key): (Content, &str),
 ) -> Result<(ObjectKey, &'a Object), Fault> {
     let name = Name::new(
         reference.namespace.as_deref().unwrap_or(&own.namespace),
@@ -124,7 +131,7 @@ fn referent<'a>(
         return Err(("InvalidKind", message));
     };
     let key = name.key(kind);
-    match state.get(&key) {
+    match state.in_force(&key, content) {
         Some(_) if state.crosses_sources(own, &key) => Err(invalid(&key, guideway_resources::mirror::OTHER_SOURCE)),
         Some(object) => Ok((key, object)),
         None => Err(invalid(&key, wording::NOT_FOUND.at(state))),

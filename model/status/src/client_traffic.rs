@@ -9,12 +9,12 @@ use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::ClientTrust;
 
 use crate::addresses::gateway_key;
-use crate::client_certificate;
 use crate::condition::{ACCEPTED, Derived, Stamp};
 use crate::index::target_key;
 use crate::owner::Owner;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::view::StateView;
+use crate::{client_certificate, inputs, up_to_date};
 
 /// A listener's client certificate settings. CAs in Secrets are included if `sealer` decrypts them.
 pub fn clients(
@@ -49,10 +49,13 @@ pub fn derive(state: &dyn StateView, policy: &ClientTrafficPolicy, stamp: Stamp)
     };
     let namespace = &policy.metadata.namespace;
     let resolved = client_certificate::resolved(state, policy);
+    let outdated = up_to_date::condition(state, inputs::of_client_policy(state, policy));
     let entries = policy.spec.target_refs.iter();
     let entries = entries.filter_map(|target| {
         let accepted = accepted(state, &any, target)?;
-        let conditions = std::iter::once(accepted).chain(resolved.clone());
+        let conditions = std::iter::once(accepted)
+            .chain(resolved.clone())
+            .chain(outdated.clone());
         Some((as_ancestor(target, namespace), conditions.collect()))
     });
     status(&any, entries.collect(), stamp)

@@ -33,6 +33,9 @@ pub const SUPERSEDED: &str = "guideway.dev/Superseded";
 /// The Gateway API's conditions describe the configuration; this one describes the traffic.
 pub const HEALTHY: &str = "guideway.dev/Healthy";
 
+/// Whether a listener, Gateway or policy uses the current versions of its Secrets and ConfigMaps; never True.
+pub const UP_TO_DATE: &str = "guideway.dev/UpToDate";
+
 /// Whether a Service has a selector but no EndpointSlice, and so no endpoints; never False.
 ///
 /// Guideway does not select pods. A Service's endpoints come from the EndpointSlices labelled with its name.

@@ -3,23 +3,33 @@
 use std::collections::BTreeSet;
 
 use guideway_plan::node::SocketKey;
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{Gateway, GatewayStatus};
 
 use crate::addresses::{gateway_key, reachable_addresses, unusable};
 use crate::binds::Verdict;
 use crate::condition::{
-    ACCEPTED, Derived, HEALTHY, INSECURE_FRONTEND_VALIDATION, PROGRAMMED, RESOLVED_REFS, Stamp, enumerate, merge,
-    waiting,
+    ACCEPTED, Derived, HEALTHY, INSECURE_FRONTEND_VALIDATION, PROGRAMMED, RESOLVED_REFS, Stamp, UP_TO_DATE, enumerate,
+    merge, waiting,
 };
 use crate::listener_view::{EvaluatedListener, View};
 use crate::owner::Owner;
 use crate::view::StateView;
-use crate::{gateway_tls, healthy};
+use crate::{gateway_tls, healthy, inputs, up_to_date};
 
 /// The condition types that this controller owns.
 pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
-    if state.enforces_settings() {
+    if state.level() >= level::LAST_GOOD {
+        &[
+            ACCEPTED,
+            PROGRAMMED,
+            HEALTHY,
+            RESOLVED_REFS,
+            INSECURE_FRONTEND_VALIDATION,
+            UP_TO_DATE,
+        ]
+    } else if state.enforces_settings() {
         &[
             ACCEPTED,
             PROGRAMMED,
@@ -51,6 +61,10 @@ pub fn derive(state: &dyn StateView, owner: &Owner<'_>, stamp: Stamp) -> Gateway
     let mut conditions = vec![accepted, programmed];
     conditions.extend(healthy);
     conditions.extend(gateway_tls::conditions(state, gateway));
+    conditions.extend(up_to_date::condition(
+        state,
+        inputs::backend_certificate(state, gateway),
+    ));
     let held: BTreeSet<SocketKey> = views.iter().flat_map(|view| view.evaluated.sockets()).collect();
     GatewayStatus {
         addresses: reachable_addresses(state, gateway, &held),

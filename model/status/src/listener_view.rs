@@ -8,6 +8,7 @@ mod overlap;
 use std::collections::BTreeSet;
 
 use guideway_plan::node::{BindAddress, SocketKey};
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::resource::ListenerStatus;
 
@@ -15,16 +16,30 @@ use self::overlap::overlapping;
 use crate::binds::{Binds, Verdict};
 use crate::certificates::certificates;
 use crate::condition::{
-    ACCEPTED, CONFLICTED, Derived, OVERLAPPING_TLS_CONFIG, PROGRAMMED, RESOLVED_REFS, Stamp, enumerate, merge,
+    ACCEPTED, CONFLICTED, Derived, OVERLAPPING_TLS_CONFIG, PROGRAMMED, RESOLVED_REFS, Stamp, UP_TO_DATE, enumerate,
+    merge,
 };
 use crate::index::{Claim, ClaimScope, Claims, Conflict};
 use crate::listener::{MERGED_LISTENERS, SERVED, Shape, rivals, shape};
 use crate::owner::Owner;
 use crate::view::StateView;
-use crate::{gateway_tls, wording};
+use crate::{gateway_tls, up_to_date, wording};
 
 /// The condition types that this controller owns.
-pub(crate) const OWNED_TYPES: [&str; 5] = [ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS_CONFIG];
+pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
+    if state.level() >= level::LAST_GOOD {
+        &[
+            ACCEPTED,
+            PROGRAMMED,
+            RESOLVED_REFS,
+            CONFLICTED,
+            OVERLAPPING_TLS_CONFIG,
+            UP_TO_DATE,
+        ]
+    } else {
+        &[ACCEPTED, PROGRAMMED, RESOLVED_REFS, CONFLICTED, OVERLAPPING_TLS_CONFIG]
+    }
+}
 
 /// Begins the `Programmed` message of a listener that has no certificate.
 pub(crate) const NO_CERTIFICATE: &str = "without a certificate its connections are refused";
@@ -162,13 +177,14 @@ impl<'a> View<'a> {
             evaluated.conflicted,
         ];
         conditions.extend(overlapping);
+        conditions.extend(up_to_date::of_listener(state, owner, evaluated.shape.listener));
         ListenerStatus {
             name: name.clone(),
             attached_routes: state.index().attached_count(&owner.point(name)),
             supported_kinds: if conflicted { Vec::new() } else { evaluated.shape.kinds },
             conditions: merge(
                 previous.map_or(&[], |previous| previous.conditions.as_slice()),
-                &OWNED_TYPES,
+                own(state),
                 conditions,
                 stamp,
             ),

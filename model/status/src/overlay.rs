@@ -31,7 +31,7 @@ pub fn keep_owned_status(state: &dyn StateView, stored: &Object, mut written: Ob
         (Object::Gateway(stored), Object::Gateway(written)) if ours => {
             let written = &mut Arc::make_mut(written).status;
             keep_owned_conditions(&stored.status.conditions, gateway::own(state), &mut written.conditions);
-            keep_listeners(&stored.status.listeners, &mut written.listeners);
+            keep_listeners(state, &stored.status.listeners, &mut written.listeners);
         }
         (Object::ListenerSet(stored), Object::ListenerSet(written)) if ours => {
             let written = &mut Arc::make_mut(written).status;
@@ -40,7 +40,7 @@ pub fn keep_owned_status(state: &dyn StateView, stored: &Object, mut written: Ob
                 &listener_set::OWNED_TYPES,
                 &mut written.conditions,
             );
-            keep_listeners(&stored.status.listeners, &mut written.listeners);
+            keep_listeners(state, &stored.status.listeners, &mut written.listeners);
         }
         (Object::Service(stored), Object::Service(written)) => {
             let written = Arc::make_mut(written);
@@ -83,11 +83,11 @@ fn keep_ancestors(stored: &PolicyStatus, written: &mut PolicyStatus) {
     written.ancestors.extend(ours.cloned());
 }
 
-fn keep_listeners(stored: &[ListenerStatus], written: &mut Vec<ListenerStatus>) {
+fn keep_listeners(state: &dyn StateView, stored: &[ListenerStatus], written: &mut Vec<ListenerStatus>) {
     for listener in written.iter_mut() {
         let before = stored.iter().find(|before| before.name == listener.name);
         let own = before.map_or(&[][..], |before| before.conditions.as_slice());
-        keep_owned_conditions(own, &listener_view::OWNED_TYPES, &mut listener.conditions);
+        keep_owned_conditions(own, listener_view::own(state), &mut listener.conditions);
     }
     for before in stored {
         if !written.iter().any(|listener| listener.name == before.name) {
@@ -95,7 +95,7 @@ fn keep_listeners(stored: &[ListenerStatus], written: &mut Vec<ListenerStatus>) 
                 conditions: Vec::new(),
                 ..before.clone()
             };
-            keep_owned_conditions(&before.conditions, &listener_view::OWNED_TYPES, &mut kept.conditions);
+            keep_owned_conditions(&before.conditions, listener_view::own(state), &mut kept.conditions);
             written.push(kept);
         }
     }

@@ -12,14 +12,14 @@ use guideway_resources::resource::{
     AnyPolicy, CONTROLLER_NAME, ParentReference, PolicyAncestorStatus, PolicyStatus, PolicyTarget,
 };
 
-use crate::condition::{ACCEPTED, Derived, RESOLVED_REFS, Stamp, merge};
+use crate::condition::{ACCEPTED, Derived, RESOLVED_REFS, Stamp, UP_TO_DATE, merge};
 use crate::index::target_key;
 use crate::view::StateView;
 
 /// Maximum entries in `ancestors`; excess entries of other controllers are dropped.
 const ANCESTORS: usize = 16;
 /// The condition types that this controller owns.
-const OWNED_TYPES: [&str; 2] = [ACCEPTED, RESOLVED_REFS];
+const OWNED_TYPES: [&str; 3] = [ACCEPTED, RESOLVED_REFS, UP_TO_DATE];
 
 /// The winning policy of `kind` for the whole `target`, or for exactly this `section`.
 pub fn winner<'a>(

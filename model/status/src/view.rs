@@ -7,6 +7,7 @@ use std::sync::Arc;
 use guideway_plan::floating::{AddressReport, Assignment, Ownership};
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{NodeId, SocketKey};
+use guideway_resources::certificate::Content;
 use guideway_resources::generated::generator;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
@@ -37,6 +38,9 @@ pub trait StateView {
 
     /// Looks up an object.
     fn get(&self, key: &ObjectKey) -> Option<&Object>;
+
+    /// The version of a Secret or ConfigMap that stays in force because this content of the current one is unusable.
+    fn last_good(&self, key: &ObjectKey, content: Content) -> Option<&Object>;
 
     /// Objects of a kind in key order, optionally in one namespace and after a key.
     fn list<'a>(&'a self, kind: Kind, namespace: Option<&'a str>, after: Option<&'a ObjectKey>)
@@ -113,6 +117,11 @@ pub trait StateView {
 
     /// Why a node cannot own an address.
     fn ineligibility(&self, node: NodeId, address: IpAddr) -> Option<String>;
+
+    /// The version of a Secret or ConfigMap from which this content is read.
+    fn in_force(&self, key: &ObjectKey, content: Content) -> Option<&Object> {
+        self.last_good(key, content).or_else(|| self.get(key))
+    }
 
     /// Looks up a Namespace.
     fn namespace(&self, name: &str) -> Option<&Arc<Namespace>> {

@@ -72,7 +72,7 @@ pub(crate) fn failures(address: &FloatingAddress) -> impl Iterator<Item = &Condi
 /// One row for each address, then their problems.
 pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
     let mut rows = vec![["ADDRESS", "POOL", "USER", "OWNER", "LAST MOVE", "REASON"].map(str::to_owned)];
-    let mut problems = String::new();
+    let mut problems = Vec::new();
     for address in addresses {
         let (name, status) = (&address.metadata.name, &address.status);
         let users = status.users.iter().map(|user| match user.kind {
@@ -97,11 +97,14 @@ pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
             ..
         } in failures(address)
         {
-            let message = message.replace(char::is_control, " ");
-            problems += &format!("  {name}: {condition_type}=False ({reason}): {message}\n");
+            problems.push([
+                name.clone(),
+                format!("{condition_type}=False ({reason})"),
+                message.clone(),
+            ]);
         }
     }
-    columns::aligned(&rows, "") + &problems
+    columns::aligned(&rows, "") + &super::problems::grouped(problems)
 }
 
 async fn move_address(

@@ -8,7 +8,10 @@ use clap::Args;
 use guideway_model::Kind;
 use serde_json::{Value, json};
 
-use crate::client::{Access, Client, RequestError};
+use super::exit::Failure;
+use super::output::print;
+use super::rollout::{self, RolloutArgs};
+use crate::client::{self, Access, Client, RequestError};
 
 /// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,6 +40,8 @@ pub(crate) struct ApplyArgs {
     /// Skip objects of unsupported kinds, such as Deployments, and apply the rest
     #[arg(long)]
     skip_unknown: bool,
+    #[command(flatten)]
+    rollout: RolloutArgs,
 }
 
 /// Why nothing was applied.
@@ -81,41 +86,35 @@ impl Manifest {
     }
 }
 
-/// The per-object results and the server's warnings.
-pub(crate) struct Report {
-    /// For standard output.
-    pub(crate) text: String,
-    /// For standard error.
-    pub(crate) warnings: Vec<String>,
-}
-
 /// Applies the manifests.
-pub(crate) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<Report, ApplyError> {
+pub(super) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<(), Failure> {
     let mut manifests = Vec::new();
     for path in &arguments.filenames {
         read(path, &mut manifests)?;
     }
     if manifests.is_empty() {
-        return Err(ApplyError::Nothing);
+        return Err(ApplyError::Nothing.into());
     }
     let skipped = manifests.extract_if(.., |manifest| arguments.skip_unknown && manifest.is_of_unknown_kind());
     let skipped: String = skipped
         .map(|manifest| format!("{} skipped (unknown kind)\n", manifest.location.escape_debug()))
         .collect();
     if manifests.is_empty() {
-        return Ok(Report {
-            text: skipped,
-            warnings: vec!["every object was skipped; nothing was applied".to_owned()],
-        });
+        client::warn(&["every object was skipped; nothing was applied".to_owned()]);
+        return print(&skipped);
     }
     let client = Client::new(access, REQUEST_TIMEOUT);
     let options = (arguments.force_conflicts, arguments.dry_run);
-    let (results, warnings) = send(&client, &manifests, &arguments.namespace, options).await?;
-    let done = results.as_array().into_iter().flatten();
-    Ok(Report {
-        text: done.map(|one| line(one, arguments.dry_run)).chain([skipped]).collect(),
-        warnings,
-    })
+    let confirm_within = arguments.rollout.confirm_within.as_deref();
+    let (status, warnings) = send(&client, &manifests, &arguments.namespace, options, confirm_within).await?;
+    client::warn(&warnings);
+    let done = status["objects"].as_array().into_iter().flatten();
+    // A closed standard output must not prevent the rollback.
+    let printed = print(&String::from_iter(
+        done.map(|one| line(one, arguments.dry_run)).chain([skipped]),
+    ));
+    rollout::follow(&client, &arguments.rollout, &status).await?;
+    printed
 }
 
 /// Dry-runs the files, whoever owns their fields. Returns the ChangeSet's `status.objects` and the warnings.
@@ -129,23 +128,28 @@ pub(super) async fn preview(
     if found.is_empty() {
         return Err(ApplyError::Nothing);
     }
-    send(client, &found, namespace, (true, true)).await
+    let (status, warnings) = send(client, &found, namespace, (true, true), None).await?;
+    Ok((status["objects"].clone(), warnings))
 }
 
-/// Sends the manifests as a ChangeSet. Returns its `status.objects` and the warnings.
+/// Sends the manifests as a ChangeSet. Returns its status and the warnings.
 async fn send(
     client: &Client,
     manifests: &[Manifest],
     namespace: &str,
     (force, dry_run): (bool, bool),
+    confirm_within: Option<&str>,
 ) -> Result<(Value, Vec<String>), ApplyError> {
     let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
-    let set = json!({
+    let mut set = json!({
         "apiVersion": "guideway.dev/v1alpha1",
         "kind": "ChangeSet",
         "metadata": { "name": "apply" },
         "spec": { "objects": objects },
     });
+    if let Some(within) = confirm_within {
+        set["spec"]["confirmWithin"] = Value::from(within);
+    }
     let path = format!(
         "/apis/guideway.dev/v1alpha1/namespaces/{namespace}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={force}{}",
         if dry_run { "&dryRun=All" } else { "" },
@@ -153,7 +157,7 @@ async fn send(
     let response = client.post_warned(&path, &set).await;
     let (response, warnings) = response.map_err(|error| refused(error, manifests))?;
     let warnings = warnings.iter().map(|warning| located(warning, manifests)).collect();
-    Ok((response["status"]["objects"].clone(), warnings))
+    Ok((response["status"].clone(), warnings))
 }
 
 /// Formats a result like kubectl: `gateway.gateway.networking.k8s.io/edge created`.
@@ -242,6 +246,9 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
 /// Converts a rejection, replacing ChangeSet paths with file names.
 fn refused(error: RequestError, manifests: &[Manifest]) -> ApplyError {
     match error {
+        _ if error.is_conflict() && error.message().contains("Apply failed with") => ApplyError::Refused {
+            message: located(&error.message(), manifests) + "\nUse --force-conflicts to overwrite these fields.",
+        },
         RequestError::Refused { message, status, .. } if status.is_client_error() => ApplyError::Refused {
             message: located(&message, manifests),
         },

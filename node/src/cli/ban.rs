@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
 use guideway_model::meta::{Timestamp, UnixMillis};
 use guideway_model::resource::{Ban, BanGateway, Cidr};
 use guideway_model::session::Network;
@@ -17,17 +17,19 @@ use crate::system::clock;
 
 const BANS: &str = "/apis/guideway.dev/v1alpha1/bans";
 
+const DEFAULT_DURATION: Duration = Duration::from_secs(3600);
+
 /// Ten years. Anything longer is meant to be permanent.
 const MAX_DURATION: Duration = Duration::from_secs(3650 * 24 * 3600);
 
 #[derive(Debug, Args)]
 pub(super) struct BanArgs {
-    /// Address or CIDR of the clients; use it again to replace the ban's settings
+    /// Address or CIDR of the clients; use it again to change the ban's settings
     #[arg(value_name = "CIDR")]
     network: Network,
-    /// How long the ban lasts
-    #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = duration)]
-    duration: Duration,
+    /// How long the ban lasts. Default: 1h
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
+    duration: Option<Duration>,
     /// Keep the ban until `guideway unban`
     #[arg(long, conflicts_with = "duration")]
     permanent: bool,
@@ -37,9 +39,21 @@ pub(super) struct BanArgs {
     /// Gateway that refuses the clients; repeatable. Default: all
     #[arg(long = "gateway", value_name = "NAMESPACE/NAME", value_parser = gateway)]
     gateways: Vec<BanGateway>,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
+    reset: Vec<Setting>,
     /// Start of the Ban's name. Bans of different owners, such as fail2ban jails, do not replace each other
     #[arg(long, value_name = "NAME", default_value = "manual", value_parser = NonEmptyStringValueParser::new())]
     owner: String,
+}
+
+/// A flag whose value is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    For,
+    Permanent,
+    CloseSessions,
+    Gateway,
 }
 
 #[derive(Debug, Args)]
@@ -64,18 +78,17 @@ pub(super) enum BanError {
     NotBanned(String),
 }
 
-/// Creates the owner's Ban of the CIDR, or replaces its settings.
+/// Creates the owner's Ban of the CIDR, or changes the given settings.
 pub(super) async fn ban(client: &Client, args: &BanArgs) -> Result<String, BanError> {
     let name = name(&args.owner, args.network);
-    let until = (!args.permanent).then(|| end(clock::now(), args.duration));
+    let until = (!args.permanent).then(|| end(clock::now(), args.duration.unwrap_or(DEFAULT_DURATION)));
     let cidr = cidr(args.network);
     let spec =
         json!({ "cidrs": [cidr], "until": until, "closeSessions": args.close_sessions, "gateways": args.gateways });
-    let patch = json!({ "spec": spec });
     let path = format!("{BANS}/{name}");
     let object = manifest::object("guideway.dev/v1alpha1", "Ban", &json!({ "name": name }), &spec);
-    let (_, warnings) = match client.post_warned(BANS, &object).await {
-        Err(error) if error.is_conflict() => match client.merge_patch(&path, &patch).await {
+    let (stored, warnings) = match client.post_warned(BANS, &object).await {
+        Err(error) if error.is_conflict() => match update(client, &path, args, &spec).await {
             // It has expired in between.
             Err(error) if error.has_status(StatusCode::NOT_FOUND) => client.post_warned(BANS, &object).await,
             patched => patched,
@@ -83,10 +96,45 @@ pub(super) async fn ban(client: &Client, args: &BanArgs) -> Result<String, BanEr
         created => created,
     }?;
     client::warn(&warnings);
-    Ok(match until {
-        Some(until) => format!("ban/{name}: {cidr} is banned until {until}\n"),
-        None => format!("ban/{name}: {cidr} is banned permanently\n"),
-    })
+    Ok(format!("ban/{name}: {cidr} is banned {}\n", extent(&stored["spec"])))
+}
+
+/// Writes the fields of `spec` whose flags were given or reset. If that leaves the Ban expired, writes them all.
+async fn update(
+    client: &Client,
+    path: &str,
+    args: &BanArgs,
+    spec: &Value,
+) -> Result<(Value, Vec<String>), RequestError> {
+    let mut changed = json!({ "cidrs": spec["cidrs"] });
+    for (setting, is_given, field) in [
+        (Setting::For, args.duration.is_some(), "until"),
+        (Setting::Permanent, args.permanent, "until"),
+        (Setting::CloseSessions, args.close_sessions, "closeSessions"),
+        (Setting::Gateway, !args.gateways.is_empty(), "gateways"),
+    ] {
+        if is_given || args.reset.contains(&setting) {
+            changed[field] = spec[field].clone();
+        }
+    }
+    let (stored, warnings) = client.merge_patch(path, &json!({ "spec": changed })).await?;
+    let until = serde_json::from_value::<Timestamp>(stored["spec"]["until"].clone());
+    if until.is_ok_and(|until| until <= Timestamp::from(clock::now())) {
+        return client.merge_patch(path, &json!({ "spec": spec })).await;
+    }
+    Ok((stored, warnings))
+}
+
+/// How long and where a stored Ban applies, which the flags alone do not tell.
+fn extent(spec: &Value) -> String {
+    let mut text = spec["until"]
+        .as_str()
+        .map_or_else(|| "permanently".to_owned(), |until| format!("until {until}"));
+    let gateways: Vec<BanGateway> = serde_json::from_value(spec["gateways"].clone()).unwrap_or_default();
+    for (index, BanGateway { namespace, name }) in gateways.iter().enumerate() {
+        text += &format!(", {}{namespace}/{name}", if index == 0 { "only on " } else { "" });
+    }
+    text
 }
 
 /// Deletes the owner's Ban of the CIDR, or removes the CIDR from every Ban.

@@ -1,19 +1,25 @@
-//! `guideway delete`: deletes objects by name, selector or manifest. All are resolved before the first is deleted.
+//! `guideway delete`: deletes objects by name, selector or manifest. The stored ones are deleted as one revision.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
+use guideway_model::Kind;
 use hyper::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::apply::{self, ApplyError};
 use super::exit::Failure;
 use super::output::print;
 use super::selection::{SelectionArgs, SelectionError, require};
 use super::wait::report;
+use crate::client::change_set::delete_atomically;
 use crate::client::discovery::{self, Resource};
 use crate::client::list::DEFAULT_LIMIT;
 use crate::client::{self, Client, RequestError};
+
+/// The most deletions that a ChangeSet takes; more become several revisions.
+const MAX_TOGETHER: usize = 5000;
 
 #[derive(Debug, Args)]
 pub(super) struct DeleteArgs {
@@ -59,7 +65,7 @@ struct Target<'a> {
 
 pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Failure> {
     let resources = discovery::resources(client).await.map_err(DeleteError::from)?;
-    let targets = if args.filenames.is_empty() {
+    let mut targets = if args.filenames.is_empty() {
         of_arguments(client, args, &resources).await?
     } else {
         of_files(args, &resources)?
@@ -72,7 +78,22 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
     } else {
         ("", "")
     };
+    let mut seen = BTreeSet::new();
+    targets.retain(|target| seen.insert(target.resource.object(&target.namespace, &target.name)));
+    let mut stored: Vec<Target<'_>> = targets.extract_if(.., |target| target.kind().is_some()).collect();
     let mut refusals = Vec::new();
+    while !stored.is_empty() {
+        let mut batch: Vec<Target<'_>> = stored.drain(..stored.len().min(MAX_TOGETHER)).collect();
+        if delete_together(client, args, &mut batch, &mut refusals).await? {
+            for target in batch.drain(..) {
+                print(&format!(
+                    "{} deleted{suffix}\n",
+                    target.resource.reference(&target.name)
+                ))?;
+            }
+        }
+        targets.append(&mut batch);
+    }
     for target in targets {
         let path = target.resource.object(&target.namespace, &target.name);
         match client.delete(&format!("{path}{query}")).await {
@@ -83,7 +104,7 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
                     target.resource.reference(&target.name)
                 ))?;
             }
-            Err(error) if error.has_status(StatusCode::NOT_FOUND) && (args.ignore_not_found || target.was_listed) => {}
+            Err(error) if target.is_gone(&error, args) => {}
             Err(error) => {
                 refusals.push(error.message());
                 // The remaining requests would fail too, each after its own timeout.
@@ -97,6 +118,33 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
         Ok(())
     } else {
         Err(DeleteError::Refused(refusals).into())
+    }
+}
+
+/// Deletes the targets in one change. As with kubectl, one that is refused does not keep the others: it moves to `refusals`. Returns
+/// false if the server is too old.
+async fn delete_together(
+    client: &Client,
+    args: &DeleteArgs,
+    targets: &mut Vec<Target<'_>>,
+    refusals: &mut Vec<String>,
+) -> Result<bool, DeleteError> {
+    loop {
+        let references: Vec<Value> = targets.iter().map(Target::reference).collect();
+        let error = match delete_atomically(client, &references, args.dry_run).await {
+            Ok(warnings) => return Ok(warnings.inspect(|warnings| client::warn(warnings)).is_some()),
+            Err(error) => error,
+        };
+        let message = error.message();
+        let located = message
+            .strip_prefix("spec.deletions[")
+            .and_then(|rest| rest.split_once("]: "));
+        match located.and_then(|(index, reason)| Some((index.parse::<usize>().ok()?, reason))) {
+            Some((index, reason)) if index < targets.len() => {
+                refusals.extend((!targets.remove(index).is_gone(&error, args)).then(|| reason.to_owned()));
+            }
+            _ => return Err(error.into()),
+        }
     }
 }
 
@@ -166,6 +214,23 @@ fn of_files<'a>(args: &DeleteArgs, resources: &'a [Resource]) -> Result<Vec<Targ
 }
 
 impl<'a> Target<'a> {
+    /// `None` if it is not stored, as a session is not.
+    fn kind(&self) -> Option<Kind> {
+        Kind::by_name(&self.resource.group, &self.resource.kind)
+    }
+
+    fn reference(&self) -> Value {
+        json!({
+            "apiVersion": self.kind().map(|kind| kind.info().api_version()),
+            "kind": self.resource.kind,
+            "metadata": {"namespace": self.namespace, "name": self.name},
+        })
+    }
+
+    fn is_gone(&self, error: &RequestError, args: &DeleteArgs) -> bool {
+        error.has_status(StatusCode::NOT_FOUND) && (args.ignore_not_found || self.was_listed)
+    }
+
     /// `None` if the object has no name.
     fn of(resource: &'a Resource, object: &Value, args: &DeleteArgs) -> Option<Target<'a>> {
         let field = |name: &str| {

@@ -4,13 +4,14 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::manifest;
 use super::wait::{self, Progress, WaitError, condition, message, report};
 use crate::client::addresses::GROUP;
+use crate::client::change_set::delete_all;
 use crate::client::list::matching;
 use crate::client::nodes::NODES;
 use crate::client::{self, Client, RequestError};
@@ -32,12 +33,23 @@ pub(super) struct DrainArgs {
     /// Drain even the last healthy endpoint of a route, or the last live node
     #[arg(long)]
     force: bool,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
+    reset: Vec<Setting>,
     /// Return once the drain has begun
     #[arg(long)]
     no_wait: bool,
     /// Stop waiting after this time; the drain continues. Default: wait until no session is left
     #[arg(long, value_name = "DURATION", conflicts_with = "no_wait", value_parser = wait::positive_duration)]
     timeout: Option<Duration>,
+}
+
+/// A flag whose value is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    CloseAfter,
+    Rate,
+    Force,
 }
 
 #[derive(Debug, Args)]
@@ -83,7 +95,7 @@ pub(super) enum DrainError {
 pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<String, DrainError> {
     let target = &args.target;
     let (drain, warnings) = match drains_of(client, target).await?.first() {
-        Some(path) => client.merge_patch(path, &json!({ "spec": args.settings() })).await?,
+        Some(drain) => client.merge_patch(&path_of(drain), &args.patch()).await?,
         None => create(client, args).await?,
     };
     client::warn(&warnings);
@@ -109,13 +121,12 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<String, D
 /// Deletes every Drain of the target, and waits until it takes sessions.
 pub(super) async fn undrain(client: &Client, args: &UndrainArgs) -> Result<String, DrainError> {
     let target = &args.target;
-    let paths = drains_of(client, target).await?;
-    if paths.is_empty() {
-        return Err(DrainError::NotDrained(target.clone()));
-    }
-    for path in &paths {
-        client::warn(&client.delete(path).await?.1);
-    }
+    let drains = drains_of(client, target).await?;
+    client::warn(&match drains.as_slice() {
+        [] => return Err(DrainError::NotDrained(target.clone())),
+        [drain] => client.delete(&path_of(drain)).await?.1,
+        drains => delete_all(client, drains, false).await?,
+    });
     if args.no_wait {
         return Ok(format!("the Drain of {target} is deleted\n"));
     }
@@ -149,11 +160,13 @@ async fn create(client: &Client, args: &DrainArgs) -> Result<(Value, Vec<String>
     Ok(client.post_warned(DRAINS, &drain).await?)
 }
 
-/// The paths of the target's Drains, whoever created them.
-async fn drains_of(client: &Client, target: &Target) -> Result<Vec<String>, RequestError> {
+/// References to the target's Drains, whoever created them.
+async fn drains_of(client: &Client, target: &Target) -> Result<Vec<Value>, RequestError> {
     let drains = matching(client, DRAINS, None).await?;
     let own = drains.iter().filter(|drain| Target::of(drain).as_ref() == Some(target));
-    Ok(own.map(path_of).collect())
+    Ok(own
+        .map(|drain| manifest::reference("guideway.dev/v1alpha1", "Drain", &drain["metadata"]))
+        .collect())
 }
 
 fn path_of(drain: &Value) -> String {
@@ -214,6 +227,22 @@ async fn poll_service(client: &Client, target: &Target) -> Result<Progress<&'sta
 }
 
 impl DrainArgs {
+    /// The merge patch for an existing Drain.
+    fn patch(&self) -> Value {
+        let mut spec = self.settings();
+        for (setting, field) in [
+            (Setting::CloseAfter, "deadline"),
+            (Setting::CloseAfter, "atDeadline"),
+            (Setting::Rate, "pace"),
+            (Setting::Force, "force"),
+        ] {
+            if self.reset.contains(&setting) && spec.get(field).is_none() {
+                spec[field] = Value::Null;
+            }
+        }
+        json!({ "spec": spec })
+    }
+
     /// The fields of `spec` that flags set.
     fn settings(&self) -> Value {
         let mut spec = json!({});

@@ -23,6 +23,7 @@ use crate::cli::history::HistoryError;
 use crate::cli::import::ImportError;
 use crate::cli::kubernetes::ConnectError;
 use crate::cli::recover::RecoverCommandError;
+use crate::cli::rollout::RolloutError;
 use crate::cli::selection::SelectionError;
 use crate::cli::sessions::SessionsError;
 use crate::cli::setup::SetupError;
@@ -115,6 +116,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     History(#[from] HistoryError),
     #[error(transparent)]
+    Rollout(#[from] RolloutError),
+    #[error(transparent)]
     Import(#[from] ImportError),
     #[error(transparent)]
     Expose(#[from] ExposeError),
@@ -194,7 +197,7 @@ impl Failure {
             }
             Failure::Join(_) | Failure::Invite(_) | Failure::Beside(_) | Failure::Status(_) => CLUSTER,
             Failure::Apply(ApplyError::Refused { .. } | ApplyError::Request(_)) => CLUSTER,
-            Failure::Apply(_) => FAILED,
+            Failure::Apply(_) | Failure::Rollout(_) => FAILED,
             Failure::History(HistoryError::Request(_) | HistoryError::NotFound(_)) => CLUSTER,
             Failure::History(_) => FAILED,
             Failure::Import(ImportError::LeftOut(_)) => INCOMPLETE,

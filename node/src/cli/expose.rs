@@ -2,6 +2,7 @@
 
 mod check;
 mod readiness;
+mod stored;
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 
 use self::check::Check;
 use super::manifest::{self, Protocol, YamlError};
+use super::rollout;
 use super::wait::{self, WaitError};
 use crate::client::change_set::ChangeSet;
 use crate::client::{self, Client, RequestError};
@@ -21,7 +23,7 @@ const LABEL: &str = "guideway.dev/expose";
 /// Not the field manager of `guideway apply`, so that a second `expose` keeps the fields that were added since.
 const MANAGER: &str = "guideway-expose";
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct ExposeArgs {
     /// Name of the Gateway, the route and the Backend; use it again to update them
     #[arg(value_parser = dns_label)]
@@ -32,6 +34,9 @@ pub(super) struct ExposeArgs {
     /// Endpoint, by IP address or DNS name; repeatable
     #[arg(long = "to", value_name = "HOST:PORT", required = true, value_parser = endpoint)]
     endpoints: Vec<Value>,
+    /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
+    #[arg(long = "standby", value_name = "HOST:PORT", value_parser = standby)]
+    standbys: Vec<Value>,
     /// Balance UDP instead of TCP
     #[arg(long)]
     udp: bool,
@@ -49,6 +54,9 @@ pub(super) struct ExposeArgs {
     /// Forwarding mode. Default: Proxy
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
     forwarding: Option<Forwarding>,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
+    reset: Vec<Setting>,
     /// Namespace of the objects
     #[arg(short, long, default_value = "default", value_parser = dns_label)]
     namespace: String,
@@ -61,14 +69,23 @@ pub(super) struct ExposeArgs {
     /// Return once the objects are written, and print no address
     #[arg(long)]
     no_wait: bool,
-    /// How long to wait for the listener and for a healthy endpoint
+    /// How long to wait for the nodes to apply the change, and then for a healthy endpoint
     #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
     #[arg(value_parser = wait::positive_duration)]
     timeout: Duration,
 }
 
+/// A flag whose value is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    Standby,
+    Address,
+    Check,
+    Forwarding,
+}
+
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
 pub(super) enum Forwarding {
     #[value(name = "Proxy")]
     Proxy,
@@ -109,13 +126,9 @@ pub(super) fn dry_run(args: &ExposeArgs) -> Result<String, ExposeError> {
 
 /// Applies the objects and waits until they serve. Returns the addresses, one a line.
 pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String, ExposeError> {
-    let mut objects = args.objects();
+    let args = &stored::fill_omitted(client, args.clone()).await?;
+    let objects = args.objects();
     check_names(client, args, &objects).await?;
-    // Applying the policy without a mode removes the one that an earlier run has set.
-    let policy = args.policy();
-    if args.forwarding.is_none() && args.owns(client.find(&manifest::path(&policy)).await?.as_ref()) {
-        objects.push(policy);
-    }
     let change = ChangeSet {
         namespace: &args.namespace,
         objects: &objects,
@@ -123,14 +136,7 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         force: args.force_conflicts,
     };
     // The API stores a Gateway whose port is taken, and that would take a working service down.
-    let tried = match change.dry_run(client).await {
-        Err(error) if error.is_conflict() => {
-            return Err(ExposeError::Conflict {
-                message: error.message(),
-            });
-        }
-        tried => tried?,
-    };
+    let tried = change.dry_run(client).await.map_err(refusal)?;
     if let Some(problem) = tried
         .objects
         .iter()
@@ -138,7 +144,7 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
     {
         return Err(ExposeError::Rejected { problem });
     }
-    let applied = change.apply(client).await?;
+    let applied = change.apply(client).await.map_err(refusal)?;
     client::warn(&applied.warnings);
     for (result, object) in &applied.objects {
         wait::report(&format!("{} {result}", readiness::reference(object)));
@@ -146,8 +152,12 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
     if args.no_wait {
         return Ok(String::new());
     }
-    let serving = readiness::serving(client, args).await;
-    let serving = serving.map_err(|cause| ExposeError::NotServing {
+    let serving = async {
+        // Until then, the status may describe the previous configuration.
+        rollout::until_served(client, &applied.rollout, args.timeout).await?;
+        readiness::serving(client, args).await
+    };
+    let serving = serving.await.map_err(|cause| ExposeError::NotServing {
         cause,
         delete: args.delete_command(),
     })?;
@@ -157,6 +167,16 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         .iter()
         .flat_map(|address| [address.as_str(), "\n"])
         .collect())
+}
+
+fn refusal(error: RequestError) -> ExposeError {
+    if error.is_conflict() {
+        ExposeError::Conflict {
+            message: error.message(),
+        }
+    } else {
+        ExposeError::Request(error)
+    }
 }
 
 /// Refuses to overwrite objects of the same name, or a service of another protocol.
@@ -207,19 +227,22 @@ impl ExposeArgs {
     }
 
     /// UDP has no probe that every server answers.
-    fn check(&self) -> Check {
-        let default = match self.forwarding {
+    fn default_check(&self, forwarding: Option<Forwarding>) -> Check {
+        match forwarding {
             // The node sees neither replies nor ICMP errors.
             Some(Forwarding::DirectReturn) if self.udp => Check::Off,
             _ if self.udp => Check::Passive,
             _ => Check::Plain("TCP"),
-        };
-        self.check.clone().unwrap_or(default)
+        }
     }
 
     fn backend(&self) -> Value {
-        let health_check = self.check().manifest(&self.hostnames());
-        manifest::backend(&self.metadata(), &self.endpoints, health_check)
+        let check = self
+            .check
+            .clone()
+            .unwrap_or_else(|| self.default_check(self.forwarding));
+        let endpoints = [self.endpoints.as_slice(), &self.standbys].concat();
+        manifest::backend(&self.metadata(), &endpoints, check.manifest(&self.hostnames()))
     }
 
     /// A listener without a hostname would take the whole port, so each server name gets its own.
@@ -236,7 +259,12 @@ impl ExposeArgs {
             listeners.push(manifest::listener(&name, protocol, self.port));
         }
         let addresses: Vec<Value> = self.addresses.iter().map(|text| manifest::address(text)).collect();
-        manifest::gateway(&self.metadata(), &addresses, &listeners)
+        let mut gateway = manifest::gateway(&self.metadata(), &addresses, &listeners);
+        // An omitted list would stay if another field manager owns it too.
+        if self.reset.contains(&Setting::Address) {
+            gateway["spec"]["addresses"] = addresses.into();
+        }
+        gateway
     }
 
     fn route(&self, protocol: Protocol) -> Value {
@@ -264,6 +292,12 @@ impl ExposeArgs {
 fn endpoint(text: &str) -> Result<Value, String> {
     let rule = "must be HOST:PORT, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com:5432";
     manifest::endpoint(text).ok_or_else(|| rule.to_owned())
+}
+
+fn standby(text: &str) -> Result<Value, String> {
+    let mut endpoint = endpoint(text)?;
+    endpoint["backup"] = Value::Bool(true);
+    Ok(endpoint)
 }
 
 /// An RFC 1123 label, which is valid as a name, a label value and a path segment.

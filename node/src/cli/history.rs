@@ -1,5 +1,6 @@
-//! `guideway history`, `diff` and `rollback`.
+//! `guideway history`, `diff`, `rollback` and `confirm`.
 
+mod confirm;
 mod diff;
 mod rollback;
 
@@ -31,6 +32,8 @@ pub(super) enum Task {
     Diff(diff::DiffArgs),
     /// Undo the last configuration change, or restore an earlier revision, atomically
     Rollback(rollback::RollbackArgs),
+    /// Keep a change that awaits confirmation
+    Confirm(confirm::ConfirmArgs),
 }
 
 #[derive(Debug, Args)]
@@ -68,6 +71,7 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
     match task {
         Task::History(args) => list(&args).await,
         Task::Diff(args) => diff::execute(&args).await,
+        Task::Confirm(args) => confirm::execute(&args).await,
         Task::Rollback(args) => rollback::execute(&args).await,
     }
 }
@@ -108,6 +112,9 @@ fn row(revision: &Value) -> [String; 4] {
     }
     if spec["truncated"] == true {
         what += " (too large to undo)";
+    }
+    if let Some(deadline) = revision["status"]["confirmBy"].as_str() {
+        what += &format!(" (awaits confirmation until {deadline})");
     }
     let time = text(&revision["metadata"]["creationTimestamp"]).to_owned();
     [spec["number"].to_string(), time, author, what]

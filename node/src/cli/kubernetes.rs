@@ -15,6 +15,7 @@ use super::output::print;
 use super::{ServerArgs, access};
 use crate::client::addresses::GROUP;
 use crate::client::{self, Client, RequestError};
+use crate::text::percent::encoded;
 
 /// Holds the kubeconfigs, out of tenants' reach.
 const NAMESPACE: &str = "guideway-system";
@@ -39,12 +40,15 @@ pub(super) struct ConnectArgs {
     /// Name of the KubernetesSource
     #[arg(long, value_name = "NAME", default_value = "kubernetes")]
     name: String,
-    /// Where connections go
-    #[arg(long, value_enum, default_value_t = Endpoints::Pod)]
-    endpoints: Endpoints,
+    /// Where connections go. Default: pod
+    #[arg(long, value_enum)]
+    endpoints: Option<Endpoints>,
     /// Kubernetes namespaces to mirror, separated by commas. Default: all
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     namespaces: Vec<String>,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
+    reset: Vec<Setting>,
     /// API URL of any Guideway node. Default: GUIDEWAY_SERVER, then the server in Guideway's kubeconfig
     #[arg(long, value_name = "URL", conflicts_with = "config")]
     server: Option<String>,
@@ -63,6 +67,13 @@ pub(super) enum Endpoints {
     Pod,
     /// To the node ports of the Kubernetes nodes
     NodePort,
+}
+
+/// A flag whose value is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    Endpoints,
+    Namespaces,
 }
 
 /// Why `connect` failed.
@@ -103,9 +114,22 @@ fn read(args: &ConnectArgs) -> Result<String, ConnectError> {
 async fn connect(client: &Client, args: &ConnectArgs, kubeconfig: &str) -> Result<String, ConnectError> {
     let name = &args.name;
     let secret = json!({"namespace": NAMESPACE, "name": format!("{name}-kubeconfig")});
+    let path = format!("{GROUP}/kubernetessources/{}", encoded(name));
+    let stored = client.find(&path).await?.unwrap_or_default();
+    let kept = |setting, field: &str| {
+        stored["spec"]
+            .get(field)
+            .filter(|_| !args.reset.contains(&setting))
+            .cloned()
+    };
     let endpoints = match args.endpoints {
-        Endpoints::Pod => "Pod",
-        Endpoints::NodePort => "NodePort",
+        Some(Endpoints::Pod) => json!("Pod"),
+        Some(Endpoints::NodePort) => json!("NodePort"),
+        None => kept(Setting::Endpoints, "endpoints").unwrap_or_else(|| json!("Pod")),
+    };
+    let namespaces = match args.namespaces.as_slice() {
+        [] => kept(Setting::Namespaces, "namespaces").unwrap_or_else(|| json!([])),
+        namespaces => json!(namespaces),
     };
     let objects = json!([
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}},
@@ -115,7 +139,7 @@ async fn connect(client: &Client, args: &ConnectArgs, kubeconfig: &str) -> Resul
         },
         {
             "apiVersion": "guideway.dev/v1alpha1", "kind": "KubernetesSource", "metadata": {"name": name},
-            "spec": {"kubeconfigSecretRef": secret, "endpoints": endpoints, "namespaces": args.namespaces},
+            "spec": {"kubeconfigSecretRef": secret, "endpoints": endpoints, "namespaces": namespaces},
         },
     ]);
     let set = json!({

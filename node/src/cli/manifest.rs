@@ -4,6 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::{Value, json};
 
+use crate::text::percent::encoded;
+
 const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 const GATEWAY_API: &str = "gateway.networking.k8s.io/v1";
 const GUIDEWAY_API: &str = "guideway.dev/v1alpha1";
@@ -108,18 +110,25 @@ pub(super) fn object(api_version: &str, kind: &str, metadata: &Value, spec: &Val
     json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec })
 }
 
-/// The API path of a namespaced object that this module has built.
+/// Identifies the object with this metadata, for a deletion.
+pub(super) fn reference(api_version: &str, kind: &str, metadata: &Value) -> Value {
+    let mut names = json!({ "name": metadata["name"] });
+    if let Some(namespace) = metadata.get("namespace") {
+        names["namespace"] = namespace.clone();
+    }
+    json!({ "apiVersion": api_version, "kind": kind, "metadata": names })
+}
+
+/// The API path of an object whose kind has a regular plural.
 pub(super) fn path(object: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let kind = text(&object["kind"]).to_lowercase().replace("policy", "policie");
-    let (namespace, name) = (
-        text(&object["metadata"]["namespace"]),
-        text(&object["metadata"]["name"]),
-    );
-    format!(
-        "/apis/{}/namespaces/{namespace}/{kind}s/{name}",
-        text(&object["apiVersion"])
-    )
+    let (version, name) = (text(&object["apiVersion"]), encoded(&text(&object["metadata"]["name"])));
+    let root = if version.contains('/') { "apis" } else { "api" };
+    match object["metadata"]["namespace"].as_str() {
+        Some(namespace) => format!("/{root}/{version}/namespaces/{namespace}/{kind}s/{name}"),
+        None => format!("/{root}/{version}/{kind}s/{name}"),
+    }
 }
 
 #[cfg(test)]

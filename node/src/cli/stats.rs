@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
+use super::problems::{self, Problem};
 use super::sessions::size;
 use crate::client::{self, Access, Client, RequestError};
 use crate::text::columns;
@@ -90,12 +91,14 @@ enum Output {
 
 /// Runs the command and returns its output.
 pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<String, RequestError> {
-    let items = fetch(&Client::new(access, REQUEST_TIMEOUT), arguments).await?;
+    let client = Client::new(access, REQUEST_TIMEOUT);
+    let items = fetch(&client, arguments).await?;
     let items = sorted(&items, arguments.sort);
-    Ok(match arguments.output {
+    let mut found: Vec<Problem> = items.iter().copied().flat_map(problems::of_stats).collect();
+    let table = match arguments.output {
         Output::Json => {
             let list = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "TrafficStatsList", "items": items});
-            format!("{list:#}\n")
+            return Ok(format!("{list:#}\n"));
         }
         Output::Table if items.is_empty() && arguments.listeners => "No listeners found.\n".to_owned(),
         Output::Table if items.is_empty() => "No routes found.\n".to_owned(),
@@ -104,6 +107,20 @@ pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<Str
             rows.extend(items.into_iter().map(row));
             columns::aligned(&rows, "")
         }
+    };
+    if arguments.route.is_none() {
+        found.extend(
+            problems::fetch(
+                &client,
+                arguments.namespace.as_deref(),
+                "spec.route=,spec.scope!=Listener",
+            )
+            .await?,
+        );
+    }
+    Ok(match problems::grouped(found.iter().map(Problem::entry)).as_str() {
+        "" => table,
+        lines => format!("{table}\nProblems:\n{lines}"),
     })
 }
 

@@ -1,4 +1,4 @@
-//! `guideway status`: the nodes of a cluster and what is wrong with its listeners, read through the
+//! `guideway status`: the nodes of a cluster and what is wrong with its listeners and routes, read through the
 //! public API.
 
 use std::time::Duration;
@@ -8,7 +8,8 @@ use guideway_model::resource::FloatingAddress;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cli::address;
+use crate::cli::{address, problems};
+use crate::client::addresses::GROUP;
 use crate::client::nodes::{NodeRow, items, nodes};
 use crate::client::{Access, Client, RequestError};
 use crate::text::{columns, terminal};
@@ -30,13 +31,18 @@ pub(crate) struct StatusError {
 }
 
 /// The cluster's status, according to one node's API.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
     server: String,
     nodes: Vec<NodeRow>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<FloatingAddress>,
     problems: Vec<Problem>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    traffic_problems: Vec<problems::Problem>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unconfirmed_revisions: Vec<Value>,
 }
 
 /// A condition of a listener that should not be so.
@@ -53,7 +59,12 @@ struct Problem {
 /// Asks the API that `access` leads to.
 pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
-    let nodes = nodes(&client).await?;
+    // Both wait for a node that does not respond.
+    let (nodes, traffic) = tokio::join!(nodes(&client), problems::fetch(&client, None, "spec.scope!=Endpoint"));
+    let (nodes, mut traffic_problems) = (nodes?, if_available(traffic)?);
+    traffic_problems.retain(|problem| problem.scope != "Listener" || problem.object.contains("/ListenerSet:"));
+    let unconfirmed = format!("{GROUP}/revisions?resourceVersion=0&fieldSelector=status.phase%3DAwaitingConfirmation");
+    let unconfirmed = if_available(client.get(&unconfirmed).await)?;
     // Local state is enough, and it is there also without a quorum, when the status is wanted most.
     let gateways = client.get(&format!("{GATEWAYS}?resourceVersion=0")).await?;
     let addresses = crate::client::addresses::visible(&client).await?;
@@ -62,7 +73,20 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
         nodes,
         addresses,
         problems: items(&gateways).flat_map(problems).collect(),
+        traffic_problems,
+        unconfirmed_revisions: items(&unconfirmed)
+            .filter(|one| one["status"]["message"].is_null())
+            .cloned()
+            .collect(),
     })
+}
+
+/// Empty where the node is of an older version, or the user's role does not include the resource.
+fn if_available<T: Default>(result: Result<T, RequestError>) -> Result<T, RequestError> {
+    match result {
+        Err(error @ RequestError::Refused { .. }) if !error.is_transient() => Ok(T::default()),
+        result => result,
+    }
 }
 
 impl Report {
@@ -84,7 +108,14 @@ impl Report {
             for problem in &node.host_problems {
                 let [reason, message] =
                     ["reason", "message"].map(|field| terminal::field(problem[field].as_str().unwrap_or_default()));
-                text += &format!("{} has a host problem ({reason}): {message}.\n", node.name);
+                let first = self.nodes.iter().find(|other| other.host_problems.contains(problem));
+                text += &match first.filter(|first| first.name != node.name) {
+                    Some(first) => format!(
+                        "{} has a host problem ({reason}), the same as {}.\n",
+                        node.name, first.name
+                    ),
+                    None => format!("{} has a host problem ({reason}): {message}.\n", node.name),
+                };
             }
             // The default driver needs no explanation.
             if let Some(driver) = node
@@ -99,19 +130,31 @@ impl Report {
         if !self.addresses.is_empty() {
             text += &format!("\n{}", address::table(&self.addresses));
         }
-        if self.problems.is_empty() {
-            return text + "\nNo listener has a problem.\n";
-        }
-        text += "\nListeners with problems:\n";
-        for problem in &self.problems {
+        // Of a listener's conditions, Programmed repeats the cause of the others.
+        let by_listener = self
+            .problems
+            .chunk_by(|one, other| (&one.gateway, &one.listener) == (&other.gateway, &other.listener));
+        let listeners = by_listener.filter_map(|all| {
+            all.iter()
+                .max_by_key(|one| one.condition == "Programmed" && one.reason != "Pending")
+        });
+        let listeners = listeners.map(|one| {
+            let condition = format!("{}={} ({})", one.condition, one.status, one.reason);
+            [
+                format!("{} {}", one.gateway, one.listener),
+                condition,
+                one.message.clone(),
+            ]
+        });
+        text += &match problems::grouped(listeners.chain(self.traffic_problems.iter().map(problems::Problem::entry))) {
+            none if none.is_empty() => "\nNo listener has a problem.\n".to_owned(),
+            lines if self.problems.is_empty() => format!("\nProblems:\n{lines}"),
+            lines => format!("\nListeners with problems:\n{lines}"),
+        };
+        for revision in &self.unconfirmed_revisions {
+            let (number, seconds) = (&revision["spec"]["number"], &revision["status"]["remainingSeconds"]);
             text += &format!(
-                "  {} {}: {}={} ({}): {}\n",
-                problem.gateway,
-                problem.listener,
-                problem.condition,
-                problem.status,
-                terminal::field(&problem.reason),
-                terminal::field(&problem.message)
+                "Revision {number} is rolled back in {seconds} s unless you run `guideway confirm {number}`.\n"
             );
         }
         text
@@ -200,6 +243,12 @@ mod tests {
     }
 
     #[test]
+    fn wildcard_node_shows_its_peer_address() {
+        let row = NodeRow::of(&json!({"status": {"peerAddress": "192.0.2.1:7444"}}));
+        assert_eq!(row.cells()[4], "192.0.2.1");
+    }
+
+    #[test]
     fn a_node_without_io_uring_says_why() {
         let node = |name: &str, driver: &str, reason: &str| {
             NodeRow::of(&json!({
@@ -213,8 +262,7 @@ mod tests {
                 node("node-1", "io_uring", "the kernel has all it needs"),
                 node("node-2", "epoll", "io_uring cannot be had: Operation not permitted"),
             ],
-            addresses: Vec::new(),
-            problems: Vec::new(),
+            ..Report::default()
         };
         let table = report.table();
         assert!(
@@ -234,8 +282,7 @@ mod tests {
             let report = Report {
                 server: String::new(),
                 nodes: ["a", "b"].into_iter().zip(supported).map(node).collect(),
-                addresses: Vec::new(),
-                problems: Vec::new(),
+                ..Report::default()
             };
             report.upgrade_notice()
         };

@@ -1,7 +1,9 @@
 //! `guideway tenant create`: a namespace, a role binding, a quota and an ExposurePolicy with safe values, as one change.
 
+mod stored;
+
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use guideway_model::resource::{AddressRange, AddressSharing, IpAddressPool};
 use serde_json::{Value, json};
 
@@ -42,7 +44,7 @@ pub(super) enum Task {
 /// The users and limits of a tenant.
 #[derive(Debug, Args)]
 pub(super) struct CreateArgs {
-    /// Name of the namespace; use it again to replace the tenant's settings
+    /// Name of the namespace; use it again to change the tenant's settings
     #[arg(value_parser = dns_label)]
     name: String,
     /// User who gets the role, beside the group tenant:NAME; repeatable
@@ -51,9 +53,9 @@ pub(super) struct CreateArgs {
     /// Further group that gets the role; repeatable
     #[arg(long = "group", value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
     groups: Vec<String>,
-    /// Role in the namespace
-    #[arg(long, value_name = "ROLE", default_value = "edit", value_parser = ["edit", "admin"])]
-    role: String,
+    /// Role in the namespace. Default: edit
+    #[arg(long, value_name = "ROLE", value_parser = ["edit", "admin"])]
+    role: Option<String>,
     /// IPAddressPool whose addresses the tenant may listen on; repeatable. Default: every pool with sharing: SameNamespace
     #[arg(long = "pool", value_name = "POOL", value_parser = NonEmptyStringValueParser::new())]
     pools: Vec<String>,
@@ -64,18 +66,34 @@ pub(super) struct CreateArgs {
     /// Forwarding mode to allow beside Proxy; repeatable
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
     forwarding: Vec<Forwarding>,
-    /// Maximum floating addresses
-    #[arg(long, value_name = "COUNT", default_value_t = 2)]
-    max_addresses: u16,
-    /// Maximum concurrent connections and UDP flows on each node
-    #[arg(long, value_name = "COUNT", default_value_t = 4096, value_parser = clap::value_parser!(u32).range(1..))]
-    max_flows: u32,
+    /// Maximum floating addresses. Default: 2
+    #[arg(long, value_name = "COUNT")]
+    max_addresses: Option<u16>,
+    /// Maximum concurrent connections and UDP flows on each node. Default: 4096
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    max_flows: Option<u32>,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
+    reset: Vec<Setting>,
     /// Print the manifests as YAML, and change nothing
     #[arg(long)]
     dry_run: bool,
     /// Overwrite fields that were changed by other means since the last `tenant create`
     #[arg(long)]
     force_conflicts: bool,
+}
+
+/// A flag whose value is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    User,
+    Group,
+    Role,
+    Pool,
+    Endpoints,
+    Forwarding,
+    MaxAddresses,
+    MaxFlows,
 }
 
 /// Why a tenant was not created.
@@ -103,14 +121,16 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
     let mut list = client.get(&url).await?;
     let pools = serde_json::from_value(list["items"].take()).map_err(|_| RequestError::NotJson { url })?;
     let addresses = args.listener_addresses(pools)?;
-    if addresses.is_empty() {
+    let policy = stored::policy(client, args, args.policy(&addresses)).await?;
+    if policy["spec"]["addresses"] == json!([]) {
         client::warn(&[
-            "the tenant has no address to listen on, because no IPAddressPool has spec.sharing: SameNamespace; set that, and run \
-             this command again"
+            "the tenant has no address to listen on; give an IPAddressPool spec.sharing: SameNamespace, and run this \
+             command again with --pool"
                 .to_owned(),
         ]);
     }
-    let objects = [args.namespace(), args.policy(&addresses), args.quota(), args.binding()];
+    let quota = stored::quota(client, args).await?;
+    let objects = [args.namespace(), policy, quota, stored::binding(client, args).await?];
     if args.dry_run {
         return Ok(manifest::yaml(&objects)?);
     }
@@ -185,8 +205,8 @@ impl CreateArgs {
     /// The counts of Gateways, ListenerSets and Services bound the listeners, each of which gets at least one flow.
     fn quota(&self) -> Value {
         let hard = json!({
-            "guideway.dev/addresses": self.max_addresses.to_string(),
-            "guideway.dev/flows": self.max_flows.to_string(),
+            "guideway.dev/addresses": self.max_addresses.unwrap_or(2).to_string(),
+            "guideway.dev/flows": self.max_flows.unwrap_or(4096).to_string(),
             "guideway.dev/objects": "1000",
             "guideway.dev/bytes": "10Mi",
             "guideway.dev/plan-size": "20000",
@@ -207,7 +227,7 @@ impl CreateArgs {
             "apiVersion": format!("{RBAC}/v1"),
             "kind": "RoleBinding",
             "metadata": self.metadata(),
-            "roleRef": { "apiGroup": RBAC, "kind": "ClusterRole", "name": self.role },
+            "roleRef": { "apiGroup": RBAC, "kind": "ClusterRole", "name": self.role.as_deref().unwrap_or("edit") },
             "subjects": subjects,
         })
     }

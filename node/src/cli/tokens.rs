@@ -1,6 +1,7 @@
 //! `guideway token`: API bearer tokens. The secret is generated locally and shown once; the cluster stores its hash.
 
 mod binding;
+mod revoke;
 
 use std::io;
 use std::time::Duration;
@@ -9,13 +10,11 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use guideway_identity::TokenError;
 use guideway_model::meta::{Timestamp, UnixMillis};
-use hyper::StatusCode;
 use serde_json::Value;
 
 use crate::client::change_set::ChangeSet;
 use crate::client::tokens::{PATH, generate, now};
 use crate::client::{self, Access, Client, RequestError};
-use crate::text::percent::encoded;
 use crate::text::{columns, stdout};
 
 /// How long one request may take.
@@ -80,7 +79,17 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensErro
     match task {
         Task::Create(arguments) => stdout::write(&create(&client, &arguments).await?)?,
         Task::List => stdout::write(&list(&client).await?)?,
-        Task::Revoke { ids } => return revoke(&client, ids).await,
+        Task::Revoke { ids } => {
+            let (revoked, missing) = revoke::revoke(&client, ids).await?;
+            for id in revoked {
+                stdout::write(&format!("{id} is revoked\n"))?;
+            }
+            return if missing.is_empty() {
+                Ok(())
+            } else {
+                Err(TokensError::NotFound { ids: missing })
+            };
+        }
     };
     Ok(())
 }
@@ -126,28 +135,6 @@ async fn list(client: &Client) -> Result<String, TokensError> {
         ]);
     }
     Ok(columns::aligned(&rows, ""))
-}
-
-async fn revoke(client: &Client, ids: Vec<String>) -> Result<(), TokensError> {
-    let mut missing = Vec::new();
-    for id in ids {
-        match client.delete(&format!("{PATH}/{}", encoded(&id))).await {
-            Ok(_) => {
-                stdout::write(&format!("{id} is revoked\n"))?;
-                // Without its token the binding grants nothing, so a failure here must not stop further revocations.
-                if let Err(error) = binding::delete(client, &id).await {
-                    client::warn(&[format!("the role binding of {id} was not deleted: {}", error.message())]);
-                }
-            }
-            Err(RequestError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => missing.push(id),
-            Err(error) => return Err(error.into()),
-        }
-    }
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(TokensError::NotFound { ids: missing })
-    }
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {

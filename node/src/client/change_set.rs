@@ -1,9 +1,10 @@
-//! Applies several objects atomically, as one ChangeSet.
+//! Applies or deletes several objects atomically, as one ChangeSet.
 
+use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::client::addresses::GROUP;
-use crate::client::{Client, RequestError};
+use crate::client::{Client, RequestError, discovery};
 use crate::text::percent::encoded;
 
 /// A server-side apply of several objects.
@@ -22,6 +23,49 @@ pub(crate) struct Applied {
     /// `created`, `configured` or `unchanged`, and the object with its status; in the order of the request.
     pub(crate) objects: Vec<(String, Value)>,
     pub(crate) warnings: Vec<String>,
+    /// The spec of the RolloutReview that verifies it; null for a dry run, and from version 0.2.0.
+    pub(crate) rollout: Value,
+}
+
+/// Deletes objects atomically, and returns the warnings. Version 0.2.0 can delete them only one by one.
+pub(crate) async fn delete_all(
+    client: &Client,
+    references: &[Value],
+    dry_run: bool,
+) -> Result<Vec<String>, RequestError> {
+    if let Some(warnings) = delete_atomically(client, references, dry_run).await? {
+        return Ok(warnings);
+    }
+    let (resources, mut warnings) = (discovery::resources(client).await?, Vec::new());
+    for reference in references {
+        let [namespace, name] =
+            ["namespace", "name"].map(|field| reference["metadata"][field].as_str().unwrap_or_default());
+        for resource in resources.iter().filter(|resource| reference["kind"] == resource.kind) {
+            let path = resource.object(namespace, name) + if dry_run { "?dryRun=All" } else { "" };
+            warnings.extend(client.delete(&path).await?.1);
+        }
+    }
+    Ok(warnings)
+}
+
+/// Like [`delete_all`]; `None` if the server cannot.
+pub(crate) async fn delete_atomically(
+    client: &Client,
+    references: &[Value],
+    dry_run: bool,
+) -> Result<Option<Vec<String>>, RequestError> {
+    if references.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    let set = json!({"metadata": {"name": "delete"}, "spec": {"deletions": references}});
+    let query = if dry_run { "&dryRun=All" } else { "" };
+    let path = format!("{GROUP}/namespaces/default/changesets?fieldValidation=Strict{query}");
+    match client.post_warned(&path, &set).await {
+        Err(error) if error.has_status(StatusCode::BAD_REQUEST) && error.message().contains("unknown field") => {
+            Ok(None)
+        }
+        response => Ok(Some(response?.1)),
+    }
 }
 
 impl ChangeSet<'_> {
@@ -62,6 +106,7 @@ impl ChangeSet<'_> {
         });
         Ok(Applied {
             objects: objects.collect(),
+            rollout: response["status"]["rollout"].clone(),
             warnings: warnings.iter().map(|warning| self.with_kinds(warning)).collect(),
         })
     }

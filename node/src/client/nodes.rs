@@ -19,6 +19,8 @@ pub(crate) struct NodeRow {
     pub(crate) live: Option<bool>,
     /// Where listeners without an address of their own are bound, or `all`.
     pub(crate) address: String,
+    /// The host of its peer address.
+    pub(crate) peer_host: Option<String>,
     pub(crate) version: Option<String>,
     /// Highest cluster level that its binary supports; `None` if the queried node is too old to say.
     pub(crate) supported_level: Option<u64>,
@@ -50,6 +52,8 @@ impl NodeRow {
             role: text("role").unwrap_or_default(),
             live: status["live"].as_bool(),
             address: text("dataAddress").unwrap_or_else(|| "all".to_owned()),
+            peer_host: text("peerAddress")
+                .and_then(|peer| Some(peer.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned())),
             version: text("version"),
             supported_level: status["supportedLevel"].as_u64(),
             cluster_level: status["clusterLevel"].as_u64(),
@@ -83,7 +87,11 @@ impl NodeRow {
             number(self.id),
             self.role.clone(),
             live.to_owned(),
-            self.address.clone(),
+            if self.address == "all" {
+                text(&self.peer_host)
+            } else {
+                self.address.clone()
+            },
             text(&self.version),
             number(self.applied_index),
             number(self.sessions),

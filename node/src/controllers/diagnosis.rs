@@ -3,6 +3,8 @@
 //! Once a second, one level-triggered task runs the detector and proposes the difference from this node's record, for
 //! up to [`State::FINDINGS_AT_ONCE`] listener-route pairs. Lost reports, restarts and snapshots need no special
 //! handling, and a healthy node writes nothing. The task ends on the stop signal.
+//!
+//! The task also marks a plan as served once its findings and bind results are in the record, so that a rollout reads no stale status.
 
 mod detector;
 mod kernel;
@@ -18,7 +20,8 @@ use tokio::time::MissedTickBehavior;
 
 use self::detector::Detector;
 use crate::controllers::planner::Loops;
-use crate::data_path::forwarding::Forwarding;
+use crate::controllers::reserved::Binds;
+use crate::data_path::DataPath;
 use crate::telemetry::metrics::NodeMetrics;
 
 /// The sampling interval.
@@ -28,7 +31,8 @@ pub(crate) struct Diagnosis {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
     pub(crate) data_plane: Arc<DataPlane>,
-    pub(crate) forwarding: Arc<Forwarding>,
+    pub(crate) data_path: DataPath,
+    pub(crate) binds: Binds,
     pub(crate) loops: watch::Receiver<Arc<Loops>>,
     pub(crate) metrics: NodeMetrics,
 }
@@ -51,15 +55,17 @@ impl Diagnosis {
         samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             samples.tick().await;
+            let planned = self.data_path.planned();
+            let is_active = self.data_plane.is_plan_active();
             let mut symptoms = self.data_plane.symptoms();
-            self.forwarding.add_symptoms(&mut symptoms);
+            self.data_path.forwarding().add_symptoms(&mut symptoms);
             detector.sample(
                 started.elapsed().as_secs(),
                 symptoms,
                 kernel::datagrams_without_socket(),
             );
             let loops = self.loops.borrow().findings();
-            let forwarding = Arc::clone(&self.forwarding);
+            let forwarding = Arc::clone(self.data_path.forwarding());
             let forwarded = tokio::task::spawn_blocking(move || forwarding.forwarder.findings())
                 .await
                 .unwrap_or_default();
@@ -78,6 +84,12 @@ impl Diagnosis {
             difference.truncate(State::FINDINGS_AT_ONCE);
             if difference.is_empty() {
                 reporter.settled();
+                if is_active
+                    && planned > self.data_path.served()
+                    && state.bind_report(own, &self.binds.all()).is_empty()
+                {
+                    self.data_path.set_served(planned);
+                }
             } else {
                 let command = Command::ReportFindings {
                     node: own,

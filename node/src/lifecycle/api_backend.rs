@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundClosed, FoundDeeds,
-    FoundProbes, FoundStats, Probes, ProposeFailure, ReadFailure, ReadinessCheck,
+    FoundProbes, FoundRollout, FoundStats, Probes, ProposeFailure, ReadFailure, ReadinessCheck, RolloutQuery,
 };
 use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
 use guideway_model::health::Watched;
@@ -18,7 +18,7 @@ use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
 use guideway_model::traffic::{ClosedQuery, StatsQuery};
 use guideway_model::user_event::{About, Act};
-use guideway_model::{Command, NodeId};
+use guideway_model::{Command, NodeId, State};
 use tokio::sync::watch;
 
 use crate::data_path::DataPath;
@@ -178,6 +178,33 @@ impl Cluster for ConsensusCluster {
 
     fn traffic_stats(&self, query: StatsQuery) -> BoxFuture<'_, FoundStats> {
         traffic::stats(&self.rpc, query).boxed()
+    }
+
+    fn rollout(&self, query: RolloutQuery) -> BoxFuture<'_, FoundRollout> {
+        async move {
+            let state = self.data_path.state();
+            // Older binaries cannot tell, so during an upgrade only the upgraded nodes are asked.
+            let nodes = state
+                .nodes()
+                .filter(|(_, node)| node.live && node.facts.level >= State::CONFIRMATIONS);
+            let requests = nodes
+                .map(|(node, _)| (node, RpcRequest::Rollout(query.clone())))
+                .collect();
+            let results = self.rpc.call_each(requests, |response| match response {
+                RpcResponse::Rollout(observations) => Some(observations),
+                _ => None,
+            });
+            let results = results.await;
+            FoundRollout {
+                nodes: results
+                    .responses
+                    .into_iter()
+                    .map(|(_, observations)| observations)
+                    .collect(),
+                behind: results.silent,
+            }
+        }
+        .boxed()
     }
 
     fn closed_sessions(&self, query: ClosedQuery) -> BoxFuture<'_, FoundClosed> {

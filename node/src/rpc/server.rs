@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use guideway_api::ports::AuditQuery;
+use guideway_api::ports::{AuditQuery, RolloutQuery};
 use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_forwarding::Forwarder;
 use guideway_model::health::{Met, Watched};
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::session_events::EventBuffer;
-use super::{Phase, RpcRequest, RpcResponse, encode};
+use super::{Phase, RpcRequest, RpcResponse, encode, rollout};
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
@@ -70,6 +70,7 @@ impl RpcServer {
                     .data_path()
                     .map(|path| encode(&RpcResponse::AddressFaults(path.address_faults()))),
                 Ok(RpcRequest::AuditLines(query)) => server.audit_lines(query).await,
+                Ok(RpcRequest::Rollout(query)) => server.rollout(&query).await,
                 Ok(request) => server.dispatch_blocking(request).await,
                 Err(error) => {
                     tracing::debug!(%error, "cannot decode a peer request; the peer may run another version");
@@ -95,6 +96,13 @@ impl RpcServer {
         let read = tokio::task::spawn_blocking(move || audit.newest(&query)).await.ok()?;
         let lines = read.inspect_err(|error| tracing::warn!(%error, "failed to read the audit log"));
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
+    }
+
+    async fn rollout(&self, query: &RolloutQuery) -> Option<Bytes> {
+        let data_path = self.data_path().filter(|data_path| data_path.served() >= query.index)?;
+        let prober = self.phase.borrow().prober()?.clone();
+        let observations = rollout::observe(&data_path, &prober, &query.routes).await?;
+        Some(encode(&RpcResponse::Rollout(observations)))
     }
 
     /// Samples a session twice to measure its throughput.
@@ -140,7 +148,7 @@ impl RpcServer {
             }
             RpcRequest::Deeds => Some(RpcResponse::Deeds(self.user_events.kept())),
             // Handled earlier, without the data plane.
-            RpcRequest::AuditLines(_) | RpcRequest::AddressFaults => None,
+            RpcRequest::AuditLines(_) | RpcRequest::AddressFaults | RpcRequest::Rollout(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
             RpcRequest::ClosedSessions(query) => Some(RpcResponse::ClosedSessions(data_plane.closed_sessions(&query))),

@@ -11,11 +11,13 @@ use guideway_model::certificate::certificate_facts;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{ListenerService, TlsHandling};
 use guideway_model::resource::Announce;
-use guideway_model::traffic::{Availability, Key, inventory};
+use guideway_model::serving::{self, Problems};
+use guideway_model::traffic::{Availability, Key, inventory_with};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
 use metrics::Unit;
 
 use crate::data_path::CurrentPlan;
+use crate::system::clock;
 use crate::system::process::ProcessStats;
 
 const fn gauge(name: &'static str, unit: Unit, labels: &'static [&'static str], help: &'static str) -> Metric {
@@ -79,6 +81,12 @@ const ROUTE_ENDPOINTS_UP: Metric = gauge(
     &["route", "protocol"],
     "Endpoints of a route that take new sessions: not down, draining or on standby",
 );
+const PROBLEM: Metric = gauge(
+    "guideway_cluster_problem",
+    Unit::Count,
+    &["scope", "name", "reason", "state"],
+    "1 for each problem that `guideway stats` shows. scope is route, listener, namespace or cluster, and state is down or degraded",
+);
 const CERTIFICATE_EXPIRES: Metric = gauge(
     "guideway_cluster_certificate_expires_seconds",
     Unit::Seconds,
@@ -101,6 +109,7 @@ pub(super) const ALL: &[Metric] = &[
     ADDRESS_OWNERS,
     ROUTE_ENDPOINTS,
     ROUTE_ENDPOINTS_UP,
+    PROBLEM,
     CERTIFICATE_EXPIRES,
 ];
 
@@ -130,8 +139,10 @@ impl Collector {
             page.add(&VOTERS_REACHABLE, &[], quorum.reachable as f64);
             let state = Arc::clone(&consensus.watch().borrow().state);
             page.members(&state);
+            let problems = serving::problems(&state, clock::now());
+            page.problems(&problems);
             if let Some(plan) = current_plan.get() {
-                page.routes(&state, &plan);
+                page.routes(&state, &plan, &problems);
                 page.certificates(&state, &plan);
             }
         }
@@ -171,8 +182,36 @@ impl Page {
         }
     }
 
-    fn routes(&mut self, state: &State, plan: &Plan) {
-        for (key, item) in inventory(state, Some(plan)) {
+    fn problems(&mut self, problems: &Problems) {
+        // Several problems can have the same labels.
+        let mut series = BTreeSet::new();
+        for (key, found) in problems {
+            let (scope, name) = match key {
+                Key::Cluster => ("cluster", String::new()),
+                Key::Namespace(name) => ("namespace", name.clone()),
+                Key::Listener(name) => (
+                    "listener",
+                    format!("{}/{}/{}", name.namespace, name.gateway, name.listener),
+                ),
+                Key::Route(route) | Key::Endpoint(route, _) => ("route", format!("{}/{}", route.namespace, route.name)),
+            };
+            series.extend(
+                found
+                    .iter()
+                    .map(|problem| (scope, name.clone(), &problem.reason, problem.is_down)),
+            );
+        }
+        for (scope, name, reason, is_down) in series {
+            self.add(
+                &PROBLEM,
+                &[scope, &name, reason, if is_down { "down" } else { "degraded" }],
+                1.0,
+            );
+        }
+    }
+
+    fn routes(&mut self, state: &State, plan: &Plan, problems: &Problems) {
+        for (key, item) in inventory_with(state, Some(plan), problems) {
             if let Key::Route(route) = key
                 && item.availability != Availability::Inactive
             {
@@ -242,8 +281,6 @@ fn expiry_seconds(state: &State, secret: &str) -> Option<i64> {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
     };
-    let Object::Secret(secret) = state.get(&key)? else {
-        return None;
-    };
+    let secret = state.certificate_in_force(&key)?;
     Some(certificate_facts(secret).ok()?.not_after?.unix_seconds)
 }

@@ -1,7 +1,8 @@
 //! Orders the writes of a rollback. Each is admitted against the state that the earlier ones leave, so a pool can be
 //! deleted only after its Gateways, and a quota may have to be raised first.
 
-use guideway_model::{Command, Kind, Outcome, Proposal, State};
+use guideway_model::history::rollback_rank;
+use guideway_model::{Command, Outcome, Proposal, State};
 
 use super::plan::Step;
 
@@ -10,7 +11,7 @@ const PASSES: usize = 4;
 
 /// The steps in an order that the state admits, found by applying them to a copy and deferring those that it refuses.
 pub(super) fn admissible(state: &State, mut pending: Vec<Step>) -> Vec<Step> {
-    pending.sort_by_key(rank);
+    pending.sort_by_key(|step| rollback_rank(step.key.kind, matches!(step.command, Command::Delete { .. })));
     let mut copy = state.clone();
     let mut ordered = Vec::with_capacity(pending.len());
     for _ in 0..PASSES {
@@ -29,18 +30,4 @@ pub(super) fn admissible(state: &State, mut pending: Vec<Step>) -> Vec<Step> {
     }
     ordered.append(&mut pending);
     ordered
-}
-
-/// Deletes come early, because they free ports, addresses and quota. Restrictions come late, because objects may
-/// predate them.
-fn rank(step: &Step) -> u8 {
-    let deletes = matches!(step.command, Command::Delete { .. });
-    match (step.key.kind, deletes) {
-        (Kind::Namespace, true) => 5,
-        (Kind::IpAddressPool, true) => 1,
-        (_, true) => 0,
-        (Kind::Namespace | Kind::IpAddressPool, false) => 2,
-        (Kind::ResourceQuota | Kind::ExposurePolicy | Kind::Drain, false) => 4,
-        (_, false) => 3,
-    }
 }

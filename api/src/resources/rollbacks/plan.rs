@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use guideway_model::command::Part;
-use guideway_model::history::{Action, is_generated, is_recorded, originals};
+use guideway_model::history::{Action, ObjectChange, is_generated, is_recorded, originals};
 use guideway_model::meta::Uid;
 use guideway_model::object::validate_update;
 use guideway_model::outcome::{Cause, CauseReason};
@@ -26,6 +26,7 @@ const MAX_OBJECTS: usize = 5000;
 pub(super) struct Request {
     pub(super) to: Option<u64>,
     pub(super) from: Option<u64>,
+    pub(super) only: Option<u64>,
 }
 
 /// One write; a Secret in it is not encrypted yet.
@@ -53,7 +54,7 @@ pub(super) fn plan(
 ) -> Result<Plan, Status> {
     let invalid = |message: String| {
         let cause = Cause {
-            field: "spec.toRevision".to_owned(),
+            field: request.only.map_or("spec.toRevision", |_| "spec.revision").to_owned(),
             reason: CauseReason::FieldValueInvalid,
             message,
         };
@@ -65,7 +66,17 @@ pub(super) fn plan(
         let reason = format!("the latest revision is {latest}, not {from}; review the new changes and try again");
         return Err(Status::conflict(&target.resource, name, &reason));
     }
-    let to = request.to.or(latest.checked_sub(1));
+    if let Some(only) = request.only
+        && state
+            .history()
+            .get(only)
+            .is_none_or(|revision| visibility.changes(revision).is_empty())
+    {
+        return Err(invalid(format!(
+            "revision {only} is not in the history, or you may not read it"
+        )));
+    }
+    let to = request.to.or(request.only.unwrap_or(latest).checked_sub(1));
     let to = to.ok_or_else(|| invalid("the history has no change that you may read".to_owned()))?;
     let kept = state.history().restorable();
     if !kept.contains(&to) {
@@ -83,7 +94,7 @@ pub(super) fn plan(
             skipped: Vec::new(),
         },
     };
-    let wanted = plan.undone(state, &mut visibility)?;
+    let wanted = plan.undone(state, &mut visibility, request.only)?;
     for (key, original) in &wanted {
         let original = original.map(|object| decrypted(object, sealer));
         let original = original.transpose().map_err(invalid)?;
@@ -103,10 +114,27 @@ pub(super) fn plan(
 }
 
 impl Plan {
-    /// The objects that the undone revisions changed. A revision is undone as a whole or not at all.
-    fn undone<'a>(&mut self, state: &'a State, visibility: &mut Visibility<'a>) -> Result<Originals<'a>, Status> {
+    /// The objects that the undone revisions changed. A revision is undone as a whole or not at all, except that `only`
+    /// leaves the objects that later revisions have changed again.
+    fn undone<'a>(
+        &mut self,
+        state: &'a State,
+        visibility: &mut Visibility<'a>,
+        only: Option<u64>,
+    ) -> Result<Originals<'a>, Status> {
         let (mut changes, mut has_hidden) = (Vec::new(), false);
         for revision in state.history().after(self.status.to_revision) {
+            if only.is_some_and(|only| revision.number > only) {
+                for change in changes.extract_if(.., |change: &mut &ObjectChange| {
+                    revision.position_of(&change.key).is_some()
+                }) {
+                    self.skip(
+                        &change.key,
+                        &format!("revision {} has changed it since", revision.number),
+                    );
+                }
+                continue;
+            }
             let visible = visibility.changes(revision);
             if !visible.is_empty() && visible.len() < revision.changes.len() {
                 return Err(Status::forbidden(format!(

@@ -1,6 +1,7 @@
-//! Wire types of `Revision` and `Rollback`.
+//! Wire types of `Revision`, `Rollback` and `Confirmation`.
 
 use guideway_model::history::Action;
+use guideway_model::meta::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -12,6 +13,41 @@ use super::RawObject;
 pub(crate) struct RevisionBody {
     /// The author and the changed objects.
     pub(crate) spec: RevisionSpec,
+    /// Whether the change awaits confirmation.
+    pub(crate) status: RevisionStatus,
+}
+
+/// Whether a change awaits confirmation.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RevisionStatus {
+    /// Committed or AwaitingConfirmation.
+    pub(crate) phase: &'static str,
+    /// When the cluster rolls the change back, unless it is confirmed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) confirm_by: Option<Timestamp>,
+    /// Time until then, by the server's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) remaining_seconds: Option<i64>,
+    /// Why the cluster could not roll the whole change back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) message: Option<String>,
+}
+
+/// The change to confirm.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct ConfirmationSpec {
+    /// Number of the revision. Default: all of the caller's that await confirmation.
+    #[schemars(with = "Option<u64>")]
+    pub(crate) revision: Value,
+}
+
+/// The result of the confirmation.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct ConfirmationStatus {
+    /// Numbers of the confirmed revisions.
+    pub(crate) revisions: Vec<u64>,
 }
 
 /// The author and the changed objects.
@@ -68,6 +104,9 @@ pub(crate) struct RollbackSpec {
     /// Precondition: the latest revision that the caller sees, such as `status.fromRevision` of a dry run.
     #[schemars(with = "Option<u64>")]
     pub(crate) from_revision: Value,
+    /// Instead of toRevision: undoes only this revision, except for the objects that later ones have changed.
+    #[schemars(with = "Option<u64>")]
+    pub(crate) revision: Value,
 }
 
 /// The result of the rollback.

@@ -65,9 +65,12 @@ pub(crate) enum StatsState {
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct StatsStatus {
-    /// Up; Degraded if an endpoint or route below it is down; Down; Draining for an endpoint that only finishes its sessions;
+    /// Up; Degraded if it has a problem, or something below it is down; Down; Draining for an endpoint that only finishes its sessions;
     /// Standby for an unused standby endpoint; Inactive for a route that no listener serves, or a listener without a route.
     pub(crate) state: StatsState,
+    /// Why clients are not served, the worst first.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub(crate) problems: Vec<StatsProblem>,
     /// The route's endpoints, with scope Route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) endpoints: Option<EndpointCounts>,
@@ -78,6 +81,18 @@ pub(crate) struct StatsStatus {
     /// The history, summed over the nodes; present if the parameter history is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<StatsHistory>,
+}
+
+/// A reason why clients are not served.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct StatsProblem {
+    /// Machine-readable reason, in CamelCase.
+    pub(crate) reason: String,
+    /// The cause and the remedy.
+    pub(crate) message: String,
+    /// The revision whose confirmation dismisses the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<u64>,
 }
 
 /// Endpoints of a route.

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use guideway_identity::SealingKeyId;
 use guideway_model::cluster_keys::{ClusterKeys, RotationPhase};
 use guideway_model::command::{Command, Part};
+use guideway_model::resource::Secret;
 use guideway_model::{Kind, Object, State, sealing};
 
 use super::ClusterKeyRotator;
@@ -129,12 +130,12 @@ async fn reencrypt(rotator: &ClusterKeyRotator, state: &State, record: &ClusterK
             break;
         }
     }
-    reencrypt_history(rotator, state, active, is_quiet, &mut pass).await;
+    reencrypt_earlier_versions(rotator, state, active, is_quiet, &mut pass).await;
     pass
 }
 
-/// Re-encrypts the earlier versions of Secrets in the configuration history, which a retired key must not open either.
-async fn reencrypt_history(
+/// Re-encrypts the Secrets in the configuration history and the last good versions, which a retired key must not open either.
+async fn reencrypt_earlier_versions(
     rotator: &ClusterKeyRotator,
     state: &State,
     active: Option<SealingKeyId>,
@@ -142,7 +143,7 @@ async fn reencrypt_history(
     pass: &mut Pass,
 ) {
     let mut stale = Vec::new();
-    for (revision, secret) in state.history().secrets() {
+    for (revision, secret) in earlier_versions(state) {
         if let Some(sealed) = &secret.sealed
             && SealingKeyId::of_envelope(&sealed.envelope.0) != active
         {
@@ -153,13 +154,25 @@ async fn reencrypt_history(
         let mut commands = Vec::new();
         for (revision, secret) in batch {
             match sealing::reseal(secret, rotator.context.credentials.sealing()) {
-                Ok(resealed) => commands.extend(resealed.sealed.map(|sealed| Command::ResealRevision {
-                    revision: *revision,
-                    key: Object::Secret(Arc::clone(secret)).key(),
-                    envelope: sealed.envelope,
+                Ok(resealed) => commands.extend(resealed.sealed.map(|sealed| {
+                    let (key, envelope) = (Object::Secret(Arc::clone(secret)).key(), sealed.envelope);
+                    let version = secret.metadata.resource_version;
+                    match *revision {
+                        Some(revision) => Command::ResealRevision {
+                            revision,
+                            key,
+                            envelope,
+                        },
+                        None => Command::ResealLastGood { key, version, envelope },
+                    }
                 })),
                 Err(error) if !is_quiet => {
-                    tracing::warn!("{error}; its version before revision {revision} is not re-encrypted");
+                    match revision {
+                        Some(revision) => {
+                            tracing::warn!("{error}; its version before revision {revision} is not re-encrypted")
+                        }
+                        None => tracing::warn!("{error}; its last good version is not re-encrypted"),
+                    }
                     pass.has_skipped = true;
                 }
                 Err(_) => {}
@@ -168,8 +181,17 @@ async fn reencrypt_history(
         pass.is_done &= commands.is_empty();
         let results = join_all(commands.iter().map(|command| rotator.proposer.propose(command))).await;
         if let Some(error) = results.into_iter().find_map(Result::err) {
-            tracing::debug!(%error, "Secrets in the history were not re-encrypted; retrying");
+            tracing::debug!(%error, "earlier versions of Secrets were not re-encrypted; retrying");
             return;
         }
     }
+}
+
+/// Each version with the revision that holds it, or `None` for a last good version.
+fn earlier_versions(state: &State) -> impl Iterator<Item = (Option<u64>, &Arc<Secret>)> {
+    let history = state
+        .history()
+        .secrets()
+        .map(|(revision, secret)| (Some(revision), secret));
+    history.chain(state.last_good_secrets().map(|secret| (None, secret)))
 }

@@ -1,7 +1,7 @@
 //! Plaintext metadata of an encrypted Secret, so that status and plans need not decrypt it.
 
 use super::der::{INTEGER, Reader};
-use super::{authorities_of_secret, of_secret};
+use super::{AUTHORITIES_KEY, authorities_of_secret, of_secret};
 use crate::meta::Timestamp;
 use crate::resource::Secret;
 use crate::resource::sealed::{CertificateFacts, SecretFacts};
@@ -16,6 +16,9 @@ pub fn certificate_facts(secret: &Secret) -> Result<CertificateFacts, String> {
         None => SecretFacts::of(secret).certificate,
     }
 }
+
+/// The error in [`SecretFacts::authorities`] for a blank `ca.crt`. It is stored, so it must not change.
+pub(super) const BLANK: &str = "is empty";
 
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
@@ -58,9 +61,12 @@ impl SecretFacts {
         SecretFacts {
             keys: secret.data.keys().cloned().collect(),
             certificate: certificate.map_err(|error| error.to_string()),
-            authorities: authorities_of_secret(secret)
-                .map(|found| found.len())
-                .map_err(|error| error.to_string()),
+            authorities: match secret.data.get(AUTHORITIES_KEY) {
+                Some(bundle) if bundle.0.trim_ascii().is_empty() => Err(BLANK.to_owned()),
+                _ => authorities_of_secret(secret)
+                    .map(|found| found.len())
+                    .map_err(|error| error.to_string()),
+            },
         }
     }
 }

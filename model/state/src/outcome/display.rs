@@ -38,6 +38,7 @@ fn describe(refusal: &Refusal) -> String {
             format!("{name} runs Guideway {version}, which does not support cluster level {needed}")
         }
         Refusal::NodeNotLive(name) => format!("{name} is down"),
+        Refusal::NotPending(number) => format!("revision {number} does not await confirmation"),
     }
 }
 

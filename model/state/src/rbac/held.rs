@@ -36,8 +36,8 @@ pub type Held<'a> = Vec<Grant<'a>>;
 static EVERYTHING: LazyLock<Vec<PolicyRule>> =
     LazyLock::new(|| crate::built_in_roles::rules_of("cluster-admin", State::LEVEL));
 
-/// The rules of every authenticated user: discovery, self access reviews, ChangeSets, revisions and rollbacks. The last
-/// three are authorized object by object.
+/// The rules of every authenticated user: discovery, self access reviews, and the resources that make, show, verify and undo
+/// changes. Those are authorized object by object.
 static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<String>>();
     vec![
@@ -67,7 +67,7 @@ static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
         PolicyRule {
             verbs: words(&["create"]),
             api_groups: words(&["guideway.dev"]),
-            resources: words(&["changesets", "rollbacks"]),
+            resources: words(&["changesets", "confirmations", "rollbacks", "rolloutreviews"]),
             ..PolicyRule::default()
         },
         PolicyRule {

@@ -1,6 +1,7 @@
 //! The transition function.
 
 mod mirror;
+mod provisional;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -237,12 +238,26 @@ impl State {
             }
             Command::Together(commands) => self.execute_batch(commands, batch),
             Command::Authored { command, .. } => self.execute(*command, batch, events),
+            Command::Provisional {
+                author,
+                safeguards,
+                command,
+            } => self.execute_provisional(batch, author, safeguards, *command),
+            Command::Confirm { revisions } => self.confirm(&revisions).map(|()| Effect::Nothing),
+            Command::RollBack { revision } => {
+                self.roll_back(batch, revision);
+                Ok(Effect::Nothing)
+            }
             Command::ResealRevision {
                 revision,
                 key,
                 envelope,
             } => {
-                self.history.reseal(revision, &key, envelope);
+                self.history.reseal(revision, &key, &envelope);
+                Ok(Effect::Nothing)
+            }
+            Command::ResealLastGood { key, version, envelope } => {
+                self.reseal_last_good(&key, version, &envelope);
                 Ok(Effect::Nothing)
             }
             Command::ReportNonlocal {

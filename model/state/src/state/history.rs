@@ -14,6 +14,9 @@ impl State {
     /// The cluster level that introduced the configuration history.
     pub const HISTORY: u32 = 7;
 
+    /// The cluster level that introduced changes that await confirmation.
+    pub const CONFIRMATIONS: u32 = 8;
+
     /// The configuration history; empty below [`State::HISTORY`].
     pub fn history(&self) -> &History {
         &self.history
@@ -45,6 +48,7 @@ impl State {
             truncated: false,
             bytes: 0,
         };
+        self.history.unconfirmed.supersede(&revision);
         revision.bytes = json_bytes(&revision);
         if revision.bytes > History::BYTES_KEPT {
             revision.truncated = true;

@@ -147,6 +147,9 @@ impl Command {
             Command::SetClusterKeys(_) => State::KEY_ROTATION,
             Command::Authored { command, .. } => command.level().max(State::HISTORY),
             Command::ResealRevision { .. } => State::HISTORY,
+            Command::Provisional { command, .. } => command.level().max(State::CONFIRMATIONS),
+            Command::Confirm { .. } | Command::RollBack { .. } => State::CONFIRMATIONS,
+            Command::ResealLastGood { .. } => State::LAST_GOOD,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
             Command::ReportFindings { findings, .. } => {
                 let findings = findings.iter().flat_map(|(_, findings)| findings);

@@ -99,6 +99,7 @@ impl State {
         for (key, before) in &changed {
             let (key, before) = (key, before.as_ref());
             let now = self.objects.get(key).cloned();
+            self.update_last_good(key, before, now.as_ref());
             self.relink(key, before, now.as_ref(), &mut work);
             self.update_names(|names, cx| names.forget_names(cx, before));
         }

@@ -1,8 +1,8 @@
 //! Encodes and decodes the state as snapshot records.
 //!
 //! The record order is: header, nodes, binds, join tokens, resolved names and their votes, objects in key order,
-//! objects with automatic address assignment, held-back listeners, generations, pools, pins, health statuses,
-//! revisions. Each record is a continuation byte followed by JSON, which is split so that no record exceeds
+//! last good versions, objects with automatic address assignment, held-back listeners, generations, pools, pins, health statuses,
+//! revisions, unconfirmed changes. Each record is a continuation byte followed by JSON, which is split so that no record exceeds
 //! `RECORD_BYTES`.
 
 mod health;
@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindResult, NodeId, SocketKey};
+use guideway_resources::certificate::Content;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_status::index::HeldBack;
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::changes::ChangeRing;
 use super::{Cluster, JoinTokenRecord, State};
-use crate::history::Revision;
+use crate::history::{PendingRevision, RemovedFrontend, Revision};
 
 /// Version of the records; raised when they change in a way that older code cannot read.
 const VERSION: u32 = 5;
@@ -58,6 +59,7 @@ enum Record {
     Resolved(Vec<(String, Vec<IpAddr>)>),
     Name(names::NameEntry),
     Object(Object),
+    LastGood(Content, Object),
     Phases(phases::PhasesRecord),
     Pool(phases::PoolRecordV2),
     Holds(phases::HoldsRecord),
@@ -65,6 +67,8 @@ enum Record {
     AutoAssigned(Vec<ObjectKey>),
     HeldBack(HeldBack),
     Revision(Arc<Revision>),
+    PendingRevision(PendingRevision),
+    RemovedFrontend(RemovedFrontend),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -90,11 +94,15 @@ struct Header {
     names: usize,
     objects: usize,
     #[serde(default, skip_serializing_if = "is_none")]
+    last_good: usize,
+    #[serde(default, skip_serializing_if = "is_none")]
     auto_assigned: usize,
     #[serde(default, skip_serializing_if = "is_none")]
     held_back: usize,
     #[serde(default, skip_serializing_if = "is_none")]
     revisions: usize,
+    #[serde(default, skip_serializing_if = "is_none")]
+    unconfirmed: usize,
     phases: phases::Counts,
     health: health::HealthHeader,
 }
@@ -138,9 +146,11 @@ impl State {
             resolved: self.names.resolved().len(),
             names: self.names.records().len(),
             objects: self.objects.len(),
+            last_good: self.last_good.len(),
             auto_assigned: self.auto_assigned.len(),
             held_back: self.held_back.len(),
             revisions: revisions.len(),
+            unconfirmed: unconfirmed_records(self).len(),
             phases: phases::counts(self),
             health: health::header(self),
         };
@@ -174,11 +184,13 @@ impl State {
             .chain(names)
             .chain(names::records(self))
             .chain(objects)
+            .chain(last_good_records(self))
             .chain(auto_assigned)
             .chain(self.held_back.clone().into_iter().map(Record::HeldBack))
             .chain(phases::records(self))
             .chain(health::records(self))
             .chain(revisions.into_iter().map(Record::Revision))
+            .chain(unconfirmed_records(self))
             .flat_map(|record| encode(&record))
     }
 
@@ -201,6 +213,18 @@ impl State {
             .finish()
             .map_err(|problem| SnapshotDecodeError { record: read, problem })
     }
+}
+
+fn unconfirmed_records(state: &State) -> Vec<Record> {
+    let unconfirmed = state.history.unconfirmed();
+    let pending = unconfirmed.pending().cloned().map(Record::PendingRevision);
+    let removed = unconfirmed.removed.iter().cloned().map(Record::RemovedFrontend);
+    pending.chain(removed).collect()
+}
+
+fn last_good_records(state: &State) -> impl Iterator<Item = Record> + use<> {
+    let versions = state.last_good.clone().into_iter();
+    versions.map(|((_, content), object)| Record::LastGood(content, object))
 }
 
 fn node_records(id: NodeId, mut record: NodeRecord) -> Vec<Record> {
@@ -284,6 +308,9 @@ impl Reader {
             Record::Object(object) => {
                 self.state.objects.insert(object.key(), object);
             }
+            Record::LastGood(content, object) => {
+                self.state.last_good.insert((object.key(), content), object);
+            }
             Record::AutoAssigned(keys) => self.state.auto_assigned.extend(keys),
             Record::HeldBack(listener) => {
                 self.state.held_back.insert(listener);
@@ -295,6 +322,11 @@ impl Reader {
                 }
                 self.state.history.push(revision);
             }
+            Record::PendingRevision(pending) => {
+                let number = pending.revision.number;
+                self.state.history.unconfirmed.pending.insert(number, pending);
+            }
+            Record::RemovedFrontend(removed) => self.state.history.unconfirmed.removed.push_back(removed),
             Record::Phases(record) => self.phases.phases(record)?,
             Record::Pool(record) => self.phases.pool(record),
             Record::Holds(record) => self.phases.holds(record),
@@ -316,6 +348,12 @@ impl Reader {
             ("DNS name records", header.names, self.names.len()),
             ("listeners that are held back", header.held_back, state.held_back.len()),
             ("revisions", header.revisions, state.history.revisions().count()),
+            (
+                "unconfirmed changes",
+                header.unconfirmed,
+                unconfirmed_records(&state).len(),
+            ),
+            ("last good versions", header.last_good, state.last_good.len()),
             ("objects", header.objects, state.objects.len()),
             (
                 "objects with automatic addresses",

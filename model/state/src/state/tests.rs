@@ -8,6 +8,7 @@ mod health;
 mod holds;
 mod invariants;
 mod isolation;
+mod last_good;
 mod levels;
 mod members;
 mod merged;

@@ -11,6 +11,7 @@ use guideway_plan::floating::{AddressReport, Assignment, Ownership};
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{NodeId, SocketKey};
 use guideway_plan::pin::PoolNumber;
+use guideway_resources::certificate::Content;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::{Object, ObjectKey};
@@ -36,6 +37,10 @@ impl StateView for State {
 
     fn get(&self, key: &ObjectKey) -> Option<&Object> {
         State::get(self, key)
+    }
+
+    fn last_good(&self, key: &ObjectKey, content: Content) -> Option<&Object> {
+        self.last_good.get(&(key.clone(), content))
     }
 
     fn list<'a>(

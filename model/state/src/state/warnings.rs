@@ -46,6 +46,7 @@ impl State {
                 let error = parent.and_then(|parent| context.parent_error(&parent, &set.metadata.namespace));
                 warnings.extend(error.map(|error| format!("spec.parentRef: {error}")));
             }
+            Object::Secret(_) | Object::ConfigMap(_) => warnings.extend(self.unusable_input_warnings(object, together)),
             Object::Ban(ban) => {
                 for (index, gateway) in ban.spec.gateways.iter().enumerate() {
                     let key = Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway);

@@ -15,6 +15,8 @@ pub(super) enum Check {
     DnsZone(String),
     Passive,
     Off,
+    /// The fields of `healthCheck` that an earlier run has set.
+    Stored(Value),
 }
 
 pub(super) fn parse(text: &str) -> Result<Check, String> {
@@ -42,15 +44,11 @@ pub(super) fn parse(text: &str) -> Result<Check, String> {
 }
 
 impl Check {
-    /// Whether nodes send probes.
-    pub(super) fn is_active(&self) -> bool {
-        !matches!(self, Check::Passive | Check::Off)
-    }
-
     /// `healthCheck` of a Backend. A TLS check sends the first of `hostnames` that is no wildcard.
     pub(super) fn manifest(&self, hostnames: &[String]) -> Option<Value> {
         let active = match self {
             Check::Off => return None,
+            Check::Stored(fields) => return Some(fields.clone()),
             Check::Passive => return Some(json!({ "passive": {} })),
             Check::Plain(name) => json!({ "type": name }),
             Check::HttpPath(path) => json!({ "type": "HTTP", "http": { "path": path } }),

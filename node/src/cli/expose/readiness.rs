@@ -86,7 +86,7 @@ async fn poll(client: &Client, args: &ExposeArgs, probed_by: Instant) -> Result<
         return Ok(Progress::Pending(unresolved));
     }
     let mut warnings = Vec::new();
-    if args.check().is_active() {
+    if backend["spec"]["healthCheck"]["active"].is_object() {
         let probes = probes(client, args).await?;
         if probes.passed == 0 && probes.unknown == 0 && !probes.failures.is_empty() {
             let first = probes

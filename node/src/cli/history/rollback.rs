@@ -20,6 +20,9 @@ pub(in crate::cli) struct RollbackArgs {
     /// Restore the configuration as it was after this revision. Default: undo the last change
     #[arg(long, value_name = "REVISION")]
     to: Option<u64>,
+    /// Undo only this revision, and keep the later ones
+    #[arg(long, value_name = "REVISION", conflicts_with = "to")]
+    only: Option<u64>,
     /// Show the changes and their effect on traffic, without applying them
     #[arg(long)]
     dry_run: bool,
@@ -30,30 +33,41 @@ pub(in crate::cli) struct RollbackArgs {
 
 pub(super) async fn execute(args: &RollbackArgs) -> Result<(), Failure> {
     let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
-    let (preview, warnings) = send(&client, "?dryRun=All", json!({ "toRevision": args.to })).await?;
+    let mut spec = match args.only {
+        Some(only) => json!({ "revision": only }),
+        None => json!({ "toRevision": args.to }),
+    };
+    let (preview, warnings) = send(&client, "?dryRun=All", spec.clone()).await?;
     let to = &preview["toRevision"];
+    let goal = match args.only {
+        Some(only) => format!("revision {only}"),
+        None => {
+            spec["toRevision"] = to.clone();
+            format!("to revision {to}")
+        }
+    };
     print(&diff::of_changes(&preview["changes"]))?;
     let skipped = items(&preview["skipped"]).iter().map(|note| text(note).to_owned());
     client::warn(&skipped.chain(warnings).collect::<Vec<String>>());
     if items(&preview["changes"]).is_empty() {
         return print(&format!(
-            "Nothing to change for revision {to}; --to selects an earlier one.\n"
+            "Nothing to change for {}; --to selects an earlier one.\n",
+            goal.trim_start_matches("to ")
         ));
     }
     if args.dry_run {
-        return print(&format!(
-            "{}Would roll back to revision {to} (dry run).\n",
-            lines(&preview)
-        ));
+        return print(&format!("{}Would roll back {goal} (dry run).\n", lines(&preview)));
     }
     if !args.yes {
-        confirm(to)?;
+        confirm(&goal)?;
     }
     // A change after the preview must not be undone unseen, unless the user asked for this revision whatever came after
     // it.
-    let from = (!args.yes || args.to.is_none()).then(|| &preview["fromRevision"]);
-    let (done, _) = send(&client, "", json!({ "toRevision": to, "fromRevision": from })).await?;
-    print(&format!("{}Rolled back to revision {to}.\n", lines(&done)))
+    if !args.yes || args.to.or(args.only).is_none() {
+        spec["fromRevision"] = preview["fromRevision"].clone();
+    }
+    let (done, _) = send(&client, "", spec).await?;
+    print(&format!("{}Rolled back {goal}.\n", lines(&done)))
 }
 
 /// Creates a Rollback; returns its status and the warnings.
@@ -73,11 +87,11 @@ fn lines(status: &Value) -> String {
     changes.map(|change| summary(change) + "\n").collect()
 }
 
-fn confirm(to: &Value) -> Result<(), HistoryError> {
+fn confirm(goal: &str) -> Result<(), HistoryError> {
     if !io::stdin().is_terminal() {
         return Err(HistoryError::NoTerminal);
     }
-    write!(io::stderr().lock(), "Roll back to revision {to}? [y/N] ").map_err(HistoryError::Prompt)?;
+    write!(io::stderr().lock(), "Roll back {goal}? [y/N] ").map_err(HistoryError::Prompt)?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(HistoryError::Prompt)?;
     match answer.trim().to_lowercase().as_str() {

@@ -6,6 +6,7 @@
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
+use crate::cli::manifest;
 use crate::client::list::{DEFAULT_LIMIT, Selectors, list};
 use crate::client::{Client, RequestError};
 use crate::text::percent::encoded;
@@ -55,29 +56,25 @@ pub(super) fn with_role(mut token: Value, role_kind: &str, role: &str, namespace
     [token, binding]
 }
 
-/// Deletes the binding of a token, if it has one that the user may list.
-pub(super) async fn delete(client: &Client, id: &str) -> Result<(), RequestError> {
+/// References to the bindings of a token that the user may list.
+pub(super) async fn of_token(client: &Client, id: &str) -> Result<Vec<Value>, RequestError> {
     let labels = format!("{LABEL}={id}");
     let selectors = Selectors {
         labels: Some(&labels),
         fields: None,
     };
-    for plural in ["clusterrolebindings", "rolebindings"] {
+    let (version, mut references) = (format!("{GROUP}/v1"), Vec::new());
+    for (kind, plural) in [
+        ("ClusterRoleBinding", "clusterrolebindings"),
+        ("RoleBinding", "rolebindings"),
+    ] {
         let bindings = match list(client, &format!("{ROOT}/{plural}"), selectors, DEFAULT_LIMIT).await {
             Err(error) if error.has_status(StatusCode::FORBIDDEN) => continue,
             listed => listed?.items,
         };
         for binding in bindings {
-            let metadata = &binding["metadata"];
-            let Some(name) = metadata["name"].as_str().map(encoded) else {
-                continue;
-            };
-            let path = match metadata["namespace"].as_str() {
-                Some(namespace) => format!("{ROOT}/namespaces/{namespace}/{plural}/{name}"),
-                None => format!("{ROOT}/{plural}/{name}"),
-            };
-            client.delete(&path).await?;
+            references.push(manifest::reference(&version, kind, &binding["metadata"]));
         }
     }
-    Ok(())
+    Ok(references)
 }

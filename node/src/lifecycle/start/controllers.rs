@@ -18,7 +18,7 @@ use crate::controllers::leader::LeaderTask;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
-use crate::controllers::{bans, change_log, forwarding};
+use crate::controllers::{bans, change_log, confirmations, forwarding};
 use crate::rpc::{Phase, RpcClient};
 
 pub(super) fn start(
@@ -42,6 +42,7 @@ pub(super) fn start(
         planes.data_path.clone(),
         telemetry.metrics.clone(),
     ));
+    workers.spawn(confirmations::run(consensus.clone()));
     workers.spawn(change_log::run(consensus.watch(), telemetry.readiness.clone()));
     let reporter = BindReporter {
         consensus: consensus.clone(),
@@ -52,7 +53,8 @@ pub(super) fn start(
     };
     workers.running.spawn(reporter.run(workers.stop.subscribe()));
     let diagnosis = Diagnosis {
-        forwarding: forwarding.clone(),
+        data_path: planes.data_path.clone(),
+        binds: planes.filter.binds(),
         loops: traffic.loops.clone(),
         consensus: consensus.clone(),
         incarnation,

@@ -1,3 +1,5 @@
+mod provisional;
+
 use guideway_resources::kind::Kind;
 use serde_json::{Value, json};
 

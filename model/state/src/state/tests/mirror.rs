@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use crate::command::Command;
 use crate::fixture::{
-    World, condition, deletion, gateway, key, object, refused, replacement, route, service, slice, tcp,
+    World, condition, deletion, gateway, key, object, refused, replacement, route, secret, service, slice, tcp,
+    terminate,
 };
 use crate::outcome::{Outcome, Refusal};
 
@@ -145,4 +146,19 @@ fn deleting_a_source_deletes_its_objects_and_namespaces() {
     assert!(world.state.get(&key(Kind::Namespace, "", "shop")).is_none());
     assert!(world.state.get(&key(Kind::Service, "default", "stays")).is_some());
     assert_eq!(world.state.object_count(), before);
+}
+
+#[test]
+fn a_mirrored_secret_keeps_its_last_good_version() {
+    let (mut world, mut secret) = (world(), secret("cert"));
+    let gateway = gateway("g", json!([terminate("end", 443, "a.test", "cert")]));
+    put(&mut world, "east", &[secret.clone(), gateway]);
+    secret["data"]["tls.key"] = json!("AA==");
+    put(&mut world, "east", &[secret]);
+    let conditions = world.listener("g", "end").conditions;
+    assert_eq!(condition(&conditions, "ResolvedRefs").reason, "ResolvedRefs");
+    let message = &condition(&conditions, "guideway.dev/UpToDate").message;
+    assert!(message.contains("correct the Secret in Kubernetes"), "{message}");
+    world.delete(Kind::KubernetesSource, "", "east");
+    assert!(world.state.last_good.is_empty());
 }

@@ -195,8 +195,9 @@ fn only_serving_plans_need_the_key() {
     broken.data.insert("tls.key".to_owned(), Blob(b"no key".to_vec()));
     assert!(matches!(replace(&mut world, broken, &sealer), Outcome::Object(_)));
     let found = world.listener("g", "end").conditions;
-    let found = condition(&found, "ResolvedRefs");
-    assert_eq!(found.reason, "InvalidCertificateRef");
+    let found = condition(&found, "guideway.dev/UpToDate");
+    let last_good = compile_opened(&world.state, None, Means::ALONE, &sealer);
+    assert_eq!(served(&last_good), served(&opened));
     assert!(
         found.message.contains("data[tls.key] has no PEM block"),
         "{}",

@@ -243,9 +243,9 @@ impl Candidate<'_> {
             let mut secrets = state.list(Kind::Secret, Some(namespace), None);
             reference.kind == "Secret"
                 && granted(state, referrer, ("", "Secret"), namespace, &reference.name)
-                && secrets.any(|object| match object {
-                    Object::Secret(secret) => secret.metadata.name == reference.name && !secret.data.is_empty(),
-                    _ => false,
+                && secrets.any(|object| {
+                    let secret = state.certificate_in_force(&object.key());
+                    secret.is_some_and(|secret| secret.metadata.name == reference.name && !secret.data.is_empty())
                 })
         })
     }

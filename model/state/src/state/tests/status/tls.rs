@@ -167,7 +167,11 @@ fn status_tracks_certificate_changes() {
     let mut bad = secret("cert");
     bad["data"]["tls.key"] = json!("AA==");
     world.replace(bad);
-    assert_eq!(resolved(&world), "ResolvedRefs=False/InvalidCertificateRef");
+    assert_eq!(
+        resolved(&world),
+        "ResolvedRefs=True/ResolvedRefs",
+        "the last good version"
+    );
     world.replace(secret("cert"));
     assert_eq!(resolved(&world), "ResolvedRefs=True/ResolvedRefs");
     world.delete(Kind::Secret, "default", "cert");

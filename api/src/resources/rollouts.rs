@@ -1,0 +1,179 @@
+//! `RolloutReview` of `guideway.dev/v1alpha1`: reports whether every live node serves a change. Create-only, and not stored.
+//!
+//! It keeps no state, so a client can poll any node. Diagnosed problems take up to 20 s to appear and longer to clear, so a review
+//! ignores them, and has the nodes observe the traffic from the moment at which all of them serve the change.
+
+mod verdict;
+
+use std::collections::BTreeSet;
+
+use axum::body::Body;
+use axum::http::{Response, StatusCode};
+use guideway_model::outcome::{Cause, CauseReason};
+use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
+use guideway_model::{Kind, ObjectKey, State, serving};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::context::Server;
+use crate::http::body::Payload;
+use crate::http::names::node_name;
+use crate::http::query::{Freshness, WriteParameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::ports::RolloutQuery;
+use crate::request::caller::Caller;
+use crate::request::target::Target;
+use crate::resources::reviews::{Received, complete, received};
+use crate::resources::types::rollout::{RolloutObject, RolloutPhase, RolloutSpec, RolloutStatus};
+use crate::resources::types::{field_names, to_json};
+
+/// Objects in one review; more get 422. Of a change that affects more, routes with new endpoints are verified first.
+const MAX_OBJECTS: usize = 2000;
+
+/// Messages in a status; the rest are counted.
+const MAX_MESSAGES: usize = 16;
+
+/// The review of the change at `index`. Without the states before and after it, every problem counts.
+pub(super) fn spec(index: u64, keys: &BTreeSet<ObjectKey>, states: Option<(&State, &State)>) -> RolloutSpec {
+    let object = |key: &ObjectKey| {
+        let endpoints = |state: &State| (serving::connect_targets(state, key), state.watched_by(key));
+        let mut known_problems = Vec::new();
+        if let Some((before, _)) = states {
+            let problems = serving::object_problems(before, key).into_iter();
+            let partial = problems.filter(|problem| !problem.is_down && !problem.is_observed);
+            known_problems.extend(partial.map(|problem| problem.reason));
+            known_problems.extend(
+                serving::diagnosed_causes(before, key)
+                    .iter()
+                    .map(|cause| cause.reason().to_owned()),
+            );
+        }
+        RolloutObject {
+            kind: key.kind.info().name.to_owned(),
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+            probe: states.is_none_or(|(before, after)| endpoints(before) != endpoints(after)),
+            known_problems,
+        }
+    };
+    let mut objects: Vec<RolloutObject> = keys.iter().map(object).collect();
+    objects.sort_by_key(|object| !object.probe);
+    objects.truncate(MAX_OBJECTS);
+    RolloutSpec {
+        index,
+        objects,
+        skip_traffic: false,
+    }
+}
+
+pub(super) fn may_get(state: &State, caller: &Caller, object: &ObjectKey) -> bool {
+    let info = object.kind.info();
+    let on = ResourceAttributes {
+        group: info.group,
+        resource: info.plural,
+        subresource: "",
+        namespace: &object.namespace,
+        name: &object.name,
+    };
+    authorize(state, &caller.user, &Attributes::resource("get", on)).allowed
+}
+
+/// Handles `POST`.
+pub(crate) async fn create(
+    server: &Server,
+    target: &Target,
+    parameters: &WriteParameters,
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    let Received {
+        mut body,
+        name,
+        warnings,
+    } = received(target, parameters, payload, &field_names::<RolloutSpec>())?;
+    let (spec, keys) = read(&body["spec"]).map_err(|problem| {
+        let cause = Cause {
+            field: "spec".to_owned(),
+            reason: CauseReason::FieldValueInvalid,
+            message: format!("{problem}; send status.rollout of a ChangeSet"),
+        };
+        Status::invalid(&target.resource, &name, vec![cause])
+    })?;
+    let state = server.state(Freshness::Local).await?;
+    if let Some(key) = keys.iter().find(|key| !may_get(&state, &target.caller, key)) {
+        return Err(Status::forbidden(format!(
+            "user {:?} may not get {key}",
+            target.caller.user.name
+        )));
+    }
+    let (phase, mut messages) = review(server, &spec, &keys).await?;
+    if messages.len() > MAX_MESSAGES {
+        let more = messages.split_off(MAX_MESSAGES).len();
+        messages.push(format!("and {more} more"));
+    }
+    complete(&mut body, to_json(RolloutStatus { phase, messages }));
+    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
+    response::warn(&mut response, &warnings);
+    Ok(response)
+}
+
+fn read(spec: &Value) -> Result<(RolloutSpec, Vec<ObjectKey>), String> {
+    let spec = RolloutSpec::deserialize(spec).map_err(|error| error.to_string())?;
+    if spec.objects.len() > MAX_OBJECTS {
+        return Err(format!("it has more than {MAX_OBJECTS} objects"));
+    }
+    let keys = spec.objects.iter().map(|object| {
+        let kind = Kind::all().find(|kind| kind.info().name == object.kind);
+        Ok(ObjectKey {
+            kind: kind.ok_or_else(|| format!("{:?} is not a stored kind", object.kind))?,
+            namespace: object.namespace.clone(),
+            name: object.name.clone(),
+        })
+    });
+    let keys = keys.collect::<Result<_, String>>()?;
+    Ok((spec, keys))
+}
+
+async fn review(
+    server: &Server,
+    spec: &RolloutSpec,
+    keys: &[ObjectKey],
+) -> Result<(RolloutPhase, Vec<String>), Status> {
+    let query = |routes| RolloutQuery {
+        index: spec.index,
+        routes,
+    };
+    let mut found = server.cluster.rollout(query(Vec::new())).await;
+    // Read after the nodes have answered, so that it has their reports.
+    let mut state = server.state(Freshness::Linearizable).await?;
+    let steps = keys
+        .iter()
+        .filter_map(|key| Some(format!("{key}: {}", serving::pending_step(&state, key)?)));
+    let mut pending: Vec<String> = steps.collect();
+    if found.behind.is_empty() && pending.is_empty() && !spec.skip_traffic {
+        let routes = keys.iter().cloned().zip(spec.objects.iter().map(|object| object.probe));
+        found = server.cluster.rollout(query(routes.collect())).await;
+        state = server.state(Freshness::Linearizable).await?;
+    }
+    if !found.behind.is_empty() {
+        let names: Vec<String> = found.behind.iter().map(|node| node_name(&state, *node)).collect();
+        pending = vec![format!("waiting for {} to apply the change", names.join(", "))];
+    }
+    if !pending.is_empty() {
+        return Ok((RolloutPhase::Progressing, pending));
+    }
+    let mut failures = Vec::new();
+    for (position, (key, object)) in keys.iter().zip(&spec.objects).enumerate() {
+        let observations = Vec::from_iter(found.nodes.iter().filter_map(|node| node.get(position)));
+        match verdict::of_object(&state, key, object, &observations) {
+            verdict::Verdict::Serving => {}
+            verdict::Verdict::Pending(step) => pending.push(format!("{key}: {step}")),
+            verdict::Verdict::Failed(cause) => failures.push(format!("{key}: {cause}")),
+        }
+    }
+    Ok(match (failures.is_empty(), pending.is_empty()) {
+        (false, _) => (RolloutPhase::Failed, failures),
+        (true, false) => (RolloutPhase::Progressing, pending),
+        (true, true) => (RolloutPhase::Complete, Vec::new()),
+    })
+}

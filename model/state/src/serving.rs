@@ -1,0 +1,56 @@
+//! Whether routes serve their clients, and what a change stops.
+//!
+//! Write warnings, rollouts, statistics and metrics all use these functions, so they cannot disagree. None of them compiles a plan.
+
+mod affected;
+mod certificates;
+mod frontends;
+mod losses;
+mod overview;
+mod route;
+
+pub use self::affected::routes_using;
+pub use self::frontends::removed_frontends;
+pub use self::losses::ChangeEffect;
+pub use self::overview::{Problems, object_problems, problems};
+pub use self::route::{connect_targets, diagnosed_causes, pending_step, route_name, route_problems, subjects};
+
+/// The reason of a route whose endpoints all fail their health checks.
+pub const ENDPOINTS_DOWN: &str = "EndpointsDown";
+
+/// A reason why clients are not served.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// In CamelCase, like that of a condition.
+    pub reason: String,
+    /// The cause and the remedy.
+    pub message: String,
+    /// Whether no client can be served.
+    pub is_down: bool,
+    /// Whether it comes from probes or traffic, and so may outlast its cause.
+    pub is_observed: bool,
+    /// The revision whose confirmation dismisses it.
+    pub revision: Option<u64>,
+}
+
+impl Problem {
+    fn degraded(reason: &str, message: impl Into<String>) -> Problem {
+        Problem {
+            reason: reason.to_owned(),
+            message: message.into(),
+            is_down: false,
+            is_observed: false,
+            revision: None,
+        }
+    }
+
+    fn down(reason: &str, message: impl Into<String>) -> Problem {
+        Problem {
+            is_down: true,
+            ..Problem::degraded(reason, message)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,166 @@
+//! Compares the states before and after a write. The cost is proportional to the routes that the write affects.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use guideway_plan::node::BindAddress;
+use guideway_resources::kind::Kind;
+use guideway_resources::mirror::source_of;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey, spec_equal};
+use guideway_resources::settings::ForwardingMode;
+use guideway_status::condition::enumerate;
+
+use super::affected::affected_routes;
+use super::route::has_mode;
+use super::{Problem, frontends, removed_frontends, route_problems};
+use crate::history::Frontend;
+use crate::state::State;
+
+/// The effect of a write on the routes, as far as the configuration decides it.
+#[derive(Clone, Debug, Default)]
+pub struct ChangeEffect {
+    /// One sentence for each thing that it stops.
+    pub losses: Vec<String>,
+    /// The frontends that it takes from routes which then show no problem themselves.
+    pub removed: Vec<(ObjectKey, Frontend)>,
+    /// The routes that must serve after it: the affected ones, except those that the configuration kept down before too.
+    pub routes: BTreeSet<ObjectKey>,
+}
+
+impl ChangeEffect {
+    /// `after` must descend from `before`.
+    pub fn between(before: &State, after: &State) -> ChangeEffect {
+        let mut effect = ChangeEffect::default();
+        let affected = affected_routes(before, after);
+        for route in &affected {
+            effect.add_route(before, after, route);
+        }
+        effect.add_addresses(before, after, &affected);
+        effect
+    }
+
+    fn add_route(&mut self, before: &State, after: &State, route: &ObjectKey) {
+        let [old, new] = [before, after].map(|state| configured_problems(state, route));
+        let [was_down, is_down] = [&old, &new].map(|problems| problems.iter().any(|problem| problem.is_down));
+        let is_written = before
+            .get(route)
+            .zip(after.get(route))
+            .is_none_or(|(old, new)| !spec_equal(old, new));
+        if after.get(route).is_some() && (is_written || !(was_down && is_down)) {
+            self.routes.insert(route.clone());
+        }
+        if was_down || before.get(route).is_none() {
+            return;
+        }
+        let is_new = |problem: &&Problem| problem.is_down || old.iter().all(|known| known.reason != problem.reason);
+        if let Some(problem) = new.iter().find(is_new) {
+            let extent = if is_down { "" } else { " some clients" };
+            self.losses
+                .push(format!("{route} stops serving{extent}: {}", problem.message));
+        }
+        if !is_down || is_unmirrored(after, route) {
+            self.add_frontends(before, after, route);
+        }
+    }
+
+    fn add_frontends(&mut self, before: &State, after: &State, route: &ObjectKey) {
+        let mut lost = Vec::from_iter(frontends::of_route(before, route));
+        if !is_unmirrored(after, route) {
+            let serves =
+                |other: &ObjectKey| other == route || configured_problems(after, other).iter().all(|one| !one.is_down);
+            lost.retain(|frontend| !frontends::successor(after, route, frontend).is_some_and(serves));
+            if lost.is_empty() {
+                return;
+            }
+            self.losses
+                .push(format!("{route} stops serving {}", enumerate(&lost, ", ")));
+        }
+        // Correcting a mistyped port removes a frontend too, but the route's traffic was that of the original.
+        let reported = |state| {
+            removed_frontends(state, before.time())
+                .filter(|one| one.route == *route)
+                .count()
+        };
+        if reported(after) >= reported(before) {
+            self.removed
+                .extend(lost.into_iter().map(|frontend| (route.clone(), frontend)));
+        }
+    }
+
+    fn add_addresses(&mut self, before: &State, after: &State, affected: &BTreeSet<ObjectKey>) {
+        for address in before
+            .api_addresses()
+            .filter(|old| after.api_addresses().all(|new| new != *old))
+        {
+            self.losses.push(format!("the API stops serving {address}"));
+        }
+        let nat = affected
+            .iter()
+            .filter(|route| has_mode(before, route, ForwardingMode::Nat));
+        let nat: Vec<&ObjectKey> = nat.collect();
+        if nat.is_empty() {
+            return;
+        }
+        let kept = after.source_addresses();
+        let gone = before
+            .source_addresses()
+            .into_keys()
+            .filter(|address| !kept.contains_key(address));
+        let gone: Vec<IpAddr> = gone.collect();
+        if !gone.is_empty() {
+            self.losses.push(format!(
+                "open NAT sessions break if they use a removed source address ({}): {}",
+                enumerate(&gone, ", "),
+                enumerate(&nat, ", ")
+            ));
+        }
+    }
+}
+
+/// The problems that follow from the configuration, including two that otherwise show only once the nodes have acted on it.
+fn configured_problems(state: &State, route: &ObjectKey) -> Vec<Problem> {
+    let mut problems = route_problems(state, route);
+    problems.retain(|problem| !problem.is_observed);
+    problems.extend(missing_source_addresses(state, route));
+    if is_unmirrored(state, route) {
+        problems.push(Problem::down(
+            "NotMirrored",
+            "its namespace is not in spec.namespaces of its KubernetesSource",
+        ));
+    }
+    problems.sort_by_key(|problem| !problem.is_down);
+    problems
+}
+
+fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem> {
+    if !has_mode(state, route, ForwardingMode::Nat) {
+        return None;
+    }
+    let (sources, nodes) = (state.source_addresses(), state.nodes().count());
+    frontends::of_route(state, route).iter().find_map(|frontend| {
+        let BindAddress::Exactly(address) = frontend.socket.address else {
+            return None;
+        };
+        let found = sources.keys().filter(|source| source.is_ipv4() == address.is_ipv4()).count();
+        let message = format!(
+            "NAT on {address} needs a source address for each of the {nodes} nodes, and there are {found}; add them to an \
+             IPAddressPool with purpose Source"
+        );
+        (found < nodes).then(|| Problem {
+            is_down: found == 0,
+            ..Problem::degraded("PortNotBound", message)
+        })
+    })
+}
+
+/// Whether the route's KubernetesSource is about to delete it.
+fn is_unmirrored(state: &State, route: &ObjectKey) -> bool {
+    let name = state.get(route).and_then(|object| source_of(object.meta()));
+    match name.and_then(|name| state.get(&Name::new("", name).key(Kind::KubernetesSource))) {
+        Some(Object::KubernetesSource(source)) => {
+            !source.spec.namespaces.is_empty() && !source.spec.namespaces.contains(&route.namespace)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,208 @@
+//! The problems of one route, from its conditions, its pool and the nodes' reports.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use guideway_compiler::record;
+use guideway_plan::diagnosis::{Cause, Subject};
+use guideway_plan::node::{BindAddress, BindResult, Protocol};
+use guideway_plan::plan::ListenerName;
+use guideway_plan::traffic::RouteName;
+use guideway_resources::kind::Kind;
+use guideway_resources::meta::{Condition, ConditionStatus};
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::{AnyRoute, CONTROLLER_NAME};
+use guideway_resources::settings::ForwardingMode;
+use guideway_status::backend_ref::resolve;
+use guideway_status::backend_traffic;
+use guideway_status::condition::{HEALTHY, PROGRAMMED, RESOLVED_REFS, SUPERSEDED};
+use guideway_status::index::backend_key;
+use guideway_status::view::StateView;
+
+use super::{ENDPOINTS_DOWN, Problem, certificates, frontends};
+use crate::history::Frontend;
+use crate::state::State;
+
+/// The problems of a route, one for each reason, the worst first.
+pub fn route_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
+    let Some(route) = state.route(key) else {
+        return Vec::new();
+    };
+    let frontends = frontends::of_route(state, key);
+    if frontends.is_empty() {
+        return vec![without_frontend(&route)];
+    }
+    let is_unreachable = frontends.iter().all(|frontend| is_unreachable(state, frontend));
+    let mut problems = Vec::from_iter(of_pool(state, key, &route));
+    for condition in conditions(&route, HEALTHY, ConditionStatus::False) {
+        let is = |cause: &Cause| cause.reason() == condition.reason;
+        if problems.iter().any(|known| known.reason == condition.reason) {
+            continue;
+        }
+        let shortages = [Cause::NatPortsExhausted, Cause::FlowTableFull, Cause::Flooded];
+        let is_observed = Cause::ALL.iter().chain(&shortages).any(is);
+        problems.push(Problem {
+            is_down: (is_unreachable && !is_observed) || is(&Cause::ForwardingNotSupported),
+            is_observed,
+            ..Problem::degraded(&condition.reason, &condition.message)
+        });
+    }
+    problems.extend(certificates::problem(state, key));
+    problems.sort_by_key(|problem| !problem.is_down);
+    problems
+}
+
+/// The step that the cluster must still take before it serves a route as configured.
+pub fn pending_step(state: &State, key: &ObjectKey) -> Option<String> {
+    if is_resolving(state, &state.route(key)?) {
+        return Some("waiting for the DNS names of its endpoints".to_owned());
+    }
+    if state
+        .pool(key)
+        .is_some_and(|pool| pool.prepared.is_some() || pool.waiting.is_some())
+    {
+        return Some("waiting for the nodes to activate the new table".to_owned());
+    }
+    let points = state.index().attachments_of(key);
+    let statuses = points
+        .iter()
+        .filter_map(|(point, _)| frontends::listener_status(state, point));
+    let mut conditions = statuses.flat_map(|status| &status.conditions);
+    let pending = conditions.find(|found| found.condition_type == PROGRAMMED && found.reason == "Pending");
+    pending.map(|condition| condition.message.clone())
+}
+
+/// The listener-route pairs under which nodes count a route's sessions, and those of its listeners that end before routing.
+pub fn subjects(state: &State, key: &ObjectKey) -> BTreeSet<Subject> {
+    let mut subjects = BTreeSet::new();
+    for (point, _) in state.index().attachments_of(key).iter() {
+        subjects.extend([Name::of_key(key).to_string(), String::new()].map(|route| Subject {
+            listener: ListenerName::of(&point.owner, &point.listener),
+            route,
+        }));
+    }
+    subjects
+}
+
+/// The causes that any node diagnoses in a route's traffic.
+pub fn diagnosed_causes(state: &State, key: &ObjectKey) -> BTreeSet<Cause> {
+    let mut causes = BTreeSet::new();
+    for subject in subjects(state, key) {
+        let findings = state.nodes().filter_map(|(_, node)| node.findings.get(&subject));
+        causes.extend(findings.flatten().map(|finding| finding.cause));
+    }
+    causes
+}
+
+/// The endpoints of a route that must accept a TCP connection from a node. With DirectReturn they may listen on the floating
+/// address only.
+pub fn connect_targets(state: &State, key: &ObjectKey) -> Vec<SocketAddr> {
+    match state.pool(key) {
+        Some(pool) if key.kind != Kind::UdpRoute && !has_mode(state, key, ForwardingMode::DirectReturn) => {
+            record::endpoints(pool.wanted()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// The name under which a route has statistics.
+pub fn route_name(key: &ObjectKey) -> RouteName {
+    RouteName {
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+        protocol: match key.kind {
+            Kind::UdpRoute => Protocol::Udp,
+            _ => Protocol::Tcp,
+        },
+    }
+}
+
+/// Whether any backendRef of a route has this forwarding mode.
+pub(super) fn has_mode(state: &State, key: &ObjectKey, mode: ForwardingMode) -> bool {
+    state.route(key).is_some_and(|route| {
+        let refs = route.spec.backend_refs().iter();
+        let mut referents = refs.filter_map(|backend| resolve(state, key, backend).ok());
+        referents.any(|referent| backend_traffic::settings(state, &route, &referent).forwarding == mode)
+    })
+}
+
+fn conditions<'a>(
+    route: &AnyRoute<'a>,
+    name: &'a str,
+    status: ConditionStatus,
+) -> impl Iterator<Item = &'a Condition> + use<'a> {
+    let parents = route.status.parents.iter();
+    let own = parents.filter(|parent| parent.controller_name == CONTROLLER_NAME);
+    let all = own.flat_map(|parent| &parent.conditions);
+    all.filter(move |found| found.condition_type == name && found.status == status)
+}
+
+fn without_frontend(route: &AnyRoute<'_>) -> Problem {
+    let superseded = conditions(route, SUPERSEDED, ConditionStatus::True);
+    let unhealthy = conditions(route, HEALTHY, ConditionStatus::False);
+    let is_of_listener = |found: &&Condition| Cause::ALL.iter().all(|cause| cause.reason() != found.reason);
+    match superseded.chain(unhealthy).find(is_of_listener) {
+        Some(condition) => Problem::down(&condition.reason, &condition.message),
+        None => Problem::down(
+            "NotAttached",
+            "no listener sends it traffic; check spec.parentRefs, and the class and status of the Gateway",
+        ),
+    }
+}
+
+/// Whether no live node can receive the frontend's traffic.
+fn is_unreachable(state: &State, frontend: &Frontend) -> bool {
+    let mut live = state.nodes().filter(|(_, node)| node.live);
+    live.all(|(_, node)| matches!(node.binds.get(&frontend.socket), Some(BindResult::Failed(_))))
+        || match frontend.socket.address {
+            BindAddress::Exactly(address) if state.is_announced(address) => state
+                .floating_address(address)
+                .is_some_and(|floating| floating.status.nodes.is_empty()),
+            BindAddress::Exactly(address) => StateView::is_on_no_node(state, address),
+            BindAddress::NodeDefault => false,
+        }
+}
+
+fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Problem> {
+    let targets = state.pool(key).map_or(&[][..], |pool| pool.wanted());
+    let watched = state.watched_by(key);
+    let down = watched.iter().filter(|watched| state.is_down(watched));
+    let down: BTreeSet<SocketAddr> = down.map(|watched| watched.endpoint).collect();
+    let unresolved = conditions(route, RESOLVED_REFS, ConditionStatus::False).next();
+    if record::endpoints(targets).any(|endpoint| !down.contains(&endpoint)) {
+        let is_rejecting = record::endpoints(targets).count() < targets.len();
+        let condition = unresolved.filter(|_| is_rejecting)?;
+        return Some(Problem::degraded(&condition.reason, &condition.message));
+    }
+    if !down.is_empty() {
+        let message = "every endpoint fails its health check; `guideway get endpointhealths` has the errors";
+        return Some(Problem {
+            is_observed: true,
+            ..Problem::down(ENDPOINTS_DOWN, message)
+        });
+    }
+    let reason = Cause::NoEndpoints.reason();
+    let explains = |found: &&Condition| [reason, "EndpointNotAllowed", "BackendTLSNotValid"].contains(&&*found.reason);
+    match conditions(route, HEALTHY, ConditionStatus::False)
+        .find(explains)
+        .or(unresolved)
+    {
+        _ if is_resolving(state, route) => None,
+        Some(condition) => Some(Problem::down(&condition.reason, &condition.message)),
+        None => Some(Problem::down(
+            reason,
+            "no endpoint takes new sessions; check its backends, their weights and the Drains",
+        )),
+    }
+}
+
+/// Whether a Backend of the route has a DNS name on which the nodes have not reported yet.
+fn is_resolving(state: &State, route: &AnyRoute<'_>) -> bool {
+    let refs = route.spec.backend_refs().iter();
+    let mut backends = refs.filter_map(|backend| state.get(&backend_key(backend, &route.metadata.namespace)?));
+    let is_unknown =
+        |found: &Condition| found.condition_type == RESOLVED_REFS && found.status == ConditionStatus::Unknown;
+    backends
+        .any(|object| matches!(object, Object::Backend(backend) if backend.status.conditions.iter().any(is_unknown)))
+}

@@ -1,0 +1,177 @@
+//! Writes that await confirmation, and their rollback at the deadline.
+
+use std::sync::Arc;
+
+use guideway_resources::kind::Kind;
+use guideway_resources::meta::Uid;
+use guideway_resources::object::{Object, validate_update};
+
+use super::Effect;
+use crate::command::{Command, Part};
+use crate::history::{Action, Author, ObjectChange, Safeguards, Unconfirmed, is_generated, rollback_rank};
+use crate::outcome::Refusal;
+use crate::state::State;
+use crate::state::batch::Batch;
+
+/// The author of a rollback at a deadline.
+const AUTHOR: &str = "system:rollback";
+
+/// Passes over the objects of a rollback. One that is refused may be admitted once the others are restored.
+const PASSES: usize = 4;
+
+impl State {
+    pub(super) fn execute_provisional(
+        &mut self,
+        batch: &mut Batch,
+        author: Author,
+        safeguards: Safeguards,
+        command: Command,
+    ) -> Result<Effect, Refusal> {
+        let (mut next, mut own) = (self.clone(), Batch::default());
+        let effect = next.execute_and_reconcile(command, &mut own)?;
+        let has_deadline = safeguards.confirm_within_ms.is_some();
+        if has_deadline {
+            self.check_reversible(&next, &own)?;
+        }
+        next.record_revision(&own, author, None);
+        if let Some(revision) = next.history.get(self.history.latest() + 1).cloned() {
+            next.history.unconfirmed.add(&revision, safeguards);
+            if has_deadline {
+                check_limits(&next.history.unconfirmed, &revision.author)?;
+            }
+        }
+        *self = next;
+        batch.absorb(own);
+        Ok(effect)
+    }
+
+    fn check_reversible(&self, next: &State, batch: &Batch) -> Result<(), Refusal> {
+        for (key, before) in batch.originals() {
+            let Some(action) = Action::between(before, next.get(key)) else {
+                continue;
+            };
+            // Access that came back by itself could be hidden from an administrator who wants to revoke it.
+            let grants_access = matches!(key.kind, Kind::ApiToken | Kind::RoleBinding | Kind::ClusterRoleBinding);
+            let message = match self.history.unconfirmed.revision_of(key) {
+                Some(number) => format!(
+                    "its change in revision {number} awaits confirmation; first run `guideway confirm {number}` or `guideway \
+                     rollback --only {number}`"
+                ),
+                None if key.kind == Kind::Ban || (grants_access && action != Action::Created) => {
+                    "a rollback does not restore Bans, tokens or role bindings; change it without confirmWithin"
+                        .to_owned()
+                }
+                None => continue,
+            };
+            let key = key.clone();
+            return Err(Refusal::Forbidden { key, message });
+        }
+        Ok(())
+    }
+
+    pub(super) fn confirm(&mut self, revisions: &[u64]) -> Result<(), Refusal> {
+        let unconfirmed = &mut self.history.unconfirmed;
+        for &number in revisions {
+            if unconfirmed.get(number).is_none() && unconfirmed.removed.iter().all(|one| one.revision != number) {
+                return Err(Refusal::NotPending(number));
+            }
+        }
+        revisions.iter().for_each(|number| unconfirmed.confirm(*number));
+        Ok(())
+    }
+
+    /// Restores every object that it can, because one refusal must not keep a service down. The others stay pending, with the error.
+    pub(super) fn roll_back(&mut self, batch: &mut Batch, number: u64) {
+        let pending = self.history.unconfirmed.get(number).cloned();
+        let Some(mut pending) = pending.filter(|pending| pending.deadline <= self.time && pending.failure.is_none())
+        else {
+            return;
+        };
+        self.history.unconfirmed.confirm(number);
+        let changes = &mut Arc::make_mut(&mut pending.revision).changes;
+        changes.sort_by_key(|change| rollback_rank(change.key.kind, change.before.is_none()));
+        for _ in 0..PASSES {
+            pending.failure = None;
+            changes.retain(|change| {
+                let result = self.restore(batch, change, number);
+                result
+                    .map_err(|refusal| pending.failure = Some(refusal.to_string()))
+                    .is_err()
+            });
+        }
+        changes.sort_by(|one, other| one.key.cmp(&other.key));
+        let author = Author {
+            user: AUTHOR.to_owned(),
+            impersonator: None,
+        };
+        let is_exact = number == self.history.latest() && pending.failure.is_none();
+        self.record_revision(batch, author, is_exact.then(|| number - 1));
+        if pending.failure.is_some() {
+            self.history.unconfirmed.pending.insert(number, pending);
+        }
+    }
+
+    fn restore(&mut self, batch: &mut Batch, change: &ObjectChange, number: u64) -> Result<(), Refusal> {
+        let (key, expected, uid) = (change.key.clone(), None, None);
+        let commands = match (self.get(&key), change.before.clone()) {
+            (Some(current), Some(object)) if validate_update(current, &object).is_empty() => vec![Command::Replace {
+                object,
+                part: Part::Main,
+                expected,
+                uid,
+            }],
+            (Some(_), None) if key.kind == Kind::Namespace && self.has_contents(&key.name) => {
+                let message = "it contains objects of later changes".to_owned();
+                return Err(Refusal::Forbidden { key, message });
+            }
+            (current, original) => {
+                let delete = current.map(|_| Command::Delete { key, expected, uid });
+                let create = original.map(|object| Command::Create {
+                    uid: restored_uid(&object, number),
+                    object,
+                });
+                delete.into_iter().chain(create).collect()
+            }
+        };
+        match self.execute_batch(commands, batch) {
+            Err(Refusal::Together { refusal, .. }) => Err(*refusal),
+            result => result.map(drop),
+        }
+    }
+
+    fn has_contents(&self, namespace: &str) -> bool {
+        let contents = self.contents_of(namespace);
+        !contents.iter().filter_map(|key| self.get(key)).all(is_generated)
+    }
+}
+
+/// The old UID with the revision's number as its last group. A Secret keeps its UID, to which its ciphertext is bound.
+fn restored_uid(object: &Object, revision: u64) -> Uid {
+    let old = &object.meta().uid;
+    match object.kind() {
+        Kind::Secret => old.clone(),
+        _ => Uid(format!("{:.24}{revision:012x}", old.0)),
+    }
+}
+
+fn check_limits(unconfirmed: &Unconfirmed, author: &Author) -> Result<(), Refusal> {
+    let revisions = || unconfirmed.pending().map(|pending| &pending.revision);
+    let own = || revisions().filter(|revision| revision.author.user == author.user);
+    let sizes = own().map(|revision| if revision.truncated { usize::MAX } else { revision.bytes });
+    let limits = [
+        ("changes", revisions().count(), Unconfirmed::MAX_PENDING),
+        ("changes by one user", own().count(), Unconfirmed::MAX_PENDING_PER_USER),
+        (
+            "bytes of one user's changes",
+            sizes.fold(0, usize::saturating_add),
+            Unconfirmed::MAX_BYTES_PER_USER,
+        ),
+    ];
+    match limits.into_iter().find(|(_, used, limit)| used > limit) {
+        Some((what, _, limit)) => Err(Refusal::TooMany {
+            what: format!("{what} that await confirmation"),
+            limit: limit as u64,
+        }),
+        None => Ok(()),
+    }
+}

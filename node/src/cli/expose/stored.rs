@@ -1,0 +1,93 @@
+//! Takes the flags that an update omits from the stored objects.
+//!
+//! Server-side apply removes the fields that their manager omits, so this command's fields are sent again. Those of other
+//! managers stay without that.
+
+use serde_json::Value;
+
+use super::check::Check;
+use super::{ExposeArgs, Forwarding, MANAGER, Setting};
+use crate::cli::manifest::{self, Protocol};
+use crate::client::{Client, RequestError};
+
+pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Result<ExposeArgs, RequestError> {
+    let backend = find(client, &args, &args.backend()).await?;
+    let gateway = find(client, &args, &args.gateway()).await?;
+    let policy = find(client, &args, &args.policy()).await?;
+    let tls_route = find(client, &args, &args.route(Protocol::Tls)).await?;
+    let hostnames = strings(items(&tls_route["spec"]["hostnames"]));
+    if args.protocol() == Protocol::Tcp {
+        args.udp = !find(client, &args, &args.route(Protocol::Udp)).await?.is_null();
+        args.sni.clone_from(&hostnames);
+    }
+    if args.standbys.is_empty() && !args.reset.contains(&Setting::Standby) {
+        let is_promoted = |stored: &Value| args.endpoints.iter().any(|given| is_same_endpoint(given, stored));
+        let standbys = items(&backend["spec"]["endpoints"]).filter(|one| one["backup"] == true && !is_promoted(one));
+        args.standbys = standbys.cloned().collect();
+    }
+    if args.addresses.is_empty() && !args.reset.contains(&Setting::Address) {
+        args.addresses = strings(items(&own_spec(&gateway)["addresses"]).map(|address| &address["value"]));
+    }
+    // Without a mode the policy is not applied, and so stays as it is.
+    if args.reset.contains(&Setting::Forwarding) && !policy.is_null() {
+        args.forwarding.get_or_insert(Forwarding::Proxy);
+    }
+    if args.check.is_none() {
+        let stored_mode = serde_json::from_value(policy["spec"]["forwarding"]["mode"].clone()).ok();
+        args.check = Some(check(&args, &backend, args.forwarding.or(stored_mode), &hostnames));
+    }
+    Ok(args)
+}
+
+/// The health check if `--check` is omitted.
+fn check(args: &ExposeArgs, backend: &Value, mode: Option<Forwarding>, stored_hostnames: &[String]) -> Check {
+    let (default, stored) = (args.default_check(mode), own_spec(backend).get("healthCheck").cloned());
+    // The passive check that UDP has by default cannot work with DirectReturn.
+    let is_impossible = default == Check::Off && stored == Check::Passive.manifest(&[]);
+    if backend.is_null() || args.reset.contains(&Setting::Check) || is_impossible {
+        default
+    } else if stored == Check::Tls.manifest(stored_hostnames) {
+        // Its server name follows --sni.
+        Check::Tls
+    } else {
+        stored.map_or(Check::Off, Check::Stored)
+    }
+}
+
+/// The stored object if this command created it, or else null.
+async fn find(client: &Client, args: &ExposeArgs, object: &Value) -> Result<Value, RequestError> {
+    let stored = client.find(&manifest::path(object)).await?;
+    Ok(stored.filter(|stored| args.owns(Some(stored))).unwrap_or_default())
+}
+
+/// The part of `spec` that this command manages.
+fn own_spec(object: &Value) -> Value {
+    let own = items(&object["metadata"]["managedFields"]).find(|entry| entry["manager"] == MANAGER);
+    own.map(|entry| extract(&object["spec"], &entry["fieldsV1"]["f:spec"]))
+        .unwrap_or_default()
+}
+
+/// The fields of `value` that a `FieldsV1` set lists. Lists are taken whole.
+fn extract(value: &Value, set: &Value) -> Value {
+    let Value::Object(fields) = value else {
+        return value.clone();
+    };
+    let listed = fields
+        .iter()
+        .filter_map(|(name, field)| Some((name.clone(), extract(field, set.get(format!("f:{name}"))?))));
+    Value::Object(listed.collect())
+}
+
+fn is_same_endpoint(one: &Value, other: &Value) -> bool {
+    ["ip", "hostname", "port"]
+        .into_iter()
+        .all(|field| one[field] == other[field])
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn strings<'a>(values: impl Iterator<Item = &'a Value>) -> Vec<String> {
+    values.filter_map(Value::as_str).map(str::to_owned).collect()
+}

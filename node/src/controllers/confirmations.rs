@@ -1,0 +1,32 @@
+//! Rolls back the revisions that are not confirmed in time, while this node leads. The deadlines are in the state, so a new leader
+//! takes over. Dropping the task is safe, because the command is idempotent.
+
+use std::time::Duration;
+
+use guideway_consensus::Consensus;
+use guideway_model::Command;
+use guideway_model::node::Role;
+use guideway_model::state::Applied;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) async fn run(consensus: Consensus) {
+    let next_due = |applied: &Applied| {
+        let pending = applied.state.history().unconfirmed().next_due()?;
+        Some((pending.revision.number, pending.deadline))
+    };
+    let mut applied = consensus.watch();
+    while applied.wait_for(|applied| next_due(applied).is_some()).await.is_ok() {
+        let due = next_due(&applied.borrow());
+        if let Some((revision, deadline)) = due
+            && deadline <= consensus.time()
+            && consensus.status().role == Role::Leader
+        {
+            match consensus.propose(Command::RollBack { revision }).await {
+                Ok(_) => tracing::warn!(revision, "change was not confirmed in time; rolling it back"),
+                Err(error) => tracing::debug!(revision, %error, "failed to roll back an unconfirmed change; retrying"),
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
