@@ -277,3 +277,59 @@ tests:
             exp_annotations:
               summary: The host of node a impairs forwarding or failover (ProgramNotLoaded).
               runbook_url: docs/runbook.md#guidewayhostproblem
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="listener",name="shop/edge/db",reason="NotProgrammed",state="down"}'
+        values: _x10 1x30
+    alert_rule_test:
+      - {eval_time: 10m, alertname: GuidewayListenerNotProgrammed, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayListenerNotProgrammed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, name: shop/edge/db, reason: NotProgrammed}
+            exp_annotations:
+              summary: Listener shop/edge/db is not programmed.
+              runbook_url: docs/runbook.md#guidewaylistenernotprogrammed
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="route",name="shop/db",reason="NotAttached",state="down"}'
+        values: _x10 1x30
+    alert_rule_test:
+      - {eval_time: 10m, alertname: GuidewayRouteNotServing, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayRouteNotServing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, name: shop/db, reason: NotAttached}
+            exp_annotations:
+              summary: Route shop/db serves no client (NotAttached).
+              runbook_url: docs/runbook.md#guidewayroutenotserving
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="route",name="shop/db",reason="ClientsDenied",state="degraded"}'
+        values: _x10 1x30
+    alert_rule_test:
+      - {eval_time: 10m, alertname: GuidewayRouteDegraded, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayRouteDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, name: shop/db, reason: ClientsDenied}
+            exp_annotations:
+              summary: Route shop/db fails some or all clients (ClientsDenied).
+              runbook_url: docs/runbook.md#guidewayroutedegraded
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="namespace",name="shop",reason="FrontendRemoved",state="degraded"}'
+        values: _x10 1x30
+    alert_rule_test:
+      - {eval_time: 10m, alertname: GuidewayChangeNeedsAttention, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayChangeNeedsAttention
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, name: shop, reason: FrontendRemoved}
+            exp_annotations:
+              summary: A configuration change needs attention (FrontendRemoved).
+              runbook_url: docs/runbook.md#guidewaychangeneedsattention

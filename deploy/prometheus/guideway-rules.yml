@@ -52,6 +52,38 @@ groups:
           summary: Route {{ $labels.route }} has no endpoint that is up.
           runbook_url: docs/runbook.md#guidewayroutewithoutendpoints
 
+      - alert: GuidewayListenerNotProgrammed
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope="listener"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Listener {{ $labels.name }} is not programmed.
+          runbook_url: docs/runbook.md#guidewaylistenernotprogrammed
+
+      - alert: GuidewayRouteNotServing
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope="route",state="down",reason!~"NoEndpoints|EndpointsDown"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Route {{ $labels.name }} serves no client ({{ $labels.reason }}).
+          runbook_url: docs/runbook.md#guidewayroutenotserving
+
+      - alert: GuidewayRouteDegraded
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope="route",state="degraded",reason!="Flooded"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Route {{ $labels.name }} fails some or all clients ({{ $labels.reason }}).
+          runbook_url: docs/runbook.md#guidewayroutedegraded
+
+      - alert: GuidewayChangeNeedsAttention
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope=~"namespace|cluster"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A configuration change needs attention ({{ $labels.reason }}).
+          runbook_url: docs/runbook.md#guidewaychangeneedsattention
+
       - alert: GuidewayHighErrorRate
         expr: |
           sum by (job, route) (rate(guideway_dataplane_sessions_closed_total{
