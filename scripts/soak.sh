@@ -34,6 +34,8 @@ GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promis
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 chaos::
 # Forwarded connections through twenty power cuts.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 forwarding_survival::
+# Every wrong edit.
+GUIDEWAY_SOAK=1 GUIDEWAY_SEED=$RANDOM cargo test --package guideway-chaos-tests --locked --test promises -- wrong_edits::
 # Every mode on shared hosts.
 SEED=1 MINUTES=30 NETWORK=layer2 scripts/chaos.sh
 SEED=2 MINUTES=30 NETWORK=bgp scripts/chaos.sh

@@ -112,3 +112,4 @@ mod token_roles;
 mod traffic_stats;
 mod user_text;
 mod weights;
+mod wrong_edits;
