@@ -20,7 +20,8 @@ async fn apply_change_apply_delete() {
         .replace("      port: 5432", "      port: 5433")
         .replace("10.0.0.1", "10.0.0.2");
     let second = manifest(&changed);
-    let configured = kubectl.ok(&["apply", "-f", path(&second)]).await;
+    // kubectl writes the Service before the route that names its new port.
+    let configured = kubectl.stops_route(&["apply", "-f", path(&second)]).await;
     assert!(configured.contains("service/postgres configured"), "{configured}");
     assert!(
         configured.contains("endpointslice.discovery.k8s.io/postgres-1 configured"),
@@ -41,7 +42,7 @@ async fn apply_change_apply_delete() {
     let unchanged = kubectl.json(&["get", "service", "postgres"]).await;
     assert_eq!(unchanged, service);
 
-    let deleted = kubectl.ok(&["delete", "-f", path(&second)]).await;
+    let deleted = kubectl.stops_route(&["delete", "-f", path(&second)]).await;
     assert_eq!(deleted.matches(" deleted").count(), 4, "{deleted}");
     let gone = kubectl.fails(&["get", "service", "postgres"]).await;
     assert!(
@@ -64,7 +65,7 @@ async fn wait_for_a_condition() {
     assert!(met.contains("condition met"), "{met}");
     let (gone, _) = tokio::join!(
         kubectl.ok(&["wait", "--for=delete", "gateway/edge", "--timeout=30s"]),
-        kubectl.ok(&["delete", "gateway", "edge"])
+        kubectl.stops_route(&["delete", "gateway", "edge"])
     );
     assert!(gone.is_empty() || gone.contains("condition met"), "{gone}");
 }
@@ -169,7 +170,7 @@ async fn other_everyday_commands() {
     let resources = kubectl.ok(&["api-resources"]).await;
     assert!(resources.contains("tcproutes"), "{resources}");
     assert_eq!(kubectl.ok(&["get", "--raw", "/readyz"]).await, "ok");
-    kubectl.ok(&["delete", "services", "--all"]).await;
+    kubectl.stops_route(&["delete", "services", "--all"]).await;
     kubectl.ok(&["delete", "namespace", "shop"]).await;
     let key = ObjectKey {
         kind: Kind::Service,

@@ -159,6 +159,16 @@ impl Kubectl {
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
+    /// Runs a command that must succeed with the warning that a route stops serving, and returns its stdout.
+    pub(crate) async fn stops_route(&self, arguments: &[&str]) -> String {
+        let output = self.run(arguments).await;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let has_warned =
+            stderr.contains(" stops serving: ") && stderr.lines().all(|line| line.starts_with("Warning: "));
+        assert!(output.status.success() && has_warned, "{arguments:?}: {stderr}");
+        String::from_utf8(output.stdout).expect("UTF-8")
+    }
+
     /// Runs a command that must fail, and returns its stderr.
     pub(crate) async fn fails(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments).await;
