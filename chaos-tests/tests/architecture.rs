@@ -81,8 +81,8 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
 const LAYERS: [(&str, &str); 9] = [
     (
         "model/resources",
-        "level network pem quantity validation format kind settings meta probe quota resource certificate duration \
-         object sealing name schema fields generated decode mirror",
+        "level network pem quantity validation format kind settings meta probe quota resource duration object \
+         certificate sealing name schema fields generated decode mirror",
     ),
     (
         "model/plan",
@@ -91,9 +91,9 @@ const LAYERS: [(&str, &str); 9] = [
     (
         "model/status",
         "condition edges host index view class drain floating_address grants listener policy wording addresses \
-         backend backend_ref binds backend_traffic exposure endpoints owner requests attach certificates claims \
-         backend_tls client_certificate client_traffic gateway_tls listener_view healthy gateway route listener_set \
-         load_balancer service overlay",
+         backend backend_ref binds default_mode backend_traffic exposure endpoints owner requests attach certificates \
+         claims inputs up_to_date backend_tls client_certificate client_traffic gateway_tls listener_view healthy \
+         survival gateway route listener_set load_balancer service overlay",
     ),
     (
         "model/compiler",

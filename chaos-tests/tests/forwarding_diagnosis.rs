@@ -12,7 +12,7 @@ use guideway_chaos_tests::lab::route::{Mode, Route, TLS_NAME};
 use guideway_chaos_tests::lab::servers::SMALL;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology, UNCONFIGURED};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
-use guideway_chaos_tests::wait;
+use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 use socket2::{Domain, Socket, Type};
 
@@ -55,15 +55,19 @@ fn what_the_kernel_cannot_forward_is_explained() {
 fn missing_source_pool(site: &Site) {
     let route = Route::new(site, "TCP", Mode::Nat);
     route.apply(site);
-    assert_diagnosed(site, &route, "PortNotBound", "purpose Source");
+    // The endpoints have the listener's address on loopback, so they cannot answer it.
+    assert_diagnosed(site, &route, "EndpointNotForwardable", "purpose Source");
+    let too_few = manifest::address_pool("sources", &[site.lab.v4(200).to_string()], json!({"purpose": "Source"}));
+    site.lab.api(1).apply(&too_few);
+    assert_diagnosed(site, &route, "PortNotBound", "for each of the 3 nodes");
     site.lab.api(2).wait_condition(&route.gateway(), "Programmed", "False");
-    expose_fails_without_source_pool(site, &route);
+    expose_fails_with_too_few_sources(site, &route);
     site.add_sources();
     route.serve(site);
 }
 
 /// The status from before the change says that the service is programmed.
-fn expose_fails_without_source_pool(site: &Site, route: &Route) {
+fn expose_fails_with_too_few_sources(site: &Site, route: &Route) {
     let (address, to) = (
         site.addresses[IPV4],
         SocketAddr::new(site.host(ENDPOINTS[0])[IPV4], route.port),
@@ -78,7 +82,7 @@ fn expose_fails_without_source_pool(site: &Site, route: &Route) {
         let failure = site
             .lab
             .guideway(1, &format!("{expose} {flags} --timeout 2s"))
-            .expect_err("no source pool");
+            .expect_err("too few source addresses");
         assert!(failure.contains("The objects stay"), "{failure}");
     }
     site.lab

@@ -116,9 +116,31 @@ fn install_guide_builds_a_working_cluster() {
     carries();
     visits::transactions_through_each(&postgres, &[floating]);
 
+    postgres
+        .psql(floating, "create table orders (step text)")
+        .expect("a table");
+    let mut transaction = postgres.psql_session(floating);
+    transaction.send("begin; insert into orders values ('before');");
+    wait::until("an open transaction", || {
+        let open = postgres.psql(
+            floating,
+            "select client_addr from pg_stat_activity where state = 'idle in transaction'",
+        )?;
+        open.contains("192.0.2.100").then_some(()).ok_or(open)
+    });
+
     boxes.on_switch(&format!("ip link set port{owner} down"));
     running.remove(usize::from(owner) - 1).end(Signal::KILL);
     carries();
+    transaction.send("insert into orders values ('after'); commit;");
+    transaction.finish().expect("the transaction survives");
+    assert_eq!(
+        postgres
+            .psql(floating, "select count(*) from orders")
+            .expect("a count")
+            .trim(),
+        "2"
+    );
     wait::until("the other two agree on a write", || {
         boxes.run(owner % 3 + 1, INVITE, &[])
     });

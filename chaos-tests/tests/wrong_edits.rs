@@ -114,11 +114,16 @@ fn changes_of_nat_sources_warn() {
             "{output}"
         );
     }
-    let output = run(&site, "delete", &pool).expect("accepted");
+    let too_few = [manifest::address_pool(
+        "sources",
+        &addresses[..2],
+        json!({"purpose": "Source"}),
+    )];
+    let output = run(&site, "apply", &too_few).expect("accepted");
     assert!(output.contains("needs a source address"), "{output}");
     assert_eq!(signals::wait_until_shown(&site, &route.name, || true), Ok(true));
-    wait::until("the route is down", || {
+    wait::until("the route is degraded", || {
         let stats = site.lab.guideway(1, "stats")?;
-        stats.contains("Down 4/4").then_some(()).ok_or(stats)
+        stats.contains("Degraded 4/4").then_some(()).ok_or(stats)
     });
 }

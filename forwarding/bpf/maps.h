@@ -145,6 +145,7 @@ enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 
 struct floating {
 	u32 flags, ifindex, candidates;
 	struct hop second_chance;
+	struct port_span nat_ports;
 };
 
 enum { MAX_SOURCES = 64, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096, MAX_TABLES = 16384, MAX_ROUTES = 16384 };

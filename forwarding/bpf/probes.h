@@ -16,5 +16,8 @@ GLOBAL int is_probe_answer(struct __sk_buff *skb)
 	if (swap16(p->tuple.destination_port) >= FIRST_PORT)
 		return 0;
 	const struct floating *address = map_lookup(&addresses, &p->tuple.destination);
-	return address && address->flags & SOURCE;
+	if (!address)
+		return 0;
+	/* On a listener's address, the port may be a listener's. */
+	return address->flags & SOURCE || (address->nat_ports.count && !socket_state(skb));
 }

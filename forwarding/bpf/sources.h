@@ -68,6 +68,18 @@ GLOBAL int keep_source(void)
 	return 1;
 }
 
+/* Makes the listener's address the source of `scratch.mapping`, and sets `scratch.ports`. Returns 0 if there is a source pool instead. */
+GLOBAL int use_listener_address(void)
+{
+	SCRATCH(PACKET, 0);
+	const struct floating *address = map_lookup(&addresses, &s->mapping.client.destination);
+	if (!address || !address->nat_ports.count)
+		return 0;
+	s->ports = address->nat_ports;
+	s->mapping.reply.destination = s->mapping.client.destination;
+	return 1;
+}
+
 /* Completes the reply tuple of `scratch.mapping`. Returns 0, or the counter that says why there is no source port. */
 GLOBAL int allocate_source(void)
 {
@@ -75,6 +87,8 @@ GLOBAL int allocate_source(void)
 	CONFIG(NO_SOURCE);
 	if (coarse_now_ns() > c->lease_until)
 		return NO_SOURCE;
+	if (use_listener_address())
+		return allocate_port() ? 0 : PORTS_EXHAUSTED;
 	if (s->mapping.why == WHY_AFFINITY && keep_source() && allocate_port())
 		return 0;
 	s->ports = (struct port_span){ FIRST_PORT, PORTS };

@@ -204,6 +204,8 @@ shared! {
         /// Other nodes that may have its proxied connections, and the next of them.
         candidates: u32,
         second_chance: Hop,
+        /// The ports that this node allocates, if the address is the NAT source of its own listeners.
+        nat_ports: PortSpan,
     }
 
     /// The source addresses of one family from which this node may allocate ports.

@@ -1,11 +1,13 @@
 //! The forwarder's state: what the node has told it, and the program that it runs accordingly.
 
+mod auto;
 mod bypass;
 mod endpoint_probes;
 mod events;
 mod findings;
 mod floods;
 mod keys;
+mod listener_sources;
 mod listing;
 mod merge;
 mod peer_probes;
@@ -74,6 +76,12 @@ pub(crate) struct Inputs {
     /// The listeners for which any node reports a flood.
     pub(crate) flooded: BTreeSet<ListenerName>,
     pub(crate) are_bgp_sessions_down: bool,
+    /// Whether every peer can continue a flow whose source is its listener's address.
+    pub(crate) allows_listener_sources: bool,
+    /// Whether the cluster has source addresses for IPv6, and for IPv4.
+    has_source_pool: [bool; 2],
+    /// The listeners in mode Auto that are forwarded.
+    auto_nat: BTreeSet<SocketKey>,
     peers: BTreeMap<NodeId, Peer>,
     /// When the peers' timeouts were last checked.
     connections_updated: i64,
@@ -169,6 +177,9 @@ impl Engine {
                 cookie_secret: None,
                 flooded: BTreeSet::new(),
                 are_bgp_sessions_down: false,
+                allows_listener_sources: false,
+                has_source_pool: [false; 2],
+                auto_nat: BTreeSet::new(),
                 peers: BTreeMap::new(),
                 connections_updated: now(),
             },
@@ -198,6 +209,9 @@ impl Engine {
         inputs.peers.retain(|node, _| cluster.peers.contains_key(node));
         inputs.local.retain(|address| cluster.addresses.contains_key(address));
         inputs.local.extend(&cluster.held);
+        let sources = cluster.addresses.iter().filter(|(_, floating)| floating.home.is_some());
+        inputs.has_source_pool =
+            [false, true].map(|is_ipv4| sources.clone().any(|(source, _)| source.is_ipv4() == is_ipv4));
         inputs.cluster = cluster;
         self.is_stale = true;
     }
@@ -213,7 +227,7 @@ impl Engine {
     /// The slots that the program needs; none if it is not needed.
     fn wanted_slots(&self) -> Option<u32> {
         let inputs = &self.inputs;
-        let needs_table = inputs.services.as_ref()?.forwarded().next().is_some()
+        let needs_table = inputs.services.as_ref()?.forwardable().next().is_some()
             || inputs.cluster.addresses.values().any(|address| address.home.is_some())
             || inputs.peers.values().any(|peer| peer.status.has_flows)
             || self.inherited.is_some();

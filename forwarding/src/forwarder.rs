@@ -108,7 +108,7 @@ impl Forwarder {
             .map(|(socket, subject)| (*socket, subject.route.clone()))
             .collect();
         let mut engine = self.shared.engine();
-        (engine.inputs.services, engine.is_stale) = (Some(services), true);
+        engine.set_services(services);
         engine.reconcile(true);
         if !engine.running.as_ref().is_some_and(|running| running.has_table()) {
             refused.extend(
@@ -119,6 +119,22 @@ impl Forwarder {
             );
         }
         refused
+    }
+
+    /// The listeners in mode Auto that this node should forward now.
+    pub fn auto_candidates(&self) -> BTreeSet<SocketKey> {
+        self.shared.engine().auto_candidates()
+    }
+
+    /// Forwards these listeners in mode Auto, and leaves the others to the proxy. Call [`Forwarder::set_proxied_flows`] first.
+    pub fn set_auto_nat(&self, listeners: BTreeSet<SocketKey>) {
+        self.shared.engine().set_auto_nat(listeners);
+    }
+
+    /// Lets NAT use a listener's own address where there is no source pool. Call it only when every peer supports that.
+    pub fn allow_listener_sources(&self) {
+        let mut engine = self.shared.engine();
+        engine.is_stale |= !std::mem::replace(&mut engine.inputs.allows_listener_sources, true);
     }
 
     /// Replaces the members and addresses. Blocks while the program is loaded, if they make it needed.

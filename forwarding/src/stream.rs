@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use guideway_plan::node::SocketKey;
 use serde::{Deserialize, Serialize};
 
 use crate::abi::Flow;
@@ -14,6 +15,9 @@ use crate::lifetime::SECOND;
 
 /// The first byte of a request, and the version of the messages and of [`Flow`]. No JSON document begins with it.
 pub(crate) const VERSION: u8 = 1;
+
+/// The first byte of a message that [`with_auto`] has extended.
+const AUTO_VERSION: u8 = 2;
 
 /// Flows in one response.
 pub(crate) const BATCH: usize = 4096;
@@ -53,6 +57,9 @@ pub(crate) struct Status {
     pub(crate) local: BTreeSet<IpAddr>,
     /// The addresses of its interfaces.
     pub(crate) addresses: Vec<IpAddr>,
+    /// The listeners in mode Auto that it forwards. [`with_auto`] encodes them.
+    #[serde(skip)]
+    pub(crate) auto_nat: BTreeSet<SocketKey>,
 }
 
 /// A response, which flows follow.
@@ -77,6 +84,35 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<
     let (message, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
     let flows = rest.chunks_exact(size_of::<Flow>());
     (flows.remainder().is_empty()).then(|| (message, flows.map(bytemuck::pod_read_unaligned).collect()))
+}
+
+/// Prefixes a message with the `auto_nat` of each of its statuses, unless all are empty. Auto needs cluster level 8, so a binary that
+/// reads only version 1 never gets the prefix.
+pub(crate) fn with_auto<'a>(message: Vec<u8>, statuses: impl IntoIterator<Item = &'a Status>) -> Vec<u8> {
+    let sets: Vec<&BTreeSet<SocketKey>> = statuses.into_iter().map(|status| &status.auto_nat).collect();
+    if sets.iter().all(|set| set.is_empty()) {
+        return message;
+    }
+    [
+        postcard::to_extend(&sets, vec![AUTO_VERSION]).unwrap_or_default(),
+        message,
+    ]
+    .concat()
+}
+
+/// The inverse of [`with_auto`].
+pub(crate) fn split_auto(bytes: &[u8]) -> Option<(Vec<BTreeSet<SocketKey>>, &[u8])> {
+    match bytes.strip_prefix(&[AUTO_VERSION]) {
+        Some(extended) => postcard::take_from_bytes(extended).ok(),
+        None => Some((Vec::new(), bytes)),
+    }
+}
+
+pub(crate) fn decode_response(bytes: &[u8]) -> Option<(Header, Vec<Flow>)> {
+    let (mut sets, message) = split_auto(bytes)?;
+    let (mut header, flows) = decode::<Header>(message)?;
+    header.status.auto_nat = sets.pop().unwrap_or_default();
+    Some((header, flows))
 }
 
 #[derive(Debug, Default)]
@@ -117,6 +153,8 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
+    use guideway_plan::node::{BindAddress, Protocol};
+
     use super::*;
 
     #[test]
@@ -141,6 +179,30 @@ mod tests {
             )
         };
         assert_eq!([0, 1, 3, 4].map(terms), [None, Some(vec![1, 2]), Some(vec![]), None]);
+    }
+
+    #[test]
+    fn only_auto_listeners_change_the_version() {
+        let socket = SocketKey {
+            protocol: Protocol::Tcp,
+            address: BindAddress::Exactly([192, 0, 2, 1].into()),
+            port: 443,
+        };
+        for (auto_nat, version) in [(BTreeSet::new(), VERSION), (BTreeSet::from([socket]), AUTO_VERSION)] {
+            let header = Header {
+                status: Status {
+                    auto_nat,
+                    ..Status::default()
+                },
+                now: 1,
+                floor: 2,
+                next: None,
+                has_more: false,
+            };
+            let bytes = with_auto(encode(&header, &[Flow::default()]), [&header.status]);
+            let (decoded, flows) = decode_response(&bytes).expect("valid");
+            assert_eq!((bytes[0], decoded.status, flows.len()), (version, header.status, 1));
+        }
     }
 
     #[test]

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use guideway_plan::node::{BindAddress, Protocol};
-use guideway_plan::plan::{ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, Upstream};
+use guideway_plan::plan::{
+    AffinityKind, ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, Upstream,
+};
 use guideway_plan::resource::ForwardingMode;
 
 use crate::tables::MAX_ENDPOINTS;
@@ -24,8 +26,11 @@ fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, &Upstream)> {
 
 /// The mode that a route asks for. Without endpoints it is proxied, and the proxy refuses its sessions.
 pub fn mode(route: &Route) -> ForwardingMode {
-    let mut modes = endpoints(&route.pool).map(|(_, upstream)| upstream.settings.forwarding);
-    modes.find(|mode| *mode != ForwardingMode::Proxy).unwrap_or_default()
+    let modes = endpoints(&route.pool).map(|(_, upstream)| upstream.settings.forwarding);
+    let forwarded = modes.filter(|mode| *mode != ForwardingMode::Proxy);
+    forwarded
+        .min_by_key(|mode| *mode == ForwardingMode::Auto)
+        .unwrap_or_default()
 }
 
 /// Why a route of this listener cannot have the mode that it asks for, with the remedy.
@@ -50,6 +55,9 @@ pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
     }
     if pool.entries.len() > MAX_ENDPOINTS {
         return Some(format!("the route has more than {MAX_ENDPOINTS} endpoints; split it"));
+    }
+    if mode == ForwardingMode::Auto && pool.affinity.kind != AffinityKind::FiveTuple {
+        return Some("client-IP affinity would be lost at each change of mode; set forwarding.mode to NAT".to_owned());
     }
     let is_tcp = listener.socket.protocol == Protocol::Tcp;
     let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))

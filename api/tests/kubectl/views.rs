@@ -85,7 +85,7 @@ async fn tables_have_standard_columns() {
         ),
         (
             "tcproute",
-            "NAME PARENTS ACCEPTED AGE HEALTH UP",
+            "NAME PARENTS ACCEPTED AGE HEALTH UP SURVIVES",
             "postgres edge:postgres True",
         ),
         (

@@ -83,6 +83,8 @@ pub struct Route {
     pub policy: Value,
     /// By box.
     pub servers: BTreeMap<u8, Server>,
+    /// Whether its policy leaves the mode to the pool.
+    pub inherits_mode: bool,
     addresses: [IpAddr; 2],
     clients: [IpAddr; 2],
 }
@@ -116,6 +118,7 @@ impl Route {
             endpoints: Vec::new(),
             policy: json!({}),
             servers: BTreeMap::new(),
+            inherits_mode: site.is_auto,
             addresses: site.addresses,
             clients: site.host(OUTSIDE),
         }
@@ -124,6 +127,7 @@ impl Route {
     /// Starts a server of the route's protocol in a box.
     pub fn start_server(&self, site: &Site, number: u8, port: u16) -> Server {
         site.lab.inside(number, || match self.protocol {
+            "UDP" if site.is_auto => Server::udp(number, port, &site.backend_host(number)),
             "UDP" => Server::udp(number, port, &[site.backend_host(number), site.addresses].concat()),
             _ => Server::tcp(number, port),
         })
@@ -161,7 +165,9 @@ impl Route {
     /// All four objects.
     pub fn objects(&self) -> Vec<Value> {
         let (name, mut policy) = (&self.name, self.policy.clone());
-        policy["forwarding"] = json!({"mode": self.mode.name()});
+        if !self.inherits_mode {
+            policy["forwarding"] = json!({"mode": self.mode.name()});
+        }
         let endpoints =
             (self.endpoints.iter()).map(|(address, weight)| (SocketAddr::new(*address, self.port), *weight));
         vec![

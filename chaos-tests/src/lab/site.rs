@@ -47,6 +47,8 @@ pub struct Site {
     pub addresses: [IpAddr; 2],
     next_port: AtomicU16,
     topology: Topology,
+    /// Whether the pool's default is Auto, and the endpoints are not set up for DirectReturn.
+    pub(super) is_auto: bool,
     /// Unless the topology is [`Topology::Layer2`].
     speakers: Option<Speakers>,
     /// Its nodes and boxes.
@@ -81,6 +83,23 @@ impl Site {
 
     /// Starts the nodes, with a pool for listeners.
     pub fn start_without_sources(topology: Topology, setup: &Setup, layout: &Layout) -> Site {
+        let site = Site::start_nodes(topology, setup, layout, false);
+        let [v4, v6] = site.addresses;
+        site.configure(&ENDPOINTS, &format!("--address {v4} --address {v6}"));
+        site
+    }
+
+    /// Starts the nodes with only one pool, whose default is Auto. Its routes set no mode, and [`Mode::of`](super::route::Mode::of)
+    /// takes its addresses for NAT sources.
+    pub fn start_auto(topology: Topology, setup: &Setup, layout: &Layout) -> Site {
+        let site = Site::start_nodes(topology, setup, layout, true);
+        if topology != Topology::Layer2 {
+            site.route_sources();
+        }
+        site
+    }
+
+    fn start_nodes(topology: Topology, setup: &Setup, layout: &Layout, is_auto: bool) -> Site {
         descriptors::allow_all();
         let mut lab = Lab::start_with(setup, layout);
         let (bridge, port) = match lab.has(Feature::TwoNics) {
@@ -91,6 +110,21 @@ impl Site {
             lab.boxes.delay_port((bridge, &format!("{port}{number}")), 1);
         }
         let (addresses, speakers) = match topology {
+            _ if is_auto => {
+                let (addresses, announce) = match topology {
+                    Topology::Layer2 => ([lab.v4(220), lab.v6(220)], "Layer2"),
+                    _ => (
+                        ["203.0.113.220", "2001:db8:ff::dc"].map(|text| text.parse().expect("an address")),
+                        "BGP",
+                    ),
+                };
+                let create = format!(
+                    "pool create public {} {} --announce {announce}",
+                    addresses[0], addresses[1]
+                );
+                lab.guideway(1, &create).expect("a pool");
+                (addresses, (announce == "BGP").then(|| bgp::start(&lab, ["bird"; 3])))
+            }
             Topology::Layer2 => {
                 lab.add_pool();
                 ([lab.v4(100), lab.v6(0x100)], None)
@@ -109,18 +143,14 @@ impl Site {
                 (addresses, Some(bgp::start(&lab, ["bird"; 3])))
             }
         };
-        let site = Site {
+        Site {
+            is_auto,
             addresses,
             next_port: AtomicU16::new(6000),
             topology,
             speakers,
             lab,
-        };
-        site.configure(
-            &ENDPOINTS,
-            &format!("--address {} --address {}", addresses[0], addresses[1]),
-        );
-        site
+        }
     }
 
     /// Runs the output of `guideway endpoint-config` with these arguments in boxes.
@@ -173,7 +203,7 @@ impl Site {
         if self.topology == Topology::EcmpBothWays {
             return routed_sources().for_each(|address| bgp::wait_next_hops(&self.lab, address, self.lab.members()));
         }
-        for address in self.sources() {
+        for address in self.sources().filter(|_| !self.is_auto) {
             let path = path_of(&manifest::floating_address(address));
             wait::until(&format!("{address} is on its home node"), || {
                 let status = self.lab.api(1).get(&path).map_err(|error| error.to_string())?.json()["status"].take();

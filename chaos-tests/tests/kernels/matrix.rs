@@ -4,12 +4,12 @@
 
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
-use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::servers::BULK;
-use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site};
+use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site, Topology};
+use guideway_chaos_tests::lab::{OUTSIDE, Setup};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 
@@ -185,6 +185,31 @@ fn lro_bypass_and_vrf_are_reported_by_name() {
     lab.site.wait_for_status("eno1 is in the VRF blue", true);
     lab.site.wait_for_takeover(&[1, 2]);
     lab.forwarded_load().finish();
+}
+
+#[test]
+fn auto_survives_on_linux_6_1() {
+    auto_survives("6.1");
+}
+
+#[test]
+fn auto_survives_on_linux_6_12() {
+    auto_survives("6.12");
+}
+
+fn auto_survives(kernel: &'static str) {
+    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
+    site.lab.join_guest(Machine::new(kernel), "virtio_net", Wiring::Plain);
+    site.wait_for_members();
+    let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
+    site.gather_on(GUEST);
+    let mut lab = GuestSite {
+        proxied: Vec::new(),
+        forwarded: forwarded.into(),
+        site,
+    };
+    lab.assert_serves();
+    lab.assert_survives_power_cut();
 }
 
 #[test]

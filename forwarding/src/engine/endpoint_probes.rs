@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 
+use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
 use siphasher::sip::SipHasher24;
 
 use super::program::endpoints;
+use super::services::Service;
 use super::{Inputs, Running, now, random};
 use crate::abi::{self, FIRST_PORT, TCP_SYN};
 use crate::lifetime::SECOND;
@@ -24,10 +26,24 @@ const MISSES: u32 = 4;
 /// The same for each node, if ECMP spreads the answers over all of them.
 const MISSES_PER_NODE: u32 = 12;
 
+/// An endpoint, with the listener's address if that is the source.
+type ProbeKey = (SocketAddr, Option<IpAddr>);
+
+/// The result of probing from a NAT source address. The greatest of a listener's endpoints is that of the listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    /// The endpoint answers no address.
+    Silent,
+    Answered,
+    /// It is too early to tell, or this node does not hold the source address.
+    Pending,
+    /// The endpoint answers the node's own address, but not this source.
+    Blocked(SocketAddr, IpAddr),
+}
+
 #[derive(Default)]
 pub(super) struct EndpointProbes {
-    /// By endpoint.
-    nat: BTreeMap<SocketAddr, SourceProbe>,
+    nat: BTreeMap<ProbeKey, SourceProbe>,
     next_round: i64,
     /// The endpoints of the last [`Running::probe_endpoints`], and whether each has answered.
     requested: BTreeMap<SocketAddr, bool>,
@@ -43,7 +59,13 @@ struct SourceProbe {
     /// Whether the node's own address got an answer beside the pending probe.
     is_reachable: bool,
     misses: u32,
+    /// Probes since the last answer.
+    unanswered: u32,
     is_blocked: bool,
+    /// Unlike `is_blocked`, it outlasts a time in which the endpoint answers nobody.
+    evidence: Evidence,
+    /// Whether a listener without a fallback depends on it.
+    is_required: bool,
 }
 
 impl EndpointProbes {
@@ -52,10 +74,20 @@ impl EndpointProbes {
         answered.map(|(endpoint, _)| *endpoint)
     }
 
-    /// The endpoints that answer the node's own address but not a source address, each with that address.
+    /// The endpoints that answer the node's own address but not its address from a source pool, each with that address. Another
+    /// node has another one, whereas moving a listener's address would not help.
     pub(super) fn blocked(&self) -> impl Iterator<Item = (SocketAddr, IpAddr)> {
-        let blocked = self.nat.iter().filter(|(_, probe)| probe.is_blocked);
-        blocked.map(|(endpoint, probe)| (*endpoint, probe.from.ip()))
+        let blocked = self
+            .nat
+            .iter()
+            .filter(|((_, listener), probe)| listener.is_none() && probe.is_required && probe.is_blocked);
+        blocked.map(|((endpoint, _), probe)| (*endpoint, probe.from.ip()))
+    }
+
+    pub(super) fn evidence(&self, inputs: &Inputs, service: &Service, pool: &Pool) -> Evidence {
+        let each =
+            keys(inputs, service, pool).map(|key| self.nat.get(&key).map_or(Evidence::Pending, |probe| probe.evidence));
+        each.max().unwrap_or(Evidence::Silent)
     }
 }
 
@@ -81,20 +113,24 @@ impl Running {
             false => MISSES,
         };
         let (mut before, mut sent) = (std::mem::take(&mut self.endpoint_probes.nat), 0);
-        for endpoint in nat_endpoints(inputs) {
-            let sources = &sources[usize::from(endpoint.is_ipv4())];
+        for (key @ (endpoint, listener), is_required) in wanted_probes(inputs) {
+            let held = listener.filter(|address| inputs.cluster.held.contains(address));
+            let sources = if listener.is_some() {
+                held.as_slice()
+            } else {
+                &sources[usize::from(endpoint.is_ipv4())]
+            };
             let Some(first) = sources.first() else { continue };
-            let mut probe = before
-                .remove(&endpoint)
-                .unwrap_or_else(|| SourceProbe::new(*first, now));
+            let mut probe = before.remove(&key).unwrap_or_else(|| SourceProbe::new(*first, now));
+            probe.is_required = is_required;
             if probe.due <= now && sent < AT_ONCE {
                 sent += 1;
-                if probe.advance(sources, limit, now) {
+                if probe.advance(endpoint, sources, limit, now) {
                     self.send_syn(inputs, None, endpoint);
                 }
                 self.send_syn(inputs, Some(probe.from), endpoint);
             }
-            self.endpoint_probes.nat.insert(endpoint, probe);
+            self.endpoint_probes.nat.insert(key, probe);
         }
     }
 
@@ -119,13 +155,22 @@ impl Running {
         let (endpoint, to) = (answer.tuple.source(), answer.tuple.destination());
         let is_own = answer.ack.wrapping_sub(1) == self.probe_sequence(to, endpoint);
         let probes = &mut self.endpoint_probes;
-        match probes.nat.get_mut(&endpoint) {
-            Some(probe) if is_own && probe.from == to => probe.answered(now()),
-            Some(probe) if is_own => probe.is_reachable = true,
-            // With ECMP it may be the answer to another node's probe, which needs its reset too.
-            Some(_) => {}
-            None if is_own => {}
-            None => return,
+        let mut is_probed = false;
+        let of_endpoint = probes
+            .nat
+            .range_mut((endpoint, None)..)
+            .take_while(|((other, _), _)| *other == endpoint);
+        for (_, probe) in of_endpoint {
+            is_probed = true;
+            if is_own && probe.from == to {
+                probe.answered(now());
+            } else {
+                probe.is_reachable |= is_own;
+            }
+        }
+        // With ECMP it may be the answer to another node's probe, which needs its reset too.
+        if !(is_own || is_probed) {
+            return;
         }
         if let Some(has_answered) = probes.requested.get_mut(&endpoint) {
             *has_answered |= is_own;
@@ -150,12 +195,15 @@ impl SourceProbe {
             is_pending: false,
             is_reachable: false,
             misses: 0,
+            unanswered: 0,
             is_blocked: false,
+            evidence: Evidence::Pending,
+            is_required: false,
         }
     }
 
     /// Evaluates the last probe and prepares the next. Returns whether the last was unanswered.
-    fn advance(&mut self, sources: &[IpAddr], limit: u32, now: i64) -> bool {
+    fn advance(&mut self, endpoint: SocketAddr, sources: &[IpAddr], limit: u32, now: i64) -> bool {
         let was_missed = std::mem::replace(&mut self.is_pending, true);
         let is_reachable = std::mem::take(&mut self.is_reachable);
         self.misses = if was_missed && is_reachable {
@@ -164,12 +212,23 @@ impl SourceProbe {
             0
         };
         (self.is_blocked, self.due) = (self.misses >= limit, now + UNANSWERED_INTERVAL);
+        self.unanswered = if was_missed {
+            self.unanswered.saturating_add(1)
+        } else {
+            0
+        };
+        if self.is_blocked {
+            self.evidence = Evidence::Blocked(endpoint, self.from.ip());
+        } else if self.evidence == Evidence::Pending && self.misses == 0 && self.unanswered >= MISSES {
+            self.evidence = Evidence::Silent;
+        }
         let port = if was_missed { reserved_port() } else { self.from.port() };
         self.from = SocketAddr::new(sources[self.turn % sources.len()], port);
         was_missed
     }
 
     fn answered(&mut self, now: i64) {
+        self.evidence = Evidence::Answered;
         self.turn = self.turn.wrapping_add(self.is_pending.into());
         (self.is_pending, self.is_blocked, self.due) = (false, false, now + ANSWERED_INTERVAL);
     }
@@ -180,10 +239,20 @@ fn reserved_port() -> u16 {
     first / 2 + random::<u16>() % (first / 2)
 }
 
-fn nat_endpoints(inputs: &Inputs) -> BTreeSet<SocketAddr> {
-    let routes = inputs
-        .forwarded()
-        .filter(|(service, _)| service.mode == ForwardingMode::Nat);
-    let ready = routes.flat_map(|(service, pool)| endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry)));
-    ready.map(|(_, endpoint)| endpoint).collect()
+/// The probes of the listeners that have NAT or may get it, each with whether one of its listeners has no fallback.
+fn wanted_probes(inputs: &Inputs) -> BTreeMap<ProbeKey, bool> {
+    let mut wanted = BTreeMap::new();
+    for (service, pool) in inputs
+        .forwardable()
+        .filter(|(service, _)| service.mode != ForwardingMode::DirectReturn)
+    {
+        keys(inputs, service, pool).for_each(|key| *wanted.entry(key).or_default() |= !service.is_auto);
+    }
+    wanted
+}
+
+fn keys<'a>(inputs: &Inputs, service: &'a Service, pool: &'a Pool) -> impl Iterator<Item = ProbeKey> + use<'a> {
+    let source = Some(service.address).filter(|address| inputs.is_listener_source(*address));
+    let ready = endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry));
+    ready.map(move |(_, endpoint)| (endpoint, source))
 }

@@ -8,9 +8,11 @@ use guideway_plan::node::SocketKey;
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
 
+use super::auto::{Decision, blocked};
+use super::endpoint_probes::Evidence;
 use super::program::{endpoints, path_problem};
 use super::services::Service;
-use super::{Engine, Running, now};
+use super::{Engine, Inputs, Running, now};
 use crate::lifetime::SECOND;
 
 /// How long a shortage is named after the last packet that it cost.
@@ -53,10 +55,31 @@ impl Engine {
                 finding(Cause::ForwardingNotSupported, None, Some(obstacle.clone())),
             );
         }
+        for (subject, obstacle) in self.inputs.services.iter().flat_map(|services| &services.proxied) {
+            add(
+                subject.clone(),
+                finding(Cause::ProxyFallback, None, Some(obstacle.clone())),
+            );
+        }
+        for (service, decision) in self.auto_decisions() {
+            match decision {
+                Decision::Nat if service.mode == ForwardingMode::Nat => {}
+                Decision::Nat | Decision::Probing => {
+                    add(service.names.subject(), finding(Cause::ProbePending, None, None))
+                }
+                Decision::Proxy(None) => {}
+                Decision::Proxy(reason) => add(service.names.subject(), finding(Cause::ProxyFallback, None, reason)),
+            }
+        }
         if let Some(running) = &mut self.running {
             running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
             for (service, pool) in self.inputs.forwarded() {
-                (running.findings(service, pool).into_iter()).for_each(|finding| add(service.names.subject(), finding));
+                let of_source = running.source_finding(&self.inputs, service, pool);
+                running
+                    .findings(service, pool)
+                    .into_iter()
+                    .chain(of_source)
+                    .for_each(|finding| add(service.names.subject(), finding));
             }
         }
         found
@@ -69,21 +92,7 @@ impl Engine {
             if !has_table {
                 return self.error.clone();
             }
-            let is_ipv4 = service.address.is_ipv4();
-            let sources = || {
-                (inputs.cluster.addresses.iter())
-                    .filter(|(address, floating)| address.is_ipv4() == is_ipv4 && floating.home.is_some())
-            };
-            if service.mode != ForwardingMode::Nat
-                || sources().any(|(_, floating)| floating.home == Some(inputs.config.node))
-            {
-                return None;
-            }
-            let (family, nodes) = (if is_ipv4 { "IPv4" } else { "IPv6" }, inputs.cluster.peers.len() + 1);
-            Some(format!(
-                "NAT needs an {family} source address for each of the {nodes} nodes, and there are {}; add them to an IPAddressPool with purpose Source",
-                sources().count()
-            ))
+            (service.mode == ForwardingMode::Nat && !service.is_auto).then(|| inputs.source_problem(service))?
         };
         let failures = inputs
             .forwarded()
@@ -93,6 +102,23 @@ impl Engine {
 }
 
 impl Running {
+    /// The result of the probes from the address of a listener in mode NAT. For a source pool it is a host problem instead.
+    fn source_finding(&self, inputs: &Inputs, service: &Service, pool: &Pool) -> Option<Finding> {
+        let is_explicit = service.mode == ForwardingMode::Nat && !service.is_auto;
+        if !is_explicit || !inputs.is_listener_source(service.address) || inputs.is_standby(service.address) {
+            return None;
+        }
+        match self.endpoint_probes.evidence(inputs, service, pool) {
+            Evidence::Pending => Some(finding(Cause::ProbePending, None, None)),
+            Evidence::Blocked(endpoint, source) => Some(finding(
+                Cause::EndpointNotForwardable,
+                Some(endpoint),
+                Some(blocked(source)),
+            )),
+            Evidence::Silent | Evidence::Answered => None,
+        }
+    }
+
     fn findings(&mut self, service: &Service, pool: &Pool) -> Vec<Finding> {
         let shortages = [Cause::NatPortsExhausted, Cause::FlowTableFull].into_iter();
         let shortages = shortages.filter(|cause| self.shortages.0.contains_key(&(service.names.socket, *cause)));

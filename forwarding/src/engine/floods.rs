@@ -15,7 +15,7 @@ use super::services::Service;
 use super::tracked::{Tracked, state};
 use super::{Inputs, Running, now};
 use crate::abi::{
-    Allowance, FIRST_PORT, FOR_HALF_OPEN, FOR_SLOTS, Flow, PortSpan, SPARE, Usage, allowance_flag, config_flag, flag,
+    Allowance, FOR_HALF_OPEN, FOR_SLOTS, Flow, PortSpan, SPARE, Usage, allowance_flag, config_flag, flag,
 };
 use crate::cookies;
 use crate::lifetime::{SECOND, nanoseconds};
@@ -282,10 +282,9 @@ fn most_half_open(inputs: &Inputs, service: &Service, pool: &Pool) -> i64 {
     let count = |count: usize| i64::try_from(count.max(1)).unwrap_or(1);
     let (is_nat, guard) = (service.mode == ForwardingMode::Nat, &service.settings.guard);
     let ports = is_nat.then(|| {
-        let sources = Running::own_sources(inputs).filter(|source| source.is_ipv4() == service.address.is_ipv4());
         let ready = endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry));
         let part = if service.affinity_seconds() > 0 { 4 } else { 2 };
-        count(sources.count()) * count(ready.count()) * i64::from(65_536 - FIRST_PORT) / part
+        count(ready.count()) * i64::from(inputs.port_capacity(service.address)) / part
     });
     // With cookies, spoofed SYNs count toward no limit.
     let has_cookies = is_nat && service.names.socket.protocol == Protocol::Tcp && inputs.cookie_secret.is_some();

@@ -53,7 +53,7 @@ impl Peer {
 }
 
 impl Inputs {
-    fn connected(&self) -> impl Iterator<Item = (NodeId, &Status)> {
+    pub(super) fn connected(&self) -> impl Iterator<Item = (NodeId, &Status)> {
         let connected = self
             .peers
             .iter()
@@ -64,11 +64,16 @@ impl Inputs {
     /// The local addresses and peer statuses, which the next process of an upgrade needs before its first pull.
     pub(crate) fn export(&self) -> Vec<u8> {
         let peers: Vec<(NodeId, &Status)> = self.connected().collect();
-        stream::encode(&(&self.local, peers), &[])
+        let message = stream::encode(&(&self.local, &peers), &[]);
+        stream::with_auto(message, peers.iter().map(|(_, status)| *status))
     }
 
     pub(crate) fn import(&mut self, bytes: &[u8]) -> Option<()> {
-        let ((local, peers), _) = stream::decode::<(_, Vec<(NodeId, Status)>)>(bytes)?;
+        let (sets, message) = stream::split_auto(bytes)?;
+        let ((local, mut peers), _) = stream::decode::<(_, Vec<(NodeId, Status)>)>(message)?;
+        for ((_, status), auto_nat) in peers.iter_mut().zip(sets) {
+            status.auto_nat = auto_nat;
+        }
         self.local = local;
         let peer = |status| Peer {
             status,
@@ -113,7 +118,9 @@ impl Inputs {
 
     /// Whether replies to this node's NAT source addresses may arrive at other nodes, as with BGP.
     pub(super) fn shares_sources(&self) -> bool {
-        Running::own_sources(self).any(|source| self.connected().any(|(_, status)| status.held.contains(&source)))
+        Running::own_sources(self)
+            .chain(self.listener_sources())
+            .any(|source| self.connected().any(|(_, status)| status.held.contains(&source)))
     }
 
     /// Whether a flow's carrier is a peer that answers and has the flow's address, and so lists the session.
@@ -197,7 +204,7 @@ impl Engine {
                 header.next = Some(next);
             }
         }
-        Some(stream::encode(&header, &flows))
+        Some(stream::with_auto(stream::encode(&header, &flows), [&header.status]))
     }
 
     /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether the peer has more.
@@ -209,7 +216,7 @@ impl Engine {
             return false;
         }
         let peer = self.inputs.peers.entry(node).or_default();
-        let Some((header, flows)) = response.and_then(stream::decode::<Header>) else {
+        let Some((header, flows)) = response.and_then(stream::decode_response) else {
             peer.is_settled |= now() >= *peer.failing.get_or_insert(asked) + LOST;
             return false;
         };
@@ -252,6 +259,7 @@ impl Running {
             record_key: self.record_key,
             held: inputs.cluster.held.clone(),
             local: inputs.local.clone(),
+            auto_nat: inputs.auto_nat.clone(),
             addresses: interfaces
                 .flat_map(|interface| &interface.addresses)
                 .copied()

@@ -160,7 +160,7 @@ impl Running {
     }
 
     fn program_addresses(&mut self, inputs: &Inputs) -> Result<(), MapError> {
-        let listening: BTreeSet<IpAddr> = inputs.forwarded().map(|(service, _)| service.address).collect();
+        let listening: BTreeSet<IpAddr> = inputs.forwardable().map(|(service, _)| service.address).collect();
         let announced = &inputs.cluster.addresses;
         self.programmed
             .forwarded
@@ -174,12 +174,16 @@ impl Running {
                 .routes
                 .client_interface(address, floating.and_then(|floating| floating.interface.as_deref()));
             let home = floating.and_then(|floating| floating.home);
-            let is_exclusive = inputs.cluster.held.contains(&address) && inputs.holders(address).next().is_none();
+            let is_forwarded = self.programmed.forwarded.contains(&address);
+            let nat_ports = is_forwarded.then(|| inputs.nat_ports(address)).flatten();
             let flags = [
-                (self.programmed.forwarded.contains(&address), address_flag::FORWARDED),
+                (is_forwarded, address_flag::FORWARDED),
                 (home.is_some(), address_flag::SOURCE),
                 (home == Some(inputs.config.node), address_flag::HOME),
-                (home.is_some() && is_exclusive, address_flag::EXCLUSIVE),
+                (
+                    (home.is_some() || nat_ports.is_some()) && inputs.is_sole_holder(address),
+                    address_flag::EXCLUSIVE,
+                ),
                 (
                     inputs.local.contains(&address) && !inputs.cluster.held.contains(&address),
                     address_flag::LOCAL,
@@ -195,6 +199,7 @@ impl Running {
                 ifindex: ifindex.unwrap_or(0),
                 candidates,
                 second_chance,
+                nat_ports: nat_ports.unwrap_or_default(),
             };
             wanted.insert(abi::address(address), value);
         }
@@ -389,8 +394,7 @@ fn affinity_ports(inputs: &Inputs) -> (PortSpan, PortSpan) {
     if peers.is_empty() {
         return (span(FIRST_PORT, all), span(FIRST_PORT, all));
     }
-    let [rank, members] = [peers.range(..inputs.config.node).count(), peers.len() + 1]
-        .map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+    let (rank, members) = inputs.rank();
     let (half, share) = (all / 2, all / 2 / members);
     (span(FIRST_PORT, half), span(FIRST_PORT + half + rank * share, share))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use guideway_plan::Plan;
@@ -35,7 +36,10 @@ pub(crate) struct Service {
     pub(crate) range: Option<PortRange>,
     pub(crate) settings: Arc<ClientSettings>,
     pub(crate) pool: Option<Arc<Pool>>,
+    /// The mode in force; never Auto.
     pub(crate) mode: ForwardingMode,
+    /// Whether it asks for Auto, and its settings allow NAT.
+    pub(super) is_auto: bool,
     /// On a port range, the pool's entries by address.
     by_address: BTreeMap<IpAddr, u16>,
 }
@@ -46,6 +50,10 @@ pub(crate) struct Services {
     all: BTreeMap<SocketKey, Service>,
     /// The routes that cannot have the mode that they ask for, with the reason.
     pub(crate) refused: BTreeMap<(SocketKey, Subject), String>,
+    /// The routes in mode Auto whose settings need the proxy, with the reason.
+    pub(super) proxied: BTreeMap<Subject, String>,
+    /// The ports of all listeners.
+    pub(super) ports: BTreeMap<BindAddress, Vec<RangeInclusive<u16>>>,
     /// For each affinity scope, the servers that keep their clients.
     sticky: BTreeMap<u32, BTreeSet<IpAddr>>,
 }
@@ -93,7 +101,7 @@ fn dialed(client: &Tuple) -> SocketKey {
 }
 
 impl Service {
-    pub(crate) fn ports(&self) -> std::ops::RangeInclusive<u16> {
+    pub(crate) fn ports(&self) -> RangeInclusive<u16> {
         let port = self.names.socket.port;
         self.range.map_or(port..=port, PortRange::ports)
     }
@@ -128,6 +136,8 @@ impl Services {
             seed: plan.seed.0,
             all: BTreeMap::new(),
             refused: BTreeMap::new(),
+            proxied: BTreeMap::new(),
+            ports: BTreeMap::new(),
             sticky: BTreeMap::new(),
         };
         let (mut ports, mut tables) = (0, 0);
@@ -142,22 +152,26 @@ impl Services {
                         MAX_TABLES / 4 - 1
                     )
                 };
-                if let Some(obstacle) = support::obstacle(listener, route).or_else(|| (!fits).then(too_many)) {
-                    let (listener_name, route) = (name.clone(), route_name(route));
-                    services.refused.insert(
-                        (
-                            listener.socket,
-                            Subject {
-                                listener: listener_name,
-                                route,
-                            },
-                        ),
-                        obstacle,
-                    );
-                } else {
+                let Some(obstacle) = support::obstacle(listener, route).or_else(|| (!fits).then(too_many)) else {
                     (ports, tables, mode) = (ports + listener.ports().len(), tables + 1, support::mode(route));
-                }
+                    continue;
+                };
+                let subject = Subject {
+                    listener: name.clone(),
+                    route: route_name(route),
+                };
+                match (support::mode(route), &listener.service) {
+                    // The status says so without a report, of which a shared port would need thousands.
+                    (ForwardingMode::Auto, ListenerService::Tls(_)) => None,
+                    (ForwardingMode::Auto, ListenerService::Opaque(_)) => services.proxied.insert(subject, obstacle),
+                    _ => services.refused.insert((listener.socket, subject), obstacle),
+                };
             }
+            services
+                .ports
+                .entry(listener.socket.address)
+                .or_default()
+                .push(listener.ports());
             services.add(listener, mode);
         }
         services
@@ -197,19 +211,35 @@ impl Services {
             range,
             settings: Arc::clone(&opaque.settings),
             pool,
-            mode,
+            mode: if mode == ForwardingMode::Auto {
+                ForwardingMode::Proxy
+            } else {
+                mode
+            },
+            is_auto: mode == ForwardingMode::Auto,
             by_address,
         };
         self.all.insert(listener.socket, service);
     }
 
-    /// The forwarded listeners with their pools.
-    pub(crate) fn forwarded(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
-        let forwarded = self
+    /// Gives the listeners in mode Auto their mode.
+    pub(super) fn set_auto_nat(&mut self, nat: &BTreeSet<SocketKey>) {
+        for (socket, service) in self.all.iter_mut().filter(|(_, service)| service.is_auto) {
+            service.mode = if nat.contains(socket) {
+                ForwardingMode::Nat
+            } else {
+                ForwardingMode::Proxy
+            };
+        }
+    }
+
+    /// The listeners that are forwarded or may come to be, with their pools.
+    pub(super) fn forwardable(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
+        let forwardable = self
             .all
             .values()
-            .filter(|service| service.mode != ForwardingMode::Proxy);
-        forwarded.filter_map(|service| Some((service, service.pool.as_ref()?)))
+            .filter(|service| service.is_auto || service.mode != ForwardingMode::Proxy);
+        forwardable.filter_map(|service| Some((service, service.pool.as_ref()?)))
     }
 }
 
@@ -224,7 +254,12 @@ fn routes(listener: &Listener) -> Box<dyn Iterator<Item = (&ListenerName, &Route
 
 impl Inputs {
     pub(crate) fn forwarded(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
-        self.services.iter().flat_map(Services::forwarded)
+        self.forwardable()
+            .filter(|(service, _)| service.mode != ForwardingMode::Proxy)
+    }
+
+    pub(super) fn forwardable(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
+        self.services.iter().flat_map(Services::forwardable)
     }
 
     /// The listener of a client's packet.

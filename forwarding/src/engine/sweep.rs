@@ -39,6 +39,9 @@ pub(crate) struct Sweep {
 /// Usage figures that need a scan of every flow.
 #[derive(Default)]
 struct Census {
+    /// The listener addresses that are sources too, with this node's ports; and the share of those in use toward each endpoint.
+    listener_sources: BTreeMap<IpAddr, abi::PortSpan>,
+    listener_shares: BTreeMap<(IpAddr, u8, SocketAddr), f64>,
     endpoints: BTreeSet<IpAddr>,
     sources: BTreeSet<IpAddr>,
     /// Ports of `sources` in use, by protocol and endpoint.
@@ -67,6 +70,8 @@ impl Engine {
             running.begin_counting();
             if let Some(census) = &mut sweep.census {
                 census.sources = Running::own_sources(inputs).collect();
+                let ports = |source| Some((source, inputs.nat_ports(source)?));
+                census.listener_sources = inputs.listener_sources().into_iter().filter_map(ports).collect();
             }
         }
         let (used, now) = (running.kernel.used_slots(), now());
@@ -108,7 +113,7 @@ impl Census {
                 .filter(|source| source.is_ipv4() == endpoint.is_ipv4());
             f64::from(*used) / (sources.count() as f64 * f64::from(65_536 - FIRST_PORT))
         });
-        shares.fold(0.0, f64::max)
+        shares.chain(self.listener_shares.values().copied()).fold(0.0, f64::max)
     }
 
     fn add(&mut self, flow: &Flow) {
@@ -116,6 +121,18 @@ impl Census {
         self.endpoints.insert(reply.source().ip());
         if flow.mapping.mode == mode::NAT && self.sources.contains(&reply.destination().ip()) {
             *self.ports.entry((reply.protocol, reply.source())).or_default() += 1;
+        }
+        let source = reply.destination();
+        if let Some(ports) = self
+            .listener_sources
+            .get(&source.ip())
+            .filter(|_| flow.mapping.mode == mode::NAT)
+            && u32::from(source.port()).wrapping_sub(ports.first) < ports.count
+        {
+            *self
+                .listener_shares
+                .entry((source.ip(), reply.protocol, reply.source()))
+                .or_default() += 1.0 / f64::from(ports.count);
         }
     }
 }
@@ -398,7 +415,7 @@ impl Running {
 
     /// Drops the cached routes that neither the plan, a peer nor a flow needs.
     fn forget_routes(&mut self, inputs: &Inputs, mut wanted: BTreeSet<IpAddr>, was_full: bool) {
-        for (service, pool) in inputs.forwarded() {
+        for (service, pool) in inputs.forwardable() {
             wanted.insert(service.address);
             wanted.extend(super::program::endpoints(service, pool).map(|(_, endpoint)| endpoint.ip()));
         }

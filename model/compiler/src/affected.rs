@@ -6,6 +6,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
 use guideway_resources::resource::Backend;
+use guideway_resources::settings::ForwardingMode;
 use guideway_status::exposure;
 use guideway_status::index::target_key;
 
@@ -90,8 +91,16 @@ impl Affected {
                 if policy.spec.endpoint_addresses.is_some() {
                     self.by_backends_in(state, &key.namespace);
                 }
+                if policy.spec.forwarding_modes.is_some() {
+                    self.by_default_mode(state, Some(&key.namespace));
+                }
             }
-            Object::IpAddressPool(_) => self.by_cluster_addresses(state),
+            Object::IpAddressPool(pool) => {
+                self.by_cluster_addresses(state);
+                if pool.spec.default_forwarding_mode != ForwardingMode::Proxy {
+                    self.by_default_mode(state, None);
+                }
+            }
             Object::BackendTlsPolicy(_) | Object::BackendTrafficPolicy(_) => self.by_policy(state, object),
             Object::Namespace(_)
             | Object::GatewayClass(_)
@@ -141,6 +150,12 @@ impl Affected {
             for (address, _) in state.endpoints_of_backend(backend) {
                 self.routes.extend(state.routes_of_endpoint(address));
             }
+        }
+    }
+
+    fn by_default_mode(&mut self, state: &dyn CompilerView, namespace: Option<&str>) {
+        for kind in [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute] {
+            self.routes.extend(state.list(kind, namespace, None).map(Object::key));
         }
     }
 

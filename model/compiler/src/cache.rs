@@ -11,6 +11,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::Certificate;
+use guideway_resources::settings::ForwardingMode;
 use guideway_status::edges::Edges;
 use guideway_status::exposure::node_addresses;
 use guideway_status::host::HostKey;
@@ -53,6 +54,8 @@ pub(crate) struct CompiledPool {
     pub(crate) pool: Arc<Pool>,
     /// Whether BackendTLSPolicies apply to its route.
     pub(crate) originates_tls: bool,
+    /// The forwarding mode that the route's addresses gave it.
+    pub(crate) default_mode: ForwardingMode,
 }
 
 impl CompileCache {

@@ -11,7 +11,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
 use guideway_resources::sealing::Sealer;
-use guideway_status::backend_tls;
+use guideway_status::{backend_tls, default_mode};
 
 use crate::affected::Affected;
 use crate::cache::{CompileCache, CompiledPool};
@@ -248,6 +248,7 @@ impl Compilation<'_> {
             let before = self.before.and_then(|cache| cache.pools.get(key));
             match before
                 .filter(|compiled| compiled.originates_tls == originates_tls && !self.affected.routes.contains(key))
+                .filter(|compiled| compiled.default_mode == default_mode::of_route(self.state, key))
             {
                 Some(compiled) => {
                     self.now.pools.insert(key.clone(), compiled.clone());

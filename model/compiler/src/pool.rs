@@ -86,6 +86,7 @@ impl PoolBuilder<'_> {
         Some(CompiledPool {
             pool: before.map_or_else(|| Arc::new(pool), |before| Arc::clone(&before.pool)),
             originates_tls: self.originates_tls,
+            default_mode: guideway_status::default_mode::of_route(self.state, key),
         })
     }
 

@@ -104,6 +104,10 @@ pub enum Cause {
     FlowTableFull,
     /// A forwarded listener gets more new flows than its share of the flow table allows.
     Flooded,
+    /// A route in mode Auto is proxied. This is no failure.
+    ProxyFallback,
+    /// The endpoints have not answered the probes from the NAT source address yet. This is no failure.
+    ProbePending,
 }
 
 /// The denominator of a [`Cause`]'s failure ratio.
@@ -174,6 +178,7 @@ impl Cause {
         match self {
             Cause::ForwardingLoop => level::FORWARDING_LOOPS,
             Cause::Flooded => level::TENANT_ISOLATION,
+            Cause::ProxyFallback | Cause::ProbePending => level::AUTO_FORWARDING,
             _ if self.is_of_kernel_forwarding() => level::KERNEL_FORWARDING,
             _ => level::DIAGNOSED,
         }
@@ -189,7 +194,14 @@ impl Cause {
                 | Cause::NatPortsExhausted
                 | Cause::FlowTableFull
                 | Cause::Flooded
+                | Cause::ProxyFallback
+                | Cause::ProbePending
         )
+    }
+
+    /// Whether traffic fails. The other causes only tell which forwarding mode is in force.
+    pub const fn is_failure(self) -> bool {
+        !matches!(self, Cause::ProxyFallback | Cause::ProbePending)
     }
 
     /// The reason of the condition.
@@ -237,6 +249,8 @@ impl Cause {
             Cause::NatPortsExhausted => "NATPortsExhausted",
             Cause::FlowTableFull => "FlowTableFull",
             Cause::Flooded => "Flooded",
+            Cause::ProxyFallback => "ProxyFallback",
+            Cause::ProbePending => "ProbePending",
         }
     }
 
@@ -291,6 +305,8 @@ impl Cause {
             | Cause::DirectReturnNotConfigured
             | Cause::NatPortsExhausted
             | Cause::FlowTableFull
+            | Cause::ProxyFallback
+            | Cause::ProbePending
             | Cause::Flooded => Basis::Sessions,
         }
     }
@@ -310,6 +326,8 @@ impl Cause {
             | Cause::DirectReturnNotConfigured
             | Cause::NatPortsExhausted
             | Cause::FlowTableFull
+            | Cause::ProxyFallback
+            | Cause::ProbePending
             | Cause::Flooded => 0,
             Cause::NoReplies
             | Cause::ClientsDenied

@@ -2,6 +2,8 @@
 
 /// The level of the first release.
 pub const OLDEST_LEVEL: u32 = 6;
+/// Introduced the forwarding mode Auto, and NAT from a listener's own address.
+pub const AUTO_FORWARDING: u32 = 8;
 /// Introduced Bans.
 pub const BANS: u32 = 8;
 /// Introduced the condition `guideway.dev/Healthy`.

@@ -212,10 +212,13 @@ pub enum ForwardingMode {
     /// The node terminates the connection and opens its own to the endpoint. A TCP connection ends when its node fails.
     #[default]
     Proxy,
-    /// The kernel translates both addresses, and sessions survive the node. Needs an IPAddressPool with purpose Source.
+    /// The kernel translates both addresses, and sessions survive the node. The source is an address of an IPAddressPool with purpose
+    /// Source, or else the listener's floating address.
     #[serde(rename = "NAT")]
     Nat,
     /// Direct server return: the kernel passes packets on unchanged, and sessions survive the node. Endpoints see the client's
     /// address; they must be on the nodes' segment, have the listener's address on loopback, and use the listener's port.
     DirectReturn,
+    /// NAT wherever the settings, the kernel and probes of the endpoints allow it, and Proxy otherwise.
+    Auto,
 }

@@ -1,15 +1,18 @@
 //! BackendTrafficPolicy status, and the policy lookup for a backendRef.
 
+use std::collections::BTreeSet;
+
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
-    AnyPolicy, AnyRoute, BackendTrafficPolicy, HealthCheck, PolicyStatus, PolicyTarget,
+    AnyPolicy, AnyRoute, BackendForwarding, BackendTrafficPolicy, HealthCheck, PolicyStatus, PolicyTarget,
 };
-use guideway_resources::settings::{Affinity, AffinityKind, BackendSettings};
+use guideway_resources::settings::{Affinity, AffinityKind, BackendSettings, ForwardingMode};
 
 use crate::backend_ref::{Referent, resolve};
 use crate::condition::{ACCEPTED, Derived, Stamp};
+use crate::default_mode;
 use crate::index::target_key;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::view::StateView;
@@ -17,7 +20,24 @@ use crate::view::StateView;
 /// The effective settings for sessions from a route's first rule to `referent`.
 pub fn settings(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> BackendSettings {
     let policy = of_route(state, route).or_else(|| of_referent(state, referent));
-    policy.map(|policy| policy.spec.settings()).unwrap_or_default()
+    let mut settings = policy.map(|policy| policy.spec.settings()).unwrap_or_default();
+    if policy.is_none_or(|policy| policy.spec.forwarding == BackendForwarding::default()) {
+        settings.forwarding = default_mode::of_route(state, &Name::of(route.metadata).key(route.kind));
+    }
+    settings
+}
+
+/// The forwarding modes that the valid backendRefs of a route ask for.
+pub fn modes(state: &dyn StateView, route: &AnyRoute<'_>) -> BTreeSet<ForwardingMode> {
+    let key = Name::of(route.metadata).key(route.kind);
+    let referents = route
+        .spec
+        .backend_refs()
+        .iter()
+        .filter_map(|backend| resolve(state, &key, backend).ok());
+    referents
+        .map(|referent| settings(state, route, &referent).forwarding)
+        .collect()
 }
 
 /// The policy for rule-wide settings such as affinity and algorithm: the route's, or else that of the first backendRef

@@ -36,6 +36,9 @@ pub const HEALTHY: &str = "guideway.dev/Healthy";
 /// Whether a listener, Gateway or policy uses the current versions of its Secrets and ConfigMaps; never True.
 pub const UP_TO_DATE: &str = "guideway.dev/UpToDate";
 
+/// Whether a route's new TCP connections survive the loss of their node. A route that asks for mode Proxy does not have it.
+pub const SURVIVES_NODE_LOSS: &str = "guideway.dev/SurvivesNodeLoss";
+
 /// Whether a Service has a selector but no EndpointSlice, and so no endpoints; never False.
 ///
 /// Guideway does not select pods. A Service's endpoints come from the EndpointSlices labelled with its name.

@@ -235,7 +235,7 @@ fn from_findings(
                 == (&first.listener.namespace, &first.listener.gateway)
         });
         for (subject, findings) in of_owner.filter(|(subject, _)| concerns(subject)) {
-            for finding in findings {
+            for finding in findings.iter().filter(|finding| finding.cause.is_failure()) {
                 let text = describe_finding(state, &node.facts.name, subject, finding);
                 found.entry(finding.cause).or_default().push(text);
             }

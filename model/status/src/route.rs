@@ -1,6 +1,7 @@
 //! Route status: one entry for each parentRef to a managed Gateway or ListenerSet.
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{
     AnyRoute, CONTROLLER_NAME, Listener, ParentReference, RouteParentStatus, RouteStatus,
@@ -9,18 +10,26 @@ use guideway_resources::resource::{
 use crate::attach::{Attachment, attach};
 use crate::backend_ref::resolve;
 use crate::condition::{
-    ACCEPTED, Derived, HEALTHY, PARTIALLY_INVALID, RESOLVED_REFS, SUPERSEDED, Stamp, enumerate, merge,
+    ACCEPTED, Derived, HEALTHY, PARTIALLY_INVALID, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS, Stamp, enumerate,
+    merge,
 };
 use crate::host::HostKey;
 use crate::index::parent_key;
 use crate::owner::Owner;
 use crate::view::StateView;
-use crate::{healthy, wording};
+use crate::{healthy, survival, wording};
 
 /// Maximum entries in `parents`; excess entries of other controllers are dropped.
 const PARENTS: usize = 32;
-/// The condition types that this controller owns.
-const OWNED_TYPES: [&str; 5] = [ACCEPTED, RESOLVED_REFS, PARTIALLY_INVALID, SUPERSEDED, HEALTHY];
+/// The condition types that this controller owns; the last only from cluster level 8 on.
+const OWNED_TYPES: [&str; 6] = [
+    ACCEPTED,
+    RESOLVED_REFS,
+    PARTIALLY_INVALID,
+    SUPERSEDED,
+    HEALTHY,
+    SURVIVES_NODE_LOSS,
+];
 
 /// A route's status: this controller's entries in parentRef order, then those of other controllers. Unmanaged parents
 /// get no entry.
@@ -56,6 +65,7 @@ fn entry(
     let fails = |reason, message| (Derived::fails(ACCEPTED, reason, message), None);
     let attachment = attach(state, route, owner, parent);
     let healthy = healthy::of_route(state, route, owner, (parent, &attachment));
+    let survival = survival::of_route(state, route, owner, &attachment);
     let (accepted, superseded) = match attachment {
         Attachment::NoMatchingParent(message) => fails("NoMatchingParent", message),
         Attachment::NotAllowedByListeners(message) => fails("NotAllowedByListeners", message),
@@ -69,6 +79,8 @@ fn entry(
     conditions.extend(superseded);
     conditions.extend(partially_invalid(route));
     conditions.extend(healthy);
+    conditions.extend(survival);
+    let owned = OWNED_TYPES.len() - usize::from(state.level() < level::AUTO_FORWARDING);
     let previous = route
         .status
         .parents
@@ -79,7 +91,7 @@ fn entry(
         controller_name: CONTROLLER_NAME.to_owned(),
         conditions: merge(
             previous.map_or(&[], |entry| entry.conditions.as_slice()),
-            &OWNED_TYPES,
+            &OWNED_TYPES[..owned],
             conditions,
             stamp,
         ),

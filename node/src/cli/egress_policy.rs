@@ -87,7 +87,16 @@ struct Sources {
 /// Renders the rules.
 pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<String, PolicyError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
-    let sources = Sources::of(&client.get(NODES).await?, &floating_addresses(&client).await?);
+    let floating = floating_addresses(&client).await?;
+    let mut sources = Sources::of(&client.get(NODES).await?, &floating);
+    for address in listener_sources(&client, &floating).await? {
+        if address.is_ipv4() {
+            &mut sources.v4
+        } else {
+            &mut sources.v6
+        }
+        .extend([address]);
+    }
     if !sources.unknown.is_empty() && !arguments.partial {
         return Err(PolicyError::Unknown { names: sources.unknown });
     }
@@ -98,6 +107,28 @@ pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<Stri
         Format::Networkpolicy => network_policy::text(&sources, arguments),
         Format::Nftables => nftables::text(&sources, arguments),
     })
+}
+
+/// The floating addresses of routes in mode NAT or Auto, in the families that have no source pool.
+async fn listener_sources(api: &Client, floating: &[FloatingAddress]) -> Result<BTreeSet<IpAddr>, RequestError> {
+    let pooled = Vec::from_iter(
+        floating
+            .iter()
+            .filter(|one| one.status.home.is_some())
+            .filter_map(FloatingAddress::address),
+    );
+    let mut addresses = BTreeSet::from_iter(floating.iter().filter_map(FloatingAddress::address));
+    addresses.retain(|address| pooled.iter().all(|source| source.is_ipv4() != address.is_ipv4()));
+    if addresses.is_empty() {
+        return Ok(addresses);
+    }
+    let pools = client::list::matching(api, &format!("{}/pools", client::addresses::GROUP), None).await?;
+    let modes = pools.iter().map(|pool| &pool["spec"]["forwarding"]);
+    let nat = modes.filter(|forwarding| forwarding["mode"] != "DirectReturn");
+    let used = nat
+        .filter_map(|forwarding| forwarding["addresses"].as_array())
+        .flatten();
+    Ok(&addresses & &used.filter_map(|text| text.as_str()?.parse().ok()).collect())
 }
 
 /// Empty if an older node does not serve floating addresses, or an older role may not list them.

@@ -137,6 +137,8 @@ pub(super) enum Failure {
     Sessions(#[from] SessionsError),
     #[error(transparent)]
     Stats(RequestError),
+    #[error("{}", .0.message())]
+    Pool(RequestError),
     #[error(transparent)]
     Tokens(#[from] TokensError),
     #[error(transparent)]
@@ -204,7 +206,7 @@ impl Failure {
             Failure::Import(_) => FAILED,
             Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
             Failure::Tenant(TenantError::Yaml(_)) | Failure::Delete(DeleteError::File { .. }) => FAILED,
-            Failure::Tenant(_) | Failure::Ban(_) => CLUSTER,
+            Failure::Tenant(_) | Failure::Ban(_) | Failure::Pool(_) => CLUSTER,
             Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
             Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,

@@ -51,7 +51,7 @@ pub(super) struct ExposeArgs {
     /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check::parse)]
     check: Option<Check>,
-    /// Forwarding mode. Default: Proxy
+    /// Forwarding mode. Default: that of the IPAddressPool, or else Proxy
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
     forwarding: Option<Forwarding>,
     /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
@@ -94,6 +94,8 @@ pub(super) enum Forwarding {
     Nat,
     #[value(name = "DirectReturn")]
     DirectReturn,
+    #[value(name = "Auto")]
+    Auto,
 }
 
 /// Why a service is not exposed.
@@ -162,6 +164,11 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         delete: args.delete_command(),
     })?;
     client::warn(&serving.warnings);
+    let route = client.get(&manifest::path(&args.route(args.protocol()))).await?;
+    wait::report(&format!(
+        "survives the loss of a node: {}",
+        super::survival::answer(&route)
+    ));
     Ok(serving
         .addresses
         .iter()
@@ -214,7 +221,7 @@ impl ExposeArgs {
 
     fn objects(&self) -> Vec<Value> {
         let mut objects = vec![self.backend(), self.gateway(), self.route(self.protocol())];
-        objects.extend(self.forwarding.map(|_| self.policy()));
+        objects.extend((self.forwarding.is_some() || self.reset.contains(&Setting::Forwarding)).then(|| self.policy()));
         objects
     }
 

@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use super::exit::Failure;
 use super::output::print;
-use super::{ServerArgs, access, ban, delete, drain, expose, get, tenant};
+use super::{ServerArgs, access, ban, delete, drain, expose, get, pool, tenant};
 use crate::client::Client;
 
 /// Matches the API's request timeout.
@@ -49,6 +49,13 @@ pub(super) enum Task {
         #[command(flatten)]
         args: ban::UnbanArgs,
     },
+    /// Set up floating addresses
+    Pool {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(subcommand)]
+        task: pool::Task,
+    },
     /// Set up namespaces for tenants that are not trusted
     Tenant {
         #[command(flatten)]
@@ -82,6 +89,9 @@ pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
             Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),
             Task::Ban { server, args } => print(&ban::ban(&connect(&server)?, &args).await?),
             Task::Unban { server, args } => print(&ban::unban(&connect(&server)?, &args).await?),
+            Task::Pool { server, task } => {
+                print(&pool::execute(&connect(&server)?, &task).await.map_err(Failure::Pool)?)
+            }
             Task::Tenant { server, task } => print(&tenant::execute(&connect(&server)?, &task).await?),
             Task::Get { server, args } => get::execute(&connect(&server)?, &args).await,
             Task::Delete { server, args } => delete::execute(&connect(&server)?, &args).await,

@@ -69,8 +69,15 @@ impl Diagnosis {
             let forwarded = tokio::task::spawn_blocking(move || forwarding.forwarder.findings())
                 .await
                 .unwrap_or_default();
-            self.metrics
-                .findings(detector.count() + loops.len() + forwarded.values().map(Vec::len).sum::<usize>());
+            self.metrics.findings(
+                detector.count()
+                    + loops.len()
+                    + forwarded
+                        .values()
+                        .flatten()
+                        .filter(|finding| finding.cause.is_failure())
+                        .count(),
+            );
             let state = applied.borrow().state.clone();
             let mut found = detector.findings();
             for (subject, finding) in loops {

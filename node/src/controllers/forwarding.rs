@@ -122,13 +122,14 @@ pub(crate) async fn follow(
         }
         // Most log entries are pins, which change neither objects nor members.
         let members: Vec<(NodeId, bool)> = state.nodes().map(|(member, record)| (member, record.live)).collect();
-        let inputs = Some((state.revision(), members, view.clone()));
+        let inputs = Some((state.revision(), state.level(), members, view.clone()));
         let cluster = (known != inputs).then(|| cluster(&state, node, &view, &resolved));
         known = inputs;
         is_used = !view.reports.is_empty() || forwarding.has_routes();
         let own = Arc::clone(&forwarding);
         let cookie_secret = (state.level() >= SYN_COOKIE_LEVEL).then(|| keyrings.borrow().active().syn_cookie_secret());
         let update = move || {
+            allow_listener_sources(&own, &state);
             if let Some(cluster) = cluster {
                 own.forwarder.set_cluster(cluster);
                 own.update_failures();
@@ -149,6 +150,7 @@ pub(crate) async fn follow(
                 .block_on_sessions(move |data_plane| {
                     own.update_unbound(data_plane);
                     own.update_proxied_flows(data_plane);
+                    own.update_auto(data_plane);
                 })
                 .await;
             next_listing = Instant::now() + PROXIED_FLOWS_INTERVAL;
@@ -158,6 +160,12 @@ pub(crate) async fn follow(
             Ok(()) = views.changed() => {}
             _ = async { tokio::join!(ticks.tick(), async { if !is_used { wait_for_use(&mut states, &forwarding).await } }) } => {}
         }
+    }
+}
+
+pub(crate) fn allow_listener_sources(forwarding: &Forwarding, state: &State) {
+    if state.level() >= State::AUTO_FORWARDING {
+        forwarding.forwarder.allow_listener_sources();
     }
 }
 

@@ -37,6 +37,8 @@ struct Forwarded {
     pools: Vec<Arc<Pool>>,
     ports: HostPorts,
     udp_listeners: BTreeSet<(IpAddr, ListenerName)>,
+    /// The UDP listeners in mode Auto. Those that the kernel forwards are in `udp_listeners` too.
+    auto_udp: BTreeMap<SocketKey, (IpAddr, ListenerName)>,
     /// Whether the proxy may have flows on those listeners.
     has_proxied_flows: bool,
 }
@@ -69,7 +71,7 @@ impl Forwarding {
     /// forwarded as they ask. Blocks.
     pub(crate) fn apply(&self, mut plan: Arc<Plan>, data_plane: &DataPlane) -> Arc<Plan> {
         let (mut pools, mut udp_listeners, mut subjects) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        let mut listeners = Vec::new();
+        let (mut listeners, mut auto_udp) = (Vec::new(), BTreeMap::new());
         for listener in &plan.listeners {
             if let (ListenerService::Opaque(opaque), BindAddress::Exactly(address)) =
                 (&listener.service, listener.socket.address)
@@ -80,13 +82,23 @@ impl Forwarding {
             {
                 listeners.push(&**listener);
                 pools.push(Arc::clone(&route.pool));
-                udp_listeners
-                    .extend((listener.socket.protocol == Protocol::Udp).then(|| (address, opaque.name.clone())));
+                let udp = (listener.socket.protocol == Protocol::Udp).then(|| (address, opaque.name.clone()));
+                match support::mode(route) {
+                    ForwardingMode::Auto => auto_udp.extend(udp.map(|udp| (listener.socket, udp))),
+                    _ => udp_listeners.extend(udp),
+                }
                 subjects.insert((opaque.name.clone(), format!("{}/{}", route.namespace, route.name)));
             }
         }
         self.reports.retain(&subjects);
         let mut forwarded = self.forwarded();
+        udp_listeners.extend(
+            auto_udp
+                .values()
+                .filter(|udp| forwarded.udp_listeners.contains(udp))
+                .cloned(),
+        );
+        forwarded.auto_udp = auto_udp;
         forwarded.has_proxied_flows |= !udp_listeners.is_subset(&forwarded.udp_listeners);
         (forwarded.pools, forwarded.udp_listeners) = (pools, udp_listeners);
         forwarded.ports.set_listeners(&listeners);
@@ -94,6 +106,7 @@ impl Forwarding {
         self.update_unbound(data_plane);
         self.update_proxied_flows(data_plane);
         let refused = self.forwarder.apply(&plan);
+        self.update_auto(data_plane);
         self.update_failures();
         if !refused.is_empty()
             || plan
@@ -115,6 +128,26 @@ impl Forwarding {
         if !forwarded.pools.is_empty() {
             self.forwarder.set_unbound(forwarded.ports.unbound(&data_plane.binds()));
         }
+    }
+
+    /// Switches the listeners in mode Auto between the proxy and NAT. Blocks.
+    pub(crate) fn update_auto(&self, data_plane: &DataPlane) {
+        let (nat, mut has_new) = (self.forwarder.auto_candidates(), false);
+        {
+            let forwarded = &mut *self.forwarded();
+            for (socket, udp) in &forwarded.auto_udp {
+                if nat.contains(socket) {
+                    has_new |= forwarded.udp_listeners.insert(udp.clone());
+                } else {
+                    forwarded.udp_listeners.remove(udp);
+                }
+            }
+            forwarded.has_proxied_flows |= has_new;
+        }
+        if has_new {
+            self.update_proxied_flows(data_plane);
+        }
+        self.forwarder.set_auto_nat(nat);
     }
 
     pub(crate) fn has_routes(&self) -> bool {

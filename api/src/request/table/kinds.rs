@@ -1,5 +1,6 @@
 //! The columns of each kind: those of Kubernetes and the Gateway API, plus Guideway's additions.
 
+use guideway_model::status::condition::SURVIVES_NODE_LOSS;
 use serde_json::Value;
 
 use super::cells::{
@@ -294,7 +295,29 @@ static LISTENER_SET: &[Column] = &[
     UP,
 ];
 
-static ROUTE: &[Column] = &[NAME, PARENTS, ROUTE_ACCEPTED, AGE, BACKENDS, RESOLVED, HEALTH, UP];
+const SURVIVES: Column = column(
+    "Survives",
+    "Whether new connections survive the loss of their node; empty for mode Proxy.",
+    |object| {
+        let mut conditions = items(object, "/status/parents").flat_map(|parent| items(parent, "/conditions"));
+        match conditions.any(|condition| condition["type"] == SURVIVES_NODE_LOSS) {
+            true => aggregate_condition(object, "/status/parents", SURVIVES_NODE_LOSS),
+            false => Value::from(""),
+        }
+    },
+);
+
+static ROUTE: &[Column] = &[
+    NAME,
+    PARENTS,
+    ROUTE_ACCEPTED,
+    AGE,
+    BACKENDS,
+    RESOLVED,
+    HEALTH,
+    UP,
+    SURVIVES,
+];
 
 static TLS_ROUTE: &[Column] = &[
     NAME,
@@ -306,6 +329,7 @@ static TLS_ROUTE: &[Column] = &[
     RESOLVED,
     HEALTH,
     UP,
+    SURVIVES,
 ];
 
 static REFERENCE_GRANT: &[Column] = &[

@@ -162,6 +162,7 @@ pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expir
 
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[
     applies("", "addresses announce autoAssign sharing interface apiAddress"),
+    applies("", "defaultForwardingMode"),
     noted(
         "",
         "purpose",

@@ -69,7 +69,7 @@ pub struct BackendTrafficPolicySpec {
     /// Connection limits per endpoint; absent means unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub circuit_breaker: Option<CircuitBreaker>,
-    /// Whether sessions are proxied or forwarded in the kernel.
+    /// Whether sessions are proxied or forwarded in the kernel. Default: defaultForwardingMode of the IPAddressPool.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forwarding: BackendForwarding,
 }

@@ -106,6 +106,12 @@ impl Rules for ExposurePolicy {
             );
         }
         let modes = self.spec.forwarding_modes.as_ref();
+        if modes.is_some_and(|modes| modes.contains(&ForwardingMode::Auto)) {
+            errors.forbidden(
+                "spec.forwardingModes",
+                "must not include Auto; list NAT, which allows it",
+            );
+        }
         if modes.is_some_and(|modes| !modes.contains(&ForwardingMode::Proxy)) {
             errors.forbidden(
                 "spec.forwardingModes",

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::AddressRange;
 use super::rules::Rules;
 use crate::meta::{LabelSelector, ObjectMeta, is_default};
+use crate::settings::ForwardingMode;
 use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 IPAddressPool: floating addresses for Gateways, Services of type LoadBalancer and the API.
@@ -56,6 +57,9 @@ pub struct IpAddressPoolSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", ip)]
     pub api_address: Option<IpAddr>,
+    /// Proxy or Auto: the mode of routes on these addresses whose BackendTrafficPolicy sets none. Default Proxy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub default_forwarding_mode: ForwardingMode,
 }
 
 /// How traffic for an address reaches the nodes.
@@ -184,6 +188,17 @@ impl Rules for IpAddressPool {
         }
         if spec.purpose == PoolPurpose::Source && spec.sharing != AddressSharing::AllNamespaces {
             errors.forbidden("spec.sharing", "must only be set when purpose is Listener");
+        }
+        match (spec.default_forwarding_mode, spec.purpose) {
+            (ForwardingMode::Proxy, _) | (ForwardingMode::Auto, PoolPurpose::Listener) => {}
+            (_, PoolPurpose::Source) => errors.forbidden(
+                "spec.defaultForwardingMode",
+                "must only be set when purpose is Listener",
+            ),
+            (ForwardingMode::Nat | ForwardingMode::DirectReturn, _) => errors.forbidden(
+                "spec.defaultForwardingMode",
+                "must be Proxy or Auto, because other modes refuse some routes; set those in a BackendTrafficPolicy",
+            ),
         }
         if let Some(interface) = &spec.interface {
             if spec.announce != Announce::Layer2 {

@@ -95,9 +95,9 @@ impl ChangeEffect {
         {
             self.losses.push(format!("the API stops serving {address}"));
         }
-        let nat = affected
-            .iter()
-            .filter(|route| has_mode(before, route, ForwardingMode::Nat));
+        let nat = affected.iter().filter(|route| {
+            has_mode(before, route, ForwardingMode::Nat) || has_mode(before, route, ForwardingMode::Auto)
+        });
         let nat: Vec<&ObjectKey> = nat.collect();
         if nat.is_empty() {
             return;
@@ -147,7 +147,8 @@ fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem>
             "NAT on {address} needs a source address for each of the {nodes} nodes, and there are {found}; add them to an \
              IPAddressPool with purpose Source"
         );
-        (found < nodes).then(|| Problem {
+        let is_own_source = found == 0 && state.level() >= State::AUTO_FORWARDING && state.is_announced(address);
+        (found < nodes && !is_own_source).then(|| Problem {
             is_down: found == 0,
             ..Problem::degraded("PortNotBound", message)
         })

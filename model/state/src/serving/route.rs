@@ -14,9 +14,8 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AnyRoute, CONTROLLER_NAME};
 use guideway_resources::settings::ForwardingMode;
-use guideway_status::backend_ref::resolve;
 use guideway_status::backend_traffic;
-use guideway_status::condition::{HEALTHY, PROGRAMMED, RESOLVED_REFS, SUPERSEDED};
+use guideway_status::condition::{HEALTHY, PROGRAMMED, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS};
 use guideway_status::index::backend_key;
 use guideway_status::view::StateView;
 
@@ -55,7 +54,13 @@ pub fn route_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
 
 /// The step that the cluster must still take before it serves a route as configured.
 pub fn pending_step(state: &State, key: &ObjectKey) -> Option<String> {
-    if is_resolving(state, &state.route(key)?) {
+    let route = state.route(key)?;
+    if let Some(probing) = conditions(&route, SURVIVES_NODE_LOSS, ConditionStatus::Unknown).next()
+        && route_problems(state, key).iter().all(|problem| problem.is_observed)
+    {
+        return Some(probing.message.clone());
+    }
+    if is_resolving(state, &route) {
         return Some("waiting for the DNS names of its endpoints".to_owned());
     }
     if state
@@ -120,11 +125,9 @@ pub fn route_name(key: &ObjectKey) -> RouteName {
 
 /// Whether any backendRef of a route has this forwarding mode.
 pub(super) fn has_mode(state: &State, key: &ObjectKey, mode: ForwardingMode) -> bool {
-    state.route(key).is_some_and(|route| {
-        let refs = route.spec.backend_refs().iter();
-        let mut referents = refs.filter_map(|backend| resolve(state, key, backend).ok());
-        referents.any(|referent| backend_traffic::settings(state, &route, &referent).forwarding == mode)
-    })
+    state
+        .route(key)
+        .is_some_and(|route| backend_traffic::modes(state, &route).contains(&mode))
 }
 
 fn conditions<'a>(

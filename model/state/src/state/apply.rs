@@ -353,6 +353,7 @@ impl State {
     }
 
     pub(super) fn insert_new(&mut self, batch: &mut Batch, mut object: Object, uid: Uid) {
+        object = self.at_level(object);
         let created = Timestamp::from(self.time);
         let meta = object.meta_mut();
         meta.uid = uid;
@@ -386,7 +387,7 @@ impl State {
                 self.admit_addresses(&object, Some(stored))?;
                 self.admit_exposure(&object, Some(stored))?;
                 self.admit_usage(&object, Some(stored))?;
-                subresources::with_main(stored, labelled(object))
+                subresources::with_main(stored, labelled(self.at_level(object)))
             }
             Part::Status => keep_owned_status(self, stored, subresources::with_status(stored, &object)),
         };

@@ -192,7 +192,11 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
             found.extend(ports.map(|port| (Exposed::Port(port), "spec.portRange")));
         }
         Object::BackendTrafficPolicy(policy) => {
-            found.insert(Exposed::Forwarding(policy.spec.forwarding.mode), "spec.forwarding.mode");
+            let mode = match policy.spec.forwarding.mode {
+                ForwardingMode::Auto => ForwardingMode::Nat,
+                mode => mode,
+            };
+            found.insert(Exposed::Forwarding(mode), "spec.forwarding.mode");
         }
         Object::TlsRoute(route) => {
             let hostnames = route.spec.hostnames.iter();

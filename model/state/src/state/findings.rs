@@ -163,8 +163,12 @@ impl State {
                 .collect::<BTreeSet<Cause>>()
         };
         let (had, has) = (causes(before), causes(now));
-        let begun = now.iter().filter(|finding| !had.contains(&finding.cause));
-        let ended = before.iter().filter(|finding| !has.contains(&finding.cause));
+        let begun = now
+            .iter()
+            .filter(|finding| finding.cause.is_failure() && !had.contains(&finding.cause));
+        let ended = before
+            .iter()
+            .filter(|finding| finding.cause.is_failure() && !has.contains(&finding.cause));
         let begun: Vec<Happening> = begun.map(|finding| Happening::Found(sighting(finding))).collect();
         let ended: Vec<Happening> = ended.map(|finding| Happening::Over(sighting(finding))).collect();
         for happening in begun.into_iter().chain(ended) {

@@ -4,6 +4,8 @@
 //! go back to that release's binary until the operator finalizes the upgrade. `tests/level_6.rs` and `tests/level_7.rs` replay
 //! recorded logs to check it.
 
+use std::sync::Arc;
+
 use guideway_plan::node::NodeFacts;
 use guideway_resources::level;
 use guideway_resources::object::Object;
@@ -60,6 +62,20 @@ impl State {
     /// The level that introduced `endpointAddresses` and `forwardingModes` in an ExposurePolicy, `sharing` in an IPAddressPool and
     /// the address quota, and from which addresses are allocated only within a namespace's ExposurePolicies.
     pub const TENANT_ISOLATION: u32 = level::TENANT_ISOLATION;
+
+    /// The level that introduced the forwarding mode Auto, and NAT from a listener's own address.
+    pub const AUTO_FORWARDING: u32 = level::AUTO_FORWARDING;
+
+    /// An object as the current level stores it. Binaries below level 8 do not keep an explicit `mode: Proxy`.
+    pub fn at_level(&self, mut object: Object) -> Object {
+        if let Object::BackendTrafficPolicy(policy) = &mut object
+            && self.level < State::AUTO_FORWARDING
+            && policy.spec.forwarding.mode == ForwardingMode::Proxy
+        {
+            Arc::make_mut(policy).spec.forwarding.is_explicit = false;
+        }
+        object
+    }
 
     /// The first version of Guideway that supports a cluster level; `None` for a level that this code does not know.
     pub fn first_version_of(level: u32) -> Option<&'static str> {
@@ -192,6 +208,12 @@ fn object_level(object: &Object) -> u32 {
         Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
         Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
         Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
+        Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode == ForwardingMode::Auto => {
+            State::AUTO_FORWARDING
+        }
+        Object::IpAddressPool(pool) if pool.spec.default_forwarding_mode != ForwardingMode::Proxy => {
+            State::AUTO_FORWARDING
+        }
         Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode != ForwardingMode::Proxy => {
             State::KERNEL_FORWARDING
         }

@@ -12,7 +12,6 @@ use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_resources::kind::Kind;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::{ForwardingMode, PortRange};
-use guideway_status::backend_ref::resolve;
 use guideway_status::backend_traffic;
 use guideway_status::host::HostKey;
 use guideway_status::index::{AttachPoint, Claim, Fault, target_key};
@@ -58,12 +57,8 @@ impl State {
     fn port_limit(&self, listener: &AttachPoint) -> usize {
         let is_forwarded = || {
             let key = &self.index.carried.first(&(listener.clone(), HostKey::any()))?.key;
-            let route = self.route(key)?;
-            let backends = route.spec.backend_refs().iter();
-            let referents = backends.filter_map(|backend| resolve(self, key, backend).ok());
-            let modes = referents.map(|referent| backend_traffic::settings(self, &route, &referent).forwarding);
-            let modes: Vec<ForwardingMode> = modes.collect();
-            Some(!modes.is_empty() && !modes.contains(&ForwardingMode::Proxy))
+            let modes = backend_traffic::modes(self, &self.route(key)?);
+            Some(!modes.is_empty() && modes.is_disjoint(&[ForwardingMode::Proxy, ForwardingMode::Auto].into()))
         };
         if is_forwarded() == Some(true) {
             PortRange::MAX_FORWARDED

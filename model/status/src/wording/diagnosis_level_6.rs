@@ -93,7 +93,9 @@ fn describe_cause(cause: Cause) -> &'static str {
         | Cause::DirectReturnNotConfigured
         | Cause::NatPortsExhausted
         | Cause::FlowTableFull
-        | Cause::Flooded => "",
+        | Cause::Flooded
+        | Cause::ProxyFallback
+        | Cause::ProbePending => "",
         Cause::ForwardingLoop => "are listeners of this cluster that lead back to this route, and get no sessions",
     }
 }
@@ -236,7 +238,9 @@ pub(super) fn advice(cause: Cause) -> &'static str {
         | Cause::DirectReturnNotConfigured
         | Cause::NatPortsExhausted
         | Cause::FlowTableFull
-        | Cause::Flooded => "",
+        | Cause::Flooded
+        | Cause::ProxyFallback
+        | Cause::ProbePending => "",
         Cause::ForwardingLoop => {
             "point the Backend or EndpointSlice at the servers, not at the address and port of a Gateway; if an endpoint is a \
              hostname, check what it resolves to"

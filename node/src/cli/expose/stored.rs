@@ -29,11 +29,11 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
         args.addresses = strings(items(&own_spec(&gateway)["addresses"]).map(|address| &address["value"]));
     }
     // Without a mode the policy is not applied, and so stays as it is.
-    if args.reset.contains(&Setting::Forwarding) && !policy.is_null() {
-        args.forwarding.get_or_insert(Forwarding::Proxy);
-    }
+    args.reset
+        .retain(|setting| *setting != Setting::Forwarding || !policy.is_null());
     if args.check.is_none() {
         let stored_mode = serde_json::from_value(policy["spec"]["forwarding"]["mode"].clone()).ok();
+        let stored_mode = stored_mode.filter(|_| !args.reset.contains(&Setting::Forwarding));
         args.check = Some(check(&args, &backend, args.forwarding.or(stored_mode), &hostnames));
     }
     Ok(args)

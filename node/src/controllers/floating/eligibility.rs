@@ -110,7 +110,7 @@ fn targets(plan: &Plan, view: &View) -> Vec<Target> {
 
 /// Includes addresses without an interface: a network manager takes the subnet from a link that has no carrier.
 fn nat_listeners(plan: &Plan) -> BTreeSet<IpAddr> {
-    let is_nat = |route| support::mode(route) == ForwardingMode::Nat;
+    let is_nat = |route| matches!(support::mode(route), ForwardingMode::Nat | ForwardingMode::Auto);
     let listeners = (plan.listeners.iter()).filter(|listener| listener.service.routes().into_iter().any(is_nat));
     listeners
         .filter_map(|listener| listener.socket.address.resolve(None))

@@ -95,6 +95,7 @@ fn start_forwarding(
     }
     let state = consensus.watch().borrow().state.clone();
     let cluster = forwarding::cluster(&state, node, &guideway_vip::View::default(), &[].into());
+    forwarding::allow_listener_sources(&started, &state);
     started.forwarder.set_cluster(cluster);
     Ok(started)
 }

@@ -11,4 +11,12 @@ use crate::settings::ForwardingMode;
 pub struct BackendForwarding {
     /// The mode of new sessions; existing ones keep theirs. Default Proxy.
     pub mode: ForwardingMode,
+    /// Whether the manifest has `forwarding`. It makes `mode: Proxy` override the default of an IPAddressPool.
+    #[serde(skip, default = "is_present")]
+    #[doc(hidden)]
+    pub is_explicit: bool,
+}
+
+fn is_present() -> bool {
+    true
 }

@@ -1,0 +1,155 @@
+//! Promise: with one pool in mode Auto and no source addresses, connections survive their node wherever NAT works. Everything else is
+//! proxied, and its status says why.
+//!
+//! Needs root, BIRD and the tools: ip, nft.
+
+use std::time::Duration;
+
+use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::{NODES, Setup};
+use serde_json::json;
+
+const SURVIVES: &str = "guideway.dev/SurvivesNodeLoss";
+
+/// Far longer than a failover and the retransmission backoff that follows it.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[track_caller]
+fn wait_for_mode(site: &Site, route: &Route, mode: Mode, detail: &str) {
+    let (api, status) = (
+        site.lab.api(site.lab.running()[0]),
+        if mode == Mode::Nat { "True" } else { "False" },
+    );
+    let found = api.wait_parent_condition(&route.object(), SURVIVES, status, mode.name());
+    assert!(found.message.contains(detail), "no {detail:?} in {found:?}");
+    route.wait_for_all(IPV4, mode.name(), |greeting| Mode::of(greeting.peer.ip()) == mode);
+}
+
+fn survives_upgrades_and_power_cuts(topology: Topology) {
+    let (cuts, connections) = if std::env::var_os("GUIDEWAY_SOAK").is_some() {
+        (20, 50)
+    } else {
+        (1, 40)
+    };
+    let mut site = Site::start_auto(topology, &Setup::Plain, &Site::layout());
+    let routes = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
+    let mut load = Load::new(TIMEOUT);
+    for victim in NODES.into_iter().cycle().take(cuts) {
+        site.wait_for_members();
+        site.gather_on(victim);
+        routes
+            .iter()
+            .for_each(|route| wait_for_mode(&site, route, Mode::Nat, ""));
+        assert_eq!(routes[0].connect(IPV4).greeting.peer.ip(), site.addresses[IPV4]);
+        load.add(&routes, connections);
+        site.lab.upgrade(victim);
+        // Each new session must have NAT at the first attempt.
+        load.add(&routes, 4);
+        load.assert_progress("after the upgrade");
+        site.lab.cut_power(victim);
+        site.wait_for_takeover(&site.lab.running());
+        load.add(&routes, 4);
+        load.assert_progress("after the power cut");
+        site.lab.power_on(victim);
+    }
+    site.wait_for_members();
+    load.finish();
+}
+
+#[test]
+fn one_address_survives_with_layer_2() {
+    survives_upgrades_and_power_cuts(Topology::Layer2);
+}
+
+#[test]
+fn one_address_survives_with_ecmp() {
+    survives_upgrades_and_power_cuts(Topology::Ecmp);
+}
+
+#[test]
+fn auto_falls_back_to_the_proxy_and_says_why() {
+    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let block = format!(
+        "nft 'add table ip faults; add chain ip faults input {{ type filter hook input priority 0; }}; \
+         add rule ip faults input ip saddr {} drop'",
+        site.addresses[IPV4]
+    );
+    site.lab.must(ENDPOINTS[0], &block);
+    let [mut tcp, udp] = ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, Mode::Proxy));
+    [&tcp, &udp].iter().for_each(|route| route.apply(&site));
+    site.lab.api(1).wait_condition(&tcp.gateway(), "Programmed", "True");
+    let mut proxied = tcp.connect(IPV4);
+    for route in [&tcp, &udp] {
+        wait_for_mode(&site, route, Mode::Proxy, "not the NAT source address");
+    }
+    let mut flow = udp.flow(IPV4);
+    assert!(
+        !site
+            .wait_for_status("No listener has a problem", true)
+            .contains("host problem")
+    );
+    let rules = site
+        .lab
+        .guideway(1, "egress-policy --format nftables --port 1")
+        .expect("rules");
+    assert!(rules.contains(&site.addresses[IPV4].to_string()), "{rules}");
+
+    site.lab.must(ENDPOINTS[0], "nft delete table ip faults");
+    [&tcp, &udp]
+        .iter()
+        .for_each(|route| wait_for_mode(&site, route, Mode::Nat, ""));
+    proxied.assert_echoes(64);
+    flow.assert_kept(64);
+    let mut forwarded = tcp.try_connect(IPV4).expect("a connection");
+
+    tcp.policy = json!({"tcpKeepalive": {"probes": 3}});
+    tcp.apply(&site);
+    wait_for_mode(&site, &tcp, Mode::Proxy, "tcpKeepalive");
+    forwarded.assert_echoes(64);
+    tcp.policy = json!({});
+    tcp.apply(&site);
+    wait_for_mode(&site, &tcp, Mode::Nat, "");
+
+    // An explicit Proxy overrides the pool, and so does an ExposurePolicy without NAT.
+    tcp.inherits_mode = false;
+    tcp.serve(&site);
+    site.lab.api(1).apply(&json!({
+        "apiVersion": "guideway.dev/v1alpha1", "kind": "ExposurePolicy", "metadata": {"name": "proxy", "namespace": "default"},
+        "spec": {"forwardingModes": ["Proxy"]},
+    }));
+    udp.wait_for_all(IPV4, "Proxy", |greeting| Mode::of(greeting.peer.ip()) == Mode::Proxy);
+}
+
+#[test]
+fn expose_prints_the_mode_in_force() {
+    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let route = Route::new(&site, "TCP", Mode::Nat);
+    let _local = route.start_server(&site, 2, route.port + 1);
+    let expose = |host: u8, port: u16, flags: &str| {
+        let (address, to) = (site.addresses[IPV4], site.lab.v4(host));
+        let line = format!(
+            "expose db --address {address} --port {} --to {to}:{port} {flags}",
+            route.port
+        );
+        site.lab.guideway(1, &line).expect("served")
+    };
+    for (host, port, flags, mode, answer) in [
+        (ENDPOINTS[0], route.port, "--forwarding NAT", Mode::Nat, "yes (NAT)"),
+        (
+            ENDPOINTS[0],
+            route.port,
+            "--forwarding Proxy",
+            Mode::Proxy,
+            "other than Proxy",
+        ),
+        (ENDPOINTS[0], route.port, "--reset forwarding", Mode::Nat, "yes (NAT)"),
+        (2, route.port + 1, "", Mode::Proxy, "a node itself"),
+    ] {
+        let output = expose(host, port, flags);
+        assert!(output.contains(answer), "{flags}: {output}");
+        let greeting = route.try_connect(IPV4).expect("a connection").greeting;
+        assert_eq!(Mode::of(greeting.peer.ip()), mode, "{flags}");
+    }
+}

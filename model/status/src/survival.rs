@@ -1,0 +1,76 @@
+//! The condition `guideway.dev/SurvivesNodeLoss`: the forwarding mode that is in force for a route, and why.
+
+use guideway_plan::diagnosis::{Cause, Subject};
+use guideway_plan::plan::ListenerName;
+use guideway_resources::level;
+use guideway_resources::name::Name;
+use guideway_resources::resource::AnyRoute;
+use guideway_resources::settings::ForwardingMode;
+
+use crate::attach::Attachment;
+use crate::backend_traffic;
+use crate::condition::{Derived, SURVIVES_NODE_LOSS};
+use crate::owner::Owner;
+use crate::view::StateView;
+
+/// The condition of a route for one parent.
+pub(crate) fn of_route(
+    state: &dyn StateView,
+    route: &AnyRoute<'_>,
+    owner: &Owner<'_>,
+    attachment: &Attachment<'_>,
+) -> Option<Derived> {
+    let (Attachment::Attached(listeners), level::AUTO_FORWARDING..) = (attachment, state.level()) else {
+        return None;
+    };
+    let mode = backend_traffic::modes(state, route)
+        .into_iter()
+        .find(|mode| *mode != ForwardingMode::Proxy)?;
+    if mode == ForwardingMode::Auto && listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
+        return Some(Derived::fails(
+            SURVIVES_NODE_LOSS,
+            "Proxy",
+            "a TLS listener needs the proxy, which reads the ClientHello",
+        ));
+    }
+    let mut is_probing = false;
+    for (listener, _) in listeners {
+        let subject = Subject {
+            listener: ListenerName::of(&owner.key, &listener.name),
+            route: Name::of(route.metadata).to_string(),
+        };
+        for (_, node) in state.nodes().filter(|(_, node)| node.live) {
+            for finding in node.findings.get(&subject).into_iter().flatten() {
+                is_probing |= finding.cause == Cause::ProbePending;
+                let reason = match finding.cause {
+                    Cause::ProxyFallback => "Proxy",
+                    Cause::ForwardingNotSupported => finding.cause.reason(),
+                    _ => continue,
+                };
+                let message = format!(
+                    "node {:?}: {}",
+                    node.facts.name,
+                    finding.detail.as_deref().unwrap_or_default()
+                );
+                return Some(Derived::fails(SURVIVES_NODE_LOSS, reason, message));
+            }
+        }
+    }
+    if is_probing {
+        return Some(Derived::unknown(
+            SURVIVES_NODE_LOSS,
+            "Pending",
+            "waiting for the endpoints to answer the NAT source address",
+        ));
+    }
+    let reason = if mode == ForwardingMode::DirectReturn {
+        "DirectReturn"
+    } else {
+        "NAT"
+    };
+    Some(Derived::holds(
+        SURVIVES_NODE_LOSS,
+        reason,
+        "the kernel forwards new sessions, and any other node can continue them",
+    ))
+}

@@ -1,0 +1,48 @@
+//! `guideway pool create`: an IPAddressPool from flags.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::manifest;
+use crate::client::addresses::GROUP;
+use crate::client::{self, Client, RequestError};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Task {
+    /// Create a pool of floating addresses, on which connections survive the loss of a node where they can
+    Create(CreateArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CreateArgs {
+    /// Name of the IPAddressPool
+    name: String,
+    /// Addresses, CIDRs or ranges such as 192.0.2.100-192.0.2.109
+    #[arg(required = true, value_delimiter = ',')]
+    addresses: Vec<String>,
+    /// How traffic for the addresses reaches the nodes
+    #[arg(long, value_name = "METHOD", default_value = "Layer2", value_parser = ["Layer2", "BGP", "None"])]
+    announce: String,
+    /// Forwarding mode of routes that set none. With Auto, forwarded packets bypass the nodes' firewalls
+    #[arg(long, value_name = "MODE", default_value = "Auto", value_parser = ["Auto", "Proxy"])]
+    forwarding: String,
+    /// Network interface, for Layer2. Default: the one whose subnet contains the address
+    #[arg(long, value_name = "NAME")]
+    interface: Option<String>,
+}
+
+/// Fails if the pool exists, so that the defaults of the flags never change one.
+pub(super) async fn execute(client: &Client, Task::Create(args): &Task) -> Result<String, RequestError> {
+    let spec = json!({
+        "addresses": args.addresses, "announce": args.announce, "defaultForwardingMode": args.forwarding, "interface": args.interface,
+    });
+    let pool = manifest::object(
+        "guideway.dev/v1alpha1",
+        "IPAddressPool",
+        &json!({"name": args.name}),
+        &spec,
+    );
+    let path = format!("{GROUP}/ipaddresspools?fieldValidation=Strict&fieldManager=guideway-pool");
+    client::warn(&client.post_warned(&path, &pool).await?.1);
+    Ok(format!("ipaddresspool.guideway.dev/{} created\n", args.name))
+}
