@@ -181,7 +181,7 @@ test("a session is found by its client's address, explained and killed", async (
   const visit = await demo.connect("127.20.9.7");
   await open("sessions");
   await page.getByRole("searchbox", { name: "Search sessions" }).fill("127.20.9.7");
-  await expect(page.getByTestId("total")).toHaveText(/^1 session$/);
+  await expect(page.getByTestId("total")).toHaveText(/^1 active session$/);
   await expect.poll(async () => (await names()).length).toBe(1);
   const [place] = await names();
   await page.locator(".sessions a.line").first().click();

@@ -46,7 +46,7 @@ test(`${SESSIONS} sessions`, async ({ page }) => {
     await signIn(page, demo);
     await page.route(/\/sessions(\?|$)/, feed);
     await page.goto(`${new URL(page.url()).origin}/ui/#/sessions`);
-    await expect(page.getByTestId("total")).toHaveText(/^200,\d{3} sessions$|^199,\d{3} sessions$/);
+    await expect(page.getByTestId("total")).toHaveText(/^200,\d{3} active sessions$|^199,\d{3} active sessions$/);
     await page.evaluate(() => {
       const held = { longest: 0, last: performance.now() };
       (window as unknown as { held: typeof held }).held = held;

@@ -32,7 +32,7 @@ test("15,000 sessions are drawn soon", async ({ browser }) => {
       await page.goto(`${origin}/ui/#/sessions`);
       await expect(page.locator(".sessions a.line").nth(10)).toBeVisible();
       times.push(Date.now() - began);
-      await expect(page.getByTestId("total")).toHaveText(/^1[5-9],\d{3} sessions$/);
+      await expect(page.getByTestId("total")).toHaveText(/^1[5-9],\d{3} active sessions$/);
     }
     console.log(`drawn after ${times.join(", ")} ms with ${await page.getByTestId("total").innerText()}`);
     expect(times.sort((one, other) => one - other)[2]).toBeLessThan(LIMIT_MS);

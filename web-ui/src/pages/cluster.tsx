@@ -2,7 +2,7 @@
 import { useState } from "react";
 import { ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
-import type { Drain, Node } from "../api/types";
+import type { Drain, FloatingAddress, Node } from "../api/types";
 import { FloatingAddresses } from "../parts/addresses";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/basics";
 import { KubernetesSources } from "../parts/kubernetes";
@@ -13,6 +13,7 @@ import { RouteProblems, TrafficCharts, TrafficTiles } from "../parts/traffic";
 import { count, counted, moment, perSecond, rate } from "../state/format";
 import { highlights } from "../state/highlights";
 import { useEvents, useNodes, useWidest } from "../state/live";
+import { announcedBy, ownAddress } from "../state/node-addresses";
 import { useNamespace, useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
 import { onObject, scope, yamlString } from "../state/shell";
@@ -30,6 +31,7 @@ export function ClusterPage() {
   const chosen = useNamespace();
   const events = useEvents(namespace);
   const drains = useObjects<Drain>(resources.drain);
+  const floating = useObjects<FloatingAddress>(resources.floatingAddress).items;
   if (nodes.isPending) return <Loading what="the nodes" />;
   const all = nodes.data?.items ?? [];
   // The role of a node that does not answer is the one that it had.
@@ -75,7 +77,7 @@ export function ClusterPage() {
       {nodes.data && (
         <Card title="Nodes" flush>
           <div className="table-box">
-            <table className="table cards">
+            <table className="table cards nodes" aria-label="Nodes">
               <thead>
                 <tr>
                   <th>Node</th>
@@ -86,7 +88,8 @@ export function ClusterPage() {
                   <th className="num">Errors</th>
                   <th className="num">Throughput</th>
                   <th className="hide-phone">Trend</th>
-                  <th>Addresses</th>
+                  <th>Address</th>
+                  {floating.length > 0 && <th>Announces</th>}
                   <th>Version</th>
                   <th>
                     <span className="hidden-text">Actions</span>
@@ -95,7 +98,7 @@ export function ClusterPage() {
               </thead>
               <tbody>
                 {all.map((node) => (
-                  <NodeRow key={node.metadata?.name} node={node} all={all} namespace={namespace} drain={drainOfNode(drains.items, node.metadata?.name)} />
+                  <NodeRow key={node.metadata?.name} node={node} all={all} floating={floating} namespace={namespace} drain={drainOfNode(drains.items, node.metadata?.name)} />
                 ))}
               </tbody>
             </table>
@@ -134,11 +137,12 @@ export function toTold(event: import("../api/types").Event): Told {
 interface NodeRowProps {
   node: Node;
   all: Node[];
+  floating: FloatingAddress[];
   namespace: string | undefined;
   drain: Drain | undefined;
 }
 
-function NodeRow({ node, all, namespace, drain }: NodeRowProps) {
+function NodeRow({ node, all, floating, namespace, drain }: NodeRowProps) {
   const name = node.metadata?.name ?? "";
   const status = node.status;
   const ready = status?.conditions?.[0];
@@ -147,10 +151,11 @@ function NodeRow({ node, all, namespace, drain }: NodeRowProps) {
   const totals = useTotals(namespace, "5m", name, answers(node));
   const traffic = answers(node) ? totals.data?.items[0]?.status : undefined;
   const rates = traffic?.total?.rates;
+  const announced = announcedBy(name, floating);
   const lately = (traffic?.history?.bytesFromClient ?? []).map((received, step) => received + (traffic?.history?.bytesFromEndpoint?.[step] ?? 0));
   return (
     <tr>
-      <td className="nowrap">
+      <td className="wraps">
         <strong>{name}</strong>
       </td>
       <td>
@@ -179,9 +184,14 @@ function NodeRow({ node, all, namespace, drain }: NodeRowProps) {
         {rate(rates && (rates.bytesFromClient ?? 0) + (rates.bytesFromEndpoint ?? 0))}
       </td>
       <td className="hide-phone">
-        <Spark values={lately} label={`Throughput of ${name} over the last 5 minutes`} />
+        <Spark values={lately} width={56} label={`Throughput of ${name} over the last 5 minutes`} />
       </td>
-      <td className="mono nowrap" data-label="Addresses">{status?.addresses?.map(({ address }) => address).join(", ") || "all"}</td>
+      <td className="mono wraps" data-label="Address">{ownAddress(node)}</td>
+      {floating.length > 0 && (
+        <td className="mono wraps" data-label="Announces">
+          {announced.length === 0 ? "–" : announced.map((line) => <div key={line}>{line}</div>)}
+        </td>
+      )}
       <td data-label="Version">{status?.version}</td>
       <td className="num">
         <NodeActions name={name} drain={drain} sessions={status?.sessions ?? 0} />

@@ -135,6 +135,7 @@ function Each({ sort, filterText, paused }: { sort: string; filterText: string; 
   const now = useStore(feed?.store ?? NONE);
   if (now.state === "loading") return <Loading what="sessions" />;
   if (now.at === 0) return <Fault error={now.error} what="Failed to load sessions." />;
+  const closed = now.rows.reduce((sum, row) => sum + Number(row.closed !== undefined), 0);
   return (
     <>
       <Fault error={now.error} what="Failed to refresh sessions; the data shown may be stale." />
@@ -142,8 +143,9 @@ function Each({ sort, filterText, paused }: { sort: string; filterText: string; 
       <section className="card">
         <header>
           <h2 aria-live="polite" data-testid="total">
-            {counted(now.total, "session")}
+            {counted(now.total, "active session")}
           </h2>
+          {closed > 0 && <span>and {count(closed)} just closed</span>}
           <FeedState feed={now} paused={paused} />
           <span className="grow" />
           <span className="small quiet hide-phone">

@@ -61,6 +61,11 @@ describe("a feed", () => {
     expect([next.total, next.ended]).toEqual([0, 2]);
   });
 
+  it("never counts fewer sessions than it shows as active", () => {
+    const next = applied(feed, [{ type: "DELETED", object: session("x") }, { type: "DELETED", object: session("y") }], "age", 10);
+    expect([names(next.rows), next.total]).toEqual([["a", "b"], 2]);
+  });
+
   it("tells nothing twice", () => {
     const next = applied(feed, [{ type: "ADDED", object: session("a") }], "age", 10);
     expect([names(next.rows), next.total]).toEqual([["a", "b"], 2]);

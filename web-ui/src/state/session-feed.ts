@@ -339,10 +339,12 @@ export function applied(feed: Feed, events: WatchEvent<Session>[], sort: string,
   }
   // Only in the order of age is the place of what is new known.
   const fresh = sort === "age" ? [...opened.values()].filter((row) => !ended.has(row.name)).reverse() : [];
+  // A session that ended just before the last list is in its total no more, but its event can still arrive.
+  const active = rows.reduce((sum, row) => sum + Number(row.closed === undefined), fresh.length);
   return {
     ...feed,
     rows: [...fresh, ...rows],
-    total: Math.max(0, feed.total + opened.size - ended.size),
+    total: Math.max(active, feed.total + opened.size - ended.size),
     opened: feed.opened + opened.size,
     ended: feed.ended + ended.size,
   };
