@@ -1,23 +1,26 @@
 // From Gateways to listeners to routes to endpoints: what is served, what is not, and why.
 import { type ReactNode, useMemo, useState } from "react";
 import { type Resource, resources } from "../api/resources";
-import type { Backend, Drain, EndpointHealth, Gateway, ListenerSet, SessionGroup, Thing } from "../api/types";
+import type { Backend, Drain, EndpointHealth, Gateway, ListenerSet, SessionGroup, Thing, TrafficStats } from "../api/types";
 import { Badge, Empty, Fault, Loading, Meter, PageHead, Warnings } from "../parts/basics";
-import { Conditions, Troubles } from "../parts/conditions";
+import { Troubles } from "../parts/conditions";
 import { Delete } from "../parts/delete";
 import { EditLink } from "../parts/edit-link";
 import { EndpointDrain, drainOfEndpoint } from "../parts/endpoint-drain";
-import { HealthBadge } from "../parts/health-badge";
+import { EndpointBadges, Reasons, ServingBadges } from "../parts/serving";
 import { WeightsDialog } from "../parts/weights";
 import type { Look } from "../state/followed";
 import { count, counted, rate, share } from "../state/format";
-import { passing, told } from "../state/groups";
+import { told } from "../state/groups";
 import { useGroups, useHealths, usePools } from "../state/live";
 import { useNamespace, useObjects } from "../state/objects";
 import { useMay, useMayWrite } from "../state/rights";
 import { formatPlace } from "../state/route";
 import { type AnyRoute, type GatewayNode, type ListenerNode, type RouteNode, endpointShares, groupsOf, protocolOf, routeConditions, topology } from "../state/topology";
+import { type Serving, combined, indexStats, listenerKey, routeKey, serving } from "../state/serving";
 import { scope } from "../state/shell";
+import { useAllStats } from "../state/stats";
+import { throughput } from "../state/stats-table";
 
 const FIRST = `kubectl apply -f - <<'EOF'
 apiVersion: gateway.networking.k8s.io/v1
@@ -46,6 +49,8 @@ interface Surroundings {
   /** Undefined while it is not known how many sessions there are. */
   groups: Look<SessionGroup> | undefined;
   healths: EndpointHealth[];
+  /** Empty after a failed poll, so that no badge stays green on stale data. */
+  stats: Map<string, TrafficStats>;
   /** Whether pools have been read: only then a route without one has no table. */
   hasPools: boolean;
 }
@@ -62,6 +67,8 @@ export function RoutesPage() {
   const pools = usePools();
   const healths = useHealths();
   const groups = useGroups({ by: ["route", "endpoint", "protocol", "listener"], namespace });
+  const polled = useAllStats(namespace);
+  const stats = useMemo(() => indexStats(polled.error ? [] : (polled.data?.items ?? [])), [polled.data, polled.error]);
   const tree = useMemo(() => {
     const of = (resource: Resource, items: AnyRoute[]) => items.map((route) => ({ resource, route }));
     const routes = [...of(resources.tcpRoute, tcp.items), ...of(resources.udpRoute, udp.items), ...of(resources.tlsRoute, tls.items)];
@@ -69,7 +76,7 @@ export function RoutesPage() {
   }, [gateways.items, listenerSets.items, tcp.items, udp.items, tls.items, pools.data]);
   const hasPools = pools.data !== undefined;
   const isWhole = gateways.state !== "loading" && listenerSets.state !== "loading" && hasPools;
-  const around: Surroundings = { backends: backends.items, drains: drains.items, groups: groups.error ? undefined : groups.data, healths: healths.data?.items ?? [], hasPools };
+  const around: Surroundings = { backends: backends.items, drains: drains.items, groups: groups.error ? undefined : groups.data, healths: healths.data?.items ?? [], stats, hasPools };
   const mayWrite = useMayWrite(namespace);
   const place = scope(namespace);
   return (
@@ -85,6 +92,7 @@ export function RoutesPage() {
       <Fault error={tcp.error} what="Failed to watch routes." />
       <Fault error={pools.error} what="Failed to load tables." />
       <Fault error={groups.error} what="Failed to load session totals." />
+      <Fault error={polled.error} what="Failed to load the state of listeners and routes." />
       <Warnings texts={groups.data?.warnings ?? []} />
       {gateways.state === "loading" && <Loading what="Gateways" />}
       {gateways.state === "live" && tree.gateways.length === 0 && (
@@ -102,7 +110,7 @@ export function RoutesPage() {
       {isWhole && (
         <>
           <Rest title="Routes attached to Gateways in other namespaces" nodes={tree.elsewhere} around={around}>
-            These routes are being served. Select all namespaces to see their Gateways.
+            Select all namespaces to see their Gateways.
           </Rest>
           <Rest title="Unattached routes" nodes={tree.loose} around={around}>
             Their parentRefs match no existing Gateway, ListenerSet or listener.
@@ -133,6 +141,7 @@ function Rest({ title, nodes, around, children }: { title: string; nodes: RouteN
 function GatewayBox({ node, around }: { node: GatewayNode; around: Surroundings }) {
   const { metadata } = node.gateway;
   const of = `Gateway ${node.key}`;
+  const state = combined(node.listeners.map(({ owner, name }) => serving(around.stats.get(listenerKey(owner, name)))));
   const addresses = (node.gateway.status?.addresses ?? []).map((one) => one.value).join(", ");
   return (
     <section className="card" aria-label={of}>
@@ -142,7 +151,7 @@ function GatewayBox({ node, around }: { node: GatewayNode; around: Surroundings 
           {metadata?.name}
         </h2>
         <Badge>Gateway</Badge>
-        <Conditions conditions={node.conditions} of={of} />
+        <ServingBadges state={state} conditions={node.conditions} of={of} />
         <span className="grow" />
         {addresses && <span className="small quiet mono">{addresses}</span>}
         <EditLink thing={node.gateway as Thing} resource={resources.gateway} />
@@ -159,22 +168,23 @@ function GatewayBox({ node, around }: { node: GatewayNode; around: Surroundings 
 }
 
 function ListenerBox({ listener, around }: { listener: ListenerNode; around: Surroundings }) {
+  const stats = around.stats.get(listenerKey(listener.owner, listener.name));
   return (
     <div className="stack tight">
       <div className="listener-head">
-        <Badge tone="accent">
+        <Badge>
           {listener.protocol} {listener.port}
         </Badge>
         <strong>{listener.name}</strong>
         {listener.set && <span className="quiet">of ListenerSet {listener.set}</span>}
         {listener.hostname && <span className="quiet">{listener.hostname}</span>}
-        <Conditions conditions={listener.conditions} of={`Listener ${listener.name}`} />
+        <ServingBadges state={serving(stats)} conditions={listener.conditions} of={`Listener ${listener.name}`} />
         <span className="small quiet">{counted(listener.attached, "route")}</span>
         <a className="small" href={formatPlace(["sessions"], { filter: `gateway=${listener.owner} listener=${listener.name}` })}>
           view sessions
         </a>
       </div>
-      <Troubles conditions={listener.conditions} of={`Listener ${listener.name}`} />
+      <Reasons stats={stats} conditions={listener.conditions} of={`Listener ${listener.name}`} />
       <div className="branch">
         {listener.routes.length === 0 && (
           <p className="quiet small">
@@ -197,6 +207,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
   const mayChange = useMay("patch", resource, route.metadata?.namespace);
   const name = `${route.metadata?.namespace}/${route.metadata?.name}`;
   const conditions = routeConditions(route);
+  const stats = around.stats.get(routeKey(name, protocolOf(resource)));
   const refs = route.spec?.rules?.[0]?.backendRefs ?? [];
   const own = groupsOf(node, around.groups?.items ?? []);
   const sessions = sessionsIn(own);
@@ -210,7 +221,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
             {host}
           </Badge>
         ))}
-        <Conditions conditions={conditions} of={`${resource.kind} ${name}`} />
+        <ServingBadges state={serving(stats)} conditions={conditions} of={`${resource.kind} ${name}`} />
         <span className="grow" />
         <a className="small" href={formatPlace(["sessions"], { filter: `route=${name} protocol=${protocolOf(resource)}` })}>
           {told(sessions, around.groups, count)} {sessions === 1 ? "session" : "sessions"}
@@ -223,9 +234,9 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
         <EditLink thing={route} resource={resource} />
         <Delete resource={resource} name={route.metadata?.name} namespace={route.metadata?.namespace} />
       </header>
-      <Troubles conditions={conditions} of={`${resource.kind} ${name}`} />
+      <Reasons stats={stats} conditions={conditions} of={`${resource.kind} ${name}`} />
       {pool ? (
-        <Endpoints node={node} around={around} own={own} />
+        <Endpoints node={node} around={around} own={own} state={serving(stats)} />
       ) : (
         <p className="quiet small" style={{ padding: "0 12px 10px" }}>
           {around.hasPools ? "No table: the route is not attached to a listener." : "The table has not loaded yet."}
@@ -238,7 +249,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
 
 const sessionsIn = (groups: SessionGroup[]): number => groups.reduce((sum, group) => sum + (group.status?.sessions ?? 0), 0);
 
-function Endpoints({ node, around, own }: { node: RouteNode; around: Surroundings; own: SessionGroup[] }) {
+function Endpoints({ node, around, own, state }: { node: RouteNode; around: Surroundings; own: SessionGroup[]; state: Serving }) {
   const pool = node.pool;
   if (!pool) return null;
   const shares = endpointShares(node.route, pool, around.backends);
@@ -264,6 +275,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
           {shares.map((one) => {
             // One for each listener.
             const groups = own.filter((candidate) => candidate.spec?.endpoint === one.endpoint);
+            const stats = around.stats.get(routeKey(pool.spec?.route, protocolOf(node.resource), one.endpoint));
             const drain = drainOfEndpoint(around.drains, one.endpoint);
             const health = healths.find((candidate) => candidate.spec?.endpoint === one.endpoint);
             return (
@@ -273,16 +285,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
                   <Origin origin={one.origin} />
                 </td>
                 <td>
-                  {!(health && one.standing === "Down") && (
-                    <Badge tone={one.standing === "Ready" ? "good" : one.standing === "Standby" ? "plain" : "warn"} dot>
-                      {one.standing.toLowerCase()}
-                    </Badge>
-                  )}{" "}
-                  {health && (
-                    <a href="#/health">
-                      <HealthBadge health={health} />
-                    </a>
-                  )}
+                  <EndpointBadges tableState={one.standing} health={health} stats={stats} route={state} />
                 </td>
                 <td className="wide">
                   <div className="row">
@@ -295,7 +298,7 @@ function Endpoints({ node, around, own }: { node: RouteNode; around: Surrounding
                 <td className="num" data-label="Sessions">
                   <a href={formatPlace(["sessions"], { filter: `endpoint=${one.endpoint}` })}>{told(sessionsIn(groups), around.groups, count)}</a>
                 </td>
-                <td className="num" data-label="Throughput">{told(groups.reduce((sum, group) => sum + passing(group), 0), around.groups, rate)}</td>
+                <td className="num" data-label="Throughput">{rate(stats && throughput(stats))}</td>
                 <td className="num">
                   <EndpointDrain endpoint={one.endpoint} drain={drain} />
                 </td>

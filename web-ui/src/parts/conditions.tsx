@@ -1,31 +1,27 @@
-// Conditions in words: what is wrong comes first, and what is well is short.
+// Conditions in words: only those that report a problem.
 import type { Condition } from "../api/types";
 import { moment } from "../state/format";
 import { Badge, type Tone } from "./basics";
 
 /** Types for which True is the bad news. */
 const NEGATIVE = new Set(["Conflicted", "OverlappingTLSConfig"]);
+/** False while the last good version of a Secret or CA bundle is in force: traffic still flows. */
+const UP_TO_DATE = "guideway.dev/UpToDate";
 
 export function toneOf(condition: Condition): Tone {
-  if (condition.status === "Unknown") return "warn";
+  if (condition.status === "Unknown" || (condition.type === UP_TO_DATE && condition.status === "False")) return "warn";
   return (condition.status === "True") !== NEGATIVE.has(condition.type) ? "good" : "bad";
 }
 
 export const troubles = (conditions: Condition[] | undefined): Condition[] => (conditions ?? []).filter((one) => toneOf(one) !== "good");
 
 export function Conditions({ conditions, of }: { conditions: Condition[] | undefined; of: string }) {
-  const all = conditions ?? [];
-  const bad = troubles(all);
+  const bad = troubles(conditions);
   return (
     <>
-      {all.length > 0 && bad.length === 0 && (
-        <Badge tone="good" dot title={all.map((one) => `${one.type}: ${one.reason ?? one.status} since ${moment(one.lastTransitionTime)}`).join("\n")}>
-          {all.map((one) => one.type).includes("Programmed") ? "serving" : "healthy"}
-        </Badge>
-      )}
       {bad.map((one) => (
         <Badge key={one.type} tone={toneOf(one)} dot title={`${of}: ${one.message ?? ""}`}>
-          {one.status === "Unknown" ? `${one.type} unknown` : NEGATIVE.has(one.type) ? one.type : `not ${one.type}`}: {one.reason}
+          {one.status === "Unknown" ? `${one.type} unknown` : NEGATIVE.has(one.type) ? one.type : `not ${one.type.replace("guideway.dev/", "")}`}: {one.reason}
         </Badge>
       ))}
     </>

@@ -8,13 +8,13 @@ type Vote = NonNullable<NonNullable<EndpointHealth["status"]>["nodes"]>[number];
 export const objections = (one: EndpointHealth): Vote[] => (one.status?.nodes ?? []).filter((node) => node.vote === "Down");
 
 /** What follows from it is in the title. */
-export function HealthBadge({ health }: { health: EndpointHealth }) {
+export function HealthBadge({ health, muted = false }: { health: EndpointHealth; muted?: boolean }) {
   const { status } = health;
   const against = objections(health).length;
   if (status?.health !== "Down") {
     return (
-      <Badge tone={against > 0 ? "warn" : "good"} dot title={against > 0 ? "Only the nodes whose health checks fail avoid this endpoint" : undefined}>
-        {against > 0 ? "partially up" : "up"}
+      <Badge tone={against > 0 ? "warn" : muted ? "plain" : "good"} dot title={against > 0 ? "Only the nodes whose health checks fail avoid this endpoint" : undefined}>
+        {against > 0 ? "partially up" : muted ? "check passes" : "up"}
       </Badge>
     );
   }

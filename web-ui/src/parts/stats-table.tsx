@@ -3,8 +3,9 @@ import type { ReactNode } from "react";
 import type { TrafficStats } from "../api/types";
 import { bytes, count, latency, perSecond } from "../state/format";
 import { formatPlace } from "../state/route";
+import { serving } from "../state/serving";
 import { type Counters, type Order, type RouteStats, byName, byValue, nameOf, problemsFirst, sessionsBehind } from "../state/stats-table";
-import { Badge, type Tone } from "./basics";
+import { Badge } from "./basics";
 import { Spark } from "./chart";
 
 export interface Column {
@@ -16,8 +17,6 @@ export interface Column {
   value?: (total: Counters) => number | undefined;
   cell: (stats: TrafficStats) => ReactNode;
 }
-
-const TONES: Record<string, Tone> = { Up: "good", Degraded: "warn", Down: "bad", Draining: "info", Inactive: "warn" };
 
 function numeric(id: string, title: string, help: string, value: (total: Counters) => number | undefined, format = count): Column {
   return { id, title, help, value, order: byValue(value), cell: ({ status }) => format(status?.total && value(status.total)) };
@@ -65,12 +64,13 @@ function Name({ stats: { spec } }: { stats: TrafficStats }) {
   );
 }
 
-function State({ stats: { status } }: { stats: TrafficStats }) {
-  const state = status?.state ?? "";
-  const endpoints = status?.endpoints;
+function State({ stats }: { stats: TrafficStats }) {
+  const { tone, text } = serving(stats);
+  const { endpoints, problems = [] } = stats.status ?? {};
+  const details = [...problems.map(({ message }) => message), endpoints && `${endpoints.up} of ${endpoints.total} endpoints are up`];
   return (
-    <Badge tone={TONES[state] ?? "plain"} title={endpoints && `${endpoints.up} of ${endpoints.total} endpoints are up`}>
-      {state.toLowerCase()}
+    <Badge tone={tone} title={details.join("\n")}>
+      {text.replace("serving", "up")}
       {endpoints && ` ${endpoints.up}/${endpoints.total}`}
     </Badge>
   );

@@ -16,6 +16,9 @@ export type Order = (one: TrafficStats, other: TrafficStats) => number;
 
 export const nameOf = ({ spec }: TrafficStats): string => spec?.endpoint ?? spec?.route ?? "";
 
+/** Bytes per second in both directions. */
+export const throughput = ({ status }: TrafficStats): number => (status?.total?.rates?.bytesFromClient ?? 0) + (status?.total?.rates?.bytesFromEndpoint ?? 0);
+
 /** Errors in the requested history. The rate covers the step that is not complete yet. */
 function recentErrors({ status }: TrafficStats): number {
   return (status?.history?.errors ?? []).reduce((sum, errors) => sum + errors, 0) + (status?.total?.rates?.errors ?? 0);
@@ -27,7 +30,7 @@ export function severity(stats: TrafficStats): number {
   if (state === "Down") return 4;
   if (state === "Degraded") return 3;
   if (recentErrors(stats) > 0) return 2;
-  return state === "Inactive" ? 1 : 0;
+  return state === "Inactive" || stats.status?.problems?.length ? 1 : 0;
 }
 
 const NAMES = new Intl.Collator("en", { numeric: true });

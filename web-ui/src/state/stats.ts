@@ -47,3 +47,7 @@ export const useTotals = (namespace: string | undefined, history: string, node?:
 /** Routes, with or without their endpoints, and five minutes of history. */
 export const useRouteStats = (namespace: string | undefined, withEndpoints: boolean) =>
   usePolledList<TrafficStats>(resources.trafficStats, namespace, { fieldSelector: withEndpoints ? "spec.route!=" : "spec.scope=Route", history: "5m" });
+
+/** Listeners, routes and endpoints. */
+export const useAllStats = (namespace: string | undefined, history?: string) =>
+  usePolledList<TrafficStats>(resources.trafficStats, namespace, { fieldSelector: "spec.scope!=Cluster,spec.scope!=Namespace", history });
