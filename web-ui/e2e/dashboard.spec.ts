@@ -139,7 +139,7 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
     for (const [name, place, seen] of pages) {
       await open(place);
       await expect(page.locator("main").getByText(seen).first()).toBeVisible();
-      if (name === "flow") await expect(page.locator("svg.flow path").first()).toBeVisible();
+      if (name === "flow") await expect(page.locator(".flow li").first()).toBeVisible();
       await shot(`${name}-${scheme}`);
       if (name === "sessions") await page.evaluate(drawClosed);
       unreadable.push(...(await page.evaluate(faint)).map((text) => `${name}, ${scheme}: ${text}`));

@@ -11,8 +11,8 @@ export function sidewaysScrolling(): string[] {
 
 /** Labels of the flow diagram that overlap another or are cut off. */
 export function flowLabelProblems(): string[] {
-  const frame = document.querySelector("svg.flow")?.getBoundingClientRect();
-  const labels = [...document.querySelectorAll("svg.flow text")].map((label) => ({ text: label.textContent, box: label.getBoundingClientRect() }));
+  const frame = document.querySelector(".flow")?.getBoundingClientRect();
+  const labels = [...document.querySelectorAll(".flow li")].map((label) => ({ text: label.textContent, box: label.getBoundingClientRect() }));
   if (!frame || labels.length < 10) return [`only ${labels.length} labels`];
   return labels.flatMap(({ text, box }, index) => {
     const overlapping = labels.slice(index + 1).filter(({ box: other }) => box.left < other.right && other.left < box.right && box.top < other.bottom && other.top < box.bottom);

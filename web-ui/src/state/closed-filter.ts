@@ -2,6 +2,8 @@
 
 export const TEXT_FILTERS = [
   { key: "client", label: "Client", field: "spec.client", example: "10.0.0.0/8" },
+  { key: "gateway", label: "Gateway", field: "spec.listener.gateway", example: "shop/edge" },
+  { key: "listener", label: "Listener", field: "spec.listener.name", example: "https" },
   { key: "route", label: "Route", field: "spec.route", example: "shop/web" },
   { key: "endpoint", label: "Last endpoint", field: "spec.endpoint", example: "10.0.0.11:5432" },
   { key: "failed", label: "Failed endpoint", field: "status.failedEndpoints", example: "10.0.0.11:5432" },

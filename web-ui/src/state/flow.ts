@@ -1,0 +1,90 @@
+// Lays out the flow diagram. Each route has a group of rows, with its listeners on the left and its endpoints on the right.
+import type { Pool, TrafficStats } from "../api/types";
+import { indexStats, routeKey, statsKey } from "./serving";
+import { type Order, groupByRoute, severity } from "./stats-table";
+
+/** Beyond these limits, the healthy objects with the least traffic are counted but not drawn. */
+export const MAX_GROUPS = 40;
+export const MAX_PER_ROUTE = 8;
+
+export interface FlowNode {
+  key: string;
+  stats: TrafficStats;
+  column: number;
+  /** Can be halfway between two rows. */
+  row: number;
+}
+
+export interface FlowLink {
+  from: FlowNode;
+  to: FlowNode;
+  value: number;
+}
+
+export interface Flow {
+  /** In reading order. */
+  nodes: FlowNode[];
+  links: FlowLink[];
+  rows: number;
+  omitted: number;
+}
+
+export type Metric = (stats: TrafficStats) => number;
+
+/** `head` is a route, or a listener without one. */
+interface Group {
+  head: TrafficStats;
+  listeners: TrafficStats[];
+  endpoints: TrafficStats[];
+}
+
+const byKey: Order = (one, other) => statsKey(one).localeCompare(statsKey(other), "en", { numeric: true });
+const membersOf = ({ head, listeners, endpoints }: Group): TrafficStats[] => [head, ...listeners, ...endpoints];
+
+/** An unused listener or route must not displace a busy one. */
+const urgency = (stats: TrafficStats): number => Math.max(1, severity(stats));
+
+export function layoutFlow(items: TrafficStats[], pools: Pool[], metric: Metric, search = ""): Flow {
+  const wanted = search.trim().toLowerCase();
+  const groups = groupsOf(items, pools).filter((group) => membersOf(group).some((stats) => statsKey(stats).toLowerCase().includes(wanted)));
+  const byImportance: Order = (one, other) => urgency(other) - urgency(one) || metric(other) - metric(one);
+  const limited = (all: TrafficStats[]) => all.toSorted(byImportance).slice(0, MAX_PER_ROUTE).sort(byKey);
+  const shown = groups.toSorted((one, other) => byImportance(one.head, other.head)).slice(0, MAX_GROUPS);
+  // Traffic selects the groups but does not order them, or they would move at every poll.
+  shown.sort((one, other) => urgency(other.head) - urgency(one.head) || byKey(one.listeners[0] ?? one.head, other.listeners[0] ?? other.head) || byKey(one.head, other.head));
+
+  const nodes = new Map<TrafficStats, FlowNode>();
+  const links: FlowLink[] = [];
+  const link = (source: TrafficStats, target: TrafficStats, value: number) => {
+    const [from, to] = [nodes.get(source), nodes.get(target)];
+    if (from && to) links.push({ from, to, value });
+  };
+  let rows = 0;
+  for (const { head, listeners, endpoints } of shown) {
+    const columns = head.spec?.listener ? [[head]] : [limited(listeners).filter((stats) => !nodes.has(stats)), [head], limited(endpoints)];
+    const height = Math.max(...columns.map((members) => members.length));
+    for (const [column, members] of columns.entries()) {
+      members.forEach((stats, index) => nodes.set(stats, { key: statsKey(stats), stats, column, row: rows + (height - members.length) / 2 + index }));
+    }
+    rows += height;
+    // Nodes do not count per pair of listener and route, so a route's traffic is split in proportion to its listeners'.
+    const total = listeners.reduce((sum, stats) => sum + metric(stats), 0);
+    for (const stats of listeners) link(stats, head, total > 0 ? (metric(head) * metric(stats)) / total : 0);
+    for (const stats of endpoints) link(head, stats, metric(stats));
+  }
+  return { nodes: [...nodes.values()], links, rows, omitted: new Set(groups.flatMap(membersOf)).size - nodes.size };
+}
+
+function groupsOf(items: TrafficStats[], pools: Pool[]): Group[] {
+  const index = indexStats(items);
+  const parents = new Map<string, Set<TrafficStats>>();
+  for (const { spec } of pools) {
+    const key = routeKey(spec?.route, spec?.routeKind === "UDPRoute" ? "UDP" : "TCP");
+    const listeners = (spec?.listeners ?? []).flatMap((listener) => index.get(statsKey({ spec: { listener } })) ?? []);
+    parents.set(key, new Set([...(parents.get(key) ?? []), ...listeners]));
+  }
+  const routes = groupByRoute(items, () => 0).map(({ route, endpoints }) => ({ head: route, endpoints, listeners: [...(parents.get(statsKey(route)) ?? [])] }));
+  const attached = new Set(routes.flatMap(({ listeners }) => listeners));
+  const others = items.filter((stats) => stats.spec?.listener && !attached.has(stats));
+  return [...routes, ...others.map((head) => ({ head, listeners: [], endpoints: [] }))];
+}
