@@ -4,6 +4,7 @@ import { ApiError } from "./api/http";
 import { resources } from "./api/resources";
 import type { Thing } from "./api/types";
 import { Badge, Loading } from "./parts/basics";
+import { ChangeBanners } from "./parts/change-banners";
 import { Icon, type IconName, Mark } from "./parts/icon";
 import { Toasts, say } from "./parts/toast";
 import { account, cameFrom, signOut } from "./state/account";
@@ -130,6 +131,7 @@ function Shell({ user }: { user: string }) {
             Sign out
           </button>
         </header>
+        <ChangeBanners />
         <main className="main" id="main">
           <Boundary key={place.parts.join("/")}>
             <Suspense fallback={<Loading what="the page" />}>

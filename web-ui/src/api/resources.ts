@@ -45,6 +45,8 @@ export const resources = {
   changeSet: own("ChangeSet", "changesets"),
   revision: own("Revision", "revisions", false),
   rollback: own("Rollback", "rollbacks", false),
+  rolloutReview: own("RolloutReview", "rolloutreviews", false),
+  confirmation: own("Confirmation", "confirmations", false),
   pin: own("Pin", "pins"),
   endpointHealth: own("EndpointHealth", "endpointhealths"),
   auditRecord: own("AuditRecord", "auditrecords", false),
@@ -78,7 +80,7 @@ export const resources = {
 } as const satisfies Record<string, Resource>;
 
 /** Kinds that can be applied and deleted. */
-const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate"]);
+const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate"]);
 
 export const apiVersion = (resource: Resource): string =>
   resource.group === "" ? resource.version : `${resource.group}/${resource.version}`;

@@ -3,10 +3,11 @@ import { useQuery } from "@tanstack/react-query";
 import { useEffect, useMemo, useState } from "react";
 import { type Resource, resources } from "../api/resources";
 import { Card, Fault, PageHead } from "../parts/basics";
+import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
-import { say } from "../parts/toast";
+import { reportWrite } from "../parts/report";
 import { changeDraft, draft, openDraft, sentDraft } from "../state/draft";
-import { PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
+import { EDITOR, PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
 import { useNamespace } from "../state/objects";
 import { replaceQuery, usePlace } from "../state/route";
 import { useStore } from "../state/store";
@@ -25,6 +26,7 @@ export function ApplyPage() {
   const [settled, setSettled] = useState(text);
   const [round, setRound] = useState(0);
   const [busy, setBusy] = useState(false);
+  const [confirmWithin, setConfirmWithin] = useState<string>();
   const [fault, setFault] = useState<unknown>();
   const wanted = { kind: query.get("kind"), name: query.get("name"), namespace: query.get("namespace") };
   useEffect(() => {
@@ -73,8 +75,9 @@ export function ApplyPage() {
     setFault(undefined);
     try {
       const parts = changes.map((one) => one.part);
-      sentDraft(now, await apply(parts, namespace, opened));
-      say(`${changes.map((one) => one.part.key).join(", ")} applied`);
+      const result = await apply(parts, namespace, opened, { ...EDITOR, confirmWithin });
+      sentDraft(now, result.opened);
+      reportWrite(`${changes.map((one) => one.part.key).join(", ")} applied`, result);
     } catch (error) {
       setFault(error);
     }
@@ -104,6 +107,7 @@ export function ApplyPage() {
           }
         >
           <div className="stack">
+            <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} replaces={changes.length > 0 && tried.data?.replaces} />
             {faults.map((text) => (
               <div key={text} className="said bad" role="alert">
                 {text}

@@ -8,6 +8,7 @@ import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/bas
 import { KubernetesSources } from "../parts/kubernetes";
 import { Spark } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
+import { Problems } from "../parts/problems";
 import { Timeline, type Told } from "../parts/timeline";
 import { RouteProblems, TrafficCharts, TrafficTiles } from "../parts/traffic";
 import { count, counted, moment, perSecond, rate } from "../state/format";
@@ -70,6 +71,7 @@ export function ClusterPage() {
           </Stat>
         )}
       </TrafficTiles>
+      <Problems />
       <RouteProblems />
       <FloatingAddresses />
       <KubernetesSources />

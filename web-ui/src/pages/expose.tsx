@@ -3,8 +3,9 @@ import { useMutation, useQuery } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useId, useState } from "react";
 import { ApiError } from "../api/http";
 import { Card, Command, Fault, PageHead } from "../parts/basics";
+import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
-import { say } from "../parts/toast";
+import { reportWrite } from "../parts/report";
 import { expose, previewExpose } from "../state/expose";
 import { CHECKS, type ExposeForm, defaultCheck, emptyForm, exposeCommand, validate } from "../state/expose-form";
 import { useNamespace } from "../state/objects";
@@ -17,6 +18,7 @@ const isValid = (form: ExposeForm): boolean => Object.keys(validate(form)).lengt
 export function ExposePage() {
   const [form, setForm] = useState(emptyForm(useNamespace() ?? "default"));
   const [settled, setSettled] = useState(form);
+  const [confirmWithin, setConfirmWithin] = useState<string>();
   const [force, setForce] = useState(false);
   useEffect(() => {
     const timer = setTimeout(() => setSettled(form), DEBOUNCE_MS);
@@ -25,8 +27,8 @@ export function ExposePage() {
   const id = ["expose", settled, force];
   const tried = useQuery({ queryKey: id, enabled: isValid(settled), gcTime: 0, retry: false, queryFn: ({ signal }) => previewExpose(settled, force, signal) });
   const write = useMutation({
-    mutationFn: () => expose(settled, force),
-    onSuccess: () => say(`${settled.namespace}/${settled.name} exposed`),
+    mutationFn: () => expose(settled, force, confirmWithin),
+    onSuccess: (result) => reportWrite(`${settled.namespace}/${settled.name} exposed`, result),
   });
   const change = (fields: Partial<ExposeForm>) => {
     setForm({ ...form, ...fields });
@@ -51,6 +53,7 @@ export function ExposePage() {
           }
         >
           <div className="stack">
+            <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
             {!isValid(settled) && <p className="quiet">The preview appears once the form is complete.</p>}
             <Fault error={tried.error} what="Dry run failed." />
             {write.error?.message !== tried.error?.message && <Fault error={write.error} what="Failed to expose the service." />}

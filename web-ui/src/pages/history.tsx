@@ -108,6 +108,7 @@ function Row({ revision, onShow, onRestore }: { revision: Revision; onShow: (num
       </td>
       <td>
         {spec?.rollbackTo !== undefined && <Badge tone="info">rollback to {spec.rollbackTo}</Badge>}
+        {revision.status?.phase === "AwaitingConfirmation" && <Badge tone="warn">unconfirmed</Badge>}
         {spec?.truncated && <Badge tone="warn">too large to undo</Badge>}
         {changes.slice(0, NAMED).map((change) => (
           <div key={nameOf(change)}>
@@ -182,8 +183,9 @@ function RollbackDialog({ to, onDone, onClose }: { to: number | undefined; onDon
     if (!preview) throw new Error("The dry run has not finished.");
     // The server refuses the rollback if there is a newer change than the preview saw.
     const spec = { toRevision: preview.toRevision, fromRevision: preview.fromRevision };
-    await ask(at, { method: "POST", body: body(spec), timeout: ROLLBACK_TIMEOUT });
+    const answer = await ask(at, { method: "POST", body: body(spec), timeout: ROLLBACK_TIMEOUT });
     onDone();
+    return answer;
   };
   const changes = preview?.changes ?? [];
   const isEmpty = preview !== undefined && changes.length === 0;

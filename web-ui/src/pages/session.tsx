@@ -140,8 +140,9 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
           dryKey={["close-one", name]}
           dry={(signal) => ask(path(resources.session, name, namespace), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={async () => {
-            await ask(path(resources.session, name, namespace), { method: "DELETE" });
+            const answer = await ask(path(resources.session, name, namespace), { method: "DELETE" });
             go(["sessions"]);
+            return answer;
           }}
           done={`Closed the session of ${spec?.client ?? name}`}
           quiet="Closes this session with the reason killed. No other session is affected."

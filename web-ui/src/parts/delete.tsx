@@ -1,19 +1,23 @@
 // Deleting an object, for who may.
 import { useState } from "react";
-import { ask } from "../api/http";
-import { type Resource, path } from "../api/resources";
+import { dryRun, submitChangeSet } from "../api/changes";
+import { type Resource, apiVersion, path } from "../api/resources";
 import { useMay } from "../state/rights";
+import { ConfirmWithin } from "./confirm-within";
 import { ActionDialog } from "./dialog";
 import { onObject } from "../state/shell";
 
 export function Delete({ resource, name = "", namespace, onDeleted }: { resource: Resource; name: string | undefined; namespace: string | undefined; onDeleted?: () => void }) {
   const [open, setOpen] = useState(false);
+  const [confirmWithin, setConfirmWithin] = useState<string>();
   const may = useMay("delete", resource, namespace);
   if (!may) return null;
   const at = path(resource, name, namespace);
+  const deletions = [{ apiVersion: apiVersion(resource), kind: resource.kind, metadata: { name, namespace } }];
   const act = async () => {
-    await ask(at, { method: "DELETE" });
+    const result = await submitChangeSet({ deletions, confirmWithin }, namespace);
     onDeleted?.();
+    return result;
   };
   return (
     <>
@@ -26,12 +30,14 @@ export function Delete({ resource, name = "", namespace, onDeleted }: { resource
           verb="Delete"
           danger
           dryKey={["delete", at]}
-          dry={(signal) => ask(at, { method: "DELETE", query: { dryRun: "All" }, signal })}
+          dry={(signal) => submitChangeSet({ deletions }, namespace, dryRun(signal))}
           act={act}
           done={`${resource.kind} ${name} deleted`}
           command={onObject("delete", resource.plural, name, namespace)}
           onClose={() => setOpen(false)}
-        />
+        >
+          <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
+        </ActionDialog>
       )}
     </>
   );

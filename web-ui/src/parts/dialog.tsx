@@ -2,9 +2,9 @@
 import { useQuery } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useRef, useState } from "react";
 import { createPortal } from "react-dom";
-import type { Answer } from "../api/http";
+import type { WriteResult } from "../api/changes";
 import { Command, Fault } from "./basics";
-import { say } from "./toast";
+import { reportWrite } from "./report";
 
 export function Dialog({ title, wide = false, onClose, footer, children }: { title: string; wide?: boolean; onClose: () => void; footer: ReactNode; children: ReactNode }) {
   const box = useRef<HTMLDialogElement>(null);
@@ -46,17 +46,19 @@ export function Dialog({ title, wide = false, onClose, footer, children }: { tit
 }
 
 /** What a change would do, as its dry run says. */
-export function Blast({ warnings, pending, quiet }: { warnings: string[]; pending: boolean; quiet: string }) {
+export function Blast({ warnings, losses = [], pending, quiet }: WriteResult & { pending: boolean; quiet: string }) {
+  const stops = !pending && losses.length > 0;
+  const texts = [...new Set([...losses, ...warnings])];
   return (
-    <div className="blast" role="status" aria-live="polite" data-testid="blast">
-      <h3>Impact</h3>
+    <div className={stops ? "blast bad" : "blast"} role="status" aria-live="polite" data-testid="blast">
+      <h3>{stops ? "Impact: this change stops traffic" : "Impact"}</h3>
       {pending ? (
         <span className="quiet pulse">Querying all nodes…</span>
-      ) : warnings.length === 0 ? (
+      ) : texts.length === 0 ? (
         <span>{quiet}</span>
       ) : (
         <ul>
-          {warnings.map((text) => (
+          {texts.map((text) => (
             <li key={text}>{text}</li>
           ))}
         </ul>
@@ -73,8 +75,8 @@ export interface Action {
   children?: ReactNode;
   /** Says what the dry run depends on. */
   dryKey: unknown[];
-  dry: (signal: AbortSignal) => Promise<Answer<unknown>>;
-  act: () => Promise<unknown>;
+  dry: (signal: AbortSignal) => Promise<WriteResult>;
+  act: () => Promise<WriteResult>;
   done: string;
   /** What the dry run means when it warns of nothing. */
   quiet?: string;
@@ -92,8 +94,7 @@ export function ActionDialog({ title, verb, danger = false, children, dryKey, dr
     setBusy(true);
     setFault(undefined);
     try {
-      await act();
-      say(done);
+      reportWrite(done, await act());
       onClose();
     } catch (error) {
       setFault(error);
@@ -116,7 +117,7 @@ export function ActionDialog({ title, verb, danger = false, children, dryKey, dr
       }
     >
       {children}
-      {!disabled && !tried.isError && <Blast warnings={tried.data?.warnings ?? []} pending={tried.isPending} quiet={quiet} />}
+      {!disabled && !tried.isError && <Blast warnings={tried.data?.warnings ?? []} losses={tried.data?.losses} pending={tried.isPending} quiet={quiet} />}
       <Fault error={tried.error} what="Dry run failed." />
       <Fault error={fault} what="The request failed." />
       {command && (

@@ -39,7 +39,7 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
           ))}
         </div>
       ))}
-      {changes.length > 0 && <Blast warnings={attempt.warnings} pending={false} quiet="No impact on active sessions." />}
+      {changes.length > 0 && <Blast warnings={attempt.warnings} losses={attempt.losses} pending={false} quiet="No impact on active sessions." />}
       <Fault error={tables.error} what="Failed to preview the table changes." />
     </>
   );

@@ -12,10 +12,11 @@ const MOST = 4;
 const toasts = new Store<Toast[]>([]);
 let last = 0;
 
-export function say(text: string, tone: Toast["tone"] = "good", milliseconds = 6000): void {
+export function say(text: string, tone: Toast["tone"] = "good", milliseconds = 6000): () => void {
   const id = (last += 1);
   toasts.set([...toasts.get(), { id, tone, text }].slice(-MOST));
   setTimeout(() => drop(id), milliseconds);
+  return () => drop(id);
 }
 
 function drop(id: number): void {

@@ -2,9 +2,11 @@
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { useEffect, useMemo, useState } from "react";
 import { ask } from "../api/http";
-import { collection, path, resources } from "../api/resources";
+import { collection, resources } from "../api/resources";
 import type { PoolReview } from "../api/types";
-import { say } from "./toast";
+import { ConfirmWithin } from "./confirm-within";
+import { reportWrite } from "./report";
+import { EDITOR, apply, attempt, withSpec } from "../state/manifests";
 import { share } from "../state/format";
 import type { AnyRoute, RouteNode } from "../state/topology";
 import { Command, Fault, Warnings } from "./basics";
@@ -42,6 +44,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
   const [weights, setWeights] = useState(() => refs.map((ref) => ref.weight ?? 1));
   const [settled, setSettled] = useState(weights);
   const [busy, setBusy] = useState(false);
+  const [confirmWithin, setConfirmWithin] = useState<string>();
   const [fault, setFault] = useState<unknown>();
   useEffect(() => {
     const timer = setTimeout(() => setSettled(weights), SETTLE);
@@ -53,7 +56,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
   const outdated = !busy && isOutdated(route, node.route);
   const changed = !outdated && settled.some((weight, index) => weight !== (refs[index]?.weight ?? 1));
   const steps = weightSteps(route, settled);
-  const patch = { method: "PATCH", text: { type: "application/json-patch+json", content: JSON.stringify(steps) } };
+  const { part, edited } = withSpec(resource, node.route, withWeights(node.route, settled).spec);
   const tried = useQuery({
     queryKey: ["weights", namespace, name, resource.kind, settled.join()],
     enabled: changed,
@@ -63,10 +66,10 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
     queryFn: async ({ signal }) => {
       const body = { apiVersion: "guideway.dev/v1alpha1", kind: "PoolReview", metadata: { name: "weights" }, spec: { withObject: manifest } };
       const [dry, review] = await Promise.all([
-        ask(path(resource, name, namespace), { ...patch, query: { dryRun: "All" }, signal }),
+        attempt([part], namespace, edited, signal),
         ask<PoolReview>(collection(resources.poolReview, namespace), { method: "POST", body, signal }),
       ]);
-      return { warnings: dry.warnings, pools: review.body.status?.pools ?? [] };
+      return { ...dry, pools: review.body.status?.pools ?? [] };
     },
   });
   // What is known of another position says nothing of this one.
@@ -76,8 +79,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
   const go = async () => {
     setBusy(true);
     try {
-      await ask(path(resource, name, namespace), patch);
-      say(`Weights of ${namespace}/${name} updated`);
+      reportWrite(`Weights of ${namespace}/${name} updated`, await apply([part], namespace, edited, { ...EDITOR, confirmWithin }));
       onClose();
     } catch (error) {
       setFault(error);
@@ -121,14 +123,15 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
           />
         </label>
       ))}
+      <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} replaces={tried.data?.replaces} />
       {total === 0 && <Warnings texts={["With all weights 0 every new session would be refused."]} />}
       {outdated && <Warnings texts={["This route was modified after you opened the dialog. Reopen it to load the current weights."]} />}
       {changed && pool && <BeforeAfter pool={pool} />}
-      {changed && !tried.isError && <Blast warnings={tried.data?.warnings ?? []} pending={pending} quiet="No impact on active sessions." />}
+      {changed && !tried.isError && <Blast warnings={tried.data?.warnings ?? []} losses={tried.data?.losses} pending={pending} quiet="No impact on active sessions." />}
       {changed && <Fault error={tried.error} what="Dry run failed." />}
       <Fault error={fault} what="Failed to update the weights." />
       {changed && (
-        <Command text={onObject("patch", resource.plural, name, namespace, `--type json -p ${quoted(JSON.stringify(steps.slice(1)))}`)} />
+        <Command text={onObject("patch", resource.plural, name, namespace, `--type json -p ${quoted(JSON.stringify(steps))}`)} />
       )}
     </Dialog>
   );

@@ -1,4 +1,5 @@
 // Previews and applies the Expose form, with the safety checks of `guideway expose`.
+import type { WriteResult } from "../api/changes";
 import type { Condition, Thing } from "../api/types";
 import { EXPOSE_LABEL, type ExposeForm, ROUTES, manifest, manifests, policy } from "./expose-form";
 import { type Attempt, type Part, apply, attempt, parse, stored } from "./manifests";
@@ -54,7 +55,7 @@ export async function previewExpose(form: ExposeForm, force: boolean, signal: Ab
 }
 
 /** Writes the objects in one atomic change. The checks run again, since the preview may be old. */
-export async function expose(form: ExposeForm, force: boolean): Promise<void> {
+export async function expose(form: ExposeForm, force: boolean, confirmWithin?: string): Promise<WriteResult> {
   const { all } = await previewExpose(form, force, new AbortController().signal);
-  await apply(all.map(({ part }) => part), form.namespace, undefined, writer(force));
+  return apply(all.map(({ part }) => part), form.namespace, undefined, { ...writer(force), confirmWithin });
 }

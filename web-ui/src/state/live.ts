@@ -34,13 +34,12 @@ export interface GroupQuery {
   by: Common[];
   namespace: string | undefined;
   fieldSelector?: string | undefined;
-  limit?: number;
   paused?: boolean;
 }
 
 /** Live sessions, added up by the server; those through which most passes come first. */
-export function useGroups({ by, namespace, fieldSelector, limit, paused = false }: GroupQuery) {
-  const query = { groupBy: by.join(","), fieldSelector: fieldSelector || undefined, limit };
+export function useGroups({ by, namespace, fieldSelector, paused = false }: GroupQuery) {
+  const query = { groupBy: by.join(","), fieldSelector: fieldSelector || undefined };
   const { data, error, isPending } = useFollowed<SessionGroup>({ resource: resources.sessionGroup, namespace, query });
   const [shown, setShown] = useState<Shown<SessionGroup>>();
   const next = showing(shown, JSON.stringify([namespace, query]), data, paused);

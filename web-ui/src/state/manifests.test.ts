@@ -88,7 +88,7 @@ describe("an object that was opened", () => {
     const after = await apply(parts, "default", opened);
     expect(asked.map((one) => [one.method, one.path, one.body.metadata.resourceVersion])).toEqual([["try PUT", GATEWAYS, "7"], ["PUT", GATEWAYS, "7"]]);
     expect(asked[1]?.body.spec.listeners).toEqual([{ name: "port-80", port: 80 }]);
-    expect(after?.text).not.toContain("port-81");
+    expect(after.opened?.text).not.toContain("port-81");
   });
 
   it("is written over a newer status, and never over what somebody else wrote", async () => {

@@ -1,8 +1,10 @@
 // Manifests as people write them: read, tried and applied.
 import { parseAllDocuments, stringify } from "yaml";
-import { type Answer, ApiError, ask } from "../api/http";
-import { type Resource, apiVersion, collection, path, resourceOf, resources } from "../api/resources";
+import { type WriteResult, submitChangeSet } from "../api/changes";
+import { ApiError, ask } from "../api/http";
+import { type Resource, path, resourceOf } from "../api/resources";
 import type { Thing } from "../api/types";
+import { type ManagedFields, applyConfiguration } from "./apply-configuration";
 import { type DiffLine, diff, differs } from "./diff";
 
 /** Times that an object is replaced which the server changes meanwhile. */
@@ -12,9 +14,11 @@ const TRIES = 5;
 export interface Writer {
   fieldManager: string;
   force: boolean;
+  /** The cluster undoes the change unless it is confirmed within this duration. */
+  confirmWithin?: string | undefined;
 }
 
-const EDITOR: Writer = { fieldManager: "guideway-dashboard", force: true };
+export const EDITOR: Writer = { fieldManager: "guideway-dashboard", force: true };
 
 export interface Part {
   key: string;
@@ -88,6 +92,13 @@ export async function openToEdit(resource: Resource, name: string, namespace: st
 
 const opened = (key: string, object: Thing): Opened => ({ key, text: readable(object), version: object.metadata?.resourceVersion });
 
+/** The edit that gives an object another spec. An object that is not stored yet is created. */
+export function withSpec(resource: Resource, object: Thing, spec: unknown): { part: Part; edited: Opened } {
+  const { name = "", namespace } = object.metadata ?? {};
+  const key = keyOf(resource, name, namespace);
+  return { part: { key, manifest: { ...bare(object), spec } as Thing, resource, namespace, name }, edited: opened(key, object) };
+}
+
 export async function stored(part: Part, signal?: AbortSignal): Promise<Thing | undefined> {
   try {
     return (await ask<Thing>(path(part.resource, part.name, part.namespace), signal ? { signal } : {})).body;
@@ -105,55 +116,56 @@ export class PartlyApplied extends Error {
   }
 }
 
-interface Written {
+interface Written extends WriteResult {
   /** What each object has become, by the key of its part. */
   objects: Map<string, Thing>;
-  warnings: string[];
+  /** Whether the edited object needs a PUT. */
+  replaces?: boolean;
 }
 
 /**
- * Writes the parts, or, with a signal, only tries to. They are applied in one set, all of them at one moment or none. What was opened
- * to be edited comes after them and is replaced: what is applied leaves everything that others have set, so nothing could be
- * taken out of it.
+ * Writes the parts, or, with a signal, only tries to. They are applied in one set, all of them at one moment or none. An edit that
+ * server-side apply cannot express comes after them, and replaces its object.
  */
-async function write(parts: Part[], namespace: string, edited: Opened | undefined, { fieldManager, force }: Writer, trying?: AbortSignal): Promise<Written> {
+async function write(parts: Part[], namespace: string, edited: Opened | undefined, { fieldManager, force, confirmWithin }: Writer, trying?: AbortSignal): Promise<Written> {
   const options: { signal?: AbortSignal } = trying ? { signal: trying } : {};
   const query = { fieldManager, fieldValidation: "Strict", ...(trying ? { dryRun: "All" } : {}) };
+  const submit = (set: Part[]) => applySet(set, namespace, confirmWithin, { ...options, query: { ...query, force } });
   const whole = parts.find((part) => part.key === edited?.key);
   const before = whole && (await stored(whole, trying));
-  const others = before ? parts.filter((part) => part !== whole) : parts;
-  const objects = new Map<string, Thing>();
-  const warnings: string[] = [];
-  if (others.length > 0) {
-    const set = await applySet(others, namespace, { ...options, query: { ...query, force } });
-    others.forEach((part, index) => objects.set(part.key, set.objects[index] ?? part.manifest));
-    warnings.push(...set.warnings);
+  if (!whole || !before || !edited) return submit(parts);
+  if (!edited.version) throw new Error(`${whole.key} was created after you opened the form. Reopen it to load the current settings.`);
+
+  const { managedFields = [] } = before.metadata as { managedFields?: ManagedFields[] };
+  const configuration = applyConfiguration(bare(before), whole.manifest, managedFields, fieldManager);
+  if (configuration) {
+    return unlessEdited({ ...whole, manifest: configuration }, edited, before, trying, (manifest) => submit(parts.map((part) => (part === whole ? { ...part, manifest } : part))));
   }
-  if (whole && before && edited) {
-    try {
-      const answer = await replace(whole, edited, before, { ...options, query });
-      objects.set(whole.key, answer.body);
-      warnings.push(...answer.warnings);
-      if (trying && others.length > 0) warnings.push(`${whole.key} is replaced after the others; its dry run does not take them into account`);
-    } catch (error) {
-      throw trying || others.length === 0 ? error : new PartlyApplied(others, whole, error);
-    }
+  if (confirmWithin) throw new Error(`This edit replaces ${whole.key}, so it cannot be rolled back automatically. Set automatic rollback to off.`);
+  const others = parts.filter((part) => part !== whole);
+  const { objects, warnings, losses }: Written = others.length > 0 ? await submit(others) : { objects: new Map(), warnings: [] };
+  try {
+    const answer = await unlessEdited(whole, edited, before, trying, (body) => ask<Thing>(path(whole.resource, whole.name, whole.namespace), { ...options, query, method: "PUT", body }));
+    objects.set(whole.key, answer.body);
+    warnings.push(...answer.warnings);
+    if (trying && others.length > 0) warnings.push(`${whole.key} is replaced after the others; its dry run does not take them into account`);
+  } catch (error) {
+    throw trying || others.length === 0 ? error : new PartlyApplied(others, whole, error);
   }
-  return { objects, warnings };
+  return { objects, warnings, losses, replaces: true };
 }
 
 /** Again, if the server itself has changed the object meanwhile, such as its status: that is nobody's edit. */
-async function replace(part: Part, edited: Opened, before: Thing, options: Writing): Promise<Answer<Thing>> {
+async function unlessEdited<T>(part: Part, edited: Opened, before: Thing, signal: AbortSignal | undefined, send: (manifest: Thing) => Promise<T>): Promise<T> {
   let now = before;
   for (let turn = 1; ; turn += 1) {
     const isEdited = readable(now) !== edited.text;
     const resourceVersion = isEdited ? edited.version : now.metadata?.resourceVersion;
-    const body = { ...part.manifest, metadata: { ...part.manifest.metadata, resourceVersion } };
     try {
-      return await ask<Thing>(path(part.resource, part.name, part.namespace), { ...options, method: "PUT", body });
+      return await send({ ...part.manifest, metadata: { ...part.manifest.metadata, resourceVersion } } as Thing);
     } catch (error) {
       if (isEdited || turn === TRIES || !(error instanceof ApiError && error.code === 409)) throw error;
-      now = (await stored(part, options.signal)) ?? now;
+      now = (await stored(part, signal)) ?? now;
     }
   }
 }
@@ -163,14 +175,11 @@ interface Writing {
   signal?: AbortSignal;
 }
 
-async function applySet(parts: Part[], namespace: string, options: Writing) {
-  const { changeSet } = resources;
-  const spec = { objects: parts.map((part) => part.manifest) };
-  const body = { apiVersion: apiVersion(changeSet), kind: changeSet.kind, metadata: { name: "apply" }, spec };
+async function applySet(parts: Part[], namespace: string, confirmWithin: string | undefined, options: Writing): Promise<Written> {
   try {
-    const answer = await ask<{ status?: { objects?: { object?: Thing }[] } }>(collection(changeSet, namespace), { ...options, method: "POST", body });
-    const objects = (answer.body.status?.objects ?? []).map((one) => one.object);
-    return { objects, warnings: answer.warnings.map((text) => located(text, parts)) };
+    const result = await submitChangeSet({ objects: parts.map((part) => part.manifest), confirmWithin }, namespace, options);
+    const objects = new Map(parts.map((part, index) => [part.key, result.objects?.[index]?.object ?? part.manifest]));
+    return { ...result, objects, warnings: result.warnings.map((text) => located(text, parts)) };
   } catch (error) {
     if (!(error instanceof ApiError) || !error.status) throw error;
     const { message = "", details } = error.status;
@@ -194,28 +203,26 @@ export interface Tried {
   lines: DiffLine[];
 }
 
-export interface Attempt {
+export interface Attempt extends Omit<Written, "objects"> {
   all: Tried[];
-  /** What all of it would do to the sessions that live. */
-  warnings: string[];
 }
 
 /** What would become of the parts. Fails if any of them would be refused. */
 export async function attempt(parts: Part[], namespace: string, edited: Opened | undefined, signal: AbortSignal, writer = EDITOR): Promise<Attempt> {
   const before = new Map<string, Thing | undefined>();
   for (const part of parts) before.set(part.key, await stored(part, signal));
-  const { objects, warnings } = await write(parts, namespace, edited, writer, signal);
+  const { objects, ...result } = await write(parts, namespace, edited, writer, signal);
   const all = parts.map((part): Tried => {
     const [was, becomes] = [before.get(part.key), objects.get(part.key)];
     const lines = diff(was ? readable(was) : "", becomes ? readable(becomes) : "");
     return { part, is: !was ? "new" : differs(lines) ? "changed" : "same", becomes, lines };
   });
-  return { all, warnings };
+  return { all, ...result };
 }
 
 /** Applies the parts. Gives the opened object as it is then, to be edited further. */
-export async function apply(parts: Part[], namespace: string, edited: Opened | undefined, writer = EDITOR): Promise<Opened | undefined> {
-  const { objects } = await write(parts, namespace, edited, writer);
+export async function apply(parts: Part[], namespace: string, edited: Opened | undefined, writer = EDITOR): Promise<WriteResult & { opened: Opened | undefined }> {
+  const { objects, ...result } = await write(parts, namespace, edited, writer);
   const object = edited && objects.get(edited.key);
-  return object ? opened(edited.key, object) : edited;
+  return { ...result, opened: object ? opened(edited.key, object) : edited };
 }

@@ -1,0 +1,36 @@
+// The requests that make, check, confirm and undo a configuration change.
+import { type Answer, type Options, ask } from "./http";
+import { type Resource, apiVersion, collection, resources } from "./resources";
+import type { ChangeSet, Rollback, RolloutReview } from "./types";
+
+/** Longer than a read's, since the server asks every node for the impact. */
+const WRITE_TIMEOUT_MS = 60_000;
+
+/** The response to a write or a dry run. Only a ChangeSet has more than warnings. */
+export interface WriteResult {
+  /** Includes the losses. */
+  warnings: string[];
+  /** What the change stops. */
+  losses?: string[] | undefined;
+  revision?: number | undefined;
+  rollout?: object | undefined;
+}
+
+function create<T>(resource: Resource, spec: object, options: Options = {}, namespace?: string): Promise<Answer<T>> {
+  const body = { apiVersion: apiVersion(resource), kind: resource.kind, metadata: { name: "dashboard" }, spec };
+  return ask<T>(collection(resource, namespace), { timeout: WRITE_TIMEOUT_MS, ...options, method: "POST", body });
+}
+
+export const dryRun = (signal: AbortSignal): Options => ({ query: { dryRun: "All" }, signal });
+
+export async function submitChangeSet(spec: object, namespace = "default", options?: Options) {
+  const { body, warnings } = await create<ChangeSet>(resources.changeSet, spec, options, namespace);
+  return { ...body.status, warnings };
+}
+
+export const reviewRollout = (rollout: object) => create<RolloutReview>(resources.rolloutReview, rollout);
+
+export const confirmRevision = (revision: number) => create(resources.confirmation, { revision });
+
+/** Undoes this revision and no later one. */
+export const undoRevision = (revision: number, options?: Options) => create<Rollback>(resources.rollback, { revision }, options);
