@@ -5,6 +5,7 @@ import { Badge, Card, Fault, Loading, PageHead } from "../parts/basics";
 import { Conditions, troubles } from "../parts/conditions";
 import { Delete } from "../parts/delete";
 import { EditLink } from "../parts/edit-link";
+import { PolicyButtons } from "../parts/policy-buttons";
 import { useNamespace, useObjects } from "../state/objects";
 import { settings } from "../state/settings";
 import { scope } from "../state/shell";
@@ -29,7 +30,9 @@ export function PoliciesPage() {
   const plurals = KINDS.map(({ resource }) => resource.plural).join(",");
   return (
     <>
-      <PageHead title="Policies" lead="Create a policy in Apply YAML." command={`kubectl get ${plurals} ${scope(useNamespace())}`} />
+      <PageHead title="Policies" lead="The forms cover common settings; Apply YAML covers all. Health checks and standby endpoints can also be part of a Backend, which is not listed here." command={`kubectl get ${plurals} ${scope(useNamespace())}`}>
+        <PolicyButtons forms={["health", "limits", "acl", "forwarding", "standby"]} />
+      </PageHead>
       {KINDS.map(({ resource, purpose }) => (
         <Policies key={resource.kind} resource={resource} purpose={purpose} />
       ))}

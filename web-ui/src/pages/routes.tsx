@@ -7,6 +7,7 @@ import { Troubles } from "../parts/conditions";
 import { Delete } from "../parts/delete";
 import { EditLink } from "../parts/edit-link";
 import { EndpointDrain, drainOfEndpoint } from "../parts/endpoint-drain";
+import { PolicyButtons } from "../parts/policy-buttons";
 import { EndpointBadges, Reasons, ServingBadges } from "../parts/serving";
 import { WeightsDialog } from "../parts/weights";
 import type { Look } from "../state/followed";
@@ -154,6 +155,7 @@ function GatewayBox({ node, around }: { node: GatewayNode; around: Surroundings 
         <ServingBadges state={state} conditions={node.conditions} of={of} />
         <span className="grow" />
         {addresses && <span className="small quiet mono">{addresses}</span>}
+        <PolicyButtons forms={["acl", "limits"]} within={node.gateway as Thing} />
         <EditLink thing={node.gateway as Thing} resource={resources.gateway} />
         <Delete resource={resources.gateway} name={metadata?.name} namespace={metadata?.namespace} />
       </header>
@@ -231,6 +233,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
             Weights…
           </button>
         )}
+        <PolicyButtons forms={["health", "standby", "forwarding"]} within={route} />
         <EditLink thing={route} resource={resource} />
         <Delete resource={resource} name={route.metadata?.name} namespace={route.metadata?.namespace} />
       </header>

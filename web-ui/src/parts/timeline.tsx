@@ -12,7 +12,7 @@ export interface Told {
 export function Timeline({ told, most }: { told: Told[]; most: number }) {
   const newest = [...told].sort((one, other) => other.at.localeCompare(one.at)).slice(0, most);
   return (
-    <ol className="timeline">
+    <ol className="timeline" tabIndex={0}>
       {newest.map((one) => (
         <li key={one.key}>
           <span className={`dot ${one.tone}`} />

@@ -28,7 +28,14 @@ export const keyOf = (thing: Thing): string => `${thing.metadata?.namespace ?? "
 
 export class Collection<T extends Thing> {
   readonly store = new Store<Objects<T>>({ items: [], state: "loading" });
-  readonly #lookers = new Lookers((signal) => this.#follow(signal));
+  readonly #lookers = new Lookers(
+    (signal) => this.#follow(signal),
+    // A form that opens later must not start from objects that are no longer watched.
+    () => {
+      this.#objects = new Map();
+      this.#draw("loading");
+    },
+  );
   #objects = new Map<string, T>();
   #drawing: ReturnType<typeof setTimeout> | undefined;
   #latest: Pick<Objects<T>, "state" | "error"> = { state: "loading" };

@@ -30,7 +30,7 @@ export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespa
 
 const DNS_LABEL = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;
 
-const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
+export const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 const isPort = (text: string): boolean => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= 65_535;
 const isIPv4 = (text: string): boolean => /^((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(\.(?!$)|$)){4}$/.test(text);
 const hostnamesOf = (form: ExposeForm): string[] => (form.protocol === "TLS" ? list(form.hostnames.toLowerCase()) : []);
@@ -39,7 +39,7 @@ const hostnamesOf = (form: ExposeForm): string[] => (form.protocol === "TLS" ? l
 export const defaultCheck = (form: ExposeForm): string => (form.protocol !== "UDP" ? "TCP" : form.forwarding === "DirectReturn" ? "none" : "passive");
 
 /** The API validates the inside of an IPv6 address. */
-function endpoint(text: string): object | undefined {
+export function endpoint(text: string): object | undefined {
   const [, ipv6, host = "", digits = ""] = /^(?:\[([\da-f.]*:[\da-f:.]+)\]|([\w.-]+)):(\d+)$/i.exec(text) ?? [];
   if (!isPort(digits)) return undefined;
   const port = Number(digits);

@@ -1,0 +1,79 @@
+// Opens a policy form and selects its target.
+import { useState } from "react";
+import { resources } from "../api/resources";
+import type { Thing } from "../api/types";
+import { useNamespace, useObjects } from "../state/objects";
+import { FORMS, type FormName } from "../state/policy-forms";
+import { type Configured, describe, editOf, targetsOf } from "../state/policy-targets";
+import { useMay } from "../state/rights";
+import { Empty, Fault, Loading } from "./basics";
+import { Dialog } from "./dialog";
+import { PolicyEditor } from "./policy-editor";
+
+/** `within` is a Gateway or a route; without it, a form offers every target. */
+export function PolicyButtons({ forms, within }: { forms: FormName[]; within?: Thing }) {
+  const [open, setOpen] = useState<FormName>();
+  const chosen = useNamespace();
+  const { name, namespace = chosen } = within?.metadata ?? {};
+  const client = useMay("patch", resources.clientTrafficPolicy, namespace);
+  const route = useMay("patch", resources.backendTrafficPolicy, namespace);
+  const backend = useMay("patch", resources.backend, namespace);
+  const may = { health: backend || route, limits: client, acl: client, forwarding: route, standby: backend };
+  return (
+    <>
+      {forms.filter((form) => may[form]).map((form) => (
+        <button key={form} type="button" className={within ? "button tiny" : "button"} onClick={() => setOpen(form)} aria-label={within && `${FORMS[form].title} of ${namespace}/${name}`}>
+          {FORMS[form].title}…
+        </button>
+      ))}
+      {open && <PolicyDialog form={open} within={within} onClose={() => setOpen(undefined)} />}
+    </>
+  );
+}
+
+function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing | undefined; onClose: () => void }) {
+  const policies = useObjects<Configured>(form === "acl" || form === "limits" ? resources.clientTrafficPolicy : resources.backendTrafficPolicy);
+  const lists = [
+    policies,
+    useObjects<Configured>(resources.gateway),
+    useObjects<Configured>(resources.listenerSet),
+    useObjects<Configured>(resources.tcpRoute),
+    useObjects<Configured>(resources.udpRoute),
+    useObjects<Configured>(resources.tlsRoute),
+    useObjects<Configured>(resources.backend),
+  ];
+  const [chosen, setChosen] = useState<string>();
+  const all = lists.flatMap(({ items }) => items);
+  const targets = targetsOf(form, all, within);
+  const isLoading = lists.some(({ state }) => state === "loading");
+  // Without the policies, the form could create one that conflicts with them.
+  if (chosen === undefined && !isLoading && !policies.error && targets[0]) setChosen(describe(targets[0]));
+  const target = targets.find((one) => describe(one) === chosen);
+  const edit = target && editOf(form, target, all);
+  if (!edit) {
+    const error = lists.find((list) => list.error)?.error;
+    const close = (
+      <button type="button" className="button" onClick={onClose}>
+        Close
+      </button>
+    );
+    return (
+      <Dialog wide title={FORMS[form].title} onClose={onClose} footer={close}>
+        <Fault error={error} what="Failed to load the configuration." />
+        {!error && (isLoading ? <Loading what="the configuration" /> : <Empty title="No target">{form === "standby" && "Standby endpoints need a Backend; a Service has none."}</Empty>)}
+      </Dialog>
+    );
+  }
+  return (
+    <PolicyEditor key={chosen} form={form} edit={edit} onClose={onClose}>
+      <label className="row target">
+        Applies to
+        <select className="input" value={chosen} onChange={(event) => setChosen(event.target.value)}>
+          {targets.map(describe).map((text) => (
+            <option key={text}>{text}</option>
+          ))}
+        </select>
+      </label>
+    </PolicyEditor>
+  );
+}

@@ -1,0 +1,143 @@
+// The fields of the policy forms. The API validates their values in a dry run.
+import { endpoint, list } from "./expose-form";
+import { type Field, type Spec, type Values, choiceField, get, numberField, set, textField } from "./spec-fields";
+import { socket } from "./topology";
+
+const ACTIVE = "healthCheck.active";
+const PROBES = ["TCP", "TLS", "HTTP", "DNS", "UDP", "PostgreSQL", "MySQL", "Redis", "MQTT", "SMTP"];
+
+const probe: Field = {
+  label: "Active check",
+  hint: "The protocol of the probes.",
+  options: [["", "none"], ...PROBES.map((type): [string, string] => [type, type])],
+  read: (spec) => (get(spec, ACTIVE) ? String(get(spec, `${ACTIVE}.type`) ?? "TCP") : ""),
+  write(spec, type) {
+    if (!type) return set(spec, ACTIVE, undefined);
+    set(spec, `${ACTIVE}.type`, type);
+    // The API refuses the settings of another type.
+    for (const other of PROBES) if (other !== type) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
+  },
+};
+
+const ofProbe = (field: Field, type?: string): Field => ({ ...field, when: (values) => (type ? values[probe.label] === type : values[probe.label] !== "") });
+
+function payload(name: string, label: string, hint: string): Field {
+  const path = `${ACTIVE}.udp.${name}`;
+  return ofProbe({ ...textField(`${path}.text`, label, hint), write: (spec, text) => set(spec, path, text ? { type: "Text", text } : undefined) }, "UDP");
+}
+
+const health: Field[] = [
+  probe,
+  ofProbe(textField(`${ACTIVE}.http.path`, "Path", "Default: /"), "HTTP"),
+  ofProbe(textField(`${ACTIVE}.dns.name`, "Zone", "Default: the root."), "DNS"),
+  ofProbe(textField(`${ACTIVE}.tls.hostname`, "Server name", "Sent as SNI. Default: none."), "TLS"),
+  payload("send", "Request", "Text to send."),
+  payload("receive", "Response", "Text that the reply must contain."),
+  ofProbe(textField(`${ACTIVE}.interval`, "Interval", "Default: 500ms")),
+  ofProbe(textField(`${ACTIVE}.timeout`, "Timeout", "Default: the interval.")),
+  ofProbe(numberField(`${ACTIVE}.unhealthyThreshold`, "Unhealthy threshold", "Failed probes in a row. Default: 3")),
+  ofProbe(numberField(`${ACTIVE}.healthyThreshold`, "Healthy threshold", "Passed probes in a row. Default: 2")),
+  ofProbe(numberField(`${ACTIVE}.overrides.port`, "Probe port", "Default: the endpoint’s.")),
+  {
+    label: "Passive check",
+    hint: "Ejects endpoints whose sessions fail.",
+    options: [["", "off"], ["on", "on"]],
+    read: (spec) => (get(spec, "healthCheck.passive") ? "on" : ""),
+    write: (spec, text) => set(spec, "healthCheck.passive", text ? {} : undefined),
+  },
+];
+
+function rateLimit(scope: "listener" | "client"): Field[] {
+  const path = `connection.rateLimit.${scope}`;
+  const rate = numberField(`${path}.connections`, `Rate per ${scope}`, "New connections and UDP flows.", path);
+  const when = (values: Values) => Boolean(values[rate.label]?.trim());
+  return [
+    rate,
+    { ...choiceField(`${path}.unit`, `Unit of the ${scope} rate`, "", ["Second", "Minute", "Hour"]), when },
+    { ...numberField(`${path}.burst`, `Burst per ${scope}`, "Default: the rate."), when },
+  ];
+}
+
+const limits: Field[] = [
+  numberField("connection.connectionLimit.value", "Connections per listener", "TCP and TLS. Default: unlimited."),
+  numberField("connection.connectionLimit.perClient", "Connections per client", "TCP and TLS. Default: unlimited."),
+  numberField("connection.connectionLimit.perRoute", "Connections per route", "TCP and TLS. Default: unlimited."),
+  ...rateLimit("listener"),
+  ...rateLimit("client"),
+  numberField("udp.maxFlows", "UDP flows per listener", ""),
+  numberField("udp.maxFlowsPerClient", "UDP flows per client", ""),
+];
+
+interface Rule {
+  name?: string;
+  action: string;
+  principal: { clientCIDRs: string[] };
+}
+
+const defaultAction: Field = {
+  label: "Default action",
+  hint: "For clients that match no CIDR.",
+  options: [["", "no ACL"], ["Deny", "Deny"], ["Allow", "Allow"]],
+  read: (spec) => (spec.authorization ? String(get(spec, "authorization.defaultAction") ?? "Deny") : ""),
+  write: (spec, action) => (action ? set(spec, "authorization.defaultAction", action) : set(spec, "authorization", undefined)),
+};
+
+/** CIDRs stay in their rules; new ones go to a rule without a name. */
+function cidrs(action: string, label: string): Field {
+  const rulesOf = (spec: Spec) => (get(spec, "authorization.rules") ?? []) as Rule[];
+  const read = (spec: Spec) => rulesOf(spec).flatMap((rule) => (rule.action === action ? rule.principal.clientCIDRs : [])).join("\n");
+  const write = (spec: Spec, text: string) => {
+    const unplaced = new Set(list(text));
+    const rules = rulesOf(spec);
+    const own = rules.filter((rule) => rule.action === action);
+    for (const { principal } of own) principal.clientCIDRs = principal.clientCIDRs.filter((cidr) => unplaced.delete(cidr));
+    const unnamed = own.find((rule) => !rule.name)?.principal;
+    if (unnamed) unnamed.clientCIDRs = [...unnamed.clientCIDRs, ...unplaced];
+    else rules.push({ action, principal: { clientCIDRs: [...unplaced] } });
+    set(spec, "authorization.rules", rules.filter((rule) => rule.principal.clientCIDRs.length > 0));
+  };
+  return { label, hint: "One CIDR or address per line.", multiline: true, when: (values) => values[defaultAction.label] !== "", read, write };
+}
+
+interface Endpoint {
+  ip?: string;
+  hostname?: string;
+  port: number;
+  backup?: boolean | undefined;
+}
+
+/** An endpoint that moves between the two lists keeps its weight and zone. */
+function endpoints(backup: boolean, label: string): Field {
+  const all = (spec: Spec) => (spec.endpoints ?? []) as Endpoint[];
+  const address = ({ ip, hostname, port }: Endpoint) => socket(ip ?? hostname ?? "", port);
+  const read = (spec: Spec) => all(spec).filter((one) => Boolean(one.backup) === backup).map(address).join("\n");
+  const write = (spec: Spec, text: string, original: Spec) => {
+    const own = list(text).map((typed) => {
+      const found = all(original).find((one) => address(one) === typed) ?? endpoint(typed);
+      if (!found) throw new Error(`“${typed}” must be HOST:PORT, such as 10.0.0.1:5432.`);
+      return { ...found, backup: backup || undefined };
+    });
+    const others = all(spec).filter((one) => Boolean(one.backup) !== backup);
+    spec.endpoints = backup ? [...others, ...own] : [...own, ...others];
+  };
+  return { label, hint: "One HOST:PORT per line.", multiline: true, read, write };
+}
+
+const standby = [
+  endpoints(false, "Primary endpoints"),
+  endpoints(true, "Standby endpoints"),
+  choiceField("standby.mode", "Standby mode", "All share the traffic, or the first that is up takes it.", ["All", "First"]),
+  choiceField("standby.failback", "Failback", "What happens to standby sessions when a primary is back.", ["Keep", "Close"]),
+];
+
+const forwarding = [choiceField("forwarding.mode", "Mode", "Existing sessions keep their mode.", ["Proxy", "NAT", "DirectReturn"])];
+
+export const FORMS = {
+  health: { title: "Health check", lead: "Every node probes each endpoint, and avoids those that fail.", fields: health },
+  limits: { title: "Limits", lead: "Each node enforces these limits independently.", fields: limits },
+  acl: { title: "ACL", lead: "The matching CIDR with the longest prefix decides.", fields: [defaultAction, cidrs("Allow", "Allowed clients"), cidrs("Deny", "Denied clients")] },
+  forwarding: { title: "Forwarding", lead: "NAT needs an IPAddressPool with the purpose Source. DirectReturn needs the listener’s address on each endpoint’s loopback.", fields: forwarding },
+  standby: { title: "Standby", lead: "Standby endpoints take traffic only while no primary endpoint answers.", fields: standby },
+};
+
+export type FormName = keyof typeof FORMS;

@@ -1,0 +1,68 @@
+// Form fields that read and write parts of a spec. Only changed fields are written, so settings that a form lacks are kept.
+
+export type Spec = Record<string, unknown>;
+
+/** The text of each field, by its label. */
+export type Values = Record<string, string>;
+
+export interface Field {
+  label: string;
+  hint: string;
+  options?: [value: string, text: string][];
+  multiline?: boolean;
+  /** A field that does not apply is hidden and not written. */
+  when?: (values: Values) => boolean;
+  read: (spec: Spec) => string;
+  /** Changes `spec`. Throws if the text is invalid. */
+  write: (spec: Spec, text: string, original: Spec) => void;
+}
+
+export const get = (spec: Spec | undefined, path: string): unknown => path.split(".").reduce<unknown>((value, name) => (value as Spec | undefined)?.[name], spec);
+
+/** Undefined removes the value, and the parents that this leaves empty. */
+export function set(spec: Spec, path: string, value: unknown): void {
+  const [name = "", ...rest] = path.split(".");
+  if (rest.length > 0) {
+    const child = (spec[name] ?? {}) as Spec;
+    set(child, rest.join("."), value);
+    set(spec, name, Object.keys(child).length > 0 ? child : undefined);
+  } else if (value === undefined) delete spec[name];
+  else spec[name] = value;
+}
+
+export function textField(path: string, label: string, hint: string): Field {
+  return { label, hint, read: (spec) => String(get(spec, path) ?? ""), write: (spec, text) => set(spec, path, text || undefined) };
+}
+
+/** An empty field removes `section`. */
+export function numberField(path: string, label: string, hint: string, section = path): Field {
+  const write = (spec: Spec, text: string) => {
+    if (text === "") return set(spec, section, undefined);
+    if (!/^\d{1,15}$/.test(text)) throw new Error("Must be a whole number.");
+    set(spec, path, Number(text));
+  };
+  return { ...textField(path, label, hint), write };
+}
+
+/** The first choice is the API's default. */
+export function choiceField(path: string, label: string, hint: string, choices: string[]): Field {
+  return { ...textField(path, label, hint), options: choices.map((choice) => [choice, choice]), read: (spec) => String(get(spec, path) ?? choices[0]) };
+}
+
+export const readFields = (fields: Field[], spec: Spec): Values => Object.fromEntries(fields.map((field) => [field.label, field.read(spec)]));
+
+export const shownFields = (fields: Field[], values: Values): Field[] => fields.filter((field) => field.when?.(values) ?? true);
+
+export function writeFields(fields: Field[], original: Spec, values: Values): { spec: Spec; errors: Values } {
+  const spec = structuredClone(original);
+  const errors: Values = {};
+  for (const field of shownFields(fields, values)) {
+    const text = values[field.label]?.trim() ?? "";
+    try {
+      if (text !== field.read(spec).trim()) field.write(spec, text, original);
+    } catch (error) {
+      errors[field.label] = error instanceof Error ? error.message : String(error);
+    }
+  }
+  return { spec, errors };
+}
