@@ -1,7 +1,7 @@
 // Draws the flow diagram. The boxes are an HTML list, so they work with a keyboard and a screen reader; the bands are SVG behind it.
 import type { CSSProperties } from "react";
 import type { TrafficStats } from "../api/types";
-import type { Flow, FlowLink, FlowNode } from "../state/flow";
+import { type Flow, type FlowLink, type FlowNode, isIdle } from "../state/flow";
 import { count, counted, perSecond, rate } from "../state/format";
 import { formatPlace } from "../state/route";
 import { serving } from "../state/serving";
@@ -39,7 +39,7 @@ function Band({ link: { from, to, value }, largest }: { link: FlowLink; largest:
   const [start, end] = [from.row + 0.5, to.row + 0.5];
   const width = value > 0 ? Math.max(MIN_BAND_PX, (MAX_BAND_PX * value) / largest) : MIN_BAND_PX;
   const tone = serving(from.stats).tone === "bad" ? "bad" : serving(to.stats).tone;
-  return <path className={tone} d={`M${left},${start} C${middle},${start} ${middle},${end} ${right},${end}`} strokeWidth={width} strokeDasharray={value > 0 ? undefined : "4 4"} />;
+  return <path className={tone} d={`M${left},${start} C${middle},${start} ${middle},${end} ${right},${end}`} strokeWidth={width} strokeDasharray={isIdle(from.stats) || isIdle(to.stats) ? "4 4" : undefined} />;
 }
 
 function Box({ node: { key, stats, column, row } }: { node: FlowNode }) {
@@ -53,7 +53,7 @@ function Box({ node: { key, stats, column, row } }: { node: FlowNode }) {
         <a className="name" href={sessionsOf(stats)} title={name}>
           {name}
         </a>
-        {stats.spec?.scope === "Route" && <span className="small quiet">{stats.spec.protocol}</span>}
+        {stats.spec?.scope === "Route" && <span className="small quiet">{stats.spec.routeKind?.replace("Route", "")}</span>}
         {state.tone !== "good" && (
           <Badge tone={state.tone} title={problems.map(({ message }) => message).join("\n")}>
             {state.text}

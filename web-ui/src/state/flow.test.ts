@@ -21,7 +21,8 @@ it("draws every object once, including idle ones and listeners without a route",
 it("omits the quietest healthy routes, which a search still finds", () => {
   const items = [...Array.from({ length: MAX_GROUPS }, (_, index) => route(`route-${index}`, index + 1)), route("z-failing", 0.1, 0.1)];
   const { nodes, omitted } = layoutFlow(items, [], metric);
-  expect([...nodes.slice(0, 2).map(({ stats }) => stats.spec?.route), omitted]).toEqual(["z-failing", "route-1", 1]);
+  const names = nodes.map(({ stats }) => stats.spec?.route);
+  expect([names[0], names.at(-1), omitted]).toEqual(["z-failing", "route-1", 1]);
   expect(layoutFlow(items, [], metric, "Route-0").nodes).toHaveLength(1);
 });
 

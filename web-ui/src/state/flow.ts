@@ -41,6 +41,8 @@ interface Group {
 const byKey: Order = (one, other) => statsKey(one).localeCompare(statsKey(other), "en", { numeric: true });
 const membersOf = ({ head, listeners, endpoints }: Group): TrafficStats[] => [head, ...listeners, ...endpoints];
 
+export const isIdle = ({ status }: TrafficStats): boolean => !status?.total?.activeSessions && !status?.total?.rates?.sessions;
+
 /** An unused listener or route must not displace a busy one. */
 const urgency = (stats: TrafficStats): number => Math.max(1, severity(stats));
 
@@ -50,8 +52,9 @@ export function layoutFlow(items: TrafficStats[], pools: Pool[], metric: Metric,
   const byImportance: Order = (one, other) => urgency(other) - urgency(one) || metric(other) - metric(one);
   const limited = (all: TrafficStats[]) => all.toSorted(byImportance).slice(0, MAX_PER_ROUTE).sort(byKey);
   const shown = groups.toSorted((one, other) => byImportance(one.head, other.head)).slice(0, MAX_GROUPS);
-  // Traffic selects the groups but does not order them, or they would move at every poll.
-  shown.sort((one, other) => urgency(other.head) - urgency(one.head) || byKey(one.listeners[0] ?? one.head, other.listeners[0] ?? other.head) || byKey(one.head, other.head));
+  // Sorted by exact traffic, the groups would move at every poll.
+  const magnitude = ({ head }: Group) => (isIdle(head) ? -1 : Math.round(Math.log10(1 + metric(head))));
+  shown.sort((one, other) => urgency(other.head) - urgency(one.head) || magnitude(other) - magnitude(one) || byKey(one.listeners[0] ?? one.head, other.listeners[0] ?? other.head) || byKey(one.head, other.head));
 
   const nodes = new Map<TrafficStats, FlowNode>();
   const links: FlowLink[] = [];
