@@ -3,8 +3,11 @@
 import { execFileSync } from "node:child_process";
 import { type Page, expect, test } from "@playwright/test";
 import { parse, stringify } from "yaml";
+import { violations, violationsInBothThemes } from "./accessibility";
 import { type Demo, fromDist, signIn, startDemo } from "./demo";
+import { sidewaysScrolling } from "./layout";
 import { faint } from "./readable";
+import { freePort } from "./tcp";
 
 test.describe.configure({ mode: "serial" });
 
@@ -40,7 +43,7 @@ test.afterAll(async () => {
 
 const shot = async (name: string) => page.screenshot({ path: `test-results/pages/${name}.png`, fullPage: false });
 const open = async (place: string) => page.goto(`${new URL(page.url()).origin}/ui/#/${place}`);
-const names = async () => page.locator(".sessions a.line").evaluateAll((rows) => rows.map((row) => row.getAttribute("href")));
+const names = async () => page.locator(".sessions .session a").evaluateAll((rows) => rows.map((row) => row.getAttribute("href")));
 
 function isRunning(pid: number): boolean {
   try {
@@ -74,7 +77,7 @@ function tooWide(): string[] {
 
 /** Draws the first session once more, as one that was closed a moment ago. */
 function drawClosed(): void {
-  const row = document.querySelector(".sessions a.line");
+  const row = document.querySelector(".sessions .session");
   const copy = row?.cloneNode(true) as HTMLElement | undefined;
   copy?.classList.add("closed");
   if (copy) row?.after(copy);
@@ -84,6 +87,7 @@ test("nothing is shown to who has not signed in, and a wrong token opens nothing
   await page.goto(demo.dashboard);
   await expect(page.getByRole("heading", { name: "Sign in to Guideway" })).toBeVisible();
   await shot("sign-in");
+  expect(await violationsInBothThemes(page)).toEqual([]);
   const policy = (await page.request.get(demo.dashboard)).headers()["content-security-policy"] ?? "";
   expect(policy).toContain("default-src 'none'");
   for (const node of demo.nodes) expect(policy).not.toContain(node.address);
@@ -108,7 +112,18 @@ test("a floating address is listed with its pool and user", async () => {
   demo.kubectl(["apply", "-f", "-"], JSON.stringify(pool));
   const table = page.getByRole("table", { name: "Floating addresses" });
   await expect(table.getByRole("row", { name: "127.99.0.1 outer API none never external" })).toBeVisible();
-  await shot("floating-addresses");
+  const addresses = Array.from({ length: 6 }, (_, index) => ({ value: `${demo.nodes[0]?.address}0${index}` }));
+  const listeners = [{ name: "tcp", protocol: "TCP", port: await freePort(addresses[0]?.value ?? "") }];
+  demo.kubectl(["apply", "-f", "-"], JSON.stringify({ apiVersion: "gateway.networking.k8s.io/v1", kind: "Gateway", metadata: { name: "wide" }, spec: { gatewayClassName: "guideway", addresses, listeners } }));
+  await expect.poll(() => demo.kubectl(["get", "nodes.guideway.dev", "-o", "json"])).toContain('"VIP"');
+  await page.reload();
+  const nodes = page.getByRole("table", { name: "Nodes" });
+  await expect(nodes.getByRole("button", { name: "Drain" })).toHaveCount(3);
+  await expect(nodes.locator('[data-label="Announces"]')).toHaveText(["–", "–", "–"]);
+  for (const { value } of addresses) await expect(nodes).not.toContainText(value);
+  expect(await page.evaluate(sidewaysScrolling)).toEqual([]);
+  await page.screenshot({ path: "test-results/pages/floating-addresses.png", fullPage: true });
+  demo.kubectl(["delete", "gateway", "wide"]);
   demo.kubectl(["delete", "ipaddresspool", "outer"]);
   await expect(table).toBeHidden();
 });
@@ -130,8 +145,13 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
     ["health", "health", /checked endpoints, all up/],
     ["events", "events", /LeaderElected/],
     ["audit", "audit", /tcproutes shop\/web/],
+    ["history", "history", /created/],
+    ["expose", "expose", /The preview appears/],
     ["apply", "apply", /Backend .*example/],
   ] as const;
+  const linked = await page.getByRole("navigation").getByRole("link").evaluateAll((links) => links.map((link) => link.getAttribute("href")));
+  expect(pages.map(([, place]) => `#/${place}`)).toEqual(expect.arrayContaining(linked));
+  await page.setViewportSize({ width: 1440, height: 900 });
   const unreadable: string[] = [];
   const commands: string[] = [];
   for (const scheme of ["light", "dark"] as const) {
@@ -141,9 +161,11 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
       await expect(page.locator("main").getByText(seen).first()).toBeVisible();
       if (name === "flow") await expect(page.locator(".flow li").first()).toBeVisible();
       await shot(`${name}-${scheme}`);
+      expect.soft(await violations(page), `${name}, ${scheme}`).toEqual([]);
+      expect.soft(await page.evaluate(sidewaysScrolling), `${name} is clipped`).toEqual([]);
       if (name === "sessions") await page.evaluate(drawClosed);
       unreadable.push(...(await page.evaluate(faint)).map((text) => `${name}, ${scheme}: ${text}`));
-      if (scheme === "light") commands.push(...(await reading()));
+      if (scheme === "light" && name !== "expose") commands.push(...(await reading()));
     }
   }
   // Fails with what kubectl says.
@@ -174,7 +196,7 @@ test("sessions that cannot be read are not taken for none", async () => {
   await expect(page.getByText("Failed to load sessions")).toBeVisible();
   await expect(page.getByText("No active sessions")).toHaveCount(0);
   await page.unroute(lists);
-  await expect(page.locator(".sessions a.line").first()).toBeVisible();
+  await expect(page.locator(".sessions .session").first()).toBeVisible();
 });
 
 test("a session is found by its client's address, explained and killed", async () => {
@@ -184,12 +206,13 @@ test("a session is found by its client's address, explained and killed", async (
   await expect(page.getByTestId("total")).toHaveText(/^1 active session$/);
   await expect.poll(async () => (await names()).length).toBe(1);
   const [place] = await names();
-  await page.locator(".sessions a.line").first().click();
+  await page.locator(".sessions .session").first().click();
   await expect(page.getByRole("heading", { name: /127\.20\.9\.7:\d+ →/ })).toBeVisible();
   await expect(page.getByTestId("steps")).toContainText(/row/);
   await expect(page.getByText("RTT", { exact: true })).toBeVisible();
   await expect(page.locator(".uplot")).toBeVisible();
   await shot("session");
+  expect(await violationsInBothThemes(page)).toEqual([]);
   await page.getByRole("button", { name: "Close session" }).click();
   await expect(page.getByTestId("blast")).toContainText("Closes this session");
   await shot("session-close");
@@ -205,7 +228,7 @@ test("a session's client is banned", async () => {
   const visit = await demo.connect(client);
   await open("sessions");
   await page.getByRole("searchbox", { name: "Search sessions" }).fill(client);
-  await page.locator(".sessions a.line", { hasText: client }).click();
+  await page.locator(".sessions .session", { hasText: client }).click();
   await page.getByRole("button", { name: "Ban client" }).click();
   await page.getByRole("combobox", { name: "Duration" }).selectOption("1 day");
   await expect(page.getByTestId("blast")).toContainText(`refuses new sessions from ${client}`);
@@ -284,7 +307,7 @@ test("who may only look is offered nothing else, and refused by the server", asy
   await viewer.getByRole("link", { name: "Sessions", exact: true }).click();
   const visit = await demo.connect("127.20.9.8");
   await viewer.getByRole("searchbox", { name: "Search sessions" }).fill("127.20.9.8");
-  await viewer.locator(".sessions a.line", { hasText: "127.20.9.8:" }).click();
+  await viewer.locator(".sessions .session", { hasText: "127.20.9.8:" }).click();
   await expect(viewer.getByText("Endpoint selection", { exact: true })).toBeVisible();
   visit.end();
   const wanted = [
@@ -303,7 +326,7 @@ test("who may only look is offered nothing else, and refused by the server", asy
     await viewer.goto(`${origin}/ui/#/${place}`);
     await (await decided).finished();
     await viewer.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
-    await expect(viewer.getByRole("button", { name: /^(Drain|Delete|Weights|Close|End drain)/ })).toHaveCount(0);
+    await expect(viewer.getByRole("button", { name: /^(Drain|Delete|Weights|Close|End drain|ACL|Limits|Health check|Standby|Forwarding)/ })).toHaveCount(0);
     await expect(viewer.getByRole("link", { name: /^(Edit|Apply YAML|Audit log)$/ })).toHaveCount(0);
   }
   expect(await send(viewer, "DELETE", "/apis/gateway.networking.k8s.io/v1/namespaces/shop/tcproutes/web")).toBe(403);
@@ -421,7 +444,7 @@ test("the node that serves the page is killed, and the page goes on at another",
   await open("sessions?filter=127.20.2");
   const namespace = page.getByRole("combobox", { name: "Namespace" });
   await namespace.selectOption("shop");
-  await expect(page.locator(".sessions a.line").first()).toBeVisible();
+  await expect(page.locator(".sessions .session").first()).toBeVisible();
   const before = new URL(page.url()).host;
   const serving = demo.nodes.find((node) => new URL(node.api).host === before);
   expect(serving).toBeDefined();
@@ -432,7 +455,7 @@ test("the node that serves the page is killed, and the page goes on at another",
   await expect(page.getByRole("searchbox", { name: "Search sessions" })).toHaveValue("127.20.2");
   await expect(namespace).toHaveValue("shop");
   expect(page.url()).not.toContain("pass=");
-  await expect(page.locator(".sessions a.line").first()).toBeVisible();
+  await expect(page.locator(".sessions .session").first()).toBeVisible();
   await shot("moved");
   await open("");
   await expect(page.getByText(`${serving?.name} is down. Connections`)).toBeVisible();

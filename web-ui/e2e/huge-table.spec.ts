@@ -67,7 +67,7 @@ test(`${SESSIONS} sessions`, async ({ page }) => {
       await expect.poll(height, { intervals: [20] }).toBeGreaterThan(loaded * 34);
     }
     const seconds = (Date.now() - began) / 1000;
-    await expect(page.locator(".sessions a.line").first()).toBeVisible();
+    await expect(page.locator(".sessions .session").first()).toBeVisible();
     const longest = await page.evaluate(() => (window as unknown as { held: { longest: number } }).held.longest);
     console.log(`${Math.floor((await height()) / 34)} rows were loaded in ${seconds.toFixed(0)} s; the page held still for ${longest.toFixed(0)} ms at most`);
     expect(longest).toBeLessThan(FREEZING_MS);

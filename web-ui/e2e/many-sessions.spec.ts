@@ -30,7 +30,7 @@ test("15,000 sessions are drawn soon", async ({ browser }) => {
       await page.goto("about:blank");
       const began = Date.now();
       await page.goto(`${origin}/ui/#/sessions`);
-      await expect(page.locator(".sessions a.line").nth(10)).toBeVisible();
+      await expect(page.locator(".sessions .session").nth(10)).toBeVisible();
       times.push(Date.now() - began);
       await expect(page.getByTestId("total")).toHaveText(/^1[5-9],\d{3} active sessions$/);
     }
@@ -40,7 +40,7 @@ test("15,000 sessions are drawn soon", async ({ browser }) => {
     await page.locator(".sessions").evaluate((box) => {
       box.scrollTop = box.scrollHeight;
     });
-    await expect(page.locator(".sessions a.line").first()).toBeVisible();
+    await expect(page.locator(".sessions .session").first()).toBeVisible();
     clearInterval(again);
   } finally {
     sockets.forEach((socket) => socket.close());

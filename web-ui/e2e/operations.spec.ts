@@ -1,14 +1,14 @@
 // Finding failures, exposing a service, policies and certificates. The tests share one demo but not their objects.
 // Screenshots at desktop and phone width go to test-results/pages.
 import { execFileSync } from "node:child_process";
-import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { type AddressInfo, type Server, createConnection, createServer } from "node:net";
 import { type Page, expect, test } from "@playwright/test";
 import { parseAllDocuments } from "yaml";
+import { violations } from "./accessibility";
 import { type Demo, fromDist, signIn, startDemo } from "./demo";
 import { flowLabelProblems, sidewaysScrolling } from "./layout";
 import { faint } from "./readable";
+import { fetchTcp, freePort, greeter, portOf } from "./tcp";
 
 const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 390, height: 844 };
@@ -31,34 +31,12 @@ test.beforeEach(({ page }) => fromDist(page));
 
 const open = (page: Page, place: string) => page.goto(`${new URL(page.url()).origin}/ui/#/${place}`);
 const apply = (object: object) => demo.kubectl(["apply", "--server-side", "-f", "-"], JSON.stringify(object));
-const portOf = (server: Server) => (server.address() as AddressInfo).port;
-
-async function greeter(): Promise<Server> {
-  const server = createServer((socket) => socket.on("error", () => undefined).end("hello"));
-  await once(server.listen(0, host).unref(), "listening");
-  return server;
-}
-
-async function freePort(): Promise<number> {
-  const server = await greeter();
-  const port = portOf(server);
-  await once(server.close(), "close");
-  return port;
-}
-
-/** What the server sends until the connection ends. */
-function fetchTcp(port: number): Promise<string> {
-  return new Promise((resolve) => {
-    let text = "";
-    const socket = createConnection({ host, port });
-    socket.on("data", (data) => (text += data.toString())).on("error", () => undefined).on("close", () => resolve(text));
-  });
-}
 
 /** Checks the layout at both widths, and saves a screenshot of each. */
 async function inspect(page: Page, name: string): Promise<void> {
   await page.screenshot({ path: `test-results/pages/${name}-desktop.png`, fullPage: true });
   expect.soft(await page.evaluate(faint), `${name}: contrast`).toEqual([]);
+  expect.soft(await violations(page), name).toEqual([]);
   await page.setViewportSize(PHONE);
   // Charts follow their container one frame later.
   await expect.configure({ soft: true }).poll(() => page.evaluate(sidewaysScrolling), { message: `${name}: sideways scrolling`, timeout: 10_000 }).toEqual([]);
@@ -70,10 +48,10 @@ async function inspect(page: Page, name: string): Promise<void> {
 const viewerToken = (...flags: string[]) => /gwt_\S+/.exec(demo.guideway(["token", "create", "viewer", "--role", "view", ...flags]))?.[0];
 
 test("a failing route comes first, and its error count opens the failed sessions", async ({ page }) => {
-  const port = await freePort();
-  const endpoint = `${host}:${await freePort()}`;
+  const port = await freePort(host);
+  const endpoint = `${host}:${await freePort(host)}`;
   demo.guideway(["expose", "refusing", "--port", `${port}`, "--to", endpoint, "--check", "none"]);
-  for (let turn = 0; turn < 3; turn += 1) expect(await fetchTcp(port)).toBe("");
+  for (let turn = 0; turn < 3; turn += 1) expect(await fetchTcp(host, port)).toBe("");
   await signIn(page, demo);
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("default");
   await expect(page.getByRole("table", { name: "Routes" }).locator("tbody tr").first()).toHaveAttribute("data-route", "default/refusing");
@@ -126,8 +104,8 @@ test("the statistics table sorts in both directions", async ({ page }) => {
 });
 
 test("the form exposes a service, and refuses a taken name or port", async ({ page }) => {
-  const endpoint = `${host}:${portOf(await greeter())}`;
-  const port = await freePort();
+  const endpoint = `${host}:${portOf(await greeter(host))}`;
+  const port = await freePort(host);
   await signIn(page, demo);
   await page.getByRole("link", { name: "Expose a service" }).click();
   const submit = page.getByRole("button", { name: "Expose", exact: true });
@@ -145,7 +123,7 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   await inspect(page, "expose");
   await submit.click();
   await expect(page.getByRole("article", { name: "TCPRoute default/greeter" })).toBeVisible();
-  await expect.poll(() => fetchTcp(port)).toBe("hello");
+  await expect.poll(() => fetchTcp(host, port)).toBe("hello");
 
   await open(page, "expose");
   await name.fill("second");
@@ -161,7 +139,7 @@ for (const [name, fields] of Object.entries({
   "same-tls": { Protocol: "TLS", "Server names": "*.a.example B.example", "Health check": "TLS" },
 })) {
   test(`the form and guideway expose create the same objects: ${name}`, async ({ page }) => {
-    const all = { Name: name, Port: `${await freePort()}`, Endpoints: `${host}:${portOf(await greeter())}`, Addresses: host, ...fields };
+    const all = { Name: name, Port: `${await freePort(host)}`, Endpoints: `${host}:${portOf(await greeter(host))}`, Addresses: host, ...fields };
     await signIn(page, demo);
     await open(page, "expose");
     for (const [label, value] of Object.entries(all)) {
@@ -207,7 +185,7 @@ test("a viewer sees when certificates expire, without access to Secrets", async 
     apply({ apiVersion: "v1", kind: "Secret", type: "kubernetes.io/tls", metadata: { name, namespace: "default" }, stringData });
   }
   apply({ apiVersion: "v1", kind: "Secret", metadata: { name: "password", namespace: "default" }, stringData: { password: "x" } });
-  const listeners = [{ name: "tls", protocol: "TLS", port: await freePort(), tls: { mode: "Terminate", certificateRefs: [{ name: "soon" }] } }];
+  const listeners = [{ name: "tls", protocol: "TLS", port: await freePort(host), tls: { mode: "Terminate", certificateRefs: [{ name: "soon" }] } }];
   apply({ apiVersion: "gateway.networking.k8s.io/v1", kind: "Gateway", metadata: { name: "secure", namespace: "default" }, spec: { gatewayClassName: "guideway", listeners } });
   expect(demo.kubectl(["get", "certificates", "-n", "default", "--chunk-size=1", "-o", "jsonpath={.items[*].metadata.name}"])).toBe("later soon");
   expect(demo.kubectl(["get", "certificate", "soon", "-n", "default"])).toContain("soon.example.com");
@@ -218,6 +196,11 @@ test("a viewer sees when certificates expire, without access to Secrets", async 
   await expect(rows).toHaveText([/default\/soon.*expiring.*in (9|10) d.*soon\.example\.com.*default\/secure, listener tls/, /default\/later.*valid.*nothing/]);
   expect(await page.evaluate(async () => (await fetch("/api/v1/namespaces/default/secrets/soon")).status)).toBe(403);
   await inspect(page, "certificates");
+
+  const otherKey = demo.kubectl(["get", "secret", "later", "-n", "default", "-o", "jsonpath={.data.tls\\.key}"]);
+  demo.kubectl(["patch", "secret", "soon", "-n", "default", "--type", "merge", "-p", JSON.stringify({ data: { "tls.key": otherKey } })]);
+  await open(page, "routes");
+  await expect(page.getByRole("region", { name: "Gateway default/secure" }).locator(".badge.warn", { hasText: "not UpToDate" }).first()).toBeVisible();
 });
 
 test("labels of the flow diagram do not overlap at any width", async ({ page }) => {
@@ -238,7 +221,7 @@ test("no table of the other pages scrolls sideways on a phone", async ({ page })
     // A reload, so that the rows are not those of the previous page.
     await open(page, place);
     await page.reload();
-    await expect(page.locator("main tbody tr, .sessions a.line").first(), place).toBeVisible();
+    await expect(page.locator("main tbody tr, .sessions .session").first(), place).toBeVisible();
     expect.soft(await page.evaluate(sidewaysScrolling), place).toEqual([]);
   }
 });

@@ -182,7 +182,7 @@ function Page({ place }: { place: Place }) {
     default:
       return (
         <div className="empty">
-          <h3>Page “{page}” not found</h3>
+          <h2>Page “{page}” not found</h2>
           <a href="#/">Go to the cluster overview</a>
         </div>
       );

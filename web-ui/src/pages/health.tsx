@@ -129,7 +129,7 @@ function EndpointRow({ health, open, onOpen }: { health: EndpointHealth; open: b
         {check?.type} every {check?.intervalMs} ms
       </td>
       <td className="num">
-        <button type="button" className="button tiny" aria-expanded={open} onClick={onOpen} aria-label={`Health of ${spec?.endpoint} by node`}>
+        <button type="button" className="button tiny" aria-expanded={open} onClick={onOpen} aria-label={`Nodes that check ${spec?.endpoint}`}>
           Nodes
         </button>
       </td>

@@ -142,7 +142,7 @@ function Changes({ changes }: { changes: Change[] }) {
             <strong className="grow">{nameOf(change)}</strong>
             <Badge>{change.action?.toLowerCase()}</Badge>
           </div>
-          <Difference lines={diff(yamlOf(change.before), yamlOf(change.after))} />
+          <Difference lines={diff(yamlOf(change.before), yamlOf(change.after))} of={nameOf(change)} />
         </div>
       ))}
       {changes.length > SHOWN && <p className="quiet">and {counted(changes.length - SHOWN, "more object")}; the command line shows them all.</p>}

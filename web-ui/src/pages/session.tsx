@@ -265,7 +265,7 @@ function Kernel({ session }: { session: Session }) {
         <table className="table">
           <thead>
             <tr>
-              <th />
+              <th>Metric</th>
               <th className="num">Client side</th>
               <th className="num">Endpoint side</th>
             </tr>

@@ -44,7 +44,7 @@ interface Column {
 }
 
 const COLUMNS: Column[] = [
-  { id: "client", title: "Client", width: "minmax(156px, 1.3fr)", sort: "client", cell: (row) => <span className="mono">{row.client}</span> },
+  { id: "client", title: "Client", width: "minmax(156px, 1.3fr)", sort: "client", cell: (row) => <a className="mono" href={formatPlace(["sessions", row.namespace, row.name])}>{row.client}</a> },
   { id: "protocol", title: "Proto", width: "48px", cell: (row) => row.protocol },
   { id: "route", title: "Route", width: "minmax(98px, 1fr)", cell: (row) => row.route || <span className="quiet">unknown</span> },
   { id: "endpoint", title: "Endpoint", width: "minmax(158px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono">{row.endpoint || "–"}</span> },
@@ -228,22 +228,21 @@ function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
         {drawn.map((item) => {
           const row = rows[item.index - first];
           if (!row) return null;
-          const { name, namespace, closed } = row.original;
+          const { closed } = row.original;
           return (
-            <a
+            <div
               key={row.id}
               role="row"
               aria-rowindex={item.index + 2}
-              className={closed === undefined ? "line" : "line closed"}
+              className={closed === undefined ? "line session" : "line session closed"}
               style={{ transform: `translateY(${item.start}px)` }}
-              href={formatPlace(["sessions", namespace, name])}
             >
               {row.getVisibleCells().map((cell) => (
                 <span key={cell.id} role="cell" className={byId.get(cell.column.id)?.number ? "num" : ""}>
                   {byId.get(cell.column.id)?.cell(row.original)}
                 </span>
               ))}
-            </a>
+            </div>
           );
         })}
       </div>

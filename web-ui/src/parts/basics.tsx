@@ -90,7 +90,7 @@ export function PageHead({ title, lead, command, children }: { title: ReactNode;
 export function Empty({ title, command, children }: { title: string; command?: string; children?: ReactNode }) {
   return (
     <div className="empty">
-      <h3>{title}</h3>
+      <h2>{title}</h2>
       {children && <div>{children}</div>}
       {command && <Command text={command} />}
     </div>

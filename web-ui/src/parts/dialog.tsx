@@ -34,11 +34,9 @@ export function Dialog({ title, wide = false, onClose, footer, children }: { tit
   return createPortal(
     <div className="veil" onMouseDown={(event) => event.target === event.currentTarget && onClose()}>
       <dialog ref={box} open className={wide ? "box wide" : "box"} aria-modal="true" aria-label={title}>
-        <header>
-          <h1>{title}</h1>
-        </header>
+        <h2>{title}</h2>
         <div className="body">{children}</div>
-        <footer>{footer}</footer>
+        <div className="actions">{footer}</div>
       </dialog>
     </div>,
     document.body,

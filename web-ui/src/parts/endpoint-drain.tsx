@@ -31,7 +31,7 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
   const extra = close ? "\n  deadline: 60s\n  atDeadline: Close" : "";
   return (
     <>
-      <button type="button" className="button tiny" onClick={() => setOpened({ drain })} aria-label={`${drain ? "End the drain of" : "Drain"} ${endpoint}`}>
+      <button type="button" className="button tiny" onClick={() => setOpened({ drain })} aria-label={`${drain ? "End drain of" : "Drain"} ${endpoint}`}>
         {drain ? "End drain" : "Drain"}
       </button>
       {opened && !opened.drain && (

@@ -20,6 +20,7 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
   });
   return (
     <>
+      {changes.length > 0 && <Blast warnings={attempt.warnings} losses={attempt.losses} pending={false} quiet="No impact on active sessions." />}
       {attempt.all.map((one) => (
         <div key={one.part.key} className="stack tight">
           <div className="row">
@@ -27,7 +28,7 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
             <Badge tone={one.is === "same" ? "plain" : one.is === "new" ? "good" : "info"}>{one.is}</Badge>
             {onDeleted && one.is !== "new" && <Delete resource={one.part.resource} name={one.part.name} namespace={one.part.namespace} onDeleted={onDeleted} />}
           </div>
-          {one.is !== "same" && <Difference lines={one.lines} />}
+          {one.is !== "same" && <Difference lines={one.lines} of={one.part.key} />}
           {tables.data?.get(one.part.key)?.map((pool) => (
             <section key={pool.pool} className="stack tight" aria-label={`Table of ${pool.route}`}>
               <h3>
@@ -39,7 +40,6 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
           ))}
         </div>
       ))}
-      {changes.length > 0 && <Blast warnings={attempt.warnings} losses={attempt.losses} pending={false} quiet="No impact on active sessions." />}
       <Fault error={tables.error} what="Failed to preview the table changes." />
     </>
   );

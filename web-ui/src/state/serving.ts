@@ -24,7 +24,7 @@ export function serving(stats: TrafficStats | undefined): Serving {
   const { state, total, problems = [] } = stats?.status ?? {};
   if (state !== "Up") return state ? STATES[state] : UNKNOWN;
   const { errors = 0, sessions = 0 } = total?.rates ?? {};
-  if (errors > 0 && errors >= sessions * FAILING_SHARE) return { tone: errors >= sessions ? "bad" : "warn", text: "failing" };
+  if (errors > 0 && errors >= sessions * FAILING_SHARE) return { tone: errors >= sessions / 2 ? "bad" : "warn", text: "failing" };
   return problems.length > 0 ? { tone: "warn", text: "serving with problems" } : STATES.Up;
 }
 
