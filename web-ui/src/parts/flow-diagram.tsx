@@ -26,7 +26,7 @@ export function FlowDiagram({ flow }: { flow: Flow }) {
       </svg>
       <ul aria-label="Listeners, routes and endpoints">
         {flow.nodes.map((node) => (
-          <Box key={node.key} node={node} />
+          <Box key={node.key} node={node} isRoot={!flow.links.some(({ to }) => to === node)} />
         ))}
       </ul>
     </div>
@@ -42,13 +42,13 @@ function Band({ link: { from, to, value }, largest }: { link: FlowLink; largest:
   return <path className={tone} d={`M${left},${start} C${middle},${start} ${middle},${end} ${right},${end}`} strokeWidth={width} strokeDasharray={isIdle(from.stats) || isIdle(to.stats) ? "4 4" : undefined} />;
 }
 
-function Box({ node: { key, stats, column, row } }: { node: FlowNode }) {
+function Box({ node: { key, stats, column, row }, isRoot }: { node: FlowNode; isRoot: boolean }) {
   const name = stats.spec?.listener ? key : nameOf(stats);
   const { total, problems = [] } = stats.status ?? {};
   const state = serving(stats);
   const errors = errorsOf(stats);
   return (
-    <li className={state.tone} style={{ "--column": column, "--row": row } as CSSProperties} aria-label={`${COLUMNS[column]} ${name}`}>
+    <li className={state.tone} style={{ "--column": column, "--row": row, "--indent": isRoot ? 0 : column } as CSSProperties} aria-label={`${COLUMNS[column]} ${name}`}>
       <div>
         <a className="name" href={sessionsOf(stats)} title={name}>
           {name}

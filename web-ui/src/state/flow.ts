@@ -54,7 +54,11 @@ export function layoutFlow(items: TrafficStats[], pools: Pool[], metric: Metric,
   const shown = groups.toSorted((one, other) => byImportance(one.head, other.head)).slice(0, MAX_GROUPS);
   // Sorted by exact traffic, the groups would move at every poll.
   const magnitude = ({ head }: Group) => (isIdle(head) ? -1 : Math.round(Math.log10(1 + metric(head))));
-  shown.sort((one, other) => urgency(other.head) - urgency(one.head) || magnitude(other) - magnitude(one) || byKey(one.listeners[0] ?? one.head, other.listeners[0] ?? other.head) || byKey(one.head, other.head));
+  shown.sort((one, other) => urgency(other.head) - urgency(one.head) || magnitude(other) - magnitude(one) || byKey(one.head, other.head));
+  // The routes of a listener stay together, at the position of the first.
+  const rootOf = ({ head, listeners }: Group) => listeners[0] ?? head;
+  const roots = shown.map(rootOf);
+  shown.sort((one, other) => roots.indexOf(rootOf(one)) - roots.indexOf(rootOf(other)));
 
   const nodes = new Map<TrafficStats, FlowNode>();
   const links: FlowLink[] = [];
