@@ -3958,10 +3958,22 @@ export interface components {
             /** @description Its state and its statistics. */
             status?: {
                 /**
-                 * @description Up; Degraded if an endpoint or route below it is down; Down; Draining for an endpoint that only finishes its sessions; Standby for an unused standby endpoint; Inactive for a route that no listener serves, or a listener without a route.
+                 * @description Up; Degraded if it has a problem, or something below it is down; Down; Draining for an endpoint that only finishes its sessions; Standby for an unused standby endpoint; Inactive for a route that no listener serves, or a listener without a route.
                  * @enum {string}
                  */
                 state?: "Up" | "Degraded" | "Down" | "Draining" | "Standby" | "Inactive";
+                /** @description Why clients are not served, the worst first. */
+                problems?: {
+                    /** @description Machine-readable reason, in CamelCase. */
+                    reason?: string;
+                    /** @description The cause and the remedy. */
+                    message?: string;
+                    /**
+                     * Format: int64
+                     * @description The revision whose confirmation dismisses the problem.
+                     */
+                    revision?: number;
+                }[];
                 /** @description The route's endpoints, with scope Route. */
                 endpoints?: {
                     /**
@@ -4520,23 +4532,62 @@ export interface components {
             kind?: string;
             /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description The objects to apply. */
+            /** @description The objects to apply and to delete. */
             spec?: {
                 /** @description Manifests of any stored kinds, at most 1000, each applied as by server-side apply. A manifest may depend on an earlier one, such as its namespace. */
                 objects?: Record<string, never>[];
+                /** @description Objects to delete afterwards, in this order, at most 5000. Each needs apiVersion, kind and metadata.name, and must exist. */
+                deletions?: Record<string, never>[];
+                /** @description The cluster rolls the change back unless a Confirmation follows within this time, from 1s to 24h. */
+                confirmWithin?: string;
             };
             /** @description The result of the change set. */
             status?: {
-                /** @description One result per manifest, in the same order. */
+                /** @description One result per manifest, in the same order, then one per deletion. */
                 objects?: {
                     /**
-                     * @description Whether the object was created, updated or left unchanged.
+                     * @description Whether the object was created, updated, deleted or left unchanged.
                      * @enum {string}
                      */
-                    result?: "Created" | "Configured" | "Unchanged";
-                    /** @description The object after the whole change set was applied. */
+                    result?: "Created" | "Configured" | "Unchanged" | "Deleted";
+                    /** @description The object after the whole change set was applied; only the type and name of a deleted one. */
                     object?: Record<string, never>;
                 }[];
+                /** @description The routes and addresses that the change stops. */
+                losses?: string[];
+                /**
+                 * Format: int64
+                 * @description Number of the new revision; absent for a dry run, or if the configuration is unchanged.
+                 */
+                revision?: number;
+                /**
+                 * Format: date-time
+                 * @description When the cluster rolls the change back, unless it is confirmed.
+                 */
+                confirmBy?: string;
+                /** @description The spec of a RolloutReview that verifies the change; absent for a dry run. */
+                rollout?: {
+                    /**
+                     * Format: int64
+                     * @description Raft log index of the change.
+                     */
+                    index?: number;
+                    /** @description The written objects and the affected routes, at most 2000. */
+                    objects?: {
+                        /** @description Kind of the object. */
+                        kind?: string;
+                        /** @description Namespace of the object. */
+                        namespace?: string;
+                        /** @description Name of the object. */
+                        name?: string;
+                        /** @description Whether one of its endpoints must pass a probe. */
+                        probe?: boolean;
+                        /** @description Reasons of the problems that it had before the change; they do not fail the rollout. */
+                        knownProblems?: string[];
+                    }[];
+                    /** @description Check only the configuration and the listeners, without probing endpoints or observing traffic. */
+                    skipTraffic?: boolean;
+                };
             };
         };
         /** @description One atomic change of the configuration. Its name is its number. A caller sees only the objects that they may get. */
@@ -4586,6 +4637,23 @@ export interface components {
                     after?: Record<string, never>;
                 }[];
             };
+            /** @description Whether the change awaits confirmation. */
+            status?: {
+                /** @description Committed or AwaitingConfirmation. */
+                phase?: string;
+                /**
+                 * Format: date-time
+                 * @description When the cluster rolls the change back, unless it is confirmed.
+                 */
+                confirmBy?: string;
+                /**
+                 * Format: int64
+                 * @description Time until then, by the server's clock.
+                 */
+                remainingSeconds?: number;
+                /** @description Why the cluster could not roll the whole change back. */
+                message?: string;
+            };
         };
         /** @description Restores the configuration of an earlier revision, atomically. Create-only; not stored. */
         "dev.guideway.v1alpha1.Rollback": {
@@ -4607,6 +4675,11 @@ export interface components {
                  * @description Precondition: the latest revision that the caller sees, such as `status.fromRevision` of a dry run.
                  */
                 fromRevision?: number;
+                /**
+                 * Format: int64
+                 * @description Instead of toRevision: undoes only this revision, except for the objects that later ones have changed.
+                 */
+                revision?: number;
             };
             /** @description The result of the rollback. */
             status?: {
@@ -4642,6 +4715,70 @@ export interface components {
                 }[];
                 /** @description The changes that the rollback skips, with the reasons. */
                 skipped?: string[];
+            };
+        };
+        /** @description Confirms a change, so that the cluster neither rolls it back nor reports it. Create-only; not stored. */
+        "dev.guideway.v1alpha1.Confirmation": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description The change to confirm. */
+            spec?: {
+                /**
+                 * Format: int64
+                 * @description Number of the revision. Default: all of the caller's that await confirmation.
+                 */
+                revision?: number;
+            };
+            /** @description The result of the confirmation. */
+            status?: {
+                /** @description Numbers of the confirmed revisions. */
+                revisions?: number[];
+            };
+        };
+        /** @description Reports whether every live node serves a change. Create-only; not stored. */
+        "dev.guideway.v1alpha1.RolloutReview": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description The change to verify. A ChangeSet returns it as status.rollout. */
+            spec?: {
+                /**
+                 * Format: int64
+                 * @description Raft log index of the change.
+                 */
+                index?: number;
+                /** @description The written objects and the affected routes, at most 2000. */
+                objects?: {
+                    /** @description Kind of the object. */
+                    kind?: string;
+                    /** @description Namespace of the object. */
+                    namespace?: string;
+                    /** @description Name of the object. */
+                    name?: string;
+                    /** @description Whether one of its endpoints must pass a probe. */
+                    probe?: boolean;
+                    /** @description Reasons of the problems that it had before the change; they do not fail the rollout. */
+                    knownProblems?: string[];
+                }[];
+                /** @description Check only the configuration and the listeners, without probing endpoints or observing traffic. */
+                skipTraffic?: boolean;
+            };
+            /** @description The state of the rollout. */
+            status?: {
+                /**
+                 * @description Progressing until every live node has applied the change; then Complete or Failed.
+                 * @enum {string}
+                 */
+                phase?: "Progressing" | "Complete" | "Failed";
+                /** @description The pending steps, or the failures. */
+                messages?: string[];
             };
         };
         /** @description rbac.authorization.k8s.io/v1 Role: permissions in its namespace. */
