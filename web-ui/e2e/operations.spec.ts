@@ -139,7 +139,7 @@ for (const [name, fields] of Object.entries({
   "same-tls": { Protocol: "TLS", "Server names": "*.a.example B.example", "Health check": "TLS" },
 })) {
   test(`the form and guideway expose create the same objects: ${name}`, async ({ page }) => {
-    const all = { Name: name, Port: `${await freePort(host)}`, Endpoints: `${host}:${portOf(await greeter(host))}`, Addresses: host, ...fields };
+    const all = { Name: name, Port: `${await freePort(host)}`, Endpoints: `${host}:${portOf(await greeter(host))}`, Standby: `${host}:${portOf(await greeter(host))}`, Addresses: host, ...fields };
     await signIn(page, demo);
     await open(page, "expose");
     for (const [label, value] of Object.entries(all)) {

@@ -65,7 +65,7 @@ export function ExposePage() {
             )}
             {tried.isSuccess && <Preview attempt={tried.data} id={id} />}
             {tried.isFetching && <span className="quiet pulse">Validating…</span>}
-            {isValid(settled) && <Command text={exposeCommand(settled, force)} />}
+            {isValid(settled) && <Command text={exposeCommand(settled, force, hasConflict || tried.data?.all.some((one) => one.is !== "new"))} />}
           </div>
         </Card>
       </div>
@@ -117,6 +117,7 @@ function Fields({ form, settled, change }: { form: ExposeForm; settled: ExposeFo
       </div>
       {form.protocol === "TLS" && field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces.")}
       {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
+      {field("standby", "Standby", "HOST:PORT of endpoints that take traffic only while no other answers.")}
       {field("addresses", "Addresses", "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.")}
       <div className="filters">
         {field("check", "Health check", "How failed endpoints are detected.", select([["", `default (${defaultCheck(form)})`], ...CHECKS.map((type): [string, string] => [type, type])]))}

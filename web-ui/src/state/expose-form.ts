@@ -16,6 +16,7 @@ export interface ExposeForm {
   protocol: keyof typeof ROUTES;
   port: string;
   endpoints: string;
+  standby: string;
   hostnames: string;
   addresses: string;
   check: string;
@@ -26,7 +27,7 @@ export interface ExposeForm {
 
 export type FormErrors = Partial<Record<keyof ExposeForm, string>>;
 
-export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "TCP", port: "", endpoints: "", hostnames: "", addresses: "", check: "", path: "", zone: "", forwarding: "" });
+export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "TCP", port: "", endpoints: "", standby: "", hostnames: "", addresses: "", check: "", path: "", zone: "", forwarding: "" });
 
 const DNS_LABEL = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;
 
@@ -54,8 +55,10 @@ export function validate(form: ExposeForm): FormErrors {
     if (!DNS_LABEL.test(form[field])) errors[field] = "Must be 1 to 63 lower-case letters, digits and “-”, with a letter or digit at both ends.";
   }
   if (!isPort(form.port)) errors.port = "Must be a number from 1 to 65535.";
-  const invalid = list(form.endpoints).find((text) => !endpoint(text));
-  if (invalid) errors.endpoints = `“${invalid}” must be HOST:PORT, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com:5432.`;
+  for (const field of ["endpoints", "standby"] as const) {
+    const invalid = list(form[field]).find((text) => !endpoint(text));
+    if (invalid) errors[field] = `“${invalid}” must be HOST:PORT, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com:5432.`;
+  }
   if (list(form.endpoints).length === 0) errors.endpoints = "At least one endpoint is required.";
   if (form.protocol === "TLS" && hostnamesOf(form).length === 0) errors.hostnames = "At least one server name is required.";
   if (form.check === "HTTP" && form.path && !/^\/(?!\/)/.test(form.path)) errors.path = "Must begin with a single “/”.";
@@ -95,9 +98,10 @@ export function manifests(form: ExposeForm): Thing[] {
   const { name } = form;
   const check = healthCheck(form);
   const hostnames = hostnamesOf(form);
+  const standby = list(form.standby).map((text) => ({ ...endpoint(text), backup: true }));
   const rules = [{ backendRefs: [{ group: "guideway.dev", kind: "Backend", name }] }];
   return [
-    manifest(form, resources.backend, { endpoints: list(form.endpoints).map(endpoint), ...(check && { healthCheck: check }) }),
+    manifest(form, resources.backend, { endpoints: [...list(form.endpoints).map(endpoint), ...standby], ...(check && { healthCheck: check }) }),
     gateway(form),
     manifest(form, ROUTES[form.protocol], { parentRefs: [{ name }], ...(hostnames.length > 0 && { hostnames }), rules }),
     ...(form.forwarding ? [policy(form)] : []),
@@ -105,17 +109,22 @@ export function manifests(form: ExposeForm): Thing[] {
 }
 
 /** The equivalent command of a valid form. */
-export function exposeCommand(form: ExposeForm, force: boolean): string {
+export function exposeCommand(form: ExposeForm, force: boolean, isUpdate = false): string {
+  // An empty field means the default, whereas an omitted flag keeps the stored value.
+  const optional = { standby: form.standby, address: form.addresses, check: form.check, forwarding: form.forwarding };
+  const reset = Object.entries(optional).flatMap(([name, text]) => (isUpdate && list(text).length === 0 ? name : []));
   const argument = form.check === "HTTP" ? form.path : form.check === "DNS" ? form.zone : "";
   const flag = (name: string, values: string[]) => values.filter(Boolean).map((value) => `--${name} ${word(value)}`);
   return [
     `guideway expose ${word(form.name)} -n ${word(form.namespace)} --port ${word(form.port)}`,
     ...flag("to", list(form.endpoints)),
+    ...flag("standby", list(form.standby)),
     ...(form.protocol === "UDP" ? ["--udp"] : []),
     ...flag("sni", hostnamesOf(form)),
     ...flag("address", list(form.addresses)),
     ...flag("check", [form.check.toLowerCase() + (argument && `:${argument}`)]),
     ...flag("forwarding", [form.forwarding]),
+    ...flag("reset", [reset.join(",")]),
     ...(force ? ["--force-conflicts"] : []),
   ].join(" ");
 }
