@@ -139,10 +139,17 @@ function Rest({ title, nodes, around, children }: { title: string; nodes: RouteN
   );
 }
 
+/** A listener that accepts connections is not green above a route that fails them. */
+function stateOf({ owner, name, routes }: ListenerNode, { stats }: Surroundings): Serving {
+  const own = serving(stats.get(listenerKey(owner, name)));
+  if (own.tone !== "good") return own;
+  return combined([own, ...routes.flatMap(({ pool, resource }) => (pool ? serving(stats.get(routeKey(pool.spec?.route, protocolOf(resource)))) : []))]);
+}
+
 function GatewayBox({ node, around }: { node: GatewayNode; around: Surroundings }) {
   const { metadata } = node.gateway;
   const of = `Gateway ${node.key}`;
-  const state = combined(node.listeners.map(({ owner, name }) => serving(around.stats.get(listenerKey(owner, name)))));
+  const state = combined(node.listeners.map((listener) => stateOf(listener, around)));
   const addresses = (node.gateway.status?.addresses ?? []).map((one) => one.value).join(", ");
   return (
     <section className="card" aria-label={of}>
@@ -180,7 +187,7 @@ function ListenerBox({ listener, around }: { listener: ListenerNode; around: Sur
         <strong>{listener.name}</strong>
         {listener.set && <span className="quiet">of ListenerSet {listener.set}</span>}
         {listener.hostname && <span className="quiet">{listener.hostname}</span>}
-        <ServingBadges state={serving(stats)} conditions={listener.conditions} of={`Listener ${listener.name}`} />
+        <ServingBadges state={stateOf(listener, around)} conditions={listener.conditions} of={`Listener ${listener.name}`} />
         <span className="small quiet">{counted(listener.attached, "route")}</span>
         <a className="small" href={formatPlace(["sessions"], { filter: `gateway=${listener.owner} listener=${listener.name}` })}>
           view sessions
