@@ -120,6 +120,19 @@ fn wait_judges_this_change_and_rolls_a_bad_one_back() {
 }
 
 #[test]
+fn wait_judges_a_new_health_check() {
+    let service = Service::start();
+    let checked = |port: u16| {
+        let mut backend = service.backend(0);
+        backend["spec"]["healthCheck"] = json!({"active": {"type": "TCP", "overrides": {"port": port}}});
+        service.apply(&[backend], "--wait")
+    };
+    service.cli.must(&checked(service.endpoints[0].address().port()));
+    service.assert_serves("red");
+    service.cli.fails(1, &checked(service.port), "guideway rollback --only");
+}
+
+#[test]
 fn unconfirmed_change_is_undone_without_the_leader_and_the_client() {
     let mut service = Service::start();
     service

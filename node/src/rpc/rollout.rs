@@ -47,7 +47,9 @@ pub(super) async fn observe(
             CONNECTS_PER_ROUTE
         });
         budget -= targets.len();
-        prober.hurry(checks.iter().filter(|check| *probes && prober.last(check).is_none()));
+        // Collected first, because `hurry` iterates while it holds the lock that `last` takes.
+        let unprobed = Vec::from_iter(checks.iter().filter(|check| *probes && prober.last(check).is_none()));
+        prober.hurry(unprobed);
         connects.push(connect(prober, targets));
     }
     let (connected, samples) = tokio::join!(join_all(connects), samples(data_path));
