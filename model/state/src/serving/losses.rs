@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::BindAddress;
 use guideway_resources::kind::Kind;
 use guideway_resources::mirror::source_of;
@@ -118,10 +119,11 @@ impl ChangeEffect {
     }
 }
 
-/// The problems that follow from the configuration, including two that otherwise show only once the nodes have acted on it.
+/// The problems that follow from the configuration, including some that otherwise show only once the nodes have acted on it.
 fn configured_problems(state: &State, route: &ObjectKey) -> Vec<Problem> {
     let mut problems = route_problems(state, route);
     problems.retain(|problem| !problem.is_observed);
+    problems.extend(unforwardable_listener(state, route));
     problems.extend(missing_source_addresses(state, route));
     if is_unmirrored(state, route) {
         problems.push(Problem::down(
@@ -131,6 +133,29 @@ fn configured_problems(state: &State, route: &ObjectKey) -> Vec<Problem> {
     }
     problems.sort_by_key(|problem| !problem.is_down);
     problems
+}
+
+fn unforwardable_listener(state: &State, route: &ObjectKey) -> Option<Problem> {
+    if !has_mode(state, route, ForwardingMode::Nat) && !has_mode(state, route, ForwardingMode::DirectReturn) {
+        return None;
+    }
+    let reason = Cause::ForwardingNotSupported.reason();
+    if route.kind == Kind::TlsRoute {
+        return Some(Problem::down(
+            reason,
+            "a TLS listener needs the proxy; set forwarding.mode to Proxy",
+        ));
+    }
+    let has_address = |frontend: &Frontend| match frontend.socket.address {
+        BindAddress::Exactly(address) => !address.is_loopback() && !address.is_unspecified(),
+        BindAddress::NodeDefault => false,
+    };
+    let frontends = frontends::of_route(state, route);
+    let message = "kernel forwarding needs a Gateway with its own address; give it one from an IPAddressPool";
+    (!frontends.iter().all(has_address)).then(|| Problem {
+        is_down: !frontends.iter().any(has_address),
+        ..Problem::degraded(reason, message)
+    })
 }
 
 fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem> {

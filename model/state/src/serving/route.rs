@@ -187,11 +187,13 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
     }
     let reason = Cause::NoEndpoints.reason();
     let explains = |found: &&Condition| [reason, "EndpointNotAllowed", "BackendTLSNotValid"].contains(&&*found.reason);
-    match conditions(route, HEALTHY, ConditionStatus::False)
-        .find(explains)
-        .or(unresolved)
-    {
+    let unhealthy = conditions(route, HEALTHY, ConditionStatus::False).find(explains);
+    match unhealthy.or(unresolved) {
         _ if is_resolving(state, route) => None,
+        // ResolvedRefs names the reference.
+        Some(condition) if condition.reason == reason => {
+            Some(Problem::down(reason, &unresolved.unwrap_or(condition).message))
+        }
         Some(condition) => Some(Problem::down(&condition.reason, &condition.message)),
         None => Some(Problem::down(
             reason,
