@@ -2604,7 +2604,7 @@ export interface components {
             proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.BackendProxyProtocol"];
             /** @description Connection limits per endpoint; absent means unlimited. */
             circuitBreaker?: components["schemas"]["dev.guideway.v1alpha1.CircuitBreaker"];
-            /** @description Whether sessions are proxied or forwarded in the kernel. */
+            /** @description Whether sessions are proxied or forwarded in the kernel. Default: defaultForwardingMode of the IPAddressPool. */
             forwarding?: components["schemas"]["dev.guideway.v1alpha1.BackendForwarding"];
         };
         /** @description Timeouts toward endpoints. */
@@ -2759,7 +2759,7 @@ export interface components {
          * @description How the packets of a session reach its endpoint.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.ForwardingMode": "Proxy" | "NAT" | "DirectReturn";
+        "dev.guideway.v1alpha1.ForwardingMode": "Proxy" | "NAT" | "DirectReturn" | "Auto";
         /** @description guideway.dev/v1alpha1 Drain. */
         "dev.guideway.v1alpha1.Drain": {
             /** @description Group and version of the object's schema. */
@@ -2976,6 +2976,8 @@ export interface components {
              * @description An address of this pool on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
              */
             apiAddress?: string;
+            /** @description Proxy or Auto: the mode of routes on these addresses whose BackendTrafficPolicy sets none. Default Proxy. */
+            defaultForwardingMode?: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
         };
         "dev.guideway.v1alpha1.AddressRange": string;
         /**
@@ -3516,7 +3518,7 @@ export interface components {
                  * @description How the kernel forwards the session; absent if it is proxied.
                  * @enum {string}
                  */
-                forwarding?: "Proxy" | "NAT" | "DirectReturn";
+                forwarding?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
             };
             /** @description State and statistics at the time of the request. */
             status?: {
@@ -3833,7 +3835,7 @@ export interface components {
                      * @description NAT or DirectReturn.
                      * @enum {string}
                      */
-                    mode?: "Proxy" | "NAT" | "DirectReturn";
+                    mode?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
                     /** @description Addresses of the route's listeners, which a DirectReturn endpoint needs on loopback. */
                     addresses?: string[];
                 };

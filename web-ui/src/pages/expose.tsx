@@ -7,7 +7,7 @@ import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
 import { expose, previewExpose } from "../state/expose";
-import { CHECKS, type ExposeForm, defaultCheck, emptyForm, exposeCommand, validate } from "../state/expose-form";
+import { CHECKS, type ExposeForm, FORWARDING_MODES, defaultCheck, emptyForm, exposeCommand, validate } from "../state/expose-form";
 import { useNamespace } from "../state/objects";
 import { go } from "../state/route";
 
@@ -123,7 +123,7 @@ function Fields({ form, settled, change }: { form: ExposeForm; settled: ExposeFo
         {field("check", "Health check", "How failed endpoints are detected.", select([["", `default (${defaultCheck(form)})`], ...CHECKS.map((type): [string, string] => [type, type])]))}
         {form.check === "HTTP" && field("path", "Path", "The path to request, such as /healthz.")}
         {form.check === "DNS" && field("zone", "Zone", "The name to query, such as example.com.")}
-        {field("forwarding", "Forwarding", "NAT and DirectReturn forward in the kernel.", select([["", "default (Proxy)"], ["NAT", "NAT"], ["DirectReturn", "DirectReturn"]]))}
+        {field("forwarding", "Forwarding", "NAT and DirectReturn forward in the kernel.", select(FORWARDING_MODES))}
       </div>
     </div>
   );

@@ -5,11 +5,11 @@ import { Badge, type Tone } from "./basics";
 
 /** Types for which True is the bad news. */
 const NEGATIVE = new Set(["Conflicted", "OverlappingTLSConfig"]);
-/** False while the last good version of a Secret or CA bundle is in force: traffic still flows. */
-const UP_TO_DATE = "guideway.dev/UpToDate";
+/** Types that can be False while traffic flows. */
+const ADVISORY = new Set(["guideway.dev/UpToDate", "guideway.dev/SurvivesNodeLoss"]);
 
 export function toneOf(condition: Condition): Tone {
-  if (condition.status === "Unknown" || (condition.type === UP_TO_DATE && condition.status === "False")) return "warn";
+  if (condition.status === "Unknown" || (ADVISORY.has(condition.type) && condition.status === "False")) return "warn";
   return (condition.status === "True") !== NEGATIVE.has(condition.type) ? "good" : "bad";
 }
 

@@ -27,6 +27,8 @@ export interface ExposeForm {
 
 export type FormErrors = Partial<Record<keyof ExposeForm, string>>;
 
+export const FORWARDING_MODES: [string, string][] = [["", "default of the address pool, or Proxy"], ["Auto", "Auto"], ["Proxy", "Proxy"], ["NAT", "NAT"], ["DirectReturn", "DirectReturn"]];
+
 export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "TCP", port: "", endpoints: "", standby: "", hostnames: "", addresses: "", check: "", path: "", zone: "", forwarding: "" });
 
 const DNS_LABEL = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/;

@@ -1,5 +1,5 @@
 // The fields of the policy forms. The API validates their values in a dry run.
-import { endpoint, list } from "./expose-form";
+import { FORWARDING_MODES, endpoint, list } from "./expose-form";
 import { type Field, type Spec, type Values, choiceField, get, numberField, set, textField } from "./spec-fields";
 import { socket } from "./topology";
 
@@ -130,13 +130,13 @@ const standby = [
   choiceField("standby.failback", "Failback", "What happens to standby sessions when a primary is back.", ["Keep", "Close"]),
 ];
 
-const forwarding = [choiceField("forwarding.mode", "Mode", "Existing sessions keep their mode.", ["Proxy", "NAT", "DirectReturn"])];
+const forwarding: Field[] = [{ ...textField("forwarding.mode", "Mode", "Existing sessions keep their mode."), options: FORWARDING_MODES }];
 
 export const FORMS = {
   health: { title: "Health check", lead: "Every node probes each endpoint, and avoids those that fail.", fields: health },
   limits: { title: "Limits", lead: "Each node enforces these limits independently.", fields: limits },
   acl: { title: "ACL", lead: "The matching CIDR with the longest prefix decides.", fields: [defaultAction, cidrs("Allow", "Allowed clients"), cidrs("Deny", "Denied clients")] },
-  forwarding: { title: "Forwarding", lead: "NAT needs an IPAddressPool with the purpose Source. DirectReturn needs the listener’s address on each endpoint’s loopback.", fields: forwarding },
+  forwarding: { title: "Forwarding", lead: "Auto uses NAT where it works, and the proxy elsewhere. NAT needs a floating address. DirectReturn needs the listener’s address on each endpoint’s loopback.", fields: forwarding },
   standby: { title: "Standby", lead: "Standby endpoints take traffic only while no primary endpoint answers.", fields: standby },
 };
 
