@@ -120,6 +120,9 @@ impl Preread<'_> {
                 RecvResult::Bytes(bytes) => bytes,
                 RecvResult::Nothing => return None,
                 RecvResult::End if reading.reader.held().is_empty() => {
+                    if !reading.optional {
+                        self.stats.closed_before_header(&record.stats);
+                    }
                     return Some(Event::Ended { side: Side::Client });
                 }
                 RecvResult::End => return Some(refused(CloseReason::BadProxyHeader, false)),

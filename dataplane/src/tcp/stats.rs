@@ -300,6 +300,15 @@ impl TcpStats {
         self.counters.header_read(&session.listener, kind);
     }
 
+    /// A client closes before a required PROXY header. A health check does so at once, whereas a real client has waited for the
+    /// server's greeting.
+    pub(super) fn closed_before_header(&mut self, session: &SessionStats) {
+        const MIN_WAIT: Duration = Duration::from_millis(250);
+        if self.clock.now().since(session.opened) >= MIN_WAIT {
+            self.counters.count_cause(&session.listener, Cause::NoProxyHeader, None);
+        }
+    }
+
     /// Counts bytes received from one side.
     pub(super) fn relayed(&mut self, session: &mut SessionStats, from: Side, bytes: usize) {
         let bytes = bytes as u64;
