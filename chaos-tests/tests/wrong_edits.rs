@@ -33,7 +33,10 @@ fn no_wrong_edit_is_silent() {
         Some(_) => {
             cases.retain(|case| format!("{case:?}").contains(&std::env::var("GUIDEWAY_EDIT").unwrap_or_default()))
         }
-        None => cases.truncate(3 * usize::from(WORKERS)),
+        None => {
+            let rest = cases.split_off(3 * usize::from(WORKERS));
+            cases.extend(rest.into_iter().filter(edits::is_always_tried));
+        }
     }
     let (cases, results) = (Mutex::new(cases), Mutex::new(Vec::new()));
     let next = || cases.lock().expect("a lock").pop();

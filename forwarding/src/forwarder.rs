@@ -289,6 +289,12 @@ impl Forwarder {
         self.shared.engine().findings()
     }
 
+    /// For each DirectReturn route, an endpoint that has never answered at the listener's address. This is known two seconds before
+    /// it is among the [`Forwarder::findings`].
+    pub fn unconfigured_endpoints(&self) -> BTreeMap<Subject, Finding> {
+        self.shared.engine().unconfigured_endpoints()
+    }
+
     /// Whether a peer's message is a request of the replication stream.
     pub fn is_request(message: &[u8]) -> bool {
         message.first() == Some(&stream::VERSION)

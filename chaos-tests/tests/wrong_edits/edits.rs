@@ -74,6 +74,15 @@ pub(super) fn shuffled(site: &Site, random: &mut Random) -> Vec<(Shape, Edit)> {
     cases
 }
 
+/// Edits that `--wait` detects in a way that few others exercise.
+pub(super) fn is_always_tried(case: &(Shape, Edit)) -> bool {
+    match case {
+        (Shape::Tls, Edit::Set(_, spec)) => spec.contains("clientCertificate"),
+        (Shape::Udp(Mode::Proxy), Edit::Set(_, spec)) => spec.contains("DirectReturn"),
+        _ => false,
+    }
+}
+
 fn add_fields(kind: &str, pointer: &str, value: &Value, edits: &mut Vec<Edit>) {
     match value {
         Value::Object(fields) => {

@@ -85,6 +85,24 @@ impl Engine {
         found
     }
 
+    pub(crate) fn unconfigured_endpoints(&self) -> BTreeMap<Subject, Finding> {
+        let direct = self
+            .inputs
+            .forwarded()
+            .filter(|(service, _)| service.mode == ForwardingMode::DirectReturn);
+        let found = direct.filter_map(|(service, pool)| {
+            let probes = &self.running.as_ref()?.probes;
+            let (_, endpoint) = endpoints(service, pool)
+                .find(|(_, endpoint)| probes.has_never_answered(service.address, endpoint.ip()))?;
+            let address = Some(service.address.to_string());
+            Some((
+                service.names.subject(),
+                finding(Cause::DirectReturnNotConfigured, Some(endpoint), address),
+            ))
+        });
+        found.collect()
+    }
+
     /// The forwarded listeners that this node cannot serve, with the reason and remedy.
     pub(crate) fn failures(&self) -> BTreeMap<SocketKey, String> {
         let (inputs, has_table) = (&self.inputs, self.running.as_ref().is_some_and(Running::has_table));

@@ -34,9 +34,16 @@ struct Probe {
     sequence: u32,
     due: i64,
     misses: u8,
+    has_answered: bool,
 }
 
 impl Probes {
+    /// Whether an endpoint has missed its first probe, and has not answered the second yet.
+    pub(super) fn has_never_answered(&self, address: IpAddr, endpoint: IpAddr) -> bool {
+        let probe = self.all.get(&(address, endpoint));
+        probe.is_some_and(|probe| !probe.has_answered && probe.misses >= 2)
+    }
+
     pub(super) fn is_unanswered(&self, address: IpAddr, endpoint: IpAddr) -> bool {
         self.all
             .get(&(address, endpoint))
@@ -69,6 +76,7 @@ impl Running {
                     sequence: random(),
                     due: now,
                     misses: 0,
+                    has_answered: false,
                 });
                 if probe.due <= now && sent < AT_ONCE {
                     (probe.due, probe.misses, sent) =
@@ -93,7 +101,7 @@ impl Running {
             return;
         };
         if let Some(probe) = self.probes.all.get_mut(&(address.ip(), endpoint)) {
-            (probe.due, probe.misses) = (now() + ANSWERED_INTERVAL, 0);
+            (probe.due, probe.misses, probe.has_answered) = (now() + ANSWERED_INTERVAL, 0, true);
         }
         if let Some(path) = self.routes.path(endpoint).filter(|_| answer.tcp_flags & TCP_SYN != 0) {
             self.kernel

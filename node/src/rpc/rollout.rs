@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,6 +13,7 @@ use guideway_health::Prober;
 use guideway_model::diagnosis::{Basis, Cause, Counts, Finding, Subject};
 use guideway_model::health::{Probe, Watched};
 use guideway_model::{ObjectKey, State, serving};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::data_path::DataPath;
@@ -54,18 +56,34 @@ pub(super) async fn observe(
     }
     let (connected, samples) = tokio::join!(join_all(connects), samples(data_path));
     let samples = samples?;
+    let forwarding = Arc::clone(data_path.forwarding());
+    let unconfigured = spawn_blocking(move || forwarding.forwarder.unconfigured_endpoints())
+        .await
+        .ok()?;
     let observations = routes.iter().zip(connected).map(|((route, _), connected)| {
         let mut observation = RouteObservation {
             probe: probe_result(prober, &active_checks(&state, route), connected),
             failures: Vec::new(),
             totals: vec![0; Basis::COUNT],
         };
-        for subject in serving::subjects(&state, route) {
+        let subjects = serving::subjects(&state, route).into_iter();
+        let (unrouted, routed): (Vec<_>, Vec<_>) = subjects.partition(|subject| subject.route.is_empty());
+        let sessions = |sample: &Sample, subject: &Subject| {
+            sample
+                .get(subject)
+                .map_or(0, |counts| counts.of[Basis::Sessions as usize])
+        };
+        // A TLS listener counts the sessions that it routes too, which would halve the share of every later failure.
+        let has_sessions = routed
+            .iter()
+            .any(|subject| sessions(&samples[2], subject) > sessions(&samples[0], subject));
+        for subject in routed.iter().chain(unrouted.iter().filter(|_| !has_sessions)) {
+            observation.failures.extend(unconfigured.get(subject).cloned());
             add_counts(
                 &mut observation,
                 &samples
                     .each_ref()
-                    .map(|sample| sample.get(&subject).copied().unwrap_or_default()),
+                    .map(|sample| sample.get(subject).copied().unwrap_or_default()),
             );
         }
         observation

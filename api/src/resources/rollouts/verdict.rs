@@ -50,7 +50,7 @@ pub(super) fn of_object(
     }
 }
 
-/// The causes that hit nearly all traffic, summed over the nodes.
+/// The causes that hit nearly all traffic, summed over the nodes, and those that the forwarder has found by probing.
 fn failures(nodes: &[&RouteObservation]) -> impl Iterator<Item = Finding> + use<> {
     let mut sums: BTreeMap<Cause, Finding> = BTreeMap::new();
     for finding in nodes.iter().flat_map(|node| &node.failures) {
@@ -66,6 +66,7 @@ fn failures(nodes: &[&RouteObservation]) -> impl Iterator<Item = Finding> + use<
         sum.of = sum.of.max(sum.seen);
     }
     sums.into_values().filter(|sum| {
-        sum.seen >= MIN_FAILURES && sum.seen * 100 >= sum.of * FAILED_PERCENT.max(sum.cause.share_percent())
+        let percent = FAILED_PERCENT.max(sum.cause.share_percent());
+        sum.cause.is_of_kernel_forwarding() || (sum.seen >= MIN_FAILURES && sum.seen * 100 >= sum.of * percent)
     })
 }
