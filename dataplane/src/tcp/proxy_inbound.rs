@@ -97,6 +97,11 @@ impl Record {
         self.proxy_header().map(|proxy_header| proxy_header.peer)
     }
 
+    pub(super) fn lacks_required_header(&self) -> bool {
+        let reading = self.proxy_inbound.as_ref().and_then(|inbound| inbound.reading.as_ref());
+        reading.is_some_and(|reading| !reading.optional)
+    }
+
     /// Whether the PROXY header is still being read.
     pub(super) fn is_reading_header(&self) -> bool {
         let proxy_inbound = self.proxy_inbound.as_ref();
@@ -120,9 +125,6 @@ impl Preread<'_> {
                 RecvResult::Bytes(bytes) => bytes,
                 RecvResult::Nothing => return None,
                 RecvResult::End if reading.reader.held().is_empty() => {
-                    if !reading.optional {
-                        self.stats.closed_before_header(&record.stats);
-                    }
                     return Some(Event::Ended { side: Side::Client });
                 }
                 RecvResult::End => return Some(refused(CloseReason::BadProxyHeader, false)),

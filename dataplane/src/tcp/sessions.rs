@@ -284,6 +284,9 @@ impl Sessions {
                 sockets::reset_on_close(endpoint);
             }
         }
+        if matches!(reason, CloseReason::ClientFin | CloseReason::ClientRst) && record.lacks_required_header() {
+            self.stats.closed_before_header(&record.stats);
+        }
         self.stats.close(&record.stats, reason, sockets);
         if record.endpoint.is_some() {
             self.endpoint_sockets -= 1;
