@@ -65,6 +65,9 @@ fn real_clients_connect_during_a_syn_flood_and_survive_their_node() {
     for route in &routes {
         assert_diagnosed(&site, route, "Flooded", "top source prefixes: ");
     }
+    renew();
+    // The command prints the problems of TrafficStats, as the dashboard does.
+    site.wait_for_status("top source prefixes: ", true);
 
     let sample = |metric, labels: &[(&str, &str)]| site.sample(&[1], metric, labels);
     let (sent, accepted) = ([("result", "sent")], [("result", "accepted")]);
