@@ -199,9 +199,9 @@ fn auto_survives_on_linux_6_12() {
 
 fn auto_survives(kernel: &'static str) {
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
+    let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
     site.lab.join_guest(Machine::new(kernel), "virtio_net", Wiring::Plain);
     site.wait_for_members();
-    let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
     site.gather_on(GUEST);
     let mut lab = GuestSite {
         proxied: Vec::new(),
