@@ -112,8 +112,8 @@ impl Authority {
 fn only_valid_client_certificates_are_accepted() {
     let cluster = Cluster::start();
     let folder = cluster.directory();
-    let (members, strangers) = (Authority::make(folder, "members"), Authority::make(folder, "strangers"));
-    let (alice, mallory, eve) = (members.sign("alice"), members.sign("mallory"), strangers.sign("eve"));
+    let (members, other_ca) = (Authority::make(folder, "members"), Authority::make(folder, "other"));
+    let (alice, mallory, eve) = (members.sign("alice"), members.sign("mallory"), other_ca.sign("eve"));
     members.revoke(&mallory);
     let endpoint = Endpoint::start(LABEL, cluster.addresses().endpoint(0));
     let ports = [cluster.free_port(), cluster.free_port()];
@@ -149,7 +149,7 @@ fn only_valid_client_certificates_are_accepted() {
     let shown = &session["status"]["clientCertificate"];
     assert_eq!(shown["subject"], "CN=alice,O=Example", "{session}");
     assert_eq!(shown["alternativeNames"], json!(["URI:spiffe://example.test/alice"]));
-    damaged_crl_is_ignored(&cluster, &members, &strangers, [&eve, &mallory], required);
+    damaged_crl_is_ignored(&cluster, &members, &other_ca, [&eve, &mallory], required);
     missing_crl_fails_closed(&cluster, &alice, required);
 }
 
@@ -157,19 +157,19 @@ fn only_valid_client_certificates_are_accepted() {
 fn damaged_crl_is_ignored(
     cluster: &Cluster,
     members: &Authority,
-    strangers: &Authority,
-    [stranger, revoked]: [&Certificate; 2],
+    other_ca: &Authority,
+    [other_client, revoked]: [&Certificate; 2],
     required: u16,
 ) {
     let api = cluster.api(0);
-    strangers.revoke(&strangers.sign("trudy"));
-    let both = |extension| [members, strangers].map(|authority| authority.text(extension)).concat();
+    other_ca.revoke(&other_ca.sign("trudy"));
+    let both = |extension| [members, other_ca].map(|authority| authority.text(extension)).concat();
     api.apply(&config_map("revoked", &json!({"ca.crl": both("crl")})));
     api.apply(&config_map("revoked", &json!({"ca.crl": "404 Not Found"})));
     api.apply(&config_map("members", &json!({"ca.crt": both("crt")})));
     let is_accepted = |shown| outcome(&mut dial(cluster.listener(0, required), "-tls1_3", Some(shown)));
     wait::until("a client of the added CA", || {
-        is_accepted(stranger)
+        is_accepted(other_client)
             .then_some(())
             .ok_or_else(|| "it is refused".to_owned())
     });

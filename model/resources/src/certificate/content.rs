@@ -11,7 +11,7 @@ use super::{
 use crate::object::Object;
 use crate::resource::{ConfigMap, Secret};
 
-/// What a reference reads from a Secret or ConfigMap.
+/// A kind of TLS material in a Secret or ConfigMap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Content {
     /// `tls.crt` and `tls.key`.
