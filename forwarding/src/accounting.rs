@@ -38,7 +38,7 @@ fn session(report: &Report) -> ExternalSession {
 
 fn event(report: &Report) -> Option<ExternalEvent> {
     let row = &report.row;
-    let replies = |bytes: u64| (row.id.forwarding() == ForwardingMode::Nat).then_some(bytes);
+    let replies = |bytes: u64| (row.forwarding() == ForwardingMode::Nat).then_some(bytes);
     Some(match report.event {
         Event::Opened => ExternalEvent::Opened,
         Event::Connected(took) => ExternalEvent::Connected { took: took? },

@@ -246,5 +246,6 @@ fn row(id: LocalSessionId, client: &str, endpoint: &str) -> SessionRow {
         idle: Duration::from_secs(2),
         bytes: [1536, 20_000_000],
         packets: [0, 0],
+        handover: None,
     }
 }

@@ -193,6 +193,7 @@ mod tests {
             idle: Duration::ZERO,
             bytes: [0; 2],
             packets: [0; 2],
+            handover: None,
         })
     }
 

@@ -58,6 +58,7 @@ impl Listing<'_> {
             idle: self.now.since(session.touched),
             bytes: session.bytes,
             packets: [0; 2],
+            handover: None,
         })
     }
 

@@ -61,6 +61,7 @@ pub(super) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Option<Socket
         idle: elapsed(flow.seen),
         bytes: flow.bytes,
         packets: flow.packets,
+        handover: None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod events;
 mod filter;
+mod handover;
 mod query;
 mod sort;
 
@@ -20,6 +21,7 @@ use crate::plan::{ListenerName, Why};
 
 pub use self::events::{Mark, Marks, NoMarks, SessionEvent, SessionEventQuery, SessionEvents};
 pub use self::filter::SessionFilter;
+pub use self::handover::{Handover, HandoverFailure};
 pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
 pub use self::sort::{SessionSort, SortKey, SortValue};
 pub use guideway_resources::network::Network;
@@ -59,7 +61,7 @@ impl LocalSessionId {
         reserved.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
     }
 
-    /// The session's forwarding mode.
+    /// The forwarding mode in which the session began; [`SessionRow::forwarding`] has the current one.
     pub fn forwarding(&self) -> ForwardingMode {
         let mut reserved = LocalSessionId::FORWARDED.into_iter();
         reserved
@@ -120,6 +122,9 @@ pub struct SessionRow {
     /// Datagrams or TCP segments (including empty ones) received from the client and from the endpoint. TCP reports 0
     /// in bulk listings.
     pub packets: [u64; 2],
+    /// The handover to the kernel; `None` if the session keeps the mode in which it began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handover: Option<Handover>,
 }
 
 /// Kernel statistics of a TCP connection (`TCP_INFO`, tcp(7)).
@@ -226,6 +231,14 @@ impl fmt::Display for SessionId {
 }
 
 impl SessionRow {
+    /// The session's current forwarding mode. A handed-over session keeps the ID that the proxy gave it.
+    pub fn forwarding(&self) -> ForwardingMode {
+        match self.handover {
+            Some(Handover::Done) => ForwardingMode::Nat,
+            _ => self.id.forwarding(),
+        }
+    }
+
     /// The namespace that the session belongs to: its route's, or without one that of its Gateway or ListenerSet.
     pub fn namespace(&self) -> &str {
         let route = self.route.split_once('/');

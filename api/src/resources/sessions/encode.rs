@@ -95,13 +95,13 @@ fn object(state: &State, target: &Target, id: SessionId, row: &SessionRow, statu
         endpoint: row.endpoint,
         sni: row.sni.as_deref().map(str::to_owned),
         alpn: row.alpn.as_deref().map(str::to_owned),
-        forwarding: Some(row.id.forwarding()).filter(|mode| *mode != ForwardingMode::Proxy),
+        forwarding: Some(row.forwarding()).filter(|mode| *mode != ForwardingMode::Proxy),
     };
     types::object(target, metadata, SessionBody { spec, status })
 }
 
 fn status(row: &SessionRow) -> SessionStatus {
-    let (packets, sees_replies) = (has_packets(row), row.id.forwarding() != ForwardingMode::DirectReturn);
+    let (packets, sees_replies) = (has_packets(row), row.forwarding() != ForwardingMode::DirectReturn);
     SessionStatus {
         state: row.state.into(),
         bytes_from_client: row.bytes[0],

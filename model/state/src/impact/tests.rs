@@ -74,6 +74,7 @@ fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
             idle: Duration::ZERO,
             bytes: [0; 2],
             packets: [0; 2],
+            handover: None,
         }
     });
     rows.collect()

@@ -36,6 +36,7 @@ fn row(index: u32) -> SessionRow {
         idle: Duration::from_secs(5),
         bytes: [1000, 24],
         packets: [0, 0],
+        handover: None,
     }
 }
 
