@@ -11,8 +11,8 @@ source scripts/go-flags.sh
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
-packages=(bind9 bind9-dnsutils bird2 chromium curl fail2ban frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
-  postgresql prometheus python3 python3-venv redis-server shellcheck
+packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
+  postfix postgresql prometheus python3 python3-venv redis-server shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
   busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
 
@@ -22,6 +22,7 @@ declare -A programs=(
   [BIRD]=bird
   [Chromium]=chromium
   [clang]='clang-19 llvm-strip-19'
+  [etcd]=etcd
   [fail2ban]='fail2ban-client fail2ban-regex fail2ban-server'
   [firewalld]='dbus-daemon firewall-cmd firewalld'
   [FRR]=vtysh
@@ -31,6 +32,7 @@ declare -A programs=(
   [nginx]=nginx
   [packaging]='dpkg-shlibdeps lintian mmdebstrap systemd-nspawn'
   [Python]=python3
+  [Postfix]=postconf
   [PostgreSQL]='postgres pgbench psql'
   [Prometheus]='prometheus promtool'
   [QEMU]='busybox cpio depmod mke2fs qemu-system-x86_64 xzcat'

@@ -89,6 +89,26 @@ impl Named {
         });
     }
 
+    /// Replaces the added records with these zone file lines.
+    pub fn set_lines(&self, lines: &str) {
+        wait::until("named has loaded the records", || {
+            let serial = self.serial.fetch_add(1, Ordering::Relaxed) + 1;
+            let before = dig(self.address, &["lines.example.test", "TXT", "+time=1", "+tries=1"]);
+            let mark = format!("\"{}\"", lines.replace('\n', " "));
+            if before.as_ref().is_ok_and(|printed| printed.contains(&mark)) {
+                return Ok(());
+            }
+            write_zone(
+                self.folder.path(),
+                &self.label,
+                serial,
+                &format!("{lines}lines IN TXT {mark}\n"),
+            );
+            self.server.signal(Signal::HUP);
+            Err(format!("{before:?}"))
+        });
+    }
+
     /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);

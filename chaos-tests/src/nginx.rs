@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::certificate::Certificate;
 use crate::process::Process;
 use crate::{program, unprivileged, wait};
 
@@ -28,8 +29,33 @@ impl Nginx {
         Nginx::start(address, "", label)
     }
 
+    /// Serves HTTPS with `server` to clients that present `client`. `directives` go into the `server` block.
+    pub fn with_mutual_tls(address: SocketAddr, server: &Certificate, client: &Certificate, directives: &str) -> Nginx {
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
+        let mut directives = format!("{directives} ssl_verify_client on;");
+        for (directive, file) in [
+            ("ssl_certificate", &server.certificate),
+            ("ssl_certificate_key", &server.key),
+            ("ssl_client_certificate", &client.certificate),
+        ] {
+            let copy = folder.path().join(directive);
+            std::fs::copy(file, &copy).expect("the file can be copied");
+            directives += &format!(" {directive} {};", copy.display());
+        }
+        Nginx::start_in(folder, address, "ssl", &directives)
+    }
+
     fn start(address: SocketAddr, option: &str, answer: &str) -> Nginx {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
+        Nginx::start_in(
+            folder,
+            address,
+            option,
+            &format!("location / {{ return 200 \"{answer}\\n\"; }}"),
+        )
+    }
+
+    fn start_in(folder: TempDir, address: SocketAddr, option: &str, directives: &str) -> Nginx {
         let file = folder.path().join("nginx.conf");
         let path = folder.path().display();
         let temporary: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
@@ -38,7 +64,7 @@ impl Nginx {
         let text = format!(
             "daemon off;\nmaster_process off;\npid {path}/nginx.pid;\nerror_log stderr;\nevents {{}}\nhttp {{\n\
              {temporary}  access_log off;\n  server {{\n    listen {address} {option};\n    \
-             location / {{ return 200 \"{answer}\\n\"; }}\n  }}\n}}\n"
+             {directives}\n  }}\n}}\n"
         );
         std::fs::write(&file, text).expect("the configuration can be written");
         unprivileged::own(folder.path());

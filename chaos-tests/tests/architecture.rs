@@ -69,7 +69,10 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
             "x509",
         ],
     ),
-    ("fuzz", &["api", "consensus", "dataplane", "haproxy", "model", "vip"]),
+    (
+        "fuzz",
+        &["api", "consensus", "dataplane", "haproxy", "health", "model", "vip"],
+    ),
     (
         "simulation",
         &["dataplane", "duties", "health", "maglev", "model", "vip"],
@@ -81,7 +84,7 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
 const LAYERS: [(&str, &str); 9] = [
     (
         "model/resources",
-        "level network pem quantity validation format kind settings meta probe quota resource duration object \
+        "level srv network pem quantity validation format kind settings meta probe quota resource duration object \
          certificate sealing name schema fields generated decode mirror",
     ),
     (

@@ -5,6 +5,7 @@
 
 mod conditions;
 mod dashboard;
+mod external_name;
 mod faults;
 mod traffic;
 

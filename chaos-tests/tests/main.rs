@@ -42,6 +42,7 @@ mod forwarding_survival;
 mod gateway_tls;
 mod get_delete;
 mod health;
+mod health_checks;
 mod health_lost_servers;
 mod health_servers;
 mod history;

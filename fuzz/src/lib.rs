@@ -24,7 +24,11 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 9] = [
+pub const TARGETS: [Target; 10] = [
+    Target {
+        name: "health_response",
+        check: guideway_health::parse_responses,
+    },
     Target {
         name: "client_hello",
         check: client_hello::check,

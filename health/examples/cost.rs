@@ -37,6 +37,7 @@ fn main() {
         address: None,
         port: None,
         proxy: None,
+        options: Default::default(),
         probe,
     });
     // Jitter makes an interval longer by a twentieth on average.

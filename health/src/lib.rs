@@ -6,9 +6,13 @@
 #![forbid(unsafe_code)]
 
 pub mod core;
+mod credentials;
 pub mod metrics;
 mod probe;
 mod prober;
 
+pub use credentials::Credentials;
 pub use probe::Sources;
+#[doc(hidden)]
+pub use probe::parse_responses;
 pub use prober::{Config, Prober};

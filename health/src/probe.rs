@@ -1,24 +1,27 @@
 //! Sends one health check probe.
 
 mod datagram;
+mod grpc;
 mod http;
 mod mysql;
+mod proxy_header;
 mod send_expect;
 mod sockets;
+mod steps;
 mod tls;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use guideway_plan::health::{Check, Probe, Watched};
-use guideway_plan::plan::ProxyVersion;
+use guideway_plan::health::{Check, Probe, TlsProbe, Watched};
 use socket2::SockRef;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 pub(crate) use self::sockets::Sockets;
+use crate::Credentials;
 use crate::core::schedule::Found;
 
 /// Maximum number of response bytes to read.
@@ -72,6 +75,16 @@ enum Failure {
         code: u16,
         message: String,
     },
+    #[error("the response of {target} does not meet http.expect[{index}]")]
+    Body { target: SocketAddr, index: usize },
+    #[error("the Secret for the header {name} has a line break or a control character in its value")]
+    HeaderValue { name: String },
+    #[error("the response of {target} contains what must be absent")]
+    Forbidden { target: SocketAddr },
+    #[error("expect step {number}: {source}")]
+    Step { number: usize, source: Box<Failure> },
+    #[error("gRPC health check of {target} failed: {problem}")]
+    Grpc { target: SocketAddr, problem: &'static str },
     #[error("timeout: no response from {target} within {ms} ms")]
     Timeout { target: SocketAddr, ms: u64 },
 }
@@ -91,92 +104,182 @@ impl Failure {
             | Failure::Tls { .. }
             | Failure::NotMySql { .. }
             | Failure::MySql { .. }
+            | Failure::Body { .. }
+            | Failure::HeaderValue { .. }
+            | Failure::Forbidden { .. }
+            | Failure::Step { .. }
+            | Failure::Grpc { .. }
             | Failure::Timeout { .. } => Found::Failed(self.to_string()),
         }
     }
 }
 
+/// A connection, with or without TLS.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// What one probe needs.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    target: SocketAddr,
+    check: &'a Check,
+    sockets: &'a Sockets,
+    credentials: &'a Credentials,
+}
+
 /// Sends one probe and waits for the result, up to the check's timeout.
-pub(crate) async fn send(watched: &Watched, sockets: &Sockets) -> Found {
+pub(crate) async fn send(watched: &Watched, sockets: &Sockets, credentials: &Credentials) -> Found {
     let (target, ms) = (watched.target(), watched.check.timeout_ms);
-    let probe = run(target, &watched.check, sockets);
-    match timeout(Duration::from_millis(ms), probe).await {
+    let cx = Context {
+        target,
+        check: &watched.check,
+        sockets,
+        credentials,
+    };
+    match timeout(Duration::from_millis(ms), run(cx)).await {
         Ok(Ok(())) => Found::Passed,
         Ok(Err(failure)) => failure.into_result(),
         Err(_) => Failure::Timeout { target, ms }.into_result(),
     }
 }
 
-async fn run(target: SocketAddr, check: &Check, sockets: &Sockets) -> Result<(), Failure> {
-    let proxy_header = local_proxy_header(check.proxy);
-    let connected = connect(target, sockets, proxy_header, server_sends_first(&check.probe));
-    let mut stream;
-    match &check.probe {
-        Probe::Tcp(exchanges) => {
-            stream = connected.await?;
-            send_expect::exchange(&mut stream, target, exchanges).await?;
+/// Reads an agent's reply, up to the end of its first line. `None` if there is none within the timeout.
+pub(crate) async fn poll_agent(poll: &Watched, request: &[u8], sockets: &Sockets) -> Option<Vec<u8>> {
+    let cx = Context {
+        target: poll.target(),
+        check: &poll.check,
+        sockets,
+        credentials: &Credentials::default(),
+    };
+    let reply = async {
+        let mut stream = cx.connect(request.is_empty()).await?;
+        write(&mut stream, cx.target, request).await?;
+        let mut reply = Vec::new();
+        while !reply.iter().any(|byte| b"\r\n".contains(byte)) {
+            match send_expect::read_more(&mut stream, cx.target, &mut reply).await {
+                Err(Failure::Closed { bytes: 1.., .. }) => break,
+                other => other?,
+            }
         }
-        Probe::Http(http) => {
-            stream = connected.await?;
-            http::run(&mut stream, target, http).await?;
+        Ok::<_, Failure>(reply)
+    };
+    let reply = timeout(Duration::from_millis(poll.check.timeout_ms), reply)
+        .await
+        .ok()?;
+    reply
+        .inspect_err(|failure| tracing::debug!(%failure, "agent check failed"))
+        .ok()
+}
+
+/// Runs the parsers of HTTP, gRPC and agent responses on `bytes`, for fuzzing.
+pub fn parse_responses(bytes: &[u8]) {
+    std::hint::black_box((http::response::parse(bytes, &[200]), grpc::outcome(bytes)));
+    crate::core::agent::AgentState::default().apply(bytes);
+}
+
+// Rare probe types are boxed, so that they do not enlarge every probe's future.
+async fn run(cx: Context<'_>) -> Result<(), Failure> {
+    let Context {
+        target, check, sockets, ..
+    } = cx;
+    match (&check.probe, &check.options.tls) {
+        (Probe::Sessions | Probe::Agent, _) => Ok(()),
+        (Probe::Udp(exchange), _) => datagram::exchange(target, sockets.sources, check.proxy, exchange).await,
+        (Probe::Dns(dns), _) => datagram::query_dns(target, sockets.sources, check.proxy, dns).await,
+        (Probe::Steps(steps), _) => Box::pin(steps::run(cx, steps)).await,
+        (Probe::Tls(tls), _) => Box::pin(run_over_tls(cx, tls)).await,
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), Some(tls)) => {
+            Box::pin(run_over_tls(cx, tls)).await
         }
-        Probe::MySql => {
-            stream = connected.await?;
-            mysql::log_in(&mut stream, target).await?;
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), None) => {
+            let mut stream = cx.connect(server_sends_first(&check.probe)).await?;
+            match check.probe {
+                Probe::MySql => mysql::log_in(&mut stream, target).await?,
+                _ => exchange(cx, &mut stream).await?,
+            }
+            sockets.release(stream, target);
+            Ok(())
         }
-        // Boxed so that the TLS handshake does not enlarge every probe's future.
-        Probe::Tls(tls) => return Box::pin(tls::handshake(connected.await?, target, tls)).await,
-        Probe::Udp(exchange) => return datagram::exchange(target, sockets.sources, proxy_header, exchange).await,
-        Probe::Dns(dns) => return datagram::query_dns(target, sockets.sources, proxy_header, dns).await,
-        // Passive checks send no probe.
-        Probe::Sessions => return Ok(()),
     }
-    sockets.release(stream, target);
-    Ok(())
+}
+
+async fn run_over_tls(cx: Context<'_>, settings: &TlsProbe) -> Result<(), Failure> {
+    let mut stream = tls::connect(cx, settings).await?;
+    exchange(cx, &mut stream).await?;
+    match (stream.shutdown().await, &cx.check.probe) {
+        (Err(source), Probe::Tls(_)) => Err(Failure::Tls {
+            target: cx.target,
+            source,
+        }),
+        // The server may close first once it has answered.
+        (Ok(()) | Err(_), _) => Ok(()),
+    }
+}
+
+/// Runs the protocols that work both with and without TLS.
+async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failure> {
+    match &cx.check.probe {
+        Probe::Tcp(exchanges) => send_expect::exchange(stream, cx.target, exchanges).await,
+        Probe::Http(http) => http::run(cx, stream, http).await,
+        Probe::Grpc(grpc) => Box::pin(grpc::run(cx, stream, grpc)).await,
+        Probe::Tls(_)
+        | Probe::MySql
+        | Probe::Udp(_)
+        | Probe::Dns(_)
+        | Probe::Steps(_)
+        | Probe::Sessions
+        | Probe::Agent => Ok(()),
+    }
 }
 
 /// Whether the server sends first in this probe.
 fn server_sends_first(probe: &Probe) -> bool {
-    match probe {
-        Probe::Tcp(exchanges) => exchanges.first().is_some_and(|first| first.send.is_empty()),
-        Probe::MySql => true,
-        Probe::Http(_) | Probe::Tls(_) | Probe::Udp(_) | Probe::Dns(_) | Probe::Sessions => false,
+    matches!(probe, Probe::MySql)
+        || matches!(probe, Probe::Tcp(exchanges) if exchanges.first().is_some_and(|first| first.send.is_empty()))
+}
+
+impl Context<'_> {
+    /// Connects and sends the check's PROXY header.
+    async fn connect(self, server_sends_first: bool) -> Result<TcpStream, Failure> {
+        let target = self.target;
+        let local = |source| Failure::Local { target, source };
+        let socket = self.sockets.for_target(target).map_err(local)?;
+        if !server_sends_first {
+            // Delay the handshake's final ACK until the first data (tcp(7), `TCP_QUICKACK`). A connect-only probe resets
+            // before that, so the server process never sees it.
+            SockRef::from(&socket).set_tcp_quickack(false).map_err(local)?;
+        }
+        let connected = socket.connect(target).await;
+        let mut stream = connected.map_err(|source| match source.kind() {
+            io::ErrorKind::AddrNotAvailable | io::ErrorKind::AddrInUse => Failure::Local { target, source },
+            _ => Failure::Connect { target, source },
+        })?;
+        if let Some(version) = self.check.proxy {
+            let header = proxy_header::for_stream(version, stream.local_addr().map_err(local)?, target);
+            write(&mut stream, target, &header).await?;
+        }
+        Ok(stream)
+    }
+
+    /// The `Host` or `:authority` of a request: the configured one, the TLS server name, or the probed address.
+    fn authority(self, configured: Option<&str>) -> String {
+        let server_name = self
+            .check
+            .options
+            .tls
+            .as_ref()
+            .and_then(|tls| tls.server_name.as_deref());
+        configured
+            .or(server_name)
+            .map_or_else(|| self.target.to_string(), str::to_owned)
     }
 }
 
-/// The PROXY header for a locally originated connection, which has no addresses (PROXY protocol, 2.1 and 2.2).
-fn local_proxy_header(version: Option<ProxyVersion>) -> &'static [u8] {
-    match version {
-        None => b"",
-        Some(ProxyVersion::V1) => b"PROXY UNKNOWN\r\n",
-        Some(ProxyVersion::V2) => b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0",
-    }
-}
-
-/// Connects and sends `proxy_header`.
-async fn connect(
-    target: SocketAddr,
-    sockets: &Sockets,
-    proxy_header: &[u8],
-    server_sends_first: bool,
-) -> Result<TcpStream, Failure> {
-    let local = |source| Failure::Local { target, source };
-    let socket = sockets.for_target(target).map_err(local)?;
-    if !server_sends_first {
-        // Delay the handshake's final ACK until the first data (tcp(7), `TCP_QUICKACK`). A connect-only probe resets
-        // before that, so the server process never sees it.
-        SockRef::from(&socket).set_tcp_quickack(false).map_err(local)?;
-    }
-    let connected = socket.connect(target).await;
-    let mut stream = connected.map_err(|source| match source.kind() {
-        io::ErrorKind::AddrNotAvailable | io::ErrorKind::AddrInUse => Failure::Local { target, source },
-        _ => Failure::Connect { target, source },
-    })?;
-    if !proxy_header.is_empty() {
-        let sent = stream.write_all(proxy_header).await;
-        sent.map_err(|source| Failure::Broken { target, source })?;
-    }
-    Ok(stream)
+async fn write(stream: &mut dyn Stream, target: SocketAddr, bytes: &[u8]) -> Result<(), Failure> {
+    let broken = |source| Failure::Broken { target, source };
+    stream.write_all(bytes).await.map_err(broken)?;
+    stream.flush().await.map_err(broken)
 }
 
 /// The offset of the first occurrence of `needle`.

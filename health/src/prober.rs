@@ -4,6 +4,8 @@
 //! timeout; aborting it only resets the connection and loses the result. Status queries briefly lock the shared
 //! schedule.
 
+mod agents;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,6 +15,8 @@ use guideway_plan::health::{Check, LastProbe, Opinion, Probe, Watched};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use self::agents::Agents;
+use crate::Credentials;
 use crate::core::schedule::{Finding, Found, Schedule, Turn};
 use crate::metrics::Metrics;
 use crate::probe::{self, Sockets, Sources};
@@ -50,9 +54,14 @@ pub struct Prober {
     inner: Arc<Inner>,
 }
 
+/// The credentials of each check that uses Secrets, or why they cannot be read.
+type CredentialsByCheck = BTreeMap<Arc<Check>, Result<Arc<Credentials>, String>>;
+
 struct Inner {
     sockets: Sockets,
     schedule: Mutex<Schedule>,
+    agents: Agents,
+    credentials: Mutex<CredentialsByCheck>,
     /// Notified when targets change or a probe is expedited.
     wake: Notify,
     /// Incremented when a local health status changes.
@@ -69,6 +78,8 @@ impl Prober {
             inner: Arc::new(Inner {
                 sockets: Sockets::new(config.sources),
                 schedule: Mutex::new(Schedule::new(config.seed, config.at_once)),
+                agents: Agents::new(config),
+                credentials: Mutex::default(),
                 wake: Notify::new(),
                 changed: watch::channel(0).0,
                 metrics,
@@ -78,10 +89,17 @@ impl Prober {
 
     /// Replaces the targets. Existing ones keep their state.
     pub fn set_targets<'a>(&self, targets: impl IntoIterator<Item = &'a Watched>) {
+        let targets: Vec<&Watched> = targets.into_iter().collect();
+        self.inner.agents.set_targets(&targets);
         self.schedule().set_targets(targets, Instant::now());
         self.inner.sockets.resize(self.targets());
         self.inner.wake.notify_one();
         self.publish();
+    }
+
+    /// Replaces the credentials of the checks that use Secrets. The probes of a check with an error fail with that error.
+    pub fn set_credentials(&self, credentials: BTreeMap<Arc<Check>, Result<Arc<Credentials>, String>>) {
+        *self.inner.credentials.lock().unwrap_or_else(PoisonError::into_inner) = credentials;
     }
 
     /// Probes these suspect endpoints as soon as possible.
@@ -100,7 +118,8 @@ impl Prober {
 
     /// The endpoint's local health status, or `None` while it is unknown.
     pub fn opinion(&self, watched: &Watched) -> Option<Opinion> {
-        self.schedule().opinion(watched)
+        let probed = self.schedule().opinion(watched);
+        self.inner.agents.opinion(watched, probed)
     }
 
     /// The endpoint's last probe result; `None` until the first completes.
@@ -132,7 +151,13 @@ impl Prober {
             probe: Probe::Tcp(Vec::new()),
             ..Check::passive()
         });
-        match probe::send(&Watched { endpoint, check }, &self.inner.sockets).await {
+        match probe::send(
+            &Watched { endpoint, check },
+            &self.inner.sockets,
+            &Credentials::default(),
+        )
+        .await
+        {
             Found::Passed => Ok(()),
             Found::Failed(reason) | Found::Nothing(reason) => Err(reason),
         }
@@ -146,12 +171,29 @@ impl Prober {
 
     /// Endpoints that are down for this node.
     pub fn down(&self) -> BTreeMap<Watched, Opinion> {
-        self.schedule().down()
+        let mut down = self.votes();
+        down.retain(|_, opinion| !opinion.up);
+        down
+    }
+
+    /// The status of the endpoints that are down for this node or have an agent.
+    pub fn votes(&self) -> BTreeMap<Watched, Opinion> {
+        let mut votes = self.schedule().down();
+        for watched in self.inner.agents.targets() {
+            if let Some(opinion) = self.opinion(&watched) {
+                votes.insert(watched, opinion);
+            }
+        }
+        votes
     }
 
     /// Sends probes until dropped. Call it only once: dropping it aborts the probes in flight, and their endpoints are
     /// never rescheduled.
     pub async fn run(&self) {
+        tokio::join!(self.run_probes(), self.inner.agents.run(|| self.publish()));
+    }
+
+    async fn run_probes(&self) {
         let mut in_flight = JoinSet::new();
         let mut tick = Instant::now();
         loop {
@@ -188,7 +230,13 @@ impl Prober {
             }
             let inner = Arc::clone(&self.inner);
             in_flight.spawn(async move {
-                let result = probe::send(&probe.watched, &inner.sockets).await;
+                let result = match inner.credentials_of(&probe.watched.check) {
+                    Ok(credentials) => {
+                        let none = Credentials::default();
+                        probe::send(&probe.watched, &inner.sockets, credentials.as_deref().unwrap_or(&none)).await
+                    }
+                    Err(found) => found,
+                };
                 (probe, result)
             });
         }
@@ -227,13 +275,31 @@ impl Prober {
     }
 }
 
+impl Inner {
+    /// `None` for a check without Secrets. The error is the probe's result.
+    fn credentials_of(&self, check: &Check) -> Result<Option<Arc<Credentials>>, Found> {
+        if check.options.secrets.is_none() {
+            return Ok(None);
+        }
+        match self
+            .credentials
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(check)
+        {
+            Some(found) => found.clone().map(Some).map_err(Found::Failed),
+            None => Err(Found::Nothing("the check's Secrets have not been read yet".to_owned())),
+        }
+    }
+}
+
 fn log(watched: &Watched, opinion: Option<Opinion>) {
     let (endpoint, check) = (watched.endpoint, watched.check.probe.word());
     match opinion {
         Some(Opinion { up: true, .. }) => {
             tracing::info!(%endpoint, check, "health check passed: endpoint is UP on this node")
         }
-        Some(Opinion { up: false, reason }) => {
+        Some(Opinion { up: false, reason, .. }) => {
             tracing::warn!(%endpoint, check, reason, "health check failed: endpoint is DOWN on this node");
         }
         None => {}

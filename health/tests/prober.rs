@@ -24,6 +24,7 @@ fn watched(endpoint: SocketAddr, probe: Probe) -> Watched {
             address: None,
             port: None,
             proxy: None,
+            options: Default::default(),
             probe,
         }),
     }
@@ -40,6 +41,7 @@ fn http(path: &str, statuses: &[u16], body: &str) -> Probe {
         hostname: None,
         statuses: statuses.to_vec(),
         body: body.as_bytes().to_vec(),
+        ..HttpProbe::default()
     })
 }
 

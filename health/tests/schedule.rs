@@ -18,6 +18,7 @@ fn watched(last: u8, interval_ms: u64) -> Watched {
             address: None,
             port: None,
             proxy: None,
+            options: Default::default(),
             probe: Probe::Tcp(Vec::new()),
         }),
     }

@@ -63,6 +63,7 @@ fn watched(endpoint: SocketAddr, server_name: Option<&str>, trust: Trust) -> Wat
             address: None,
             port: None,
             proxy: None,
+            options: Default::default(),
             probe: Probe::Tls(TlsProbe { server_name, trust }),
         }),
     }

@@ -112,7 +112,10 @@ fn normalize(source: &KubernetesSource, mut object: Object, links: &Links) -> Ob
         }
         Object::Secret(secret) => {
             let secret = Arc::make_mut(secret);
-            secret.data.retain(|key, _| DATA_KEYS.contains(&key.as_str()));
+            let is_for_probes = secret.secret_type == guideway_model::resource::Secret::HEALTH_CHECK;
+            secret
+                .data
+                .retain(|key, _| is_for_probes || DATA_KEYS.contains(&key.as_str()));
             secret.immutable = None;
         }
         Object::ConfigMap(map) => {

@@ -338,6 +338,10 @@ impl<'a> Selector<'a> {
             let Some(Object::Service(service)) = self.latest(&key) else {
                 continue;
             };
+            // Its endpoints come from DNS.
+            if service.external_hostname().is_some() {
+                continue;
+            }
             if service.spec.ports.iter().any(|port| port.node_port == 0) {
                 let message = format!("{key} has a port without a nodePort; use type NodePort or LoadBalancer");
                 let slice = object_key(Kind::EndpointSlice, &key.namespace, &format!("{}-nodeport", key.name));

@@ -30,8 +30,9 @@ pub use crate::state::State;
 /// Health checks, votes and ejections.
 pub mod health {
     pub use guideway_plan::health::{
-        Check, DnsProbe, Ejection, EjectionCause, Exchange, HttpProbe, LastProbe, Met, Opinion, Passive, Probe,
-        TlsProbe, Trust, Watched,
+        AgentProbe, Check, CheckOptions, Data, DnsProbe, Ejection, EjectionCause, Exchange, Expectation, GrpcProbe,
+        HttpProbe, LastProbe, Met, Opinion, Passive, Pattern, Probe, SecretKey, SecretScope, Step, TlsProbe, Trust,
+        Watched,
     };
     pub use guideway_state::state::{Verdict, Vote};
 }
@@ -47,7 +48,7 @@ pub mod meta {
 /// Objects mirrored from Kubernetes.
 pub mod mirror {
     pub use guideway_resources::mirror::{
-        MIRRORED_KINDS, Mirror, SOURCE_LABEL, mirrored_from, mirrored_uid, source_of,
+        MIRRORED_KINDS, Mirror, OTHER_SOURCE, SOURCE_LABEL, mirrored_from, mirrored_uid, source_of,
     };
 }
 
@@ -119,3 +120,6 @@ pub mod traffic {
     };
     pub use guideway_state::inventory::{Availability, Item, inventory, inventory_with};
 }
+
+#[doc(hidden)]
+pub use guideway_resources::srv;

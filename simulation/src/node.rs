@@ -259,6 +259,7 @@ impl Process {
         let opinion = Opinion {
             up: false,
             reason: "it does not answer".to_owned(),
+            weight_percent: None,
         };
         let down: BTreeMap<Watched, Opinion> = down.map(|(watched, _)| (watched.clone(), opinion.clone())).collect();
         let is_up = |watched: &Watched| standing(watched) == Some(Standing::Up);

@@ -199,7 +199,10 @@ impl Row<'_> {
             endpoint: self.watched.endpoint,
             check: HealthCheck {
                 kind: check.probe.word(),
-                target: active.then(|| self.watched.target()),
+                target: match check.probe {
+                    Probe::Agent => self.watched.agent_target(),
+                    _ => active.then(|| self.watched.target()),
+                },
                 interval_ms: active.then_some(check.interval_ms),
                 timeout_ms: active.then_some(check.timeout_ms),
                 unhealthy_threshold: active.then_some(check.unhealthy_threshold),
@@ -224,6 +227,10 @@ impl Row<'_> {
             since: timestamp(health.since),
             returns_at: health.rises.and_then(timestamp),
             relapses: health.relapses,
+            weight_percent: self
+                .watched
+                .agent_target()
+                .map(|_| health.weight_percent.unwrap_or(100)),
             nodes: nodes.collect(),
         }
     }

@@ -32,7 +32,7 @@ fn vote(server: &Server, up: bool) {
     let command = Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(0xabc),
-        changes: vec![(watched, Some(Opinion { up, reason }))],
+        changes: vec![(watched, Some(Opinion::new(up, reason)))],
     };
     assert_eq!(server.cluster.apply(command).outcome, Outcome::Done);
 }

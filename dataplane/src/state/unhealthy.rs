@@ -59,6 +59,7 @@ mod tests {
                 address: None,
                 port: None,
                 proxy: None,
+                options: Default::default(),
                 probe: Probe::Tcp(Vec::new()),
             })
         };

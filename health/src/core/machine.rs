@@ -34,8 +34,8 @@ pub struct Machine {
     streak: u32,
 }
 
-/// Divides the interval while the status is in transition, like HAProxy's `fastinter`.
-const FAST_INTERVAL_DIVISOR: u32 = 5;
+/// Divides the interval while the status is in transition, unless the check has a retry interval.
+pub(super) const FAST_INTERVAL_DIVISOR: u32 = 5;
 
 /// Minimum interval between probes of one endpoint.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -72,11 +72,14 @@ impl Machine {
     /// The time between probe starts, which is shorter while the status is in transition.
     pub fn interval(&self, check: &Check) -> Duration {
         let interval = Duration::from_millis(check.interval_ms).max(MIN_INTERVAL);
-        if self.streak > 0 || self.standing == Standing::Unknown {
-            (interval / FAST_INTERVAL_DIVISOR).max(MIN_INTERVAL)
+        let (configured_ms, default) = if self.streak > 0 || self.standing == Standing::Unknown {
+            (check.options.retry_interval_ms, interval / FAST_INTERVAL_DIVISOR)
+        } else if self.standing == Standing::Down {
+            (check.options.unhealthy_interval_ms, interval)
         } else {
-            interval
-        }
+            (None, interval)
+        };
+        configured_ms.map_or(default, Duration::from_millis).max(MIN_INTERVAL)
     }
 
     fn transition(&mut self, next: Standing) {
@@ -99,6 +102,7 @@ mod tests {
             address: None,
             port: None,
             proxy: None,
+            options: Default::default(),
             probe: Probe::Tcp(Vec::new()),
         }
     }
@@ -135,6 +139,19 @@ mod tests {
             assert_eq!(machine, expected, "{status:?} {streak} {passed}");
             assert_eq!(changed, status != then);
         }
+    }
+
+    #[test]
+    fn retry_and_unhealthy_intervals_replace_the_defaults() {
+        let mut check = check();
+        check.options.retry_interval_ms = Some(3000);
+        check.options.unhealthy_interval_ms = Some(9000);
+        let mut machine = Machine::default();
+        let intervals = [true, false, false, false, true, true].map(|passed| {
+            machine.on(passed, &check);
+            machine.interval(&check).as_secs()
+        });
+        assert_eq!(intervals, [1, 3, 3, 9, 3, 1]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use guideway_plan::health::{Opinion, Watched};
 
-use super::machine::{MIN_INTERVAL, Machine, Standing};
+use super::machine::{FAST_INTERVAL_DIVISOR, MIN_INTERVAL, Machine, Standing};
 use super::random::Random;
 
 /// The maximum jitter is the interval divided by this. It desynchronizes endpoints that were added together.
@@ -111,7 +111,12 @@ impl Schedule {
         }
         for watched in wanted {
             if !self.targets.contains_key(watched) {
-                let due = now + self.random.part_of(Machine::default().interval(&watched.check));
+                // A long retry interval must not delay the first probe.
+                let default = Duration::from_millis(watched.check.interval_ms) / FAST_INTERVAL_DIVISOR;
+                let spread = Machine::default()
+                    .interval(&watched.check)
+                    .min(default.max(MIN_INTERVAL));
+                let due = now + self.random.part_of(spread);
                 self.queue.insert((due, watched.clone()));
                 let target = Target {
                     machine: Machine::default(),
@@ -185,8 +190,12 @@ impl Schedule {
         changed
     }
 
-    /// Probes a suspect endpoint as soon as the minimum interval allows.
+    /// Probes a suspect endpoint as soon as the minimum interval allows. A check with a retry interval keeps its schedule, so
+    /// that failing clients do not shorten the outage that it tolerates.
     pub fn hurry(&mut self, watched: &Watched, now: Instant) {
+        if watched.check.options.retry_interval_ms.is_some() {
+            return;
+        }
         let Some(target) = self.targets.get_mut(watched) else {
             return;
         };
@@ -215,7 +224,7 @@ impl Schedule {
             Some(Found::Failed(reason)) if !up => reason.clone(),
             Some(Found::Failed(_) | Found::Passed | Found::Nothing(_)) | None => String::new(),
         };
-        let opinion = Opinion { up, reason };
+        let opinion = Opinion::new(up, reason);
         Some(opinion.bounded())
     }
 

@@ -3,10 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use guideway_plan::health::{DnsProbe, Exchange};
+use guideway_plan::plan::ProxyVersion;
 use tokio::net::UdpSocket;
 
 use super::send_expect::end_of_expected;
-use super::{Failure, Sources};
+use super::{Failure, Sources, proxy_header};
 
 /// Size of the receive buffer.
 const DATAGRAM_BYTES: usize = 4096;
@@ -18,12 +19,12 @@ const ID: [u8; 2] = [0x47, 0x57];
 pub(super) async fn exchange(
     target: SocketAddr,
     sources: Sources,
-    proxy_header: &[u8],
+    proxy: Option<ProxyVersion>,
     exchange: &Exchange,
 ) -> Result<(), Failure> {
-    let socket = connect(target, sources).await?;
+    let (socket, header) = connect(target, sources, proxy).await?;
     let broken = |source| Failure::Broken { target, source };
-    let datagram = [datagram_header(proxy_header), &exchange.send].concat();
+    let datagram = [header.as_slice(), &exchange.send].concat();
     socket.send(&datagram).await.map_err(broken)?;
     let mut response = vec![0; DATAGRAM_BYTES];
     loop {
@@ -38,12 +39,12 @@ pub(super) async fn exchange(
 pub(super) async fn query_dns(
     target: SocketAddr,
     sources: Sources,
-    proxy_header: &[u8],
+    proxy: Option<ProxyVersion>,
     dns: &DnsProbe,
 ) -> Result<(), Failure> {
-    let socket = connect(target, sources).await?;
+    let (socket, header) = connect(target, sources, proxy).await?;
     let broken = |source| Failure::Broken { target, source };
-    let datagram = [datagram_header(proxy_header), &encode_query(&dns.name)].concat();
+    let datagram = [header.as_slice(), &encode_query(&dns.name)].concat();
     socket.send(&datagram).await.map_err(broken)?;
     let mut response = vec![0; DATAGRAM_BYTES];
     loop {
@@ -57,16 +58,12 @@ pub(super) async fn query_dns(
     }
 }
 
-/// Drops a PROXY v1 header, which does not support datagrams. Only v2 starts with a carriage return.
-fn datagram_header(proxy_header: &[u8]) -> &[u8] {
-    if proxy_header.starts_with(b"\r") {
-        proxy_header
-    } else {
-        b""
-    }
-}
-
-async fn connect(target: SocketAddr, sources: Sources) -> Result<UdpSocket, Failure> {
+/// A connected socket, and the PROXY header of its datagrams.
+async fn connect(
+    target: SocketAddr,
+    sources: Sources,
+    proxy: Option<ProxyVersion>,
+) -> Result<(UdpSocket, Vec<u8>), Failure> {
     let local = |source| Failure::Local { target, source };
     let any = match target {
         SocketAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -76,7 +73,8 @@ async fn connect(target: SocketAddr, sources: Sources) -> Result<UdpSocket, Fail
     let socket = UdpSocket::bind((from, 0)).await.map_err(local)?;
     let connected = socket.connect(target).await;
     connected.map_err(|source| Failure::Connect { target, source })?;
-    Ok(socket)
+    let header = proxy_header::for_datagram(proxy, socket.local_addr().map_err(local)?, target);
+    Ok((socket, header))
 }
 
 /// Encodes a query (RFC 1035, 4.1): recursion not desired, type SOA, class IN.

@@ -3,21 +3,19 @@
 use std::net::SocketAddr;
 
 use guideway_plan::health::Exchange;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt;
 
-use super::{Failure, MAX_RESPONSE_BYTES, find};
+use super::{Failure, MAX_RESPONSE_BYTES, Stream, find, write};
 
 /// Runs the steps in order. Bytes after one step's match carry over to the next.
 pub(super) async fn exchange(
-    stream: &mut TcpStream,
+    stream: &mut dyn Stream,
     target: SocketAddr,
     exchanges: &[Exchange],
 ) -> Result<(), Failure> {
     let mut received = Vec::new();
     for step in exchanges {
-        let broken = |source| Failure::Broken { target, source };
-        stream.write_all(&step.send).await.map_err(broken)?;
+        write(stream, target, &step.send).await?;
         let end = loop {
             if let Some(end) = end_of_expected(&received, step) {
                 break end;
@@ -43,7 +41,7 @@ pub(super) fn end_of_expected(received: &[u8], step: &Exchange) -> Option<usize>
 
 /// Reads more of the response. Fails at EOF or at the size limit.
 pub(super) async fn read_more(
-    stream: &mut TcpStream,
+    stream: &mut dyn Stream,
     target: SocketAddr,
     received: &mut Vec<u8>,
 ) -> Result<(), Failure> {
@@ -57,6 +55,8 @@ pub(super) async fn read_more(
     match stream.take(remaining as u64).read_buf(received).await {
         Ok(0) => Err(Failure::Closed { target, bytes }),
         Ok(_) => Ok(()),
+        // Many servers close without a TLS `close_notify`.
+        Err(source) if source.kind() == std::io::ErrorKind::UnexpectedEof => Err(Failure::Closed { target, bytes }),
         Err(source) => Err(Failure::Broken { target, source }),
     }
 }

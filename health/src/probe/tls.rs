@@ -1,20 +1,21 @@
-//! TLS handshake probes.
+//! The TLS handshake of probes.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
-use guideway_plan::health::{TlsProbe, Trust};
+use guideway_plan::certificate::ServerCertificate;
+use guideway_plan::health::{Probe, TlsProbe, Trust};
 use guideway_x509::{Roots, ServerVerifier, Violation};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, Error, RootCertStore};
-use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
-use super::Failure;
+use super::{Context, Failure};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
@@ -25,21 +26,26 @@ static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     Arc::new(roots)
 });
 
-/// Completes a handshake and shuts down cleanly.
-pub(super) async fn handshake(stream: TcpStream, target: SocketAddr, probe: &TlsProbe) -> Result<(), Failure> {
+/// Connects and completes a handshake.
+pub(super) async fn connect(cx: Context<'_>, probe: &TlsProbe) -> Result<TlsStream<TcpStream>, Failure> {
+    let target = cx.target;
     let failed = |source| Failure::Tls { target, source };
-    let config = config(&probe.trust).map_err(|error| failed(io::Error::other(error)))?;
+    let config = config(&probe.trust, cx.credentials.certificate.as_ref());
+    let mut config = config.map_err(|error| failed(io::Error::other(error)))?;
+    if matches!(cx.check.probe, Probe::Grpc(_)) {
+        config.alpn_protocols = vec![b"h2".to_vec()];
+    }
     let name = match &probe.server_name {
         Some(name) => ServerName::try_from(name.clone()).map_err(|error| failed(io::Error::other(error)))?,
         // An IP address is not sent as SNI (RFC 6066, 3), but the certificate must match it.
         None => ServerName::IpAddress(target.ip().into()),
     };
+    let stream = cx.connect(false).await?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
-    let ended = connected.map_err(explained).map_err(failed)?.shutdown().await;
-    ended.map_err(failed)
+    connected.map_err(explained).map_err(failed)
 }
 
-fn config(trust: &Trust) -> Result<ClientConfig, Error> {
+fn config(trust: &Trust, certificate: Option<&ServerCertificate>) -> Result<ClientConfig, Error> {
     let verifier = Arc::new(match trust {
         Trust::Anyone => ServerVerifier::unverified(&PROVIDER),
         Trust::System => ServerVerifier::new(&PROVIDER, Roots::system(Arc::clone(&SYSTEM)), Vec::new()),
@@ -47,7 +53,15 @@ fn config(trust: &Trust) -> Result<ClientConfig, Error> {
     });
     let config = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER)).with_safe_default_protocol_versions()?;
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
-    let mut config = config.with_no_client_auth();
+    let mut config = match certificate {
+        None => config.with_no_client_auth(),
+        Some(certificate) => {
+            let chain = certificate.chain.iter().cloned().map(CertificateDer::from).collect();
+            let key = PrivateKeyDer::from_pem_slice(&certificate.key);
+            let key = key.map_err(|_| Error::General("the client certificate's key is not PEM".to_owned()))?;
+            config.with_client_auth_cert(chain, key)?
+        }
+    };
     // Every probe must test a full handshake.
     config.resumption = Resumption::disabled();
     Ok(config)

@@ -38,8 +38,12 @@ impl Affected {
 
     /// Marks the dependents of a DNS name whose addresses changed.
     pub fn by_name(&mut self, state: &dyn CompilerView, hostname: &str) {
-        for backend in state.index().backends_of_hostname.of(&hostname.to_owned()) {
+        let hostname = guideway_resources::srv::lookup_key_of(hostname).to_owned();
+        for backend in state.index().backends_of_hostname.of(&hostname) {
             self.by_backend(state, &backend.key(Kind::Backend));
+        }
+        for service in state.index().services_of_hostname.of(&hostname) {
+            self.by_backend(state, &service.key(Kind::Service));
         }
     }
 

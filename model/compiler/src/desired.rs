@@ -101,7 +101,7 @@ impl DesiredPool {
     pub fn closing(&self, lost: &BTreeSet<Watched>) -> Arc<[SocketAddr]> {
         let closes = self.refs.iter().filter_map(|wanted| wanted.health.as_ref());
         let closes: Vec<&Exclusion> = closes.filter(|health| health.closes).collect();
-        let checks = |watched: &Watched| closes.iter().any(|health| health.check == watched.check);
+        let checks = |watched: &Watched| closes.iter().any(|health| health.watched(watched.endpoint) == *watched);
         let closing = lost.iter().filter(|watched| checks(watched));
         let closing: BTreeSet<SocketAddr> = closing.map(|watched| watched.endpoint).collect();
         closing.into_iter().collect()
@@ -123,7 +123,22 @@ impl DesiredPool {
         windows
     }
 
-    /// The weighted endpoints after health exclusion and slow start. Each backendRef keeps its share.
+    /// The percentages that agents give their endpoints, where those are neither 0 nor 100.
+    pub fn agent_weights(&self, weight_of: impl Fn(&Watched) -> Option<u16>) -> BTreeMap<SocketAddr, u16> {
+        let mut weights = BTreeMap::new();
+        for wanted in &self.refs {
+            let Some(health) = wanted.health.as_ref().filter(|health| health.has_agent()) else {
+                continue;
+            };
+            for endpoint in wanted.primaries().chain(wanted.standby.addresses()) {
+                let percent = weight_of(&health.watched(endpoint)).filter(|percent| *percent > 0);
+                weights.extend(percent.map(|percent| (endpoint, percent)));
+            }
+        }
+        weights
+    }
+
+    /// The weighted endpoints after health exclusion, slow start and agent weights. Each backendRef keeps its share.
     pub fn weighted(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> WeightedList {
         let refs = self.refs.iter().map(|wanted| {
             let targets = wanted.members(excluded).into_iter();
@@ -132,7 +147,13 @@ impl DesiredPool {
                 Target::Endpoint(endpoint) if starts => ramp.parts(endpoint),
                 Target::Endpoint(_) | Target::Reject(_) => 1,
             };
-            let targets = targets.map(|(target, weight)| (target, weight.saturating_mul(parts(target))));
+            let has_agent = wanted.health.as_ref().is_some_and(Exclusion::has_agent);
+            let percent = |target: Target| match target.canonical() {
+                Target::Endpoint(endpoint) if has_agent => ramp.agent_percent(endpoint),
+                Target::Endpoint(_) | Target::Reject(_) => 1,
+            };
+            let targets =
+                targets.map(|(target, weight)| (target, weight.saturating_mul(parts(target) * percent(target))));
             (wanted.weight, targets.collect())
         });
         let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.collect();

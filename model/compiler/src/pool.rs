@@ -228,6 +228,9 @@ impl<'a> Entries<'a> {
                 let from = self.share_of.get(&target).copied().or(only);
                 let standing = self.standing(address);
                 let mut upstream = from.map(|share| Arc::clone(&share.upstream)).unwrap_or_default();
+                if let Some(own) = from.and_then(|share| share.health.as_ref()?.by_endpoint.get(&address)) {
+                    Arc::make_mut(&mut upstream).check = Some(Arc::clone(own));
+                }
                 if standing == Standing::Ready && from.is_some_and(|share| self.is_in_panic_mode(share, address)) {
                     Arc::make_mut(&mut upstream).check = None;
                 }

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use guideway_maglev::Target;
 use guideway_plan::plan::Upstream;
 use guideway_resources::kind::Kind;
+use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
-use guideway_resources::probe::Exclusion;
-use guideway_resources::resource::{AnyRoute, Backend, BackendRef, BackendStandby, HealthCheck, StandbyMode};
+use guideway_resources::probe::{Exclusion, SecretScope};
+use guideway_resources::resource::{AnyRoute, BackendRef, BackendStandby, HealthCheck, StandbyMode};
 use guideway_resources::sealing::Sealer;
+use guideway_resources::settings::ProxyVersion;
 use guideway_status::backend_ref::{Referent, resolve};
 use guideway_status::endpoints::endpoints;
 use guideway_status::{backend_tls, backend_traffic};
@@ -82,6 +84,20 @@ pub(crate) fn shares(
 }
 
 impl Share {
+    /// Sets the weight of endpoints whose agent asks for a drain to 0. Unlike other agent weights, that is not rate-limited.
+    fn apply_agent_drains(&mut self, state: &dyn CompilerView) {
+        let Some(health) = self.health.as_ref().filter(|health| health.has_agent()) else {
+            return;
+        };
+        for (target, weight) in &mut self.targets {
+            if let Target::Endpoint(address) = target.canonical()
+                && state.agent_weight(&health.watched(address)) == Some(0)
+            {
+                *weight = 0;
+            }
+        }
+    }
+
     /// Treats endpoints with weight 0 as draining.
     fn drain_zero_weight(&mut self) {
         let whole = self.weight == 0;
@@ -142,7 +158,7 @@ fn share(
     };
     let (found, origin) = endpoints(state, route, &referent);
     let found = found.drained(state, route.kind == Kind::UdpRoute);
-    let health = backend_traffic::health(state, route, &referent);
+    let (health, owner) = backend_traffic::health(state, route, &referent).unzip();
     let node_port_check = match referent {
         Referent::Service(service, _) => guideway_resources::mirror::node_port_check(service, health),
         Referent::Backend(..) => None,
@@ -150,7 +166,8 @@ fn share(
     let health = node_port_check.as_ref().or(health);
     let settings = backend_traffic::settings(state, route, &referent);
     let proxy = settings.proxy.map(|proxy| proxy.version);
-    let exclusion = health.and_then(|health| health.exclusion(proxy));
+    let owner = owner.unwrap_or(route.metadata);
+    let exclusion = health.and_then(|health| exclusion(state, &referent, health, owner, proxy));
     let mut share = Share {
         weight: u64::from(backend.weight),
         targets: found.targets(),
@@ -166,11 +183,10 @@ fn share(
         health: exclusion,
         window_ms: health.and_then(HealthCheck::slow_start_ms),
     };
+    share.apply_agent_drains(state);
     share.drain_zero_weight();
-    if let Referent::Backend(backend, _) = referent
-        && backend.spec.sets_standby()
-    {
-        share.separate_standby(&standby_of(state, backend), backend.spec.standby);
+    if let Referent::Backend(backend, _) = referent {
+        share.separate_standby(&state.standby_endpoints_of(backend), backend.spec.standby);
     }
     if share.standby.endpoints.is_empty() && share.targets.iter().all(|(_, weight)| *weight == 0) {
         // Draining endpoints keep their sessions; only new sessions are refused.
@@ -180,11 +196,30 @@ fn share(
     Ok(share)
 }
 
-/// The addresses of a Backend's endpoints with `backup: true`.
-fn standby_of(state: &dyn CompilerView, backend: &Backend) -> BTreeSet<SocketAddr> {
-    let mut standby = Backend::default();
-    let endpoints = backend.spec.endpoints.iter().filter(|endpoint| endpoint.backup);
-    standby.spec.endpoints.extend(endpoints.cloned());
-    let endpoints = state.endpoints_of_backend(&standby).into_iter();
-    endpoints.map(|(address, _)| address).collect()
+/// The health settings of a backendRef, with those of its single endpoints. `owner` is the object that has `health`.
+fn exclusion(
+    state: &dyn CompilerView,
+    referent: &Referent<'_>,
+    health: &HealthCheck,
+    owner: &ObjectMeta,
+    proxy: Option<ProxyVersion>,
+) -> Option<Exclusion> {
+    let secrets = SecretScope {
+        namespace: owner.namespace.clone(),
+        source: guideway_resources::mirror::source_of(owner).map(str::to_owned),
+    };
+    let mut exclusion = health.exclusion(proxy, &secrets)?;
+    if let Referent::Backend(backend, _) = referent {
+        for endpoint in &backend.spec.endpoints {
+            let Some(own) = &endpoint.health_check else { continue };
+            let check = Arc::new(health.check_for(own, proxy, &secrets)?);
+            for address in state.addresses_of_endpoint(endpoint) {
+                exclusion
+                    .by_endpoint
+                    .entry(address)
+                    .or_insert_with(|| Arc::clone(&check));
+            }
+        }
+    }
+    Some(exclusion)
 }

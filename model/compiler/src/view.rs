@@ -7,6 +7,7 @@ use std::sync::Arc;
 use guideway_maglev::Seed;
 use guideway_plan::pin::PoolNumber;
 use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::probe::Watched;
 use guideway_resources::resource::Drain;
 use guideway_status::view::{Iter, StateView};
 use imbl::{OrdMap, OrdSet};
@@ -23,6 +24,9 @@ pub trait CompilerView: StateView + Sync {
 
     /// The agreed addresses of every DNS name.
     fn all_resolved(&self) -> &OrdMap<String, Arc<[IpAddr]>>;
+
+    /// The percentage of its weight that the cluster gives an endpoint with an agent; `None` for the whole weight.
+    fn agent_weight(&self, watched: &Watched) -> Option<u16>;
 
     /// The generation of the active tables.
     fn active_generation(&self) -> u64;

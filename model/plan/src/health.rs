@@ -9,7 +9,10 @@ mod passive;
 use serde::{Deserialize, Serialize};
 
 pub use self::passive::{Ejection, EjectionCause};
-pub use guideway_resources::probe::{Check, DnsProbe, Exchange, HttpProbe, Passive, Probe, TlsProbe, Trust, Watched};
+pub use guideway_resources::probe::{
+    AgentProbe, Check, CheckOptions, Data, DnsProbe, Exchange, Expectation, GrpcProbe, HttpProbe, Passive, Pattern,
+    Probe, SecretKey, SecretScope, Step, TlsProbe, Trust, Watched,
+};
 
 /// One node's local health status of a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +22,9 @@ pub struct Opinion {
     pub up: bool,
     /// Human-readable reason, truncated to [`Opinion::REASON_BYTES`].
     pub reason: String,
+    /// The percentage of its weight that the endpoint's agent asks for; 0 drains it. `None` if no agent has said so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weight_percent: Option<u16>,
 }
 
 /// The result of a node's last probe of an endpoint. Fetched on demand, never replicated.
@@ -47,6 +53,15 @@ pub struct Met {
 impl Opinion {
     /// Maximum length of a reason in bytes.
     pub const REASON_BYTES: usize = 160;
+
+    /// A status without a weight.
+    pub fn new(up: bool, reason: String) -> Opinion {
+        Opinion {
+            up,
+            reason,
+            weight_percent: None,
+        }
+    }
 
     /// Truncates the reason to the maximum length.
     pub fn bounded(mut self) -> Opinion {

@@ -10,6 +10,9 @@ pub const BANS: u32 = 8;
 pub const DIAGNOSED: u32 = 6;
 /// Introduced the Endpoints kind, and enforcement of settings that level 6 only stored.
 pub const ENFORCED_SETTINGS: u32 = 7;
+/// Introduced health checks over TLS, with steps, Secrets, gRPC, agents and per-endpoint settings, and endpoints from SRV
+/// records and ExternalName Services.
+pub const EXTENDED_CHECKS: u32 = 8;
 /// Introduced IPAddressPools and Services of type LoadBalancer.
 pub const FLOATING_ADDRESSES: u32 = 7;
 /// Introduced reports of forwarding loops.

@@ -24,4 +24,5 @@ pub mod resource;
 pub mod schema;
 pub mod sealing;
 pub mod settings;
+pub mod srv;
 pub mod validation;

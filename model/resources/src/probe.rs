@@ -1,6 +1,8 @@
 //! Health check settings, in the form that nodes run.
 
 mod effect;
+mod options;
+mod step;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -8,9 +10,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::meta::is_default;
 use crate::settings::ProxyVersion;
 
 pub use self::effect::Exclusion;
+pub use self::options::{AgentProbe, CheckOptions, SecretScope};
+pub use self::step::{Data, Expectation, Pattern, SecretKey, Step};
 
 /// A health check definition, identified by value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,6 +40,9 @@ pub struct Check {
     pub proxy: Option<ProxyVersion>,
     /// The probe to run.
     pub probe: Probe,
+    /// The settings of cluster level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: CheckOptions,
 }
 
 impl Check {
@@ -49,6 +57,32 @@ impl Check {
             port: None,
             proxy: None,
             probe: Probe::Sessions,
+            options: CheckOptions::default(),
+        }
+    }
+
+    /// The Secret keys whose values the probe sends.
+    pub fn secret_keys(&self) -> Vec<&SecretKey> {
+        match &self.probe {
+            Probe::Http(http) => {
+                let values = http.headers.iter().map(|(_, value)| value).chain(&http.request_body);
+                values.filter_map(Data::secret_key).collect()
+            }
+            Probe::Steps(steps) => {
+                let sent = steps.iter().filter_map(|step| match step {
+                    Step::Send(data) => data.secret_key(),
+                    Step::Connect { .. } | Step::Expect(_) => None,
+                });
+                sent.collect()
+            }
+            Probe::Tcp(_)
+            | Probe::Udp(_)
+            | Probe::Dns(_)
+            | Probe::Tls(_)
+            | Probe::MySql
+            | Probe::Sessions
+            | Probe::Grpc(_)
+            | Probe::Agent => Vec::new(),
         }
     }
 }
@@ -70,13 +104,21 @@ pub enum Probe {
     MySql,
     /// No probe and no votes: each node uses only passive checks (see [`Passive`]).
     Sessions,
+    /// Runs a sequence of connect, send and expect steps over TCP.
+    Steps(Vec<Step>),
+    /// Calls `grpc.health.v1.Health/Check`.
+    Grpc(GrpcProbe),
+    /// No probe: only the agent decides (see [`AgentProbe`]).
+    Agent,
 }
 
 impl Probe {
     /// The label in metrics and in the API.
     pub fn word(&self) -> &'static str {
         match self {
-            Probe::Tcp(_) => "TCP",
+            Probe::Tcp(_) | Probe::Steps(_) => "TCP",
+            Probe::Grpc(_) => "GRPC",
+            Probe::Agent => "Agent",
             Probe::Http(_) => "HTTP",
             Probe::Udp(_) => "UDP",
             Probe::Dns(_) => "DNS",
@@ -105,8 +147,19 @@ pub struct DnsProbe {
     pub name: String,
 }
 
-/// An HTTP/1.1 request and its expected response.
+/// A call of the gRPC health checking protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GrpcProbe {
+    /// The service to ask about; empty for the whole server.
+    pub service: String,
+    /// The `:authority`; defaults to the TLS server name, or else the probed address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<String>,
+}
+
+/// An HTTP/1.1 request and its expected response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HttpProbe {
     /// Such as `GET`.
@@ -121,6 +174,15 @@ pub struct HttpProbe {
     /// A required substring of the body; may be empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub body: Vec<u8>,
+    /// Further request headers, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<(String, Data)>,
+    /// The request's body.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_body: Option<Data>,
+    /// Further conditions on the response's body.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expect: Vec<Expectation>,
 }
 
 /// A TLS handshake and its certificate verification.
@@ -160,6 +222,30 @@ impl Watched {
     pub fn target(&self) -> SocketAddr {
         let ip = self.check.address.unwrap_or(self.endpoint.ip());
         SocketAddr::new(ip, self.check.port.unwrap_or(self.endpoint.port()))
+    }
+
+    /// The address of the endpoint's agent, if it has one.
+    pub fn agent_target(&self) -> Option<SocketAddr> {
+        let agent = self.check.options.agent.as_ref()?;
+        Some(SocketAddr::new(agent.address.unwrap_or(self.endpoint.ip()), agent.port))
+    }
+
+    /// Every address to which the check opens TCP connections.
+    pub fn tcp_targets(&self) -> Vec<SocketAddr> {
+        let target = self.target();
+        let mut targets = match &self.check.probe {
+            Probe::Udp(_) | Probe::Dns(_) | Probe::Sessions | Probe::Agent => Vec::new(),
+            Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql | Probe::Grpc(_) => vec![target],
+            Probe::Steps(steps) => {
+                let ports = steps.iter().filter_map(|step| match step {
+                    Step::Connect { port, .. } => Some(port.unwrap_or(target.port())),
+                    Step::Send(_) | Step::Expect(_) => None,
+                });
+                ports.map(|port| SocketAddr::new(target.ip(), port)).collect()
+            }
+        };
+        targets.extend(self.agent_target());
+        targets
     }
 }
 

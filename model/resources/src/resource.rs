@@ -46,7 +46,10 @@ mod udp_route;
 
 pub use self::address_range::{AddressRange, InvalidAddressRange};
 pub use self::api_token::{ApiToken, ApiTokenSpec};
-pub use self::backend::{Backend, BackendEndpoint, BackendSpec, BackendStandby, BackendStatus, Failback, StandbyMode};
+pub use self::backend::{
+    Backend, BackendEndpoint, BackendSpec, BackendStandby, BackendStatus, Failback, SrvEndpoint, SrvPriority,
+    StandbyMode,
+};
 pub use self::backend_tls_policy::{
     BackendTlsPolicy, BackendTlsPolicySpec, BackendTlsValidation, SubjectAltName, SubjectAltNameType,
 };
@@ -89,9 +92,11 @@ pub use self::gateway::{
 };
 pub use self::gateway_class::{CONTROLLER_NAME, GatewayClass, GatewayClassSpec, GatewayClassStatus, SupportedFeature};
 pub use self::health_check::{
-    ActiveHealthCheck, ActiveHealthCheckType, DnsActiveHealthCheck, HealthCheck, HealthCheckOverrides,
-    HealthCheckPayload, HealthCheckPayloadType, HttpActiveHealthCheck, PassiveHealthCheck, SessionsOnDown, SlowStart,
-    TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
+    ActiveHealthCheck, ActiveHealthCheckType, AgentHealthCheck, DnsActiveHealthCheck, EndpointHealthCheck,
+    GrpcActiveHealthCheck, HealthCheck, HealthCheckCertificate, HealthCheckConnect, HealthCheckData, HealthCheckHeader,
+    HealthCheckMatch, HealthCheckOverrides, HealthCheckPayload, HealthCheckPayloadType, HealthCheckProxyProtocol,
+    HealthCheckStep, HttpActiveHealthCheck, HttpStatusRange, InitialHealthState, PassiveHealthCheck,
+    SecretKeyReference, SessionsOnDown, SlowStart, TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
 pub use self::ip_address_pool::{
     AddressSharing, Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose,

@@ -226,11 +226,10 @@ impl State {
         self.names.resolved().get(name)
     }
 
-    /// The distinct lower-case DNS names of all Backend endpoints, ascending.
+    /// The distinct lower-case DNS names of all Backend endpoints and ExternalName Services, ascending. An SRV name has the
+    /// prefix `srv:`.
     pub fn hostnames(&self) -> impl Iterator<Item = &str> {
-        let mut last = None;
-        let names = self.index.backends_of_hostname.iter().map(|(name, _)| name.as_str());
-        names.filter(move |name| last.replace(*name) != Some(*name))
+        self.name_users().names().into_iter()
     }
 
     /// Every pin.

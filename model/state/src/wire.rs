@@ -221,6 +221,7 @@ mod tests {
                 address: None,
                 port: Some(8008),
                 proxy: None,
+                options: Default::default(),
                 probe,
             }),
         };
@@ -234,10 +235,12 @@ mod tests {
             hostname: None,
             statuses: vec![200],
             body: Vec::new(),
+            ..HttpProbe::default()
         });
         let down = Opinion {
             up: false,
             reason: "connection refused".to_owned(),
+            weight_percent: None,
         };
         vec![(watched(send_expect), Some(down)), (watched(http), None)]
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use guideway_resources::resource::{Backend, BackendStatus};
+use guideway_resources::srv;
 
 use crate::condition::{ACCEPTED, Derived, RESOLVED_REFS, Stamp, enumerate, merge};
 use crate::view::StateView;
@@ -42,6 +43,21 @@ fn names(state: &dyn StateView, backend: &Backend) -> Derived {
                 resolved.push(format!("{name} is {}{problems}", enumerate(addresses, ", ")));
             }
             None | Some(_) => empty.push(format!("{name}{problems}")),
+        }
+    }
+    for endpoint in &backend.spec.endpoints {
+        let (Some(_), Some(key)) = (&endpoint.srv, endpoint.lookup_key()) else {
+            continue;
+        };
+        let (name, problems) = (srv::shown(&key), problems(state, &key));
+        let mut only = Backend::default();
+        only.spec.endpoints.push(endpoint.clone());
+        let found = state.endpoints_of_backend(&only).into_iter();
+        let found: Vec<String> = found.map(|(address, _)| address.to_string()).collect();
+        match (found.is_empty(), problems.is_empty()) {
+            (false, _) => resolved.push(format!("{name} is {}{problems}", enumerate(&found, ", "))),
+            (true, true) => pending.push(name),
+            (true, false) => empty.push(format!("{name}{problems}")),
         }
     }
     if !empty.is_empty() {

@@ -1,6 +1,7 @@
 //! Resolves backendRefs.
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::mirror::OTHER_SOURCE;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -94,6 +95,10 @@ pub fn resolve<'a>(
         let Some(Object::Service(service)) = state.get(&name.key(Kind::Service)) else {
             return Err(error(RefReason::BackendNotFound, "there is no such Service".to_owned()));
         };
+        if service.spec.service_type == ServiceType::ExternalName {
+            check_external_name(state, service)
+                .map_err(|problem| error(RefReason::BackendNotFound, problem.to_owned()))?;
+        }
         service_port(service, backend.port, protocol_of(route.kind))
             .map(|port| Referent::Service(service, port))
             .map_err(|(reason, problem)| error(reason, problem))
@@ -102,7 +107,11 @@ pub fn resolve<'a>(
             return Err(error(RefReason::BackendNotFound, "there is no such Backend".to_owned()));
         };
         if let Some(port) = backend.port
-            && !found.spec.endpoints.iter().any(|endpoint| endpoint.port == port)
+            && !found
+                .spec
+                .endpoints
+                .iter()
+                .any(|endpoint| endpoint.port == port || endpoint.srv.is_some())
         {
             let problem = format!("it has no endpoint at port {port}; leave out the port to use all its endpoints");
             return Err(error(RefReason::BackendNotFound, problem));
@@ -117,15 +126,21 @@ pub fn resolve<'a>(
     }
 }
 
+fn check_external_name(state: &dyn StateView, service: &Service) -> Result<(), &'static str> {
+    if state.level() < level::EXTENDED_CHECKS {
+        Err("it is of type ExternalName, which has no endpoints; use a Backend with the DNS name")
+    } else if service.spec.ports.is_empty() {
+        Err("it is of type ExternalName and lists no port; add the port to its spec.ports")
+    } else {
+        Ok(())
+    }
+}
+
 fn service_port(
     service: &Service,
     port: Option<u16>,
     protocol: IpProtocol,
 ) -> Result<&ServicePort, (RefReason, String)> {
-    if service.spec.service_type == ServiceType::ExternalName {
-        let problem = "it is of type ExternalName, which has no endpoints; use a Backend with the DNS name";
-        return Err((RefReason::BackendNotFound, problem.to_owned()));
-    }
     let Some(port) = port else {
         return Err((RefReason::BackendNotFound, "the reference names no port".to_owned()));
     };

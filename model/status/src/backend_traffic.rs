@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use guideway_resources::kind::Kind;
+use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
@@ -70,14 +71,19 @@ pub fn affinity(state: &dyn StateView, route: &AnyRoute<'_>) -> Affinity {
 }
 
 /// The health check for `referent` in a route's first rule: from the most specific policy if it has one, else from the
-/// Backend.
-pub fn health<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'a>) -> Option<&'a HealthCheck> {
+/// Backend. The metadata is that of the object which has it.
+pub fn health<'a>(
+    state: &'a dyn StateView,
+    route: &AnyRoute<'_>,
+    referent: &Referent<'a>,
+) -> Option<(&'a HealthCheck, &'a ObjectMeta)> {
     let policy = of_route(state, route).or_else(|| of_referent(state, referent));
-    let own = match referent {
-        Referent::Backend(backend, _) => backend.spec.health_check.as_ref(),
+    let own = match *referent {
+        Referent::Backend(backend, _) => backend.spec.health_check.as_ref().zip(Some(&backend.metadata)),
         Referent::Service(..) => None,
     };
-    policy.and_then(|policy| policy.spec.health_check.as_ref()).or(own)
+    let of_policy = policy.and_then(|policy| Some((policy.spec.health_check.as_ref()?, &policy.metadata)));
+    of_policy.or(own)
 }
 
 /// The policy for a route's first rule, or for the route.

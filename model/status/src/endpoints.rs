@@ -1,7 +1,7 @@
 //! The ready and draining endpoints of a Service or Backend.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_maglev::Target;
@@ -60,7 +60,12 @@ fn unfiltered(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'
     match referent {
         Referent::Service(service, port) => {
             let origin = format!("Service/{}", Name::of(&service.metadata));
-            (of_service(state, service, port, protocol_of(route.kind)), origin)
+            // Below level 8, a reference to an ExternalName Service does not resolve.
+            let found = match service.external_hostname() {
+                Some(hostname) => of_external_name(state, service, &hostname, port.external_port()),
+                None => of_service(state, service, port, protocol_of(route.kind)),
+            };
+            (found, origin)
         }
         Referent::Backend(backend, port) => {
             let origin = format!("Backend/{}", Name::of(&backend.metadata));
@@ -155,6 +160,22 @@ fn of_service(state: &dyn StateView, service: &Service, port: &ServicePort, prot
     Found {
         ready: ready.into_iter().map(|(address, _)| (address, 1)).collect(),
         draining: draining.into_iter().map(|(address, _)| address).collect(),
+    }
+}
+
+/// The addresses of an ExternalName Service. A mirrored one gets no loopback address, which would let the users of the
+/// Kubernetes cluster reach the services of the nodes' own hosts.
+fn of_external_name(state: &dyn StateView, service: &Service, hostname: &str, port: u16) -> Found {
+    let is_mirrored = guideway_resources::mirror::mirrored_from(&service.metadata).is_some();
+    let endpoint = |ip: IpAddr| (!(is_mirrored && ip.is_loopback())).then_some(SocketAddr::new(ip, port));
+    let resolved = state.resolved(hostname).map_or(&[][..], |addresses| addresses).iter();
+    Found {
+        ready: resolved.filter_map(|ip| Some((endpoint(*ip)?, 1))).collect(),
+        draining: state
+            .departed_addresses(hostname)
+            .into_iter()
+            .filter_map(endpoint)
+            .collect(),
     }
 }
 

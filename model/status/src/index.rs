@@ -72,8 +72,10 @@ pub struct Index {
     pub routes_of_backend: Edges<ObjectKey, ObjectKey>,
     /// EndpointSlices by Service.
     pub slices_of_service: Edges<Name, Name>,
-    /// Backends by lower-case DNS name.
+    /// Backends by lower-case DNS name, or by the lookup key of an SRV name.
     pub backends_of_hostname: Edges<String, Name>,
+    /// ExternalName Services by lower-case DNS name. They are resolved from level 8 on.
+    pub services_of_hostname: Edges<String, Name>,
     /// Gateways, ListenerSets and policies, by the Secret or ConfigMap that they take certificates from.
     pub users_of_certificate: Edges<ObjectKey, ObjectKey>,
     /// Objects with a cross-namespace reference, by target namespace. A ReferenceGrant there may affect them.

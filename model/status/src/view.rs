@@ -16,7 +16,8 @@ use guideway_resources::mirror::source_of;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
-    AnyRoute, Backend, CONTROLLER_NAME, Drain, Gateway, GatewayClass, IpAddressPool, Namespace, Service,
+    AnyRoute, Backend, BackendEndpoint, CONTROLLER_NAME, Drain, Gateway, GatewayClass, IpAddressPool, Namespace,
+    Service,
 };
 use guideway_resources::settings::PortRange;
 
@@ -69,6 +70,15 @@ pub trait StateView {
 
     /// A Backend's endpoints and weights, with DNS names resolved.
     fn endpoints_of_backend(&self, backend: &Backend) -> Vec<(SocketAddr, u32)>;
+
+    /// The addresses of a Backend's standby endpoints.
+    fn standby_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr>;
+
+    /// The current and the recently removed addresses of one entry of a Backend's `spec.endpoints`.
+    fn addresses_of_endpoint(&self, endpoint: &BackendEndpoint) -> Vec<SocketAddr>;
+
+    /// Addresses that recently left a DNS name.
+    fn departed_addresses(&self, name: &str) -> Vec<IpAddr>;
 
     /// Endpoints that recently left a Backend's DNS names.
     fn departed_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr>;

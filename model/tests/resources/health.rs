@@ -40,6 +40,7 @@ fn default_check_is_tcp_every_500ms() {
         address: None,
         port: None,
         proxy: None,
+        options: Default::default(),
         probe: Probe::Tcp(Vec::new()),
     };
     assert_eq!(check(""), expected);
@@ -72,6 +73,7 @@ fn each_type_has_its_probe() {
         hostname: None,
         statuses: vec![200, 204],
         body: b"ok".to_vec(),
+        ..HttpProbe::default()
     };
     for (active, expected) in [
         (
@@ -134,9 +136,9 @@ fn invalid_checks_report_the_field() {
     let active = "spec.healthCheck.active";
     for (fields, field, message) in [
         (
-            "active: {type: GRPC}",
+            "active: {type: LDAP}",
             "active.type",
-            "\"GRPC\": must be one of TCP, HTTP",
+            "\"LDAP\": must be one of TCP, HTTP",
         ),
         (
             "active: {interval: 1ms}",
@@ -220,6 +222,52 @@ fn invalid_checks_report_the_field() {
             "passive.maxEjectionTime",
             "must not be shorter than baseEjectionTime",
         ),
+        (
+            "active: {type: MySQL, tls: {}}",
+            "active.tls",
+            "must only be set with type TLS, TCP, HTTP",
+        ),
+        (
+            "active: {type: DNS, proxyProtocol: V1}",
+            "active.proxyProtocol",
+            "only V2 supports datagrams",
+        ),
+        (
+            "active: {retryInterval: 1ms}",
+            "active.retryInterval",
+            "must be between 20ms and 1h",
+        ),
+        (
+            "active: {tcp: {steps: [{}]}}",
+            "active.tcp.steps[0]",
+            "exactly one of connect, send, expect",
+        ),
+        (
+            "active: {tcp: {steps: [{expect: {regex: '('}}]}}",
+            "active.tcp.steps[0].expect.regex",
+            "must be a regular expression",
+        ),
+        (
+            "active: {tcp: {send: {text: a}, steps: [{connect: {}}]}}",
+            "active.tcp.steps",
+            "together with send or receive",
+        ),
+        (
+            "active: {type: HTTP, http: {headers: [{name: host, value: a}]}}",
+            "active.http.headers[0].name",
+            "use http.hostname",
+        ),
+        (
+            "active: {type: HTTP, http: {headers: [{name: A, value: \"a\\nb\"}]}}",
+            "active.http.headers[0].value",
+            "no line breaks",
+        ),
+        (
+            "active: {type: HTTP, http: {expectedStatusRanges: [{min: 300, max: 200}]}}",
+            "active.http.expectedStatusRanges[0].max",
+            "less than min",
+        ),
+        ("agent: {port: 1, ip: 224.0.0.1}", "agent.ip", "multicast"),
         ("panicThreshold: 101", "panicThreshold", "101: must be"),
         (
             "slowStart: {window: 10ms}",

@@ -47,7 +47,8 @@ pub(super) struct ExposeArgs {
     /// autoAssign, or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
-    /// Health check: tcp, tls, http, http:PATH, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, passive or none.
+    /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, redis, mqtt,
+    /// smtp, passive or none.
     /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check::parse)]
     check: Option<Check>,

@@ -6,6 +6,7 @@
 
 mod closing;
 mod failback;
+mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
 use self::closing::Closer;
+use self::secrets::Secrets;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::data_path::DataPath;
 use crate::telemetry::metrics::NodeMetrics;
@@ -62,9 +64,15 @@ impl HealthTask {
         let mut applied = self.consensus.watch();
         let mut before = Arc::new(State::default());
         let mut refused = BTreeSet::new();
+        let mut secrets = Secrets::default();
         loop {
             let state = applied.borrow_and_update().state.clone();
-            if !state.watches_same(&before) {
+            let has_same_targets = state.watches_same(&before);
+            if !has_same_targets {
+                secrets.follow_checks(&state);
+            }
+            secrets.update(&state, self.consensus.credentials().sealing(), &self.prober);
+            if !has_same_targets {
                 let active = state.watched().filter(|watched| watched.check.probe != Probe::Sessions);
                 let (own, others): (Vec<_>, Vec<_>) = active.partition(|watched| self.own.probed_by(watched).is_some());
                 self.prober.set_targets(others);
@@ -171,7 +179,7 @@ impl HealthTask {
             return Vec::new();
         }
         let is_up = |watched: &Watched| self.prober.opinion(watched).is_some_and(|opinion| opinion.up);
-        state.health_report(self.consensus.node_id(), self.incarnation, &self.prober.down(), is_up)
+        state.health_report(self.consensus.node_id(), self.incarnation, &self.prober.votes(), is_up)
     }
 }
 
@@ -216,7 +224,7 @@ mod tests {
             }),
         };
         let (up, reason) = (false, String::new());
-        let opinion = Opinion { up, reason };
+        let opinion = Opinion::new(up, reason);
         ports.iter().map(|port| (watched(port), opinion.clone())).collect()
     }
 

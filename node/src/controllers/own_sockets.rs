@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use guideway_model::Plan;
-use guideway_model::health::{Probe, Watched};
+use guideway_model::health::Watched;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{Entry, Listener, Pool};
 
@@ -73,10 +73,7 @@ impl OwnSockets {
     /// The management socket that a probe would reach. Repeated checks with different expectations could leak its
     /// response.
     pub(crate) fn probed_by(&self, watched: &Watched) -> Option<&'static str> {
-        match watched.check.probe {
-            Probe::Udp(_) | Probe::Dns(_) | Probe::Sessions => None,
-            Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql => self.key_of(watched.target()),
-        }
+        watched.tcp_targets().into_iter().find_map(|target| self.key_of(target))
     }
 
     fn key_of(&self, endpoint: SocketAddr) -> Option<&'static str> {

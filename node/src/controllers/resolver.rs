@@ -1,4 +1,4 @@
-//! Resolves endpoint hostnames, and reports differences from the cluster's agreed addresses.
+//! Resolves endpoint hostnames and SRV names, and reports differences from the cluster's agreed addresses.
 //!
 //! One level-triggered task resolves each name when its TTL expires and proposes the difference from the state, so lost
 //! reports, restarts and snapshots need no special handling. It ends on the stop signal, and discards lookups in
@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
+use guideway_model::srv::{self, SrvGroup};
 use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
-use self::answers::Answers;
+use self::answers::{Answers, Resolved, ResolvedSrv};
 use self::client::Client;
 use crate::config::Dns;
 use crate::telemetry::metrics::NodeMetrics;
@@ -52,7 +53,7 @@ impl ResolverTask {
             let state = applied.borrow_and_update().state.clone();
             answers.follow(state.hostnames());
             let room = MAX_CONCURRENT_LOOKUPS.saturating_sub(lookups.len());
-            lookups.extend(answers.due(Instant::now()).take(room).map(|name| client.look_up(name)));
+            lookups.extend(answers.due(Instant::now()).take(room).map(|key| look_up(&client, key)));
             self.metrics.names(answers.counts());
             if let Some(command) = self.difference(&state, &answers) {
                 reporter.report(command).await;
@@ -69,12 +70,11 @@ impl ResolverTask {
             };
             tokio::select! {
                 Some((name, answer)) = lookups.next() => {
-                    if let Err(problem) = &answer {
+                    if let Lookup::Hostname(Err(problem)) | Lookup::Srv(Err(problem)) = &answer {
                         self.metrics.resolve_failures.increment(1);
                         tracing::warn!(name, problem, "failed to resolve endpoint hostname; keeping its last addresses");
                     }
-                    let known = state.resolved(&name).map_or(&[][..], |known| known);
-                    answers.take(&name, answer, known, Instant::now());
+                    record(&mut answers, &state, &name, answer);
                 }
                 changed = applied.wait_for(|applied| !applied.state.has_names_of(&state)) => if changed.is_err() { return },
                 () = tokio::time::sleep(pause) => {}
@@ -91,5 +91,34 @@ impl ResolverTask {
             incarnation: self.incarnation,
             changes,
         })
+    }
+}
+
+/// The result of a lookup.
+enum Lookup {
+    Hostname(Result<Resolved, String>),
+    Srv(Result<ResolvedSrv, String>),
+}
+
+async fn look_up(client: &Client, key: String) -> (String, Lookup) {
+    if let Some(name) = srv::name_of(&key) {
+        let result = Box::pin(client.look_up_srv(name)).await;
+        return (key, Lookup::Srv(result));
+    }
+    let (key, result) = client.look_up(key).await;
+    (key, Lookup::Hostname(result))
+}
+
+fn record(answers: &mut Answers, state: &State, key: &str, lookup: Lookup) {
+    match lookup {
+        Lookup::Hostname(result) => {
+            let known = state.resolved(key).map_or(&[][..], |known| known);
+            answers.take(key, result, known, Instant::now());
+        }
+        Lookup::Srv(result) => {
+            let groups = state.srv_groups(key);
+            let known = groups.filter_map(|(key, addresses)| Some((SrvGroup::of(key)?, &**addresses)));
+            answers.take_srv(key, result, &known.collect(), Instant::now());
+        }
     }
 }

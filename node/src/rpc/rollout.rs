@@ -95,7 +95,7 @@ fn active_checks(state: &State, route: &ObjectKey) -> Vec<Watched> {
     let watched = state.watched_by(route);
     watched
         .iter()
-        .filter(|one| one.check.probe != Probe::Sessions)
+        .filter(|one| !matches!(one.check.probe, Probe::Sessions | Probe::Agent))
         .cloned()
         .collect()
 }

@@ -199,7 +199,7 @@ export interface components {
             /** @description Stored only; has no effect. */
             clusterIPs?: string[];
             /**
-             * @description How the Service is exposed; `ExternalName` cannot be a backend.
+             * @description How the Service is exposed; the endpoints of `ExternalName` are the addresses of `externalName`.
              * @default ClusterIP
              */
             type: components["schemas"]["io.k8s.api.core.v1.ServiceType"];
@@ -1948,20 +1948,22 @@ export interface components {
             /** @description How the endpoints with `backup: true` are used. */
             standby?: components["schemas"]["dev.guideway.v1alpha1.BackendStandby"];
         };
-        /** @description One endpoint of a Backend, by `ip` or by `hostname`. */
+        /** @description One endpoint of a Backend, by `ip`, `hostname` or `srv`. */
         "dev.guideway.v1alpha1.BackendEndpoint": {
             /**
              * Format: ip
-             * @description Address; either this or `hostname`.
+             * @description Address; exactly one of this, `hostname` and `srv`.
              */
             ip?: string;
-            /** @description DNS name (RFC 1123), resolved by the nodes; either this or `ip`. */
+            /** @description DNS name (RFC 1123), resolved by the nodes. */
             hostname?: string;
+            /** @description DNS SRV records (RFC 2782), which give addresses, ports and weights. */
+            srv?: components["schemas"]["dev.guideway.v1alpha1.SrvEndpoint"];
             /**
              * Format: int32
-             * @description Port.
+             * @description Port; required, except with `srv`.
              */
-            port: number;
+            port?: number;
             /**
              * Format: int32
              * @description Share of the traffic, relative to the other endpoints; 0 means none.
@@ -1972,6 +1974,42 @@ export interface components {
             zone?: string;
             /** @description Makes it a standby endpoint, which takes traffic only while no other endpoint answers. */
             backup?: boolean;
+            /** @description Health check settings that differ for this endpoint. */
+            healthCheck?: components["schemas"]["dev.guideway.v1alpha1.EndpointHealthCheck"];
+        };
+        /** @description Endpoints from DNS SRV records. */
+        "dev.guideway.v1alpha1.SrvEndpoint": {
+            /** @description The name of the records, such as `_postgresql._tcp.example.com` or `db.service.consul`. */
+            name: string;
+            /** @description What the records' priorities mean. */
+            priority?: components["schemas"]["dev.guideway.v1alpha1.SrvPriority"];
+        };
+        /**
+         * @description What the priorities of SRV records mean.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.SrvPriority": "Standby" | "Ignore";
+        /** @description What differs for one endpoint from the health check of its Backend or BackendTrafficPolicy. */
+        "dev.guideway.v1alpha1.EndpointHealthCheck": {
+            /**
+             * Format: int32
+             * @description Port to probe; replaces `active.overrides.port`.
+             */
+            port?: number;
+            /**
+             * Format: ip
+             * @description Address to probe; replaces `active.overrides.ip`.
+             */
+            ip?: string;
+            /** @description Replaces `active.tls.hostname` in a check that uses TLS. */
+            tlsHostname?: string;
+            /**
+             * Format: int32
+             * @description Replaces `agent.port`.
+             */
+            agentPort?: number;
+            /** @description Exempts the endpoint from the active check. Agent and passive checks still apply. */
+            disabled?: boolean;
         };
         /** @description Health checks of endpoints, and how unhealthy endpoints are handled. */
         "dev.guideway.v1alpha1.HealthCheck": {
@@ -1982,6 +2020,8 @@ export interface components {
              *     means off.
              */
             passive?: components["schemas"]["dev.guideway.v1alpha1.PassiveHealthCheck"];
+            /** @description HAProxy's agent check: every node polls an agent for each endpoint's state and weight. Absent means off. */
+            agent?: components["schemas"]["dev.guideway.v1alpha1.AgentHealthCheck"];
             /**
              * Format: int32
              * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them; 0 never uses an
@@ -2002,6 +2042,14 @@ export interface components {
             type: components["schemas"]["dev.guideway.v1alpha1.ActiveHealthCheckType"];
             /** @description Interval between probes while the endpoint's state is stable. Default 500ms. */
             interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval. */
+            retryInterval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description Interval between probes while the endpoint is down. Default: the interval. */
+            unhealthyInterval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description The state of a new endpoint until a majority of nodes has probed it. */
+            initialState?: components["schemas"]["dev.guideway.v1alpha1.InitialHealthState"];
+            /** @description The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port. */
+            proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckProxyProtocol"];
             /** @description Timeout of a probe. Default: the interval. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /**
@@ -2022,17 +2070,32 @@ export interface components {
             tcp?: components["schemas"]["dev.guideway.v1alpha1.TcpActiveHealthCheck"];
             /** @description Settings for type UDP. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.UdpActiveHealthCheck"];
-            /** @description Settings for type TLS; absent means that any certificate is accepted. */
+            /**
+             * @description Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT or SMTP, runs the probe over TLS. Without a CA, any certificate is
+             *     accepted.
+             */
             tls?: components["schemas"]["dev.guideway.v1alpha1.TlsActiveHealthCheck"];
             /** @description Settings for type DNS. */
             dns?: components["schemas"]["dev.guideway.v1alpha1.DnsActiveHealthCheck"];
+            /** @description Settings for type GRPC. */
+            grpc?: components["schemas"]["dev.guideway.v1alpha1.GrpcActiveHealthCheck"];
         };
         /**
          * @description Type of a probe.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL";
+        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC";
         "dev.guideway.v1alpha1.Duration": string;
+        /**
+         * @description The state of a new endpoint.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.InitialHealthState": "Up" | "Down";
+        /**
+         * @description The PROXY header of probes.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.HealthCheckProxyProtocol": "None" | "V1" | "V2";
         /** @description Another address or port to probe instead of the endpoint's. */
         "dev.guideway.v1alpha1.HealthCheckOverrides": {
             /**
@@ -2054,10 +2117,18 @@ export interface components {
             method?: string;
             /** @description The `Host` header. Default: the probed address. */
             hostname?: string;
-            /** @description Status codes that count as healthy. Default 200. */
+            /** @description Status codes that count as healthy. Default: 200, unless there are `expectedStatusRanges`. */
             expectedStatuses?: number[];
             /** @description Payload that the first 64 KiB of the response body must contain. Default: none. */
             expectedResponse?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
+            /** @description Ranges of further status codes that count as healthy. */
+            expectedStatusRanges?: components["schemas"]["dev.guideway.v1alpha1.HttpStatusRange"][];
+            /** @description Conditions that the first 64 KiB of the response body must all meet. */
+            expect?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckMatch"][];
+            /** @description Further request headers. `User-Agent` and `Accept` replace the probe's own. */
+            headers?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckHeader"][];
+            /** @description The request body. Default: none. */
+            body?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckData"];
         };
         /** @description A payload, as text or in base64. */
         "dev.guideway.v1alpha1.HealthCheckPayload": {
@@ -2079,12 +2150,88 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.HealthCheckPayloadType": "Text" | "Binary";
+        /** @description An inclusive range of HTTP status codes. */
+        "dev.guideway.v1alpha1.HttpStatusRange": {
+            /**
+             * Format: int32
+             * @description The lowest code.
+             */
+            min: number;
+            /**
+             * Format: int32
+             * @description The highest code.
+             */
+            max: number;
+        };
+        /** @description A condition on a response: exactly one of `text`, `binary` and `regex`. */
+        "dev.guideway.v1alpha1.HealthCheckMatch": {
+            /** @description Text that the response must contain. */
+            text?: string;
+            /**
+             * Format: byte
+             * @description Bytes that the response must contain, in base64.
+             */
+            binary?: string;
+            /** @description A regular expression that must match part of the response; without look-around and backreferences. */
+            regex?: string;
+            /** @description Makes a match fail the probe. */
+            invert?: boolean;
+        };
+        /** @description A request header. */
+        "dev.guideway.v1alpha1.HealthCheckHeader": {
+            /** @description Name of the header. */
+            name: string;
+            /** @description Its value; either this or `secretKeyRef`. */
+            value?: string;
+            /** @description Takes the value from a Secret, without surrounding white space. */
+            secretKeyRef?: components["schemas"]["dev.guideway.v1alpha1.SecretKeyReference"];
+        };
+        /** @description One value of a Secret of type `guideway.dev/health-check` in the same namespace. */
+        "dev.guideway.v1alpha1.SecretKeyReference": {
+            /** @description Name of the Secret. */
+            name: string;
+            /** @description Key of the value. */
+            key: string;
+        };
+        /** @description Bytes to send: exactly one of `text`, `binary` and `secretKeyRef`. */
+        "dev.guideway.v1alpha1.HealthCheckData": {
+            /** @description The bytes as text. */
+            text?: string;
+            /**
+             * Format: byte
+             * @description The bytes in base64.
+             */
+            binary?: string;
+            /** @description Takes the bytes from a Secret. */
+            secretKeyRef?: components["schemas"]["dev.guideway.v1alpha1.SecretKeyReference"];
+        };
         /** @description The exchange of a TCP probe. */
         "dev.guideway.v1alpha1.TcpActiveHealthCheck": {
             /** @description Payload to send after connecting. Default: none. */
             send?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
             /** @description Payload that the first 64 KiB of the response must contain. Default: none. */
             receive?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckPayload"];
+            /** @description A sequence of steps, in place of `send` and `receive`. */
+            steps?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckStep"][];
+        };
+        /** @description One step of a TCP check: exactly one of `connect`, `send` and `expect`. */
+        "dev.guideway.v1alpha1.HealthCheckStep": {
+            /** @description Closes the previous connection and opens another. Implied before a first step of another kind. */
+            connect?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckConnect"];
+            /** @description Discards the response so far, and sends. Consecutive sends are written together. */
+            send?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckData"];
+            /** @description Waits until the response matches. With `invert`, tests what has arrived, which is at least one byte. */
+            expect?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckMatch"];
+        };
+        /** @description A connection of a TCP check. */
+        "dev.guideway.v1alpha1.HealthCheckConnect": {
+            /**
+             * Format: int32
+             * @description Port. Default: the probed port.
+             */
+            port?: number;
+            /** @description Whether to use TLS. Default: whether the check has `tls`. */
+            tls?: boolean;
         };
         /** @description The datagram of a UDP probe and its expected reply. */
         "dev.guideway.v1alpha1.UdpActiveHealthCheck": {
@@ -2104,11 +2251,25 @@ export interface components {
             caCertificates?: string;
             /** @description `System` to use the node's system trust store instead. */
             wellKnownCACertificates?: string;
+            /** @description The certificate to present if the endpoint asks for one. Default: none. */
+            clientCertificateRef?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckCertificate"];
+        };
+        /** @description The client certificate of probes. */
+        "dev.guideway.v1alpha1.HealthCheckCertificate": {
+            /** @description Name of a Secret of type `kubernetes.io/tls` in the same namespace. */
+            name: string;
         };
         /** @description A DNS probe. */
         "dev.guideway.v1alpha1.DnsActiveHealthCheck": {
             /** @description The name whose SOA record is queried. Default: the root. */
             name?: string;
+        };
+        /** @description A call of `grpc.health.v1.Health/Check`, which must return `SERVING`. */
+        "dev.guideway.v1alpha1.GrpcActiveHealthCheck": {
+            /** @description The service to ask about. Default: the whole server. */
+            service?: string;
+            /** @description The `:authority` header. Default: `tls.hostname`, or else the probed address. */
+            authority?: string;
         };
         /**
          * @description Passive health checks (outlier detection): a node ejects an endpoint that refuses connections, times out, resets before its
@@ -2138,6 +2299,23 @@ export interface components {
              *     down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
              */
             maxEjectionPercent?: number;
+        };
+        /** @description An agent is a TCP server that answers with one line of words: `up`, `down`, `ready`, `drain`, `maint` or a percentage. */
+        "dev.guideway.v1alpha1.AgentHealthCheck": {
+            /**
+             * Format: int32
+             * @description Port of the agent.
+             */
+            port: number;
+            /**
+             * Format: ip
+             * @description Address of the agent. Default: the endpoint's.
+             */
+            ip?: string;
+            /** @description Interval between polls, and the timeout of each. Default 2s. */
+            interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description Text to send after connecting. Default: none. */
+            send?: string;
         };
         /**
          * @description What happens to TCP sessions when the cluster marks their endpoint down.
@@ -4355,6 +4533,11 @@ export interface components {
                  * @description Flap count: how many times in a row the endpoint went down soon after coming up.
                  */
                 relapses?: number;
+                /**
+                 * Format: int64
+                 * @description The percentage of its weight that the endpoint's agent asks for; 0 means draining. Absent without an agent check.
+                 */
+                weightPercent?: number;
                 /** @description The vote of each live node. */
                 nodes?: {
                     /** @description Name of the node. */

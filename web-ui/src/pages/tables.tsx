@@ -110,7 +110,7 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
 
 /** The Backend with one of its endpoints in no table: without weight, since a Backend has at least one endpoint. */
 export function without(backend: Backend, endpoint: string): object {
-  const endpoints = (backend.spec?.endpoints ?? []).map((one) => (one.ip && socket(one.ip, one.port) === endpoint ? { ...one, weight: 0 } : one));
+  const endpoints = (backend.spec?.endpoints ?? []).map((one) => (one.ip && one.port && socket(one.ip, one.port) === endpoint ? { ...one, weight: 0 } : one));
   const { name, namespace } = backend.metadata ?? {};
   return { apiVersion: "guideway.dev/v1alpha1", kind: "Backend", metadata: { name, namespace }, spec: { ...backend.spec, endpoints } };
 }

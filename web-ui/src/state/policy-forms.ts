@@ -4,7 +4,9 @@ import { type Field, type Spec, type Values, choiceField, get, numberField, set,
 import { socket } from "./topology";
 
 const ACTIVE = "healthCheck.active";
-const PROBES = ["TCP", "TLS", "HTTP", "DNS", "UDP", "PostgreSQL", "MySQL", "Redis", "MQTT", "SMTP"];
+const PROBES = ["TCP", "TLS", "HTTP", "GRPC", "DNS", "UDP", "PostgreSQL", "MySQL", "Redis", "MQTT", "SMTP"];
+/** The types that `tls` makes run over TLS. */
+const OVER_TLS = ["TCP", "HTTP", "GRPC", "Redis", "MQTT", "SMTP"];
 
 const probe: Field = {
   label: "Active check",
@@ -13,9 +15,11 @@ const probe: Field = {
   read: (spec) => (get(spec, ACTIVE) ? String(get(spec, `${ACTIVE}.type`) ?? "TCP") : ""),
   write(spec, type) {
     if (!type) return set(spec, ACTIVE, undefined);
+    const before = get(spec, `${ACTIVE}.type`);
     set(spec, `${ACTIVE}.type`, type);
     // The API refuses the settings of another type.
-    for (const other of PROBES) if (other !== type) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
+    const keepsTls = OVER_TLS.includes(type) && before !== "TLS";
+    for (const other of PROBES) if (other !== type && !(other === "TLS" && keepsTls)) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
   },
 };
 

@@ -190,7 +190,7 @@ function weightsOf(origin: string, backends: Backend[]): Map<string, number> | u
   const backend = backends.find((one) => one.metadata?.namespace === namespace && one.metadata?.name === name);
   const weights = new Map<string, number>();
   for (const endpoint of backend?.spec?.endpoints ?? []) {
-    if (endpoint.ip) weights.set(socket(endpoint.ip, endpoint.port), endpoint.weight ?? 1);
+    if (endpoint.ip && endpoint.port) weights.set(socket(endpoint.ip, endpoint.port), endpoint.weight ?? 1);
   }
   return weights;
 }

@@ -75,6 +75,9 @@ pub(crate) struct HealthStatus {
     pub(crate) returns_at: Option<Timestamp>,
     /// Flap count: how many times in a row the endpoint went down soon after coming up.
     pub(crate) relapses: u32,
+    /// The percentage of its weight that the endpoint's agent asks for; 0 means draining. Absent without an agent check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) weight_percent: Option<u16>,
     /// The vote of each live node.
     pub(crate) nodes: Vec<NodeHealth>,
 }

@@ -1,4 +1,5 @@
-//! Slow start: an endpoint that joins a non-empty pool gains its weight in steps.
+//! Weights that change at run time. In slow start, an endpoint that joins a non-empty pool gains its weight in steps. An agent
+//! sets a percentage of it.
 //!
 //! Each step is a two-phase table change, and counts toward the pool's rate limit on health changes. `MAX_STEP_CHANGES`
 //! reserves one change for a health transition.
@@ -14,11 +15,14 @@ use super::{PoolRecord, endpoints, names};
 /// The number of weight steps. An endpoint starts at the first, and advances after each third of the window.
 const PARTS: u64 = 4;
 
-/// A pool's endpoints in slow start.
+/// A pool's endpoints in slow start, and the agent weights in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ramp {
     starting: BTreeMap<SocketAddr, Start>,
+    /// Percentages other than 100.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    agents: BTreeMap<SocketAddr, u16>,
     /// When the next step is due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<UnixMillis>,
@@ -51,7 +55,18 @@ impl Ramp {
                 .map(|(endpoint, start)| (*endpoint, start.parts))
                 .collect::<Vec<_>>()
         };
-        parts(self) == parts(other)
+        parts(self) == parts(other) && self.agents == other.agents
+    }
+
+    /// The percentage of its weight that an endpoint's agent gives it.
+    pub(crate) fn agent_percent(&self, endpoint: SocketAddr) -> u64 {
+        self.agents.get(&endpoint).map_or(100, |percent| u64::from(*percent))
+    }
+
+    /// The same, with these agent weights.
+    #[must_use]
+    pub fn with_agent_weights(self, agents: BTreeMap<SocketAddr, u16>) -> Ramp {
+        Ramp { agents, ..self }
     }
 
     /// Computes a pool's slow-start state at the current time.

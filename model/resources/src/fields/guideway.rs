@@ -13,6 +13,9 @@ pub(super) const BACKEND: &[Row] = &[
             !select(found.object, "spec.endpoints[].backup")
                 .into_iter()
                 .any(|backup| backup == true)
+                && !select(found.object, "spec.endpoints[].srv")
+                    .into_iter()
+                    .any(|srv| srv.is_object())
         },
         "has no effect without an endpoint that has backup: true",
     ),
@@ -24,6 +27,28 @@ pub(super) const BACKEND: &[Row] = &[
         "Close needs an active health check to close sessions; add one here, unless a BackendTrafficPolicy has it",
     ),
     applies("endpoints[]", "ip hostname port weight"),
+    applies("endpoints[].srv", "name priority"),
+    warns(
+        "endpoints[].healthCheck",
+        "port ip disabled",
+        |found| found.object["spec"]["healthCheck"]["active"].is_null(),
+        "needs an active health check; add one here, unless a BackendTrafficPolicy has it",
+    ),
+    warns(
+        "endpoints[].healthCheck",
+        "tlsHostname",
+        |found| {
+            let active = &found.object["spec"]["healthCheck"]["active"];
+            active["tls"].is_null() && active["type"] != "TLS"
+        },
+        "needs a health check that uses TLS; add one here, unless a BackendTrafficPolicy has it",
+    ),
+    warns(
+        "endpoints[].healthCheck",
+        "agentPort",
+        |found| found.object["spec"]["healthCheck"]["agent"].is_null(),
+        "needs an agent check; add one here, unless a BackendTrafficPolicy has it",
+    ),
     ignored(
         "endpoints[]",
         "zone",
@@ -41,7 +66,21 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
     applies("active.udp.send", "type text binary"),
     applies("active.udp.receive", "type text binary"),
     applies("active.tls", "hostname caCertificates wellKnownCACertificates"),
+    applies("active.tls.clientCertificateRef", "name"),
     applies("active.dns", "name"),
+    applies("active", "retryInterval unhealthyInterval initialState proxyProtocol"),
+    applies("active.grpc", "service authority"),
+    applies("active.http.expectedStatusRanges[]", "min max"),
+    applies("active.http.expect[]", "text binary regex invert"),
+    applies("active.http.headers[]", "name value"),
+    applies("active.http.headers[].secretKeyRef", "name key"),
+    applies("active.http.body", "text binary"),
+    applies("active.http.body.secretKeyRef", "name key"),
+    applies("active.tcp.steps[].connect", "port tls"),
+    applies("active.tcp.steps[].send", "text binary"),
+    applies("active.tcp.steps[].send.secretKeyRef", "name key"),
+    applies("active.tcp.steps[].expect", "text binary regex invert"),
+    applies("agent", "port ip interval send"),
     applies(
         "passive",
         "consecutiveLocalOriginFailures failurePercentageThreshold interval baseEjectionTime maxEjectionTime maxEjectionPercent",
@@ -49,8 +88,12 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
     warns(
         "",
         "panicThreshold sessionsOnDown",
-        |found| found.parent["active"].is_null() && found.parent["passive"].is_null(),
-        "has no effect without an active or passive check",
+        |found| {
+            ["active", "passive", "agent"]
+                .iter()
+                .all(|check| found.parent[check].is_null())
+        },
+        "has no effect without an active, passive or agent check",
     ),
     applies("slowStart", "window"),
 ];

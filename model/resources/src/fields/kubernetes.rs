@@ -77,10 +77,11 @@ pub(super) const SERVICE: &[Row] = &[
         |found| found.value == "NodePort",
         "NodePort opens no port; use LoadBalancer, or put a Gateway and a route in front of the Service",
     ),
-    ignored(
+    warns(
         "spec",
         "externalName",
-        "has no effect; use a Backend with spec.endpoints[].hostname",
+        |found| found.parent["type"] != "ExternalName",
+        "has no effect unless type is ExternalName",
     ),
     warns(
         "spec",

@@ -1,6 +1,6 @@
 //! Excludes unhealthy endpoints from a pool.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -13,6 +13,8 @@ use super::{Check, Watched};
 pub struct Exclusion {
     /// The health check.
     pub check: Arc<Check>,
+    /// The checks of endpoints that have settings of their own.
+    pub by_endpoint: BTreeMap<SocketAddr, Arc<Check>>,
     /// Panic threshold: below this percentage of healthy endpoints, all are used. 0 disables panic mode; with `None` it
     /// starts when no endpoint is up.
     pub panic_percent: Option<u8>,
@@ -25,8 +27,13 @@ impl Exclusion {
     pub fn watched(&self, endpoint: SocketAddr) -> Watched {
         Watched {
             endpoint,
-            check: Arc::clone(&self.check),
+            check: Arc::clone(self.by_endpoint.get(&endpoint).unwrap_or(&self.check)),
         }
+    }
+
+    /// Whether the endpoints have agents.
+    pub fn has_agent(&self) -> bool {
+        self.check.options.agent.is_some()
     }
 
     /// The endpoints to exclude, among the `targets` with non-zero weight.
@@ -70,8 +77,10 @@ mod tests {
                 address: None,
                 port: None,
                 proxy: None,
+                options: Default::default(),
                 probe: Probe::Tcp(Vec::new()),
             }),
+            by_endpoint: BTreeMap::new(),
             panic_percent: percent,
             closes: false,
         };

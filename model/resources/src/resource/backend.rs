@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::HealthCheck;
 use super::reference::weight_one;
 use super::rules::{Rules, check_endpoint_address, repeated};
+use super::{EndpointHealthCheck, HealthCheck};
 use crate::format::{self, is_label_value, labels_fit};
 use crate::meta::{Condition, ObjectMeta, is_default};
+use crate::srv;
 use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 Backend.
@@ -71,19 +72,23 @@ pub enum Failback {
     Close,
 }
 
-/// One endpoint of a Backend, by `ip` or by `hostname`.
+/// One endpoint of a Backend, by `ip`, `hostname` or `srv`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackendEndpoint {
-    /// Address; either this or `hostname`.
+    /// Address; exactly one of this, `hostname` and `srv`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", ip)]
     pub ip: Option<IpAddr>,
-    /// DNS name (RFC 1123), resolved by the nodes; either this or `ip`.
+    /// DNS name (RFC 1123), resolved by the nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
     pub hostname: Option<String>,
-    /// Port.
+    /// DNS SRV records (RFC 2782), which give addresses, ports and weights.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub srv: Option<SrvEndpoint>,
+    /// Port; required, except with `srv`.
+    #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(range(min = 1))]
     pub port: u16,
     /// Share of the traffic, relative to the other endpoints; 0 means none.
@@ -97,6 +102,31 @@ pub struct BackendEndpoint {
     /// Makes it a standby endpoint, which takes traffic only while no other endpoint answers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub backup: bool,
+    /// Health check settings that differ for this endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_check: Option<EndpointHealthCheck>,
+}
+
+/// Endpoints from DNS SRV records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SrvEndpoint {
+    /// The name of the records, such as `_postgresql._tcp.example.com` or `db.service.consul`.
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
+    pub name: String,
+    /// What the records' priorities mean.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub priority: SrvPriority,
+}
+
+/// What the priorities of SRV records mean.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum SrvPriority {
+    /// Records above the lowest priority are standby endpoints, in order of priority.
+    #[default]
+    Standby,
+    /// All records take traffic.
+    Ignore,
 }
 
 /// `status` of a Backend.
@@ -123,7 +153,10 @@ impl Rules for Backend {
         for (index, endpoint) in endpoints.iter().enumerate() {
             endpoint.check(&format!("spec.endpoints[{index}]"), errors);
         }
-        let identity = |endpoint: &BackendEndpoint| (endpoint.ip, endpoint.hostname.clone(), endpoint.port);
+        let identity = |endpoint: &BackendEndpoint| {
+            let srv = endpoint.srv.as_ref().map(|srv| srv.name.to_ascii_lowercase());
+            (endpoint.ip, endpoint.hostname.clone(), srv, endpoint.port)
+        };
         for (index, first) in repeated(endpoints.iter().map(identity)) {
             errors.duplicate(
                 format!("spec.endpoints[{index}]"),
@@ -146,18 +179,45 @@ impl BackendSpec {
     pub fn sets_standby(&self) -> bool {
         !is_default(&self.standby) || self.endpoints.iter().any(|endpoint| endpoint.backup)
     }
+
+    /// Whether it has a field of `State::EXTENDED_CHECKS`.
+    #[doc(hidden)]
+    pub fn is_extended(&self) -> bool {
+        let is_extended = |endpoint: &BackendEndpoint| endpoint.srv.is_some() || endpoint.health_check.is_some();
+        self.endpoints.iter().any(is_extended) || self.health_check.as_ref().is_some_and(HealthCheck::is_extended)
+    }
 }
 
 impl BackendEndpoint {
+    /// The key under which the nodes resolve it; `None` for an `ip`.
+    #[doc(hidden)]
+    pub fn lookup_key(&self) -> Option<String> {
+        let hostname = self.hostname.as_deref().map(str::to_ascii_lowercase);
+        hostname.or_else(|| Some(srv::lookup_key(&self.srv.as_ref()?.name)))
+    }
+
     fn check(&self, path: &str, errors: &mut FieldErrors) {
         match (self.ip, &self.hostname) {
             (Some(_), Some(_)) => errors.forbidden(
                 format!("{path}.hostname"),
                 "must not be set together with ip: set exactly one of ip and hostname",
             ),
-            (None, None) => errors.required(path, "ip or hostname must be set: set exactly one of them"),
+            (None, None) if self.srv.is_some() => {}
+            (None, None) => errors.required(path, "ip or hostname must be set, or else srv: set exactly one of them"),
             (Some(ip), None) => check_endpoint_address(ip, &format!("{path}.ip"), errors),
             (None, Some(name)) => check_hostname(name, &format!("{path}.hostname"), errors),
+        }
+        match &self.srv {
+            Some(_) if self.ip.is_some() || self.hostname.is_some() || self.port != 0 => errors.forbidden(
+                format!("{path}.srv"),
+                "must not be set together with ip, hostname or port, which the SRV records supply",
+            ),
+            Some(srv) => check_hostname(&srv.name, &format!("{path}.srv.name"), errors),
+            None if self.port == 0 => errors.required(format!("{path}.port"), "must be set"),
+            None => {}
+        }
+        if let Some(health) = &self.health_check {
+            health.check(&format!("{path}.healthCheck"), errors);
         }
         if let Some(zone) = &self.zone
             && !is_label_value(zone)

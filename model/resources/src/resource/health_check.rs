@@ -1,9 +1,14 @@
 //! `healthCheck` of a Backend and a BackendTrafficPolicy. Field names follow Envoy Gateway where possible.
 
+mod agent;
+mod endpoint;
+mod http;
 mod passive;
 mod preset;
 mod probe;
+mod step;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +20,19 @@ use super::TimeSpan;
 use super::rules::check_endpoint_address;
 use super::time_span::DurationBounds;
 use crate::meta::is_default;
-use crate::probe::{Check, Exclusion, Passive};
+use crate::probe::{Check, CheckOptions, Exclusion, Passive, Probe, SecretScope};
 use crate::settings::ProxyVersion;
 use crate::validation::FieldErrors;
 
+pub use self::agent::AgentHealthCheck;
+pub use self::endpoint::EndpointHealthCheck;
+pub use self::http::{HealthCheckHeader, HttpActiveHealthCheck, HttpStatusRange};
 pub use self::passive::PassiveHealthCheck;
 pub use self::probe::{
-    ActiveHealthCheckType, DnsActiveHealthCheck, HealthCheckPayload, HealthCheckPayloadType, HttpActiveHealthCheck,
-    TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
+    ActiveHealthCheckType, DnsActiveHealthCheck, GrpcActiveHealthCheck, HealthCheckCertificate, HealthCheckPayload,
+    HealthCheckPayloadType, TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
+pub use self::step::{HealthCheckConnect, HealthCheckData, HealthCheckMatch, HealthCheckStep, SecretKeyReference};
 
 /// The default probe interval.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -43,6 +52,9 @@ pub struct HealthCheck {
     /// means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passive: Option<PassiveHealthCheck>,
+    /// HAProxy's agent check: every node polls an agent for each endpoint's state and weight. Absent means off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent: Option<AgentHealthCheck>,
     /// If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them; 0 never uses an
     /// unhealthy endpoint. Default: all are used only when none is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,6 +97,18 @@ pub struct ActiveHealthCheck {
     /// Interval between probes while the endpoint's state is stable. Default 500ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<TimeSpan>,
+    /// Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_interval: Option<TimeSpan>,
+    /// Interval between probes while the endpoint is down. Default: the interval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unhealthy_interval: Option<TimeSpan>,
+    /// The state of a new endpoint until a majority of nodes has probed it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub initial_state: InitialHealthState,
+    /// The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy_protocol: Option<HealthCheckProxyProtocol>,
     /// Timeout of a probe. Default: the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<TimeSpan>,
@@ -108,12 +132,37 @@ pub struct ActiveHealthCheck {
     /// Settings for type UDP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub udp: Option<UdpActiveHealthCheck>,
-    /// Settings for type TLS; absent means that any certificate is accepted.
+    /// Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT or SMTP, runs the probe over TLS. Without a CA, any certificate is
+    /// accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsActiveHealthCheck>,
     /// Settings for type DNS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsActiveHealthCheck>,
+    /// Settings for type GRPC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grpc: Option<GrpcActiveHealthCheck>,
+}
+
+/// The state of a new endpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum InitialHealthState {
+    /// It gets sessions at once.
+    #[default]
+    Up,
+    /// It gets sessions once it has passed a probe on a majority of nodes.
+    Down,
+}
+
+/// The PROXY header of probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum HealthCheckProxyProtocol {
+    /// No header.
+    None,
+    /// Version 1, a line of text.
+    V1,
+    /// Version 2, binary.
+    V2,
 }
 
 /// Another address or port to probe instead of the endpoint's.
@@ -133,18 +182,49 @@ pub struct HealthCheckOverrides {
 impl HealthCheck {
     /// The health settings for endpoints that expect this PROXY version; `None` if nothing is checked.
     #[doc(hidden)]
-    pub fn exclusion(&self, proxy: Option<ProxyVersion>) -> Option<Exclusion> {
-        let passive = self.passive.as_ref().map(|_| Check::passive());
-        let active = self.active.as_ref().map(|active| Check {
-            // An overridden address or port is a different server, which expects no PROXY header.
-            proxy: proxy.filter(|_| active.overrides.is_none()),
-            ..active.settings()
-        });
+    pub fn exclusion(&self, proxy: Option<ProxyVersion>, secrets: &SecretScope) -> Option<Exclusion> {
         Some(Exclusion {
-            check: Arc::new(active.or(passive)?),
+            check: Arc::new(self.check_for(&EndpointHealthCheck::default(), proxy, secrets)?),
+            by_endpoint: BTreeMap::new(),
             panic_percent: self.panic_threshold,
             closes: self.sessions_on_down == SessionsOnDown::Close,
         })
+    }
+
+    /// The check of an endpoint with these settings of its own; `None` if no endpoint is checked.
+    #[doc(hidden)]
+    pub fn check_for(
+        &self,
+        endpoint: &EndpointHealthCheck,
+        proxy: Option<ProxyVersion>,
+        secrets: &SecretScope,
+    ) -> Option<Check> {
+        let agent = self
+            .agent
+            .as_ref()
+            .map(|agent| Box::new(agent.probe(endpoint.agent_port)));
+        let mut check = match (self.active.as_ref().filter(|_| !endpoint.disabled), &agent) {
+            (Some(active), _) => endpoint.apply_to(active).settings_behind(proxy),
+            (None, Some(agent)) => Check {
+                interval_ms: agent.interval_ms,
+                timeout_ms: agent.interval_ms,
+                probe: Probe::Agent,
+                ..Check::passive()
+            },
+            (None, None) if self.active.is_some() || self.passive.is_some() => Check::passive(),
+            (None, None) => return None,
+        };
+        check.options.agent = agent;
+        if check.options.client_certificate.is_some() || !check.secret_keys().is_empty() {
+            check.options.secrets = Some(Box::new(secrets.clone()));
+        }
+        Some(check)
+    }
+
+    /// Whether it has a field of `State::EXTENDED_CHECKS`.
+    #[doc(hidden)]
+    pub fn is_extended(&self) -> bool {
+        self.agent.is_some() || self.active.as_ref().is_some_and(ActiveHealthCheck::is_extended)
     }
 
     /// The passive health check settings, if any.
@@ -167,6 +247,9 @@ impl HealthCheck {
         if let Some(active) = &self.active {
             active.check(&format!("{path}.active"), errors);
         }
+        if let Some(agent) = &self.agent {
+            agent.check(&format!("{path}.agent"), errors);
+        }
         if let Some(passive) = &self.passive {
             passive.check(&format!("{path}.passive"), errors);
         }
@@ -178,7 +261,8 @@ impl ActiveHealthCheck {
     pub fn settings(&self) -> Check {
         let interval = self.interval.as_ref().map_or(INTERVAL, TimeSpan::length);
         let timeout = self.timeout.as_ref().map_or(interval, TimeSpan::length);
-        let millis = |length: Duration| u64::try_from(length.as_millis()).unwrap_or(u64::MAX).max(1);
+        let optional = |span: &Option<TimeSpan>| span.as_ref().map(|span| millis(span.length()));
+        let tls = self.tls.as_ref();
         let overrides = self.overrides.as_ref();
         Check {
             interval_ms: millis(interval),
@@ -189,15 +273,60 @@ impl ActiveHealthCheck {
             port: overrides.and_then(|overrides| overrides.port),
             proxy: None,
             probe: self.probe(),
+            options: CheckOptions {
+                retry_interval_ms: optional(&self.retry_interval),
+                unhealthy_interval_ms: optional(&self.unhealthy_interval),
+                starts_down: self.initial_state == InitialHealthState::Down,
+                tls: tls
+                    .filter(|_| self.check_type != ActiveHealthCheckType::TLS)
+                    .map(|tls| Box::new(tls.clone().probe())),
+                client_certificate: tls.and_then(|tls| Some(tls.client_certificate_ref.as_ref()?.name.clone())),
+                secrets: None,
+                agent: None,
+            },
         }
+    }
+
+    /// The check of endpoints whose sessions start with this PROXY header.
+    fn settings_behind(&self, sessions: Option<ProxyVersion>) -> Check {
+        let proxy = match self.proxy_protocol {
+            // An overridden address or port is a different server, which expects no PROXY header.
+            None => sessions.filter(|_| self.overrides.is_none()),
+            Some(HealthCheckProxyProtocol::None) => None,
+            Some(HealthCheckProxyProtocol::V1) => Some(ProxyVersion::V1),
+            Some(HealthCheckProxyProtocol::V2) => Some(ProxyVersion::V2),
+        };
+        Check {
+            proxy,
+            ..self.settings()
+        }
+    }
+
+    fn is_extended(&self) -> bool {
+        self.check_type == ActiveHealthCheckType::GRPC
+            || self.proxy_protocol.is_some()
+            || self.http.as_ref().is_some_and(HttpActiveHealthCheck::is_extended)
+            || self.tcp.as_ref().is_some_and(|tcp| !tcp.steps.is_empty())
+            || !is_default(&self.settings().options)
     }
 
     fn check(&self, path: &str, errors: &mut FieldErrors) {
         DurationBounds::CHECK.check(self.interval.as_ref(), &format!("{path}.interval"), errors);
         DurationBounds::CHECK.check(self.timeout.as_ref(), &format!("{path}.timeout"), errors);
+        for (field, span) in [
+            ("retryInterval", &self.retry_interval),
+            ("unhealthyInterval", &self.unhealthy_interval),
+        ] {
+            DurationBounds::CHECK.check(span.as_ref(), &format!("{path}.{field}"), errors);
+        }
         if let Some(ip) = self.overrides.as_ref().and_then(|overrides| overrides.ip) {
             check_endpoint_address(ip, &format!("{path}.overrides.ip"), errors);
         }
         self.check_probe(path, errors);
     }
+}
+
+/// A duration in milliseconds; at least 1.
+fn millis(length: Duration) -> u64 {
+    u64::try_from(length.as_millis()).unwrap_or(u64::MAX).max(1)
 }

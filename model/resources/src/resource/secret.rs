@@ -44,6 +44,8 @@ impl Secret {
     pub const OPAQUE: &'static str = "Opaque";
     /// Type of a certificate chain (`tls.crt`) with its private key (`tls.key`), both PEM.
     pub const TLS: &'static str = "kubernetes.io/tls";
+    /// Type of credentials that health checks may send to endpoints.
+    pub const HEALTH_CHECK: &'static str = "guideway.dev/health-check";
     /// Key of the certificate chain.
     pub const TLS_CERTIFICATE: &'static str = "tls.crt";
     /// Key of the private key.

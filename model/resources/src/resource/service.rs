@@ -32,6 +32,14 @@ pub struct Service {
     pub status: ServiceStatus,
 }
 
+impl Service {
+    /// The lower-case DNS name of a Service of type ExternalName.
+    #[doc(hidden)]
+    pub fn external_hostname(&self) -> Option<String> {
+        (self.spec.service_type == ServiceType::ExternalName).then(|| self.spec.external_name.to_ascii_lowercase())
+    }
+}
+
 /// `spec` of a Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -52,7 +60,7 @@ pub struct ServiceSpec {
     #[serde(rename = "clusterIPs", skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2))]
     pub cluster_ips: Vec<String>,
-    /// How the Service is exposed; `ExternalName` cannot be a backend.
+    /// How the Service is exposed; the endpoints of `ExternalName` are the addresses of `externalName`.
     #[serde(rename = "type")]
     pub service_type: ServiceType,
     /// More addresses at which a Service of type LoadBalancer is served.

@@ -12,6 +12,7 @@ use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
     AtDeadline, Backend, Drain, DrainEndpoint, DrainPhase, DrainRemaining, DrainUdp, Drained,
 };
+use guideway_resources::srv::SrvGroup;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_status::condition::enumerate;
 use guideway_status::drain::phase;
@@ -87,9 +88,7 @@ impl State {
     /// Routes whose backends have this endpoint, or recently resolved to it. Linear in the objects that list its IP
     /// address.
     pub(crate) fn routes_of_endpoint(&self, address: SocketAddr) -> BTreeSet<ObjectKey> {
-        let departed = self
-            .backends_departed_from(address.ip())
-            .map(|backend| backend.key(Kind::Backend));
+        let departed = self.backends_departed_from(address.ip());
         let holders = self.holders_of_endpoint(address).into_iter().chain(departed);
         let routes = holders.flat_map(|holder| self.index.routes_of_backend.iter_of(&holder));
         routes.cloned().collect()
@@ -103,15 +102,12 @@ impl State {
 
     /// A Backend's static and DNS-resolved endpoints, with their weights.
     pub(crate) fn endpoints_of_backend(&self, backend: &Backend) -> Vec<(SocketAddr, u32)> {
-        let mut found = Vec::new();
-        for endpoint in &backend.spec.endpoints {
-            let hostname = endpoint.hostname.as_ref().map(|name| name.to_ascii_lowercase());
-            let resolved = hostname.and_then(|name| self.resolved(&name));
-            let resolved = resolved.into_iter().flat_map(|addresses| addresses.iter().copied());
-            let addresses = endpoint.ip.into_iter().chain(resolved);
-            found.extend(addresses.map(|ip| (SocketAddr::new(ip.to_canonical(), endpoint.port), endpoint.weight)));
-        }
-        found
+        let found = backend
+            .spec
+            .endpoints
+            .iter()
+            .flat_map(|endpoint| self.names.expand(endpoint));
+        found.map(|found| (found.address, found.weight)).collect()
     }
 
     /// Drains whose deadline or estimated end has passed.
@@ -365,17 +361,18 @@ impl State {
             }
         }
         for hostname in self.index.names_of_ip.of(&ip) {
-            for name in self.index.backends_of_hostname.of(hostname) {
-                let key = name.key(Kind::Backend);
-                if let Some(Object::Backend(backend)) = self.objects.get(&key)
-                    && backend.spec.endpoints.iter().any(|found| {
+            let users = self.users_of_name(hostname).into_iter();
+            holders.extend(users.filter(|key| match self.objects.get(key) {
+                Some(Object::Backend(backend)) => match SrvGroup::of(hostname) {
+                    Some(group) => group.port == port,
+                    None => backend.spec.endpoints.iter().any(|found| {
                         let own = found.hostname.as_ref();
                         found.port == port && own.is_some_and(|own| own.eq_ignore_ascii_case(hostname))
-                    })
-                {
-                    holders.insert(key);
-                }
-            }
+                    }),
+                },
+                Some(Object::Service(service)) => service.spec.ports.iter().any(|found| found.external_port() == port),
+                _ => false,
+            }));
         }
         holders
     }

@@ -109,10 +109,18 @@ fn destinations(object: &Object) -> BTreeMap<Destination, &'static str> {
     };
     let probe = check.and_then(|check| check.active.as_ref()?.overrides.as_ref()?.ip);
     let probe = probe.map(|address| (Destination::Probe(address), "spec.healthCheck.active.overrides.ip"));
+    let agent = check.and_then(|check| check.agent.as_ref()?.ip);
+    let agent = agent.map(|address| (Destination::Probe(address), "spec.healthCheck.agent.ip"));
+    let listed = match object {
+        Object::Backend(backend) => backend.spec.endpoints.as_slice(),
+        _ => &[],
+    };
+    let own = listed.iter().filter_map(|endpoint| endpoint.health_check.as_ref()?.ip);
+    let own = own.map(|address| (Destination::Probe(address), "spec.endpoints[].healthCheck.ip"));
     let endpoints = addresses
         .into_iter()
         .map(|address| (Destination::Endpoint(address), field));
-    endpoints.chain(probe).collect()
+    endpoints.chain(probe).chain(agent).chain(own).collect()
 }
 
 /// Describes a violation, and lists the allowed values.

@@ -49,7 +49,8 @@ impl State {
             };
             for (standby, mut primaries) in desired.closed_on_failback() {
                 primaries.retain(|watched| {
-                    let is_up = watched.check.probe != Probe::Sessions && !self.is_down(watched);
+                    let is_up =
+                        !matches!(watched.check.probe, Probe::Sessions | Probe::Agent) && !self.is_down(watched);
                     is_up && self.takes_sessions(route, watched.endpoint)
                 });
                 if primaries.is_empty() {

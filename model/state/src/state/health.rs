@@ -11,6 +11,8 @@
 //! no status at once: the rest are recounted after `RECOUNT_DELAY_MS`, in case the loss is transient. A node that is marked
 //! down may still report, and its votes count once it is live again.
 //!
+//! Votes also carry the weight that an endpoint's agent asks for. The cluster's weight is their median.
+//!
 //! Flap damping: each time an endpoint goes down soon after coming up, its hold-down time doubles. So a flapping
 //! endpoint is mostly down, and tables change rarely.
 
@@ -35,6 +37,7 @@ use super::Happening;
 use super::events::EventRing;
 use super::reconcile::Events;
 
+use self::verdict::is_implicit;
 pub use self::verdict::{Verdict, Vote};
 
 /// The delay between a node loss and the recount of votes.
@@ -114,6 +117,10 @@ impl Health {
         self.verdict(watched).is_some_and(|verdict| verdict.down)
     }
 
+    pub(super) fn agent_weight(&self, watched: &Watched) -> Option<u16> {
+        self.verdict(watched)?.weight_percent
+    }
+
     pub(super) fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<Watched>> {
         self.watched.get(route).cloned().unwrap_or_default()
     }
@@ -127,9 +134,9 @@ impl Health {
     ) -> Vec<(Watched, Option<Opinion>)> {
         let finds = |watched: &Watched| {
             let found = down.get(watched).cloned();
-            let reason = String::new();
-            found.or_else(|| is_up(watched).then_some(Opinion { up: true, reason }))
+            found.or_else(|| is_up(watched).then(|| Opinion::new(true, String::new())))
         };
+        let content = |opinion: &Opinion| (opinion.up, opinion.weight_percent);
         let known = down.keys().filter(|watched| self.routes.first(watched).is_some());
         let concerned: BTreeSet<&Watched> = known.chain(self.verdicts.keys()).collect();
         let differing = concerned.into_iter().filter_map(|watched| {
@@ -137,10 +144,10 @@ impl Health {
             let vote = verdict.and_then(|verdict| verdict.votes.get(&node));
             let recorded = vote
                 .filter(|vote| vote.incarnation == incarnation)
-                .map(|vote| vote.opinion.up);
+                .map(|vote| content(&vote.opinion));
             let is_down = verdict.is_some_and(|verdict| verdict.down);
-            let found = finds(watched).filter(|opinion| is_down || !opinion.up);
-            let same = recorded == found.as_ref().map(|opinion| opinion.up);
+            let found = finds(watched).filter(|opinion| is_down || !is_implicit(opinion));
+            let same = recorded == found.as_ref().map(content);
             (!same).then(|| (watched.clone(), found))
         });
         differing.take(Health::MAX_CHANGES).collect()
@@ -160,8 +167,7 @@ impl Health {
             }
             let mut verdict = self.verdict(&watched).cloned().unwrap_or_default();
             match opinion {
-                // An up vote for a healthy target is implicit.
-                Some(opinion) if opinion.up && !verdict.down => verdict.votes.remove(&node),
+                Some(opinion) if is_implicit(&opinion) && !verdict.down => verdict.votes.remove(&node),
                 Some(opinion) => verdict.votes.insert(
                     node,
                     Vote {
@@ -192,6 +198,11 @@ impl Health {
         if verdict.down != down {
             events.health.insert(watched.clone());
             cx.log.push(cx.now, Happening::health(watched, &verdict));
+        }
+        let weight_percent = cx.median_weight(&verdict);
+        if weight_percent != verdict.weight_percent {
+            verdict.weight_percent = weight_percent;
+            events.health.insert(watched.clone());
         }
         if let Some(rises) = verdict.rises {
             self.rising.insert((rises, watched.clone()));
@@ -243,6 +254,22 @@ impl Health {
                 self.count_votes(cx, &watched, verdict, events);
             }
         }
+    }
+
+    /// Like [`Health::watch`], and marks the new endpoints of checks with `initialState: Down` down.
+    pub(super) fn watch_new(
+        &mut self,
+        route: &ObjectKey,
+        watched: BTreeSet<Watched>,
+        now: UnixMillis,
+        is_new: impl Fn(SocketAddr) -> bool,
+    ) {
+        for new in watched.iter().filter(|new| new.check.options.starts_down) {
+            if self.routes.first(new).is_none() && is_new(new.endpoint) {
+                self.verdicts.insert(new.clone(), Verdict::initially_down(now));
+            }
+        }
+        self.watch(route, watched);
     }
 
     /// Sets a route's health-check targets, and removes the status of targets that are no longer used.
@@ -335,6 +362,25 @@ impl Health {
 }
 
 impl Context<'_> {
+    /// The median of the live nodes' agent weights; `None` for 100%. A node without one counts for the current weight, so the
+    /// weight moves only as far as a strict majority wants.
+    fn median_weight(&self, verdict: &Verdict) -> Option<u16> {
+        let current = verdict.weight_percent.unwrap_or(100);
+        let live = self.nodes.iter().filter(|(_, record)| record.live);
+        let votes = live.map(|(node, record)| {
+            let vote = verdict.votes.get(node);
+            let vote = vote.filter(|vote| record.incarnation == Some(vote.incarnation));
+            vote.and_then(|vote| vote.opinion.weight_percent).unwrap_or(current)
+        });
+        let mut votes: Vec<u16> = votes.collect();
+        votes.sort_unstable();
+        let middle = votes
+            .get(votes.len().saturating_sub(1) / 2)
+            .zip(votes.get(votes.len() / 2));
+        let median = middle.map_or(current, |(lower, upper)| current.clamp(*lower, *upper));
+        (median != 100).then_some(median)
+    }
+
     /// A voter's reason, if a strict majority of live nodes disagrees with the current status.
     fn majority(&self, verdict: &Verdict) -> Option<String> {
         let live = self.nodes.values().filter(|record| record.live).count();

@@ -66,6 +66,10 @@ impl State {
     /// The level that introduced the forwarding mode Auto, and NAT from a listener's own address.
     pub const AUTO_FORWARDING: u32 = level::AUTO_FORWARDING;
 
+    /// The level that introduced health checks over TLS, with steps, Secrets, gRPC, agents and per-endpoint settings, and
+    /// endpoints from SRV records and ExternalName Services.
+    pub const EXTENDED_CHECKS: u32 = level::EXTENDED_CHECKS;
+
     /// An object as the current level stores it. Binaries below level 8 do not keep an explicit `mode: Proxy`.
     pub fn at_level(&self, mut object: Object) -> Object {
         if let Object::BackendTrafficPolicy(policy) = &mut object
@@ -173,6 +177,7 @@ impl Command {
                     .map(|finding| finding.cause.level())
                     .fold(State::OLDEST_LEVEL, u32::max)
             }
+            Command::Mirror(mirror) if mirror.put.iter().any(has_extended_check) => State::EXTENDED_CHECKS,
             Command::Mirror(_) => State::KUBERNETES_SOURCES,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object_level(object),
@@ -205,6 +210,7 @@ impl Command {
 /// The lowest cluster level whose binaries store this object without dropping or ignoring a field.
 fn object_level(object: &Object) -> u32 {
     match object {
+        _ if has_extended_check(object) => State::EXTENDED_CHECKS,
         Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
         Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
         Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
@@ -229,5 +235,13 @@ fn object_level(object: &Object) -> u32 {
             State::TENANT_ISOLATION
         }
         _ => object.kind().level(),
+    }
+}
+
+fn has_extended_check(object: &Object) -> bool {
+    match object {
+        Object::Backend(backend) => backend.spec.is_extended(),
+        Object::BackendTrafficPolicy(policy) => policy.spec.health_check.iter().any(|health| health.is_extended()),
+        _ => false,
     }
 }

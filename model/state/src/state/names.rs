@@ -10,18 +10,19 @@
 //! Nodes report only differences from the replicated set. A node whose resolver fails does not vote, and if all fail
 //! the set is unchanged. A name's last address is never removed. A restarted node begins without removal votes.
 
+mod endpoints;
+mod users;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use guideway_plan::health::shorten;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{Incarnation, NodeId};
-use guideway_resources::kind::Kind;
 use guideway_resources::meta::{UnixMillis, after};
-use guideway_resources::name::Name;
 use guideway_resources::object::Object;
-use guideway_resources::resource::Backend;
+use guideway_resources::srv::{self, SrvGroup};
 use guideway_status::edges::Edges;
 use imbl::{OrdMap, OrdSet};
 
@@ -29,6 +30,8 @@ use super::events::EventRing;
 use super::reconcile::Events;
 use super::{Happening, Renaming, State};
 use crate::naming::{Answer, Departed, NameReport, Objection};
+
+pub(super) use self::users::Users;
 
 /// How long UDP flows stay with an address that has left DNS. TCP sessions always stay.
 const DEPARTED_MS: u64 = 600_000;
@@ -56,7 +59,7 @@ pub(super) struct NameRecord {
 pub(super) struct Context<'a> {
     pub(super) now: UnixMillis,
     pub(super) nodes: &'a OrdMap<NodeId, NodeRecord>,
-    pub(super) backends_of_hostname: &'a Edges<String, Name>,
+    pub(super) users: Users<'a>,
     pub(super) names_of_ip: &'a mut Edges<IpAddr, String>,
     pub(super) log: &'a mut EventRing,
 }
@@ -127,9 +130,20 @@ impl Names {
             problem: answer.problem.clone(),
         };
         let vote = self.records.get(name).and_then(|record| record.objections.get(&node));
+        if !self.accepts(name, &report) {
+            return None;
+        }
         let (missed, failing) = vote.map_or((&[][..], false), |vote| (&vote.missed, vote.problem.is_some()));
         let same = report.found.is_empty() && report.missed == missed && report.problem.is_some() == failing;
         (!same).then_some(report)
+    }
+
+    /// Whether a report may be stored. A new SRV group needs an address, and room among the groups of its name.
+    fn accepts(&self, name: &str, report: &NameReport) -> bool {
+        let groups = || self.resolved.range(srv::groups_of(srv::lookup_key_of(name))).count();
+        SrvGroup::of(name).is_none()
+            || self.resolved.contains_key(name)
+            || (!report.found.is_empty() && groups() < SrvGroup::PER_NAME)
     }
 
     pub(super) fn record_reports(
@@ -142,7 +156,7 @@ impl Names {
     ) {
         for (name, report) in changes {
             let name = name.to_ascii_lowercase();
-            if cx.backends_of_hostname.first(&name).is_none() {
+            if !cx.users.has(&name) || !self.accepts(&name, &report) {
                 continue;
             }
             let mut addresses = self.addresses_of_name(&name);
@@ -207,29 +221,34 @@ impl Names {
             let name = name.to_ascii_lowercase();
             let addresses: BTreeSet<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
             let addresses: BTreeSet<IpAddr> = addresses.into_iter().take(State::ADDRESSES_PER_NAME).collect();
-            if cx.backends_of_hostname.first(&name).is_some() {
+            if cx.users.has(&name) {
                 self.set_addresses(cx, &name, &addresses, events);
             }
         }
     }
 
-    /// Drops the addresses of DNS names that `before` had and that no Backend has now.
+    /// Drops the addresses of DNS names that `before` had and that nothing uses now.
     pub(super) fn forget_names(&mut self, cx: &mut Context<'_>, before: Option<&Object>) {
-        let Some(Object::Backend(before)) = before else {
-            return;
+        let names: Vec<String> = match before {
+            Some(Object::Backend(before)) => {
+                let endpoints = before.spec.endpoints.iter();
+                endpoints.filter_map(|endpoint| endpoint.lookup_key()).collect()
+            }
+            Some(Object::Service(before)) => before.external_hostname().into_iter().collect(),
+            _ => return,
         };
-        for name in before
-            .spec
-            .endpoints
-            .iter()
-            .filter_map(|endpoint| endpoint.hostname.as_deref())
-        {
-            let name = name.to_ascii_lowercase();
-            if cx.backends_of_hostname.first(&name).is_none() {
-                self.forget_name(&name);
-                let addresses = self.resolved.remove(&name);
+        for name in names {
+            if cx.users.has(&name) {
+                continue;
+            }
+            let resolved = self.resolved.range(srv::groups_of(&name)).map(|(key, _)| key);
+            let recorded = self.records.range(srv::groups_of(&name)).map(|(key, _)| key);
+            let groups: Vec<String> = resolved.chain(recorded).cloned().collect();
+            for key in groups.into_iter().chain([name]) {
+                self.forget_name(&key);
+                let addresses = self.resolved.remove(&key);
                 for ip in addresses.iter().flat_map(|addresses| addresses.iter()) {
-                    cx.names_of_ip.remove(*ip, name.clone());
+                    cx.names_of_ip.remove(*ip, key.clone());
                 }
             }
         }
@@ -252,25 +271,32 @@ impl Names {
             .map(|vote| vote.map_or_else(BTreeSet::new, |vote| vote.missed.iter().copied().collect()))
             .reduce(|missed, other| missed.intersection(&other).copied().collect());
         let gone = missed.unwrap_or_default();
-        if !gone.is_superset(&addresses) {
+        // An SRV group may become empty, because a node votes for that only while the name has other records.
+        let is_group = SrvGroup::of(name).is_some();
+        if is_group || !gone.is_superset(&addresses) {
             addresses.retain(|address| !gone.contains(address));
         }
         let before = self.addresses_of_name(name);
-        if addresses.is_empty() || addresses == before {
+        if (addresses.is_empty() && !is_group) || addresses == before {
             return;
         }
         let left: Vec<IpAddr> = before.difference(&addresses).copied().collect();
         let until = after(cx.now, DEPARTED_MS);
-        self.store_name(name, record.without(&left, &addresses, until));
+        let mut record = record.without(&left, &addresses, until);
+        if addresses.is_empty() {
+            record.objections.clear();
+            // Bounds the records of a name whose ports keep changing.
+            if self.records.range(srv::groups_of(srv::lookup_key_of(name))).count() > 2 * SrvGroup::PER_NAME {
+                record.departed.clear();
+            }
+        }
+        self.store_name(name, record);
         let name = name.to_owned();
-        let users = cx.backends_of_hostname.of(&name);
-        let users = users
-            .take(State::EVENT_ROUTES)
-            .map(|backend| backend.key(Kind::Backend));
+        let users = cx.users.of(&name).take(State::EVENT_ROUTES);
         cx.log.push(
             cx.now,
             Happening::Renamed(Renaming {
-                name: name.clone(),
+                name: srv::shown(&name),
                 backends: users.collect(),
                 joined: addresses.difference(&before).copied().collect(),
                 left,
@@ -317,17 +343,6 @@ impl Names {
         }
     }
 
-    pub(super) fn departed_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr> {
-        let named = backend.spec.endpoints.iter();
-        let named = named.filter_map(|endpoint| Some((endpoint.hostname.as_ref()?, endpoint.port)));
-        let departed = named.flat_map(|(name, port)| {
-            let record = self.records.get(&name.to_ascii_lowercase()).into_iter();
-            let departed = record.flat_map(|record| record.departed.iter());
-            departed.map(move |departed| SocketAddr::new(departed.address, port))
-        });
-        departed.collect()
-    }
-
     fn addresses_of_name(&self, name: &str) -> BTreeSet<IpAddr> {
         self.resolved
             .get(name)
@@ -356,7 +371,11 @@ impl Names {
             return;
         }
         let before = self.addresses_of_name(name);
-        self.resolved.insert(name.to_owned(), addresses);
+        if now.is_empty() && SrvGroup::of(name).is_some() {
+            self.resolved.remove(name);
+        } else {
+            self.resolved.insert(name.to_owned(), addresses);
+        }
         for ip in before.difference(now) {
             cx.names_of_ip.remove(*ip, name.to_owned());
         }

@@ -148,7 +148,9 @@ impl Pools {
     }
 
     pub(super) fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
-        cx.health.watch(route, desired.watched());
+        let known = self.get(route);
+        let is_new = |endpoint| known.is_none_or(|record| !record.knows(endpoint));
+        cx.health.watch_new(route, desired.watched(), cx.now, is_new);
         let Some(before) = self.records.get(route) else {
             return self.add_pool(cx, route, desired);
         };
@@ -172,6 +174,7 @@ impl Pools {
     ) -> WeightedList {
         let excluded = desired.excluded(|watched| cx.health.is_down(watched));
         let ramp = Ramp::at(cx.now, record, desired.windows(&excluded));
+        let ramp = ramp.with_agent_weights(desired.agent_weights(|watched| cx.health.agent_weight(watched)));
         let due = desired.weighted(&excluded, &ramp);
         let is_step = excluded == record.health.out;
         let now = if is_step && ramp.has_same_weights(&record.health.ramp) {
@@ -298,10 +301,11 @@ impl Pools {
         let number = self.last;
         self.numbers.insert(number, route.clone());
         let out = desired.excluded(|watched| cx.health.is_down(watched));
+        let ramp = Ramp::default().with_agent_weights(desired.agent_weights(|watched| cx.health.agent_weight(watched)));
         let mut record = PoolRecord {
             number,
             since: cx.generation,
-            active: desired.weighted(&out, &Ramp::default()),
+            active: desired.weighted(&out, &ramp),
             prepared: None,
             waiting: None,
             past: Vec::new(),
@@ -309,6 +313,7 @@ impl Pools {
             idle_ms: desired.idle_ms,
             health: PoolHealth {
                 out: out.clone(),
+                ramp,
                 ..PoolHealth::default()
             },
         };

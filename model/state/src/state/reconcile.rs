@@ -362,7 +362,8 @@ impl State {
             work.dirty_status.extend(drains.map(|drain| drain.key.clone()));
         }
         for name in &events.names {
-            let backends: Vec<Name> = self.index.backends_of_hostname.of(name).cloned().collect();
+            let name = guideway_resources::srv::lookup_key_of(name).to_owned();
+            let backends: Vec<Name> = self.index.backends_of_hostname.of(&name).cloned().collect();
             for backend in backends {
                 self.queue_backend_drains(&backend, work);
                 let key = backend.key(Kind::Backend);

@@ -15,7 +15,8 @@ use guideway_resources::certificate::Content;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{Backend, Drain, IpAddressPool, Service};
+use guideway_resources::probe::Watched;
+use guideway_resources::resource::{Backend, BackendEndpoint, Drain, IpAddressPool, Service};
 use guideway_status::index::{Claim, Index};
 use guideway_status::view::{Iter, StateView};
 use imbl::{OrdMap, OrdSet};
@@ -82,6 +83,19 @@ impl StateView for State {
 
     fn endpoints_of_backend(&self, backend: &Backend) -> Vec<(SocketAddr, u32)> {
         State::endpoints_of_backend(self, backend)
+    }
+
+    fn standby_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr> {
+        self.names.standby_endpoints_of(backend)
+    }
+
+    fn addresses_of_endpoint(&self, endpoint: &BackendEndpoint) -> Vec<SocketAddr> {
+        let current = self.names.expand(endpoint).into_iter().map(|found| found.address);
+        current.chain(self.names.departed_of(endpoint)).collect()
+    }
+
+    fn departed_addresses(&self, name: &str) -> Vec<IpAddr> {
+        self.names.departed_addresses(name).collect()
     }
 
     fn departed_endpoints_of(&self, backend: &Backend) -> BTreeSet<SocketAddr> {
@@ -160,6 +174,10 @@ impl CompilerView for State {
 
     fn all_resolved(&self) -> &OrdMap<String, Arc<[IpAddr]>> {
         State::all_resolved(self)
+    }
+
+    fn agent_weight(&self, watched: &Watched) -> Option<u16> {
+        self.health.agent_weight(watched)
     }
 
     fn active_generation(&self) -> u64 {

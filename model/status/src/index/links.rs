@@ -23,6 +23,7 @@ enum Edge {
     Backend(ObjectKey, ObjectKey),
     Slice(Name, Name),
     Hostname(String, Name),
+    ExternalName(String, Name),
     Certificate(ObjectKey, ObjectKey),
     CrossNamespace(String, ObjectKey),
     Target(ObjectKey, Precedence),
@@ -58,6 +59,7 @@ impl Index {
             Edge::Backend(backend, route) => self.routes_of_backend.insert(backend, route),
             Edge::Slice(service, slice) => self.slices_of_service.insert(service, slice),
             Edge::Hostname(hostname, backend) => self.backends_of_hostname.insert(hostname, backend),
+            Edge::ExternalName(hostname, service) => self.services_of_hostname.insert(hostname, service),
             Edge::Certificate(holder, user) => self.users_of_certificate.insert(holder, user),
             Edge::CrossNamespace(namespace, referrer) => self.referrers_of_namespace.insert(namespace, referrer),
             Edge::Target(target, policy) => self.policies_of_target.insert(target, policy),
@@ -77,6 +79,7 @@ impl Index {
             Edge::Backend(backend, route) => self.routes_of_backend.remove(backend, route),
             Edge::Slice(service, slice) => self.slices_of_service.remove(service, slice),
             Edge::Hostname(hostname, backend) => self.backends_of_hostname.remove(hostname, backend),
+            Edge::ExternalName(hostname, service) => self.services_of_hostname.remove(hostname, service),
             Edge::Certificate(holder, user) => self.users_of_certificate.remove(holder, user),
             Edge::CrossNamespace(namespace, referrer) => self.referrers_of_namespace.remove(namespace, referrer),
             Edge::Target(target, policy) => self.policies_of_target.remove(target, policy),
@@ -153,11 +156,15 @@ fn edges_of(object: &Object) -> Vec<Edge> {
         }
         Object::Backend(backend) => {
             let endpoints = backend.spec.endpoints.iter();
-            let hostnames = endpoints.filter_map(|endpoint| endpoint.hostname.as_deref());
-            edges.extend(hostnames.map(|hostname| Edge::Hostname(hostname.to_ascii_lowercase(), name.clone())));
+            let hostnames = endpoints.filter_map(|endpoint| endpoint.lookup_key());
+            edges.extend(hostnames.map(|hostname| Edge::Hostname(hostname, name.clone())));
             let addresses = backend.spec.endpoints.iter().filter_map(|endpoint| endpoint.ip);
             let key = object.key();
             edges.extend(addresses.map(|ip| Edge::Address(ip.to_canonical(), key.clone())));
+        }
+        Object::Service(service) => {
+            let hostname = service.external_hostname();
+            edges.extend(hostname.map(|hostname| Edge::ExternalName(hostname, name)));
         }
         Object::Drain(drain) => edges.extend(drain_edges(drain)),
         Object::ClientTrafficPolicy(policy) => {

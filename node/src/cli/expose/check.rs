@@ -3,7 +3,17 @@
 use serde_json::{Value, json};
 
 /// Values of `healthCheck.active.type` that need no settings.
-const PLAIN: [&str; 8] = ["TCP", "HTTP", "DNS", "PostgreSQL", "MySQL", "Redis", "MQTT", "SMTP"];
+const PLAIN: [&str; 9] = [
+    "TCP",
+    "HTTP",
+    "GRPC",
+    "DNS",
+    "PostgreSQL",
+    "MySQL",
+    "Redis",
+    "MQTT",
+    "SMTP",
+];
 
 /// A health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +22,9 @@ pub(super) enum Check {
     Plain(&'static str),
     Tls,
     HttpPath(String),
+    /// HTTP over TLS to this path, without certificate verification.
+    Https(String),
+    GrpcService(String),
     DnsZone(String),
     Passive,
     Off,
@@ -28,6 +41,11 @@ pub(super) fn parse(text: &str) -> Result<Check, String> {
         ("http", Some(path)) if path.starts_with('/') && !path.starts_with("//") => {
             Some(Check::HttpPath(path.to_owned()))
         }
+        ("https", Some(path)) if path.starts_with('/') && !path.starts_with("//") => {
+            Some(Check::Https(path.to_owned()))
+        }
+        ("https", None) => Some(Check::Https("/".to_owned())),
+        ("grpc", Some(service)) if !service.is_empty() => Some(Check::GrpcService(service.to_owned())),
         ("dns", Some(zone)) if !zone.is_empty() => Some(Check::DnsZone(zone.to_owned())),
         (_, Some(_)) => None,
         ("tls", None) => Some(Check::Tls),
@@ -38,14 +56,14 @@ pub(super) fn parse(text: &str) -> Result<Check, String> {
             .find(|known| known.eq_ignore_ascii_case(name))
             .map(Check::Plain),
     };
-    let rule =
-        "must be tcp, tls, http, http:/PATH, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, passive or none";
+    let rule = "must be tcp, tls, http, http:/PATH, https, https:/PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, passive or none";
     check.ok_or_else(|| rule.to_owned())
 }
 
 impl Check {
-    /// `healthCheck` of a Backend. A TLS check sends the first of `hostnames` that is no wildcard.
+    /// `healthCheck` of a Backend. A TLS or HTTPS check sends the first of `hostnames` that is no wildcard.
     pub(super) fn manifest(&self, hostnames: &[String]) -> Option<Value> {
+        let hostname = hostnames.iter().find(|name| !name.starts_with('*'));
         let active = match self {
             Check::Off => return None,
             Check::Stored(fields) => return Some(fields.clone()),
@@ -53,7 +71,12 @@ impl Check {
             Check::Plain(name) => json!({ "type": name }),
             Check::HttpPath(path) => json!({ "type": "HTTP", "http": { "path": path } }),
             Check::DnsZone(zone) => json!({ "type": "DNS", "dns": { "name": zone } }),
-            Check::Tls => match hostnames.iter().find(|name| !name.starts_with('*')) {
+            Check::Https(path) => {
+                let tls = hostname.map_or_else(|| json!({}), |hostname| json!({ "hostname": hostname }));
+                json!({ "type": "HTTP", "http": { "path": path }, "tls": tls })
+            }
+            Check::GrpcService(service) => json!({ "type": "GRPC", "grpc": { "service": service } }),
+            Check::Tls => match hostname {
                 Some(hostname) => json!({ "type": "TLS", "tls": { "hostname": hostname } }),
                 None => json!({ "type": "TLS" }),
             },

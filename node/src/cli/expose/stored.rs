@@ -44,11 +44,17 @@ fn check(args: &ExposeArgs, backend: &Value, mode: Option<Forwarding>, stored_ho
     let (default, stored) = (args.default_check(mode), own_spec(backend).get("healthCheck").cloned());
     // The passive check that UDP has by default cannot work with DirectReturn.
     let is_impossible = default == Check::Off && stored == Check::Passive.manifest(&[]);
+    let path = stored
+        .as_ref()
+        .and_then(|stored| stored["active"]["http"]["path"].as_str());
+    let https = path.map(|path| Check::Https(path.to_owned()));
     if backend.is_null() || args.reset.contains(&Setting::Check) || is_impossible {
         default
     } else if stored == Check::Tls.manifest(stored_hostnames) {
         // Its server name follows --sni.
         Check::Tls
+    } else if let Some(https) = https.filter(|https| stored == https.manifest(stored_hostnames)) {
+        https
     } else {
         stored.map_or(Check::Off, Check::Stored)
     }

@@ -202,7 +202,7 @@ mod tests {
         let report = Command::ReportHealth {
             node: NodeId(1),
             incarnation: Incarnation(1),
-            changes: vec![(watched, Some(Opinion { up, reason }))],
+            changes: vec![(watched, Some(Opinion::new(up, reason)))],
         };
         apply(state, NOW, report);
     }

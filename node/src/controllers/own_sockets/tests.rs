@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use guideway_model::health::{Check, Exchange};
+use guideway_model::health::{Check, Exchange, Probe};
 use guideway_model::{Kind, plan};
 use serde_json::{Value, json};
 

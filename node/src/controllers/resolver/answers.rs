@@ -1,11 +1,16 @@
 //! Tracks DNS results, refresh times, and agreed addresses that have been absent long enough to remove. Pure: results
 //! and time are passed in.
 
+mod srv;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use guideway_model::naming::Answer;
+use guideway_model::srv::{SrvGroup, lookup_key_of};
+
+pub(super) use self::srv::ResolvedSrv;
 
 /// Maximum number of names. Beyond it, only the first in sort order are resolved.
 const MAX_NAMES: usize = 4096;
@@ -32,7 +37,7 @@ const SEEN: usize = 256;
 /// The result of a successful lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Resolved {
-    /// Never empty.
+    /// Empty only for an SRV group that the answer lacks.
     pub(super) addresses: BTreeSet<IpAddr>,
     /// The remaining TTL.
     pub(super) ttl: Duration,
@@ -72,6 +77,8 @@ struct NameState {
     returned: [usize; 2],
     /// The number of addresses in the last answer.
     found: usize,
+    /// For an SRV name, the state of each group.
+    groups: BTreeMap<SrvGroup, NameState>,
 }
 
 /// An agreed address that answers lack.
@@ -102,7 +109,7 @@ impl Answers {
             wanted.pop_last();
         }
         self.tracked.retain(|name, _| wanted.contains(name.as_str()));
-        self.answers.retain(|name, _| wanted.contains(name.as_str()));
+        self.answers.retain(|key, _| wanted.contains(lookup_key_of(key)));
         for name in wanted {
             if !self.tracked.contains_key(name) {
                 self.tracked.insert(name.to_owned(), NameState::default());
@@ -142,15 +149,7 @@ impl Answers {
                 };
                 tracked.due = Some(now + resolved.ttl);
                 tracked.failures = 0;
-                tracked.track_absences(&resolved, known, now);
-                let keep = self.keep;
-                let required_absences = tracked.required_absences(known.len());
-                let missing = tracked.missing.iter();
-                let missed = missing.filter(|(_, missing)| {
-                    missing.answers >= required_absences
-                        && now.duration_since(missing.since) >= keep.max(3 * missing.ttl)
-                });
-                result.missed = missed.map(|(address, _)| *address).collect();
+                result.missed = tracked.missed(&resolved, known, self.keep, now);
                 result.found = resolved.addresses;
                 result.problem = None;
             }
@@ -174,12 +173,25 @@ impl Answers {
 
     /// The numbers of tracked names, failing names, and names over the limit.
     pub(super) fn counts(&self) -> [usize; 3] {
-        let failing = self.answers.values().filter(|answer| answer.problem.is_some());
+        let failing = self
+            .answers
+            .iter()
+            .filter(|(key, answer)| answer.problem.is_some() && SrvGroup::of(key).is_none());
         [self.tracked.len(), failing.count(), self.beyond]
     }
 }
 
 impl NameState {
+    /// Records an answer, and returns the agreed addresses that have been absent long enough to remove.
+    fn missed(&mut self, resolved: &Resolved, known: &[IpAddr], keep: Duration, now: Instant) -> BTreeSet<IpAddr> {
+        self.track_absences(resolved, known, now);
+        let required_absences = self.required_absences(known.len());
+        let missed = self.missing.iter().filter(|(_, missing)| {
+            missing.answers >= required_absences && now.duration_since(missing.since) >= keep.max(3 * missing.ttl)
+        });
+        missed.map(|(address, _)| *address).collect()
+    }
+
     /// Consecutive absences needed to remove an address. Higher if addresses keep reappearing, which indicates that the
     /// server returns random subsets.
     fn required_absences(&self, known: usize) -> usize {

@@ -1,5 +1,7 @@
 //! Lookups in `/etc/hosts`, and then through the system's resolvers, or those of the configuration.
 
+mod srv;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -60,9 +62,27 @@ impl Client {
     }
 
     async fn resolve(&self, name: &str) -> Result<Resolved, NetError> {
+        // Kubernetes accepts an IPv4 address as `externalName`.
+        if let Ok(address) = name.parse::<IpAddr>() {
+            return Ok(Resolved {
+                addresses: can_be_endpoint(address).then_some(address).into_iter().collect(),
+                ttl: Duration::MAX,
+                is_complete: true,
+            });
+        }
         if let Some(found) = in_hosts(&Hosts::from_system().unwrap_or_default(), name) {
             return Ok(found);
         }
+        self.on_first_server(name, |resolver, name| async move { self.ask(&resolver, &name).await })
+            .await
+    }
+
+    /// Runs `query` on each server in turn, until one answers.
+    async fn on_first_server<T, F: Future<Output = Result<T, NetError>>>(
+        &self,
+        name: &str,
+        query: impl Fn(TokioResolver, String) -> F,
+    ) -> Result<T, NetError> {
         let (config, options) = self.configuration()?;
         // Treat a dotted name as fully qualified. With the search list, A and AAAA could resolve different names, and a
         // failed query could fall through to an unrelated host.
@@ -73,7 +93,7 @@ impl Client {
         let mut failure = NetError::NoConnections;
         for _ in 0..options.attempts.clamp(1, MAX_ATTEMPTS) {
             for server in config.name_servers() {
-                match self.ask(&resolver(server, &config, &options)?, name).await {
+                match query(resolver(server, &config, &options)?, name.to_owned()).await {
                     Err(error) if !error.is_no_records_found() => failure = error,
                     answer => return answer,
                 }

@@ -3,10 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::http::HttpActiveHealthCheck;
 use super::preset;
+use super::step::{self, HealthCheckStep, check_binary};
 use crate::meta::is_default;
-use crate::probe::{DnsProbe, Exchange, HttpProbe, Probe, TlsProbe, Trust};
-use crate::resource::{ActiveHealthCheck, BackendTlsValidation, Blob};
+use crate::probe::{DnsProbe, Exchange, GrpcProbe, Probe, TlsProbe, Trust};
+use crate::resource::{ActiveHealthCheck, BackendTlsValidation, Blob, HealthCheckProxyProtocol};
 use crate::validation::{FieldErrors, ShownVariant};
 use crate::{format, pem};
 
@@ -35,31 +37,30 @@ pub enum ActiveHealthCheckType {
     TLS,
     /// MySQL and MariaDB: the greeting, and a login as the user `guideway` without a password. An authentication failure passes.
     MySQL,
+    /// The gRPC health checking protocol, configured in `grpc`.
+    GRPC,
 }
 
-/// An HTTP/1.1 probe.
+/// A call of `grpc.health.v1.Health/Check`, which must return `SERVING`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct HttpActiveHealthCheck {
-    /// Request path, such as `/primary`. Default `/`.
+pub struct GrpcActiveHealthCheck {
+    /// The service to ask about. Default: the whole server.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 1024))]
-    pub path: Option<String>,
-    /// Request method. Default GET.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 32))]
-    pub method: Option<String>,
-    /// The `Host` header. Default: the probed address.
+    #[schemars(length(max = 1024))]
+    pub service: Option<String>,
+    /// The `:authority` header. Default: `tls.hostname`, or else the probed address.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
-    pub hostname: Option<String>,
-    /// Status codes that count as healthy. Default 200.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 32), inner(range(min = 100, max = 599)))]
-    pub expected_statuses: Vec<u16>,
-    /// Payload that the first 64 KiB of the response body must contain. Default: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub expected_response: Option<HealthCheckPayload>,
+    pub authority: Option<String>,
+}
+
+/// The client certificate of probes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HealthCheckCertificate {
+    /// Name of a Secret of type `kubernetes.io/tls` in the same namespace.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
 }
 
 /// The exchange of a TCP probe.
@@ -72,6 +73,10 @@ pub struct TcpActiveHealthCheck {
     /// Payload that the first 64 KiB of the response must contain. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub receive: Option<HealthCheckPayload>,
+    /// A sequence of steps, in place of `send` and `receive`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 32))]
+    pub steps: Vec<HealthCheckStep>,
 }
 
 /// The datagram of a UDP probe and its expected reply.
@@ -103,6 +108,9 @@ pub struct TlsActiveHealthCheck {
     #[serde(rename = "wellKnownCACertificates", skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub well_known_ca_certificates: Option<String>,
+    /// The certificate to present if the endpoint asks for one. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_certificate_ref: Option<HealthCheckCertificate>,
 }
 
 /// A DNS probe.
@@ -141,14 +149,21 @@ pub enum HealthCheckPayloadType {
     Binary,
 }
 
-/// Maximum payload size.
-const PAYLOAD_BYTES: usize = 1024;
-
 impl ActiveHealthCheck {
     /// The probe that nodes run.
     pub(super) fn probe(&self) -> Probe {
         match self.check_type {
-            ActiveHealthCheckType::TCP => Probe::Tcp(self.tcp.iter().map(TcpActiveHealthCheck::exchange).collect()),
+            ActiveHealthCheckType::TCP => match &self.tcp {
+                Some(tcp) if !tcp.steps.is_empty() => Probe::Steps(step::steps(&tcp.steps, self.tls.is_some())),
+                tcp => Probe::Tcp(tcp.iter().map(TcpActiveHealthCheck::exchange).collect()),
+            },
+            ActiveHealthCheckType::GRPC => {
+                let grpc = self.grpc.clone().unwrap_or_default();
+                Probe::Grpc(GrpcProbe {
+                    service: grpc.service.unwrap_or_default(),
+                    authority: grpc.authority,
+                })
+            }
             ActiveHealthCheckType::HTTP => {
                 let http = self.http.as_ref();
                 Probe::Http(http.map_or_else(
@@ -181,7 +196,7 @@ impl ActiveHealthCheck {
             ("http", self.http.is_some(), ActiveHealthCheckType::HTTP),
             ("tcp", self.tcp.is_some(), ActiveHealthCheckType::TCP),
             ("udp", self.udp.is_some(), ActiveHealthCheckType::UDP),
-            ("tls", self.tls.is_some(), ActiveHealthCheckType::TLS),
+            ("grpc", self.grpc.is_some(), ActiveHealthCheckType::GRPC),
             ("dns", self.dns.is_some(), ActiveHealthCheckType::DNS),
         ] {
             if present && self.check_type != needed {
@@ -196,8 +211,7 @@ impl ActiveHealthCheck {
             }
         }
         if let Some(tcp) = &self.tcp {
-            check_payload(tcp.send.as_ref(), &format!("{path}.tcp.send"), errors);
-            check_payload(tcp.receive.as_ref(), &format!("{path}.tcp.receive"), errors);
+            tcp.check(&format!("{path}.tcp"), errors);
         }
         if let Some(udp) = &self.udp {
             check_payload(udp.send.as_ref(), &format!("{path}.udp.send"), errors);
@@ -224,11 +238,38 @@ impl ActiveHealthCheck {
         if let Some(tls) = &self.tls {
             tls.check(&format!("{path}.tls"), errors);
         }
+        if let Some(authority) = self.grpc.as_ref().and_then(|grpc| grpc.authority.as_deref())
+            && !authority.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            let rule = "must have visible ASCII characters only (RFC 9110, 7.2)";
+            errors.invalid_text(format!("{path}.grpc.authority"), authority, rule);
+        }
+        self.check_transport(path, errors);
+    }
+
+    /// Rejects TLS and PROXY settings that the probe's protocol cannot use.
+    fn check_transport(&self, path: &str, errors: &mut FieldErrors) {
+        use ActiveHealthCheckType::{DNS, MySQL, PostgreSQL, UDP};
+        let shown = ShownVariant(self.check_type);
+        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | PostgreSQL | MySQL) {
+            errors.forbidden(
+                format!("{path}.tls"),
+                format_args!(
+                    "must only be set with type TLS, TCP, HTTP, GRPC, Redis, MQTT or SMTP, the type is {shown}"
+                ),
+            );
+        }
+        if self.proxy_protocol == Some(HealthCheckProxyProtocol::V1) && matches!(self.check_type, UDP | DNS) {
+            errors.forbidden(
+                format!("{path}.proxyProtocol"),
+                format_args!("must not be V1 with type {shown}, because only V2 supports datagrams"),
+            );
+        }
     }
 }
 
 impl TlsActiveHealthCheck {
-    fn probe(self) -> TlsProbe {
+    pub(super) fn probe(self) -> TlsProbe {
         let pem = self.ca_certificates.as_ref();
         // Validation has already parsed this PEM.
         let authorities = pem.map(|pem| pem::authorities_of_pem(pem.as_bytes()).unwrap_or_default());
@@ -268,6 +309,20 @@ impl TlsActiveHealthCheck {
 }
 
 impl TcpActiveHealthCheck {
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
+        check_payload(self.send.as_ref(), &format!("{path}.send"), errors);
+        check_payload(self.receive.as_ref(), &format!("{path}.receive"), errors);
+        if !self.steps.is_empty() && (self.send.is_some() || self.receive.is_some()) {
+            errors.forbidden(
+                format!("{path}.steps"),
+                "must not be set together with send or receive: make those steps too",
+            );
+        }
+        for (index, step) in self.steps.iter().enumerate() {
+            step.check(&format!("{path}.steps[{index}]"), errors);
+        }
+    }
+
     fn exchange(&self) -> Exchange {
         exchange(self.send.as_ref(), self.receive.as_ref())
     }
@@ -280,62 +335,7 @@ fn exchange(send: Option<&HealthCheckPayload>, receive: Option<&HealthCheckPaylo
     }
 }
 
-impl HttpActiveHealthCheck {
-    fn probe(&self) -> HttpProbe {
-        let mut statuses = self.expected_statuses.clone();
-        statuses.sort_unstable();
-        statuses.dedup();
-        if statuses.is_empty() {
-            statuses.push(200);
-        }
-        HttpProbe {
-            method: self.method.clone().unwrap_or_else(|| "GET".to_owned()),
-            path: self.path.clone().unwrap_or_else(|| "/".to_owned()),
-            hostname: self.hostname.clone(),
-            statuses,
-            body: bytes(self.expected_response.as_ref()),
-        }
-    }
-
-    /// Rejects values that could inject text into other parts of the HTTP request.
-    fn check(&self, path: &str, errors: &mut FieldErrors) {
-        let visible = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
-        if let Some(asked) = self.path.as_deref()
-            && !(asked.starts_with('/') && visible(asked))
-        {
-            errors.invalid_text(
-                format!("{path}.path"),
-                asked,
-                "must begin with '/' and have visible ASCII characters only (RFC 9112, 3.2.1)",
-            );
-        }
-        if let Some(method) = self.method.as_deref()
-            && !method.bytes().all(|byte| byte.is_ascii_uppercase())
-        {
-            errors.invalid_text(
-                format!("{path}.method"),
-                method,
-                "must be capital letters, such as GET or HEAD",
-            );
-        }
-        if let Some(hostname) = self.hostname.as_deref()
-            && !visible(hostname)
-        {
-            errors.invalid_text(
-                format!("{path}.hostname"),
-                hostname,
-                "must have visible ASCII characters only (RFC 9110, 7.2)",
-            );
-        }
-        check_payload(
-            self.expected_response.as_ref(),
-            &format!("{path}.expectedResponse"),
-            errors,
-        );
-    }
-}
-
-fn bytes(payload: Option<&HealthCheckPayload>) -> Vec<u8> {
+pub(super) fn bytes(payload: Option<&HealthCheckPayload>) -> Vec<u8> {
     match payload {
         None => Vec::new(),
         Some(payload) => match payload.payload_type {
@@ -345,7 +345,7 @@ fn bytes(payload: Option<&HealthCheckPayload>) -> Vec<u8> {
     }
 }
 
-fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, errors: &mut FieldErrors) {
+pub(super) fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, errors: &mut FieldErrors) {
     let Some(payload) = payload else { return };
     let (needed, wrong, exists, is_wrong) = match payload.payload_type {
         HealthCheckPayloadType::Text => ("text", "binary", payload.text.is_some(), payload.binary.is_some()),
@@ -363,13 +363,5 @@ fn check_payload(payload: Option<&HealthCheckPayload>, path: &str, errors: &mut 
             format_args!("must not be set with type {}", ShownVariant(payload.payload_type)),
         );
     }
-    if let Some(blob) = &payload.binary
-        && !(1..=PAYLOAD_BYTES).contains(&blob.0.len())
-    {
-        errors.invalid_text(
-            format!("{path}.binary"),
-            &format!("{} bytes", blob.0.len()),
-            "must be between 1 and 1024 bytes",
-        );
-    }
+    check_binary(payload.binary.as_ref(), path, errors);
 }

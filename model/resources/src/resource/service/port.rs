@@ -32,6 +32,17 @@ pub struct ServicePort {
     pub node_port: u16,
 }
 
+impl ServicePort {
+    /// The port of an ExternalName Service's endpoints: `targetPort` if it is a number, or else `port`.
+    #[doc(hidden)]
+    pub fn external_port(&self) -> u16 {
+        match self.target_port {
+            IntOrString::Int(number @ 1..) => u16::try_from(number).unwrap_or(self.port),
+            IntOrString::Int(_) | IntOrString::String(_) => self.port,
+        }
+    }
+}
+
 /// Transport protocol of a Service or EndpointSlice port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]

@@ -67,7 +67,7 @@ fn with_standby(standby: Value) -> Value {
 fn vote(world: &mut World, last: u8, up: bool) {
     let watched = world.state.watched().find(|watched| watched.endpoint == server(last));
     let reason = String::new();
-    let changes = vec![(watched.expect("checked").clone(), Some(Opinion { up, reason }))];
+    let changes = vec![(watched.expect("checked").clone(), Some(Opinion::new(up, reason)))];
     let outcome = world.apply(Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(1),

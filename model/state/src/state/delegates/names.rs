@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use guideway_plan::node::{Incarnation, NodeId};
-use guideway_resources::name::Name;
+use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::Backend;
+use guideway_resources::srv;
 
 use crate::naming::{Answer, NameReport};
 use crate::outcome::Refusal;
 use crate::state::State;
-use crate::state::names::{Context, Names};
+use crate::state::names::{Context, Names, Users};
 use crate::state::reconcile::Events;
 
 impl State {
@@ -22,6 +24,11 @@ impl State {
         self.index
             .backends_of_hostname
             .is_same(&other.index.backends_of_hostname)
+            && self
+                .index
+                .services_of_hostname
+                .is_same(&other.index.services_of_hostname)
+            && self.level == other.level
             && self.names.is_same(&other.names)
             && self.nodes.ptr_eq(&other.nodes)
     }
@@ -47,7 +54,7 @@ impl State {
             return Vec::new();
         }
         let differing = answers.iter().filter_map(|(name, answer)| {
-            self.index.backends_of_hostname.first(name)?;
+            self.name_users().has(name).then_some(())?;
             Some((name.clone(), self.names.pending_report(node, name, answer)?))
         });
         differing.take(State::NAMES_AT_ONCE).collect()
@@ -78,17 +85,40 @@ impl State {
         self.names.departed_endpoints_of(backend)
     }
 
-    /// The Backends with a DNS name that recently resolved to `address`.
-    pub(in crate::state) fn backends_departed_from(&self, address: IpAddr) -> impl Iterator<Item = &Name> {
+    /// The Backends and Services with a DNS name that recently resolved to `address`.
+    pub(in crate::state) fn backends_departed_from(&self, address: IpAddr) -> impl Iterator<Item = ObjectKey> {
         let names = self.names.departed_from(address);
-        names.flat_map(|name| self.index.backends_of_hostname.of(name))
+        names.flat_map(|name| self.users_of_name(name))
+    }
+
+    /// The Backends and Services whose endpoints come from a DNS name or SRV group.
+    pub(in crate::state) fn users_of_name(&self, name: &str) -> Vec<ObjectKey> {
+        self.name_users().of(name).collect()
+    }
+
+    /// The agreed addresses of each SRV group of a lookup key, by the group's key.
+    #[doc(hidden)]
+    pub fn srv_groups(&self, lookup_key: &str) -> impl Iterator<Item = (&String, &Arc<[IpAddr]>)> {
+        self.names.resolved().range(srv::groups_of(lookup_key))
+    }
+
+    pub(in crate::state) fn name_users(&self) -> Users<'_> {
+        Users::at(
+            self.level,
+            &self.index.backends_of_hostname,
+            &self.index.services_of_hostname,
+        )
     }
 
     pub(in crate::state) fn update_names(&mut self, update: impl FnOnce(&mut Names, &mut Context<'_>)) {
         let mut cx = Context {
             now: self.time,
             nodes: &self.nodes,
-            backends_of_hostname: &self.index.backends_of_hostname,
+            users: Users::at(
+                self.level,
+                &self.index.backends_of_hostname,
+                &self.index.services_of_hostname,
+            ),
             names_of_ip: &mut self.index.names_of_ip,
             log: &mut self.events,
         };

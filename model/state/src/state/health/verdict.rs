@@ -20,6 +20,8 @@ pub struct Verdict {
     pub rises: Option<UnixMillis>,
     /// The votes of live nodes. A missing vote counts as up.
     pub votes: imbl::OrdMap<NodeId, Vote>,
+    /// The percentage of its weight that the endpoint's agent gives it; `None` for 100. With 0 it is draining.
+    pub weight_percent: Option<u16>,
 }
 
 /// A local health status that a node has reported.
@@ -43,7 +45,22 @@ const BASE_HOLD_DOWN_MS: u64 = 1_000;
 /// The maximum hold-down time.
 const MAX_HOLD_DOWN_MS: u64 = 60_000;
 
+/// Whether a vote says nothing about a target that is up, and so is not stored.
+pub(super) fn is_implicit(opinion: &Opinion) -> bool {
+    opinion.up && opinion.weight_percent.is_none()
+}
+
 impl Verdict {
+    /// The status of a new endpoint under `initialState: Down`.
+    pub(super) fn initially_down(now: UnixMillis) -> Verdict {
+        Verdict {
+            down: true,
+            since: now,
+            reason: "the endpoint is new, and has not passed its health check yet".to_owned(),
+            ..Verdict::default()
+        }
+    }
+
     pub(super) fn mark_down(&mut self, now: UnixMillis, reason: String) {
         let flapped = self.since.0 > 0 && now.0.saturating_sub(self.since.0) < FLAP_WINDOW_MS;
         self.relapses = if flapped { self.relapses.saturating_add(1) } else { 0 };
@@ -57,7 +74,7 @@ impl Verdict {
         self.down = false;
         self.since = now;
         self.reason.clear();
-        let objections = self.votes.iter().filter(|(_, vote)| !vote.opinion.up);
+        let objections = self.votes.iter().filter(|(_, vote)| !is_implicit(&vote.opinion));
         self.votes = objections.map(|(node, vote)| (*node, vote.clone())).collect();
     }
 

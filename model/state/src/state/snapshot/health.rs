@@ -30,6 +30,8 @@ pub(super) struct VerdictRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rises: Option<UnixMillis>,
     votes: Vec<(NodeId, Vote)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    weight_percent: Option<u16>,
 }
 
 /// The part of the snapshot's header that is about health.
@@ -51,6 +53,7 @@ pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + us
             reason: verdict.reason,
             relapses: verdict.relapses,
             rises: verdict.rises,
+            weight_percent: verdict.weight_percent,
             votes: verdict.votes.into_iter().collect(),
         })
     })
@@ -70,6 +73,7 @@ impl HealthReader {
             reason: record.reason,
             relapses: record.relapses,
             rises: record.rises,
+            weight_percent: record.weight_percent,
             votes: record.votes.into_iter().collect(),
         };
         self.verdicts.insert(record.watched, verdict);

@@ -330,7 +330,7 @@ fn fail(world: &mut World, endpoint: &str) {
     let command = Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(1),
-        changes: vec![(watched, Some(Opinion { up, reason }))],
+        changes: vec![(watched, Some(Opinion::new(up, reason)))],
     };
     assert_eq!(world.apply(command), Outcome::Done);
 }

@@ -42,7 +42,7 @@ fn endpoint(world: &World, last: u8) -> Watched {
 /// Reports a node's vote in the same second as the last command.
 fn vote(world: &mut World, node: u64, last: u8, up: bool) -> Outcome {
     let reason = if up { "" } else { "connection refused" }.to_owned();
-    let changes = vec![(endpoint(world, last), Some(Opinion { up, reason }))];
+    let changes = vec![(endpoint(world, last), Some(Opinion::new(up, reason)))];
     let command = Command::ReportHealth {
         node: NodeId(node),
         incarnation: Incarnation(1),
@@ -347,7 +347,7 @@ fn report_contains_only_changed_votes() {
     let report = |world: &World, node: u64, down: &[u8]| {
         let found = |last: &u8| {
             let (up, reason) = (false, String::new());
-            (endpoint(world, *last), Opinion { up, reason })
+            (endpoint(world, *last), Opinion::new(up, reason))
         };
         let down = down.iter().map(found).collect();
         world.state.health_report(NodeId(node), Incarnation(1), &down, |_| true)

@@ -45,7 +45,7 @@ fn vote(world: &mut World, last: u8, up: bool) {
     let command = Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(1),
-        changes: vec![(watched, Some(Opinion { up, reason }))],
+        changes: vec![(watched, Some(Opinion::new(up, reason)))],
     };
     assert_eq!(world.apply_in_same_second(command), Outcome::Done);
 }

@@ -206,7 +206,8 @@ fn backend_ref_errors_have_reasons() {
         ),
         (json!([{"name": "no", "port": 1}]), "False/BackendNotFound"),
         (json!([{"name": "s", "port": 1}]), "False/BackendNotFound"),
-        (json!([{"name": "external", "port": 1}]), "False/BackendNotFound"),
+        (json!([{"name": "external", "port": 1}]), "True/ResolvedRefs"),
+        (json!([{"name": "external", "port": 2}]), "False/BackendNotFound"),
         (json!([{"name": "udp", "port": 1}]), "False/UnsupportedProtocol"),
         (
             json!([{"group": "example.com", "kind": "Thing", "name": "s"}]),

@@ -129,6 +129,7 @@ fn nth_watched(nth: u16) -> Watched {
             address: None,
             port: None,
             proxy: None,
+            options: Default::default(),
             probe: Probe::Tcp(Vec::new()),
         }),
     }
@@ -138,6 +139,7 @@ fn opinion(up: bool) -> Opinion {
     Opinion {
         up,
         reason: format!("it is {up}"),
+        weight_percent: None,
     }
 }
 

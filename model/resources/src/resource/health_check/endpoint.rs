@@ -1,0 +1,66 @@
+//! `healthCheck` of one endpoint of a Backend.
+
+use std::net::IpAddr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::ActiveHealthCheck;
+use crate::format;
+use crate::meta::is_default;
+use crate::resource::rules::check_endpoint_address;
+use crate::validation::FieldErrors;
+
+/// What differs for one endpoint from the health check of its Backend or BackendTrafficPolicy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EndpointHealthCheck {
+    /// Port to probe; replaces `active.overrides.port`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub port: Option<u16>,
+    /// Address to probe; replaces `active.overrides.ip`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>", ip)]
+    pub ip: Option<IpAddr>,
+    /// Replaces `active.tls.hostname` in a check that uses TLS.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
+    pub tls_hostname: Option<String>,
+    /// Replaces `agent.port`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub agent_port: Option<u16>,
+    /// Exempts the endpoint from the active check. Agent and passive checks still apply.
+    #[serde(skip_serializing_if = "is_default")]
+    pub disabled: bool,
+}
+
+impl EndpointHealthCheck {
+    /// The active check with this endpoint's settings.
+    pub(super) fn apply_to(&self, active: &ActiveHealthCheck) -> ActiveHealthCheck {
+        let mut active = active.clone();
+        if self.port.is_some() || self.ip.is_some() {
+            let overrides = active.overrides.get_or_insert_default();
+            overrides.port = self.port.or(overrides.port);
+            overrides.ip = self.ip.or(overrides.ip);
+        }
+        let uses_tls = active.tls.is_some() || active.check_type == super::ActiveHealthCheckType::TLS;
+        if uses_tls && self.tls_hostname.is_some() {
+            active.tls.get_or_insert_default().hostname = self.tls_hostname.clone();
+        }
+        active
+    }
+
+    pub(in crate::resource) fn check(&self, path: &str, errors: &mut FieldErrors) {
+        if let Some(ip) = self.ip {
+            check_endpoint_address(ip, &format!("{path}.ip"), errors);
+        }
+        if self.disabled && (self.port.is_some() || self.ip.is_some() || self.tls_hostname.is_some()) {
+            errors.forbidden(
+                format!("{path}.disabled"),
+                "must not be set together with port, ip or tlsHostname, which configure the active check",
+            );
+        }
+    }
+}
