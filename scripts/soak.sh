@@ -33,7 +33,7 @@ GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promis
 # The negative controls against real clusters; `make test` replays most of them from traces.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 chaos::
 # Forwarded connections through twenty power cuts.
-GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 forwarding_survival:: forwarding_auto::
+GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 forwarding_survival:: forwarding_auto:: forwarding_handover::
 # Every wrong edit.
 GUIDEWAY_SOAK=1 GUIDEWAY_SEED=$RANDOM cargo test --package guideway-chaos-tests --locked --test promises -- wrong_edits::
 # Every mode on shared hosts.

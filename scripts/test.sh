@@ -12,7 +12,7 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
 packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
-  postfix postgresql prometheus python3 python3-venv redis-server shellcheck
+  postfix postgresql prometheus python3 python3-grpcio python3-venv redis-server shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
   busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
 
@@ -61,9 +61,13 @@ lacking() {
   done
 }
 
+have_grpc() {
+  /usr/bin/python3 -c 'import grpc' 2>/dev/null
+}
+
 have_packages() {
   local need
-  python3 -c 'import ensurepip, venv' 2>/dev/null || return 1
+  python3 -c 'import ensurepip, venv' 2>/dev/null && have_grpc || return 1
   for need in "${!programs[@]}"; do
     [[ -z $(lacking "$need") ]] || return 1
   done
@@ -171,6 +175,7 @@ look_around() {
     lacks=$(lacking "$need")
     [[ -z $lacks ]] || leave_out "$need" "tests that need $need (not there: ${lacks% })"
   done
+  have_grpc || leave_out gRPC "tests that need Debian's python3-grpcio"
   [[ -z $(lacking Python) ]] || left_out+=('all but the unit tests: the test runner needs Python')
 }
 

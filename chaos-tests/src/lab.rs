@@ -12,6 +12,7 @@ pub mod guest_node;
 mod host;
 pub mod load;
 pub mod measure;
+pub mod preamble;
 pub mod profile;
 pub mod route;
 pub mod servers;

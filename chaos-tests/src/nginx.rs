@@ -46,13 +46,17 @@ impl Nginx {
     }
 
     fn start(address: SocketAddr, option: &str, answer: &str) -> Nginx {
-        let folder = tempfile::tempdir().expect("a temporary directory can be made");
-        Nginx::start_in(
-            folder,
+        Nginx::serving(
             address,
             option,
             &format!("location / {{ return 200 \"{answer}\\n\"; }}"),
         )
+    }
+
+    /// Serves on `address` with these options of `listen`, and these directives in its `server` block.
+    pub fn serving(address: SocketAddr, option: &str, directives: &str) -> Nginx {
+        let folder = tempfile::tempdir().expect("a temporary directory can be made");
+        Nginx::start_in(folder, address, option, directives)
     }
 
     fn start_in(folder: TempDir, address: SocketAddr, option: &str, directives: &str) -> Nginx {
@@ -62,7 +66,7 @@ impl Nginx {
             .map(|kind| format!("  {kind}_temp_path {path}/{kind};\n"))
             .concat();
         let text = format!(
-            "daemon off;\nmaster_process off;\npid {path}/nginx.pid;\nerror_log stderr;\nevents {{}}\nhttp {{\n\
+            "daemon off;\nmaster_process off;\npid {path}/nginx.pid;\nerror_log stderr;\nevents {{ worker_connections 4096; }}\nhttp {{\n\
              {temporary}  access_log off;\n  server {{\n    listen {address} {option};\n    \
              {directives}\n  }}\n}}\n"
         );

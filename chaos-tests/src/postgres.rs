@@ -67,6 +67,12 @@ impl Postgres {
         Postgres::start_on(address.into(), Location { inside, port }, false)
     }
 
+    /// [`Postgres::start_with_tls`] on a fixed port. Its name is `postgresql.test`.
+    pub fn start_with_tls_on(address: impl Into<IpAddr>, port: u16) -> Postgres {
+        let (inside, port) = (Vec::new(), Some(port));
+        Postgres::start_on(address.into(), Location { inside, port }, true)
+    }
+
     /// [`Postgres::start`] with a server that requires TLS, and clients that verify its certificate.
     pub fn start_with_tls(address: impl Into<IpAddr>) -> Postgres {
         Postgres::start_on(address.into(), Location::default(), true)

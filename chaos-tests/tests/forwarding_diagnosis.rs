@@ -96,16 +96,20 @@ fn settings_that_need_the_proxy(site: &Site) {
     for mode in Mode::FORWARDED {
         let tls = Route::new(site, "TLS", mode);
         tls.apply(site);
-        assert_diagnosed(site, &tls, "ForwardingNotSupported", "TLS listener");
+        assert_diagnosed(site, &tls, "ForwardingNotSupported", "TLS termination");
 
         let mut route = Route::new(site, "TCP", mode);
-        route.policy = json!({"proxyProtocol": {"version": "V2"}});
+        let (setting, value) = match mode {
+            Mode::Nat => ("tcpKeepalive", json!({"probes": 3})),
+            _ => ("proxyProtocol", json!({"version": "V2"})),
+        };
+        route.policy = json!({setting: value});
         route.apply(site);
-        assert_diagnosed(site, &route, "ForwardingNotSupported", "proxyProtocol");
+        assert_diagnosed(site, &route, "ForwardingNotSupported", setting);
         let refused = route.try_connect(IPV4);
         assert!(
             refused.is_err(),
-            "it is served without the mode or the header: {refused:?}"
+            "it is served without the mode or the setting: {refused:?}"
         );
         route.policy = json!({});
         route.serve(site);

@@ -33,6 +33,7 @@ mod forwarding_bans;
 mod forwarding_combined;
 mod forwarding_diagnosis;
 mod forwarding_floods;
+mod forwarding_handover;
 mod forwarding_packets;
 mod forwarding_parity;
 mod forwarding_policies;

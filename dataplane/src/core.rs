@@ -17,6 +17,7 @@ pub mod flow;
 pub mod flow_id;
 pub mod flow_table;
 pub mod gso_batch;
+pub(crate) mod handover_schedule;
 pub(crate) mod plan_change;
 pub mod port_set;
 pub mod postgres;

@@ -1,6 +1,7 @@
 //! Per-worker listener state: endpoint selection and counters.
 
 mod balancing;
+mod family;
 pub(crate) mod proxy_policy;
 pub(crate) mod service;
 pub(crate) mod session_ids;
@@ -304,7 +305,11 @@ impl ListenerState {
                 first.map_err(selection::refusal)
             }
         };
-        (hash, first.map(|first| skip_unhealthy(pool, hash, first, shared, now)))
+        let first = first.map(|first| skip_unhealthy(pool, hash, first, shared, now));
+        (
+            hash,
+            first.map(|first| self.keep_family(pool, hash, first, shared, now)),
+        )
     }
 
     /// The table row of a hash.

@@ -18,6 +18,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use guideway_accounting::handover::KernelForwarding;
 use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
@@ -94,6 +95,7 @@ pub(crate) struct Shared {
     pub(crate) schedulers: Schedulers,
     pub(crate) guards: SharedLimits,
     pub(crate) external: std::sync::OnceLock<std::sync::Weak<dyn ExternalSessions>>,
+    pub(crate) kernel: std::sync::OnceLock<std::sync::Weak<dyn KernelForwarding>>,
     pub(crate) binds: Mutex<BTreeMap<SocketKey, BindResult>>,
     pub(crate) inbox: Inbox,
     pub(crate) idle_warnings: IdleWarnings,
@@ -103,6 +105,10 @@ impl Shared {
     /// The result of each bind of the current plan.
     pub(crate) fn binds(&self) -> MutexGuard<'_, BTreeMap<SocketKey, BindResult>> {
         self.binds.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn kernel_forwarding(&self) -> Option<Arc<dyn KernelForwarding>> {
+        self.kernel.get()?.upgrade()
     }
 
     /// The TLS credentials of the latest plan.

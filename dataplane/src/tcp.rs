@@ -5,6 +5,7 @@ pub(crate) mod acceptor;
 mod connect;
 mod handover;
 mod interest;
+mod kernel_handover;
 mod listing;
 mod pipe;
 mod preread;

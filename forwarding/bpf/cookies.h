@@ -172,7 +172,7 @@ GLOBAL int finish_handshakes(struct __sk_buff *skb, u32 slot)
 	return write_segment(skb) ? TC_ACT_SHOT : send(skb, slot, FROM_ENDPOINT);
 }
 
-/* Handles a packet of a flow that began with a cookie. Returns a tc action, or TC_ACT_UNSPEC to go on as with any flow. In that case
+/* Handles a packet of a flow that has offsets. Returns a tc action, or TC_ACT_UNSPEC to go on as with any flow. In that case
  * `scratch.packet` has the numbers that the client knows. */
 GLOBAL int follow_cookie_flow(struct __sk_buff *skb, u32 slot, u32 direction)
 {
@@ -181,7 +181,10 @@ GLOBAL int follow_cookie_flow(struct __sk_buff *skb, u32 slot, u32 direction)
 	if (!f)
 		return TC_ACT_SHOT;
 	struct packet *p = &s->packet;
-	if (direction == FROM_ENDPOINT && p->tcp_flags == (TCP_SYN | TCP_ACK) && p->ack == f->mapping.initial) {
+	if (is_handed_over(&f->mapping)) {
+		if (direction == FROM_ENDPOINT)
+			p->ack -= f->mapping.initial;
+	} else if (direction == FROM_ENDPOINT && p->tcp_flags == (TCP_SYN | TCP_ACK) && p->ack == f->mapping.initial) {
 		if (is_finished(f->flags) || read_options(skb))
 			return TC_ACT_SHOT;
 		if (is_pending(&f->mapping))

@@ -140,7 +140,7 @@ struct hop {
 	struct bpf_redir_neigh next;
 };
 
-enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 16 };
+enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 16, HANDS_OVER = 128 };
 
 struct floating {
 	u32 flags, ifindex, candidates;
@@ -178,7 +178,7 @@ struct route_key {
 	be32 destination[4];
 };
 
-enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2, HAS_COOKIES = 4, ODD_EPOCH = 8 };
+enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2, HAS_COOKIES = 4, ODD_EPOCH = 8, HAS_HANDOVERS = 64 };
 
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];
@@ -199,6 +199,10 @@ struct record {
 	u64 sequence;
 	struct mapping mapping;
 	u64 mac;
+};
+
+struct last_segment {
+	u32 timestamp, ack, ifindex;
 };
 
 enum event_kind { EVENT_REFUSED, EVENT_ABORTED, EVENT_TOO_BIG, EVENT_PROBE, EVENT_PEER_PROBE, EVENT_FLOOD };
@@ -301,6 +305,8 @@ MAP(listeners, MAP_HASH, struct key, struct listener, 1, BPF_F_NO_PREALLOC);
 MAP(pins, MAP_HASH, struct tuple, struct key, 1, BPF_F_NO_PREALLOC);
 MAP(counts, MAP_HASH, struct key, s64, 1, BPF_F_NO_PREALLOC);
 MAP(rates, MAP_LRU_HASH, struct key, u64, 1, 0);
+/* Of proxied connections that may be handed over. */
+MAP(last_segments, MAP_LRU_HASH, struct tuple, struct last_segment, 1, 0);
 /* From the addresses and identification of a fragmented packet to its ports. */
 MAP(fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
 

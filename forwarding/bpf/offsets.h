@@ -8,12 +8,21 @@
  * | client.padding[1] | the high byte of what is added to its timestamps, which only have to move forward   |
  * | client.padding[2] | `enum cookie_flag`, and the endpoint's window scale                                 |
  *
- * The client's own numbers reach the endpoint unchanged. */
+ * The client's own numbers reach the endpoint unchanged.
+ *
+ * A connection that the proxy has handed over had two handshakes, so it needs the other direction too (src/offsets.rs):
+ *
+ * | place             | content                                                                             |
+ * |-------------------|-------------------------------------------------------------------------------------|
+ * | initial           | what is added to the client's sequence numbers                                      |
+ * | id, bits 0 to 15  | four window scales: of the client as sent and as read, then those of the endpoint   |
+ * | id, bits 16 to 23 | the high byte of what is added to the client's timestamps                           |
+ * | client.padding[2] | SPLICED, HANDED_OVER and HIDES_ECN                                                  | */
 #pragma once
 #include "maps.h"
 
 /* SPLICED: the endpoint has answered, and the offsets are set. */
-enum cookie_flag { BY_COOKIE = 0x80, SPLICED = 0x40, WITH_TIMESTAMPS = 0x20 };
+enum cookie_flag { BY_COOKIE = 0x80, SPLICED = 0x40, WITH_TIMESTAMPS = 0x20, HANDED_OVER = 0x10, HIDES_ECN = 1 };
 /* The window scale of a side that has none. */
 enum { NO_SCALE = 15, MAX_SCALE = 14 };
 
@@ -54,6 +63,16 @@ INLINE u32 sequence_offset(const struct mapping *mapping)
 INLINE u32 timestamp_offset(const struct mapping *mapping)
 {
 	return (u32)mapping->client.padding[1] << 24;
+}
+
+INLINE int is_handed_over(const struct mapping *mapping)
+{
+	return cookie_flags(mapping) & HANDED_OVER;
+}
+
+INLINE u32 client_timestamp_offset(const struct mapping *mapping)
+{
+	return (u32)mapping->id >> 16 << 24;
 }
 
 /* SPLICED is written last, so another CPU sees the offsets whole or not at all. */

@@ -3,6 +3,8 @@
 #include "replication.h"
 
 enum { TCP_HEADER = 20, MAX_TCP_HEADER = 60, TCP_CHECKSUM = 16, TCP_OPTIONS = 16, OWN_TTL = 64, MAX_WINDOW = 0xffff };
+/* AE, CWR and ECE. */
+enum { TCP_ECN_FLAGS = 0x1c0 };
 
 enum { OPTION_END, OPTION_NOP, OPTION_MSS, OPTION_WINDOW_SCALE, OPTION_SACK_PERMITTED, OPTION_SACK, OPTION_TIMESTAMPS = 8 };
 enum { OPTION_MPTCP = 30, OPTION_FAST_OPEN = 34 };
@@ -241,7 +243,41 @@ GLOBAL int shift_quote(struct __sk_buff *skb, u32 offset)
 	return store_bytes(skb, s->packet.quoted_l4 + 4, words, 4, 0) || l4_csum_replace(skb, s->packet.l4 + 2, words[1], words[0], 4);
 }
 
-/* Translates between the numbers and window scale of a SYN cookie and those of the endpoint. Returns 0 on success. */
+/* Each side has negotiated ECN with the proxy, or has not, and would misread the other's signals. So a congestion mark becomes a loss, and
+ * later routers see a packet that they must not mark. `translate` writes the IPv4 checksum. Returns whether to drop the packet. */
+GLOBAL int hide_ecn(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 1);
+	struct packet *p = &s->packet;
+	if (load_bytes(skb, ETH_HLEN, s->buffer.bytes, 2))
+		return 1;
+	u32 mask = p->is_ipv6 ? 0x30 : 3, ecn = s->buffer.bytes[1] & mask;
+	if (!ecn || ecn == mask)
+		return ecn != 0;
+	s->buffer.bytes[1] &= ~mask;
+	p->ipv4_checksum = ~fold((u64)(u16)~p->ipv4_checksum + (u16)~swap16(ecn));
+	return store_bytes(skb, ETH_HLEN, s->buffer.bytes, 2, 0) != 0;
+}
+
+/* Translates the header in `scratch.buffer` of a connection that was handed over. */
+INLINE int shift_handed_over(struct scratch *s, const struct mapping *m, u32 direction)
+{
+	if (cookie_flags(m) & HIDES_ECN)
+		s->buffer.shorts[6] &= ~swap16(TCP_ECN_FLAGS);
+	u32 has_ack = s->packet.tcp_flags & TCP_ACK, scales = m->id;
+	if (direction == FROM_CLIENT) {
+		add_to(&s->buffer.words[1], m->initial);
+		add_to(&s->buffer.words[2], has_ack ? -sequence_offset(m) : 0);
+		rescale_window(s, scales & 15, scales >> 4 & 15);
+		return shift_options(-sequence_offset(m), client_timestamp_offset(m), -timestamp_offset(m));
+	}
+	add_to(&s->buffer.words[1], sequence_offset(m));
+	add_to(&s->buffer.words[2], has_ack ? -m->initial : 0);
+	rescale_window(s, scales >> 8 & 15, scales >> 12 & 15);
+	return shift_options(-m->initial, timestamp_offset(m), -client_timestamp_offset(m));
+}
+
+/* Translates between the numbers and window scales that the client knows and those of the endpoint. Returns 0 on success. */
 GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
 {
 	SCRATCH(PACKET, 1);
@@ -252,12 +288,18 @@ GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
 	const struct mapping *m = &f->mapping;
 	if (p->kind == ICMP_ERROR && direction == FROM_CLIENT)
 		return shift_quote(skb, -sequence_offset(m));
-	if (p->kind > FIRST_FRAGMENT || (direction == FROM_CLIENT && !(p->tcp_flags & TCP_ACK)))
+	if (p->kind == ICMP_ERROR && is_handed_over(m))
+		return shift_quote(skb, -m->initial);
+	if (p->kind > FIRST_FRAGMENT || (direction == FROM_CLIENT && !(p->tcp_flags & TCP_ACK) && !is_handed_over(m)))
 		return 0;
+	if (is_handed_over(m) && cookie_flags(m) & HIDES_ECN && hide_ecn(skb))
+		return 1;
 	if (load_tcp_header(skb, s))
 		return 1;
 	volatile u64 difference = (u16)~sum_tcp_header();
-	if (direction == FROM_CLIENT) {
+	if (is_handed_over(m)) {
+		shift_handed_over(s, m, direction);
+	} else if (direction == FROM_CLIENT) {
 		add_to(&s->buffer.words[2], -sequence_offset(m));
 		if (client_scale(m->id) != NO_SCALE && endpoint_scale(m) == NO_SCALE)
 			rescale_window(s, client_scale(m->id), 0);

@@ -63,7 +63,7 @@ shared! {
         reply: Tuple,
         /// Random; tells apart the flows that have the same tuple one after another.
         id: u64,
-        /// The sequence number after the client's SYN. In an affinity entry, its timeout in seconds.
+        /// The sequence number after the client's SYN. In an affinity entry, its timeout in seconds; after a handover, an offset.
         initial: u32,
         mode: u8,
         why: u8,
@@ -283,6 +283,13 @@ shared! {
         half_open: u64,
     }
 
+    /// The latest segment that a proxied connection has received.
+    struct LastSegment {
+        timestamp: u32,
+        ack: u32,
+        ifindex: u32,
+    }
+
     /// A packet that user space must count or answer.
     struct Event {
         tuple: Tuple,
@@ -385,6 +392,10 @@ pub(crate) mod cookie {
     /// The endpoint has answered, and the offsets are set.
     pub(crate) const SPLICED: u8 = 0x40;
     pub(crate) const WITH_TIMESTAMPS: u8 = 0x20;
+    /// It began in the proxy, not with a cookie.
+    pub(crate) const HANDED_OVER: u8 = 0x10;
+    /// Only with [`HANDED_OVER`].
+    pub(crate) const HIDES_ECN: u8 = 1;
     pub(crate) const NO_SCALE: u8 = 15;
     pub(crate) const COOKIE_MSS: u8 = 3;
     pub(crate) const COOKIE_SCALE_SHIFT: u8 = 2;
@@ -415,6 +426,8 @@ pub(crate) mod config_flag {
     /// The keys of SYN cookies are set.
     pub(crate) const HAS_COOKIES: u8 = 4;
     pub(crate) const ODD_EPOCH: u8 = 8;
+    /// The proxy connects from NAT source addresses too.
+    pub(crate) const HAS_HANDOVERS: u8 = 64;
 }
 
 pub(crate) mod endpoint_flag {
@@ -434,6 +447,8 @@ pub(crate) mod address_flag {
     pub(crate) const HOME: u32 = 8;
     /// A source address that only this node holds, so that it sees all replies.
     pub(crate) const EXCLUSIVE: u32 = 16;
+    /// Its proxied connections may be handed over.
+    pub(crate) const HANDS_OVER: u32 = 128;
 }
 
 pub(crate) mod event {
@@ -544,6 +559,18 @@ pub(crate) fn protocol_number(protocol: Protocol) -> u8 {
 }
 
 impl Tuple {
+    /// The tuple of a TCP segment.
+    pub(crate) fn tcp(source: SocketAddr, destination: SocketAddr) -> Tuple {
+        Tuple {
+            source: address(source.ip()),
+            destination: address(destination.ip()),
+            source_port: source.port().to_be_bytes(),
+            destination_port: destination.port().to_be_bytes(),
+            protocol: TCP,
+            padding: [0; 3],
+        }
+    }
+
     #[inline]
     pub(crate) fn source(&self) -> SocketAddr {
         SocketAddr::new(ip(self.source), u16::from_be_bytes(self.source_port))
@@ -627,6 +654,10 @@ impl Flow {
 
     pub(crate) fn has_cookie_flag(&self, flag: u8) -> bool {
         self.mapping.client.padding[2] & flag != 0
+    }
+
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.has_cookie_flag(cookie::HANDED_OVER)
     }
 
     /// Whether the client has completed its handshake by a cookie, and the endpoint has not answered yet.

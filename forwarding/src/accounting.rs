@@ -11,16 +11,18 @@ impl Observer for Accounting {
     fn report(&self, reports: &[Report]) {
         for report in reports {
             let reason = match report.event {
+                // Watchers know a session that has kept the proxy's ID.
+                Event::Resumed if report.row.id.is_proxied_connection() => continue,
                 Event::Opened | Event::Resumed => None,
                 Event::Closed(reason) => Some(close_reason(reason)),
                 _ => continue,
             };
             self.publish(reason, || Some(report.row.clone()));
         }
-        let events = reports
-            .iter()
-            .filter_map(|report| Some((session(report), event(report)?)));
-        Accounting::report(self, &events.collect::<Vec<_>>());
+        let (events, labels): (Vec<_>, Vec<_>) = (reports.iter())
+            .filter_map(|report| Some(((session(report), event(report)?), report.labels.as_deref())))
+            .unzip();
+        self.report_labeled(&events, &labels);
     }
 }
 

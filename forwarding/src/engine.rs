@@ -6,6 +6,7 @@ mod endpoint_probes;
 mod events;
 mod findings;
 mod floods;
+mod handover;
 mod keys;
 mod listener_sources;
 mod listing;
@@ -15,6 +16,7 @@ mod peers;
 mod probes;
 mod problems;
 mod program;
+mod proxy_sources;
 mod routes;
 mod second_chance;
 mod services;
@@ -25,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use guideway_plan::NodeId;
 use guideway_plan::ban::BanTable;
 use guideway_plan::node::SocketKey;
@@ -36,13 +39,15 @@ use self::bypass::BypassProbes;
 use self::endpoint_probes::EndpointProbes;
 use self::findings::Shortages;
 use self::floods::Floods;
+pub(crate) use self::handover::{Handovers, Readmit};
 use self::keys::RecordKey;
 use self::peer_probes::PeerProbes;
 use self::peers::Peer;
 use self::probes::Probes;
 use self::program::Programmed;
+pub(crate) use self::proxy_sources::ProxySources;
 pub(crate) use self::routes::Routes;
-pub(crate) use self::services::Services;
+pub(crate) use self::services::{AutoKey, Services};
 pub(crate) use self::sweep::Sweep;
 use self::tracked::Tracked;
 use crate::host::LocalDelivery;
@@ -80,8 +85,10 @@ pub(crate) struct Inputs {
     pub(crate) allows_listener_sources: bool,
     /// Whether the cluster has source addresses for IPv6, and for IPv4.
     has_source_pool: [bool; 2],
-    /// The listeners in mode Auto that are forwarded.
-    auto_nat: BTreeSet<SocketKey>,
+    /// Counts a session that the proxy of another node or process has admitted.
+    pub(crate) readmit: Option<Readmit>,
+    /// The services in mode Auto that are forwarded.
+    auto_nat: BTreeSet<AutoKey>,
     peers: BTreeMap<NodeId, Peer>,
     /// When the peers' timeouts were last checked.
     connections_updated: i64,
@@ -102,6 +109,8 @@ pub(crate) struct Engine {
     inherited_key: Option<RecordKey>,
     /// As of the last tick.
     pub(crate) problems: BTreeMap<HostProblem, String>,
+    /// Read by the proxy's workers without the lock.
+    pub(crate) proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     metrics: Metrics,
 }
 
@@ -135,6 +144,7 @@ pub(crate) struct Running {
     endpoint_probes: EndpointProbes,
     shortages: Shortages,
     floods: Floods,
+    pub(crate) handovers: Handovers,
     pub(crate) reports: Vec<Report>,
 }
 
@@ -179,6 +189,7 @@ impl Engine {
                 are_bgp_sessions_down: false,
                 allows_listener_sources: false,
                 has_source_pool: [false; 2],
+                readmit: None,
                 auto_nat: BTreeSet::new(),
                 peers: BTreeMap::new(),
                 connections_updated: now(),
@@ -190,6 +201,7 @@ impl Engine {
             inherited: None,
             inherited_key: None,
             problems: BTreeMap::new(),
+            proxy_sources: Arc::default(),
             metrics: Metrics::register(),
         }
     }
@@ -268,6 +280,8 @@ impl Engine {
             }
         });
         self.is_stale = false;
+        self.proxy_sources
+            .store(running.proxy_sources(&self.inputs).map(Arc::new));
         running.programmed.has_failed |= result.is_err();
         running.update_error = result.err().map(|error| error.to_string());
     }
@@ -295,6 +309,7 @@ impl Engine {
             endpoint_probes: EndpointProbes::default(),
             shortages: Shortages::default(),
             floods: Floods::default(),
+            handovers: Handovers::default(),
             reports: Vec::new(),
         };
         if self.running.is_some() {
@@ -311,6 +326,8 @@ impl Engine {
             running.attach(&self.inputs)?;
         }
         tracing::info!(max_flows = (slots > 1).then_some(slots), "loaded the BPF program");
+        self.proxy_sources
+            .store(running.proxy_sources(&self.inputs).map(Arc::new));
         self.running = Some(running);
         Ok(())
     }
@@ -326,6 +343,7 @@ impl Engine {
         inherited.iter().for_each(|slots| running.import(slots));
         self.is_stale = running.attach(&self.inputs).is_err();
         inherited.iter().for_each(|slots| running.import(slots));
+        running.handovers.resume();
     }
 
     /// Periodic work: leases, probes and peer timeouts.
@@ -384,7 +402,8 @@ impl Engine {
 
     /// Removes the program from the machine, unless another process has taken over.
     pub(crate) fn stop(&mut self) {
-        self.inputs.services = None;
+        (self.inputs.services, self.inputs.readmit) = (None, None);
+        self.proxy_sources.store(None);
         if let Some(mut running) = self.running.take().filter(|_| !self.is_standing_by) {
             running.attachments.detach();
             running.local_delivery.remove(&running.routes.netlink);

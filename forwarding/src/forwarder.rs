@@ -5,6 +5,8 @@
 //! They and all callers share one lock,
 //! which is held for a slice of the table at most. Packets never wait for it.
 
+mod handover;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,6 +16,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwapOption;
 use guideway_netlink::Monitor;
 use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Finding, Subject};
@@ -25,7 +28,7 @@ use guideway_plan::{NodeId, Plan};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::engine::{Engine, Services, Sweep, now};
+use crate::engine::{Engine, ProxySources, Services, Sweep, now};
 use crate::kernel::{LoadError, Slots, TestRun};
 use crate::problem::{HostProblem, ProbeResults};
 use crate::session::{Observer, Reason};
@@ -48,6 +51,7 @@ pub struct Forwarder {
 
 struct Shared {
     engine: Mutex<Engine>,
+    proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     sessions: AtomicU64,
     /// A copy of the engine's, which can be read while the program is being loaded.
     problems: Mutex<BTreeMap<HostProblem, String>>,
@@ -72,8 +76,10 @@ impl Forwarder {
     /// # Errors
     /// The process is out of threads.
     pub fn start(config: Config, observer: Arc<dyn Observer>) -> io::Result<Forwarder> {
+        let engine = Engine::new(config);
         let shared = Arc::new(Shared {
-            engine: Mutex::new(Engine::new(config)),
+            proxy_sources: Arc::clone(&engine.proxy_sources),
+            engine: Mutex::new(engine),
             sessions: AtomicU64::new(0),
             problems: Mutex::default(),
             is_stopping: Mutex::new(false),
@@ -103,7 +109,8 @@ impl Forwarder {
     /// Makes `plan` the plan, and blocks until the kernel has it. Returns the routes that ask for forwarding and do not get it, by socket
     /// and `namespace/name`. The proxy must refuse their sessions.
     pub fn apply(&self, plan: &Plan) -> BTreeSet<(SocketKey, String)> {
-        let services = Services::of(plan);
+        let allows_handover = self.shared.engine().inputs.allows_listener_sources;
+        let services = Services::of(plan, allows_handover);
         let mut refused: BTreeSet<_> = (services.refused.keys())
             .map(|(socket, subject)| (*socket, subject.route.clone()))
             .collect();
@@ -114,7 +121,7 @@ impl Forwarder {
             refused.extend(
                 engine
                     .inputs
-                    .forwarded()
+                    .in_kernel()
                     .map(|(service, _)| (service.names.socket, service.names.route.to_string())),
             );
         }
@@ -131,7 +138,8 @@ impl Forwarder {
         self.shared.engine().set_auto_nat(listeners);
     }
 
-    /// Lets NAT use a listener's own address where there is no source pool. Call it only when every peer supports that.
+    /// Lets NAT use a listener's own address where there is no source pool, and from the next plan on take connections over from the
+    /// proxy. Call it only when every peer supports both.
     pub fn allow_listener_sources(&self) {
         let mut engine = self.shared.engine();
         engine.is_stale |= !std::mem::replace(&mut engine.inputs.allows_listener_sources, true);
@@ -470,6 +478,12 @@ impl Shared {
         let mut engine = self.engine();
         engine.tick();
         (self.problems.lock().unwrap_or_else(PoisonError::into_inner)).clone_from(&engine.problems);
+        let stale = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.handovers.stale_conntrack));
+        drop(engine);
+        // They would stay established for five days, and fill the table.
+        if let Err(error) = guideway_netlink::forget_connections(&stale.unwrap_or_default()) {
+            tracing::debug!(%error, "failed to delete conntrack entries");
+        }
     }
 
     /// Does some work under the lock, then hands its reports to the observer.

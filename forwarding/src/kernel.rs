@@ -2,6 +2,7 @@
 
 mod attach;
 mod bans;
+mod lookups;
 mod mirror;
 mod probe;
 mod routes;
@@ -11,6 +12,7 @@ mod tcx;
 use std::error::Error;
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aya::maps::{Array, ArrayOfMaps, Map, MapData, MapError, PerCpuArray, RingBuf};
@@ -20,6 +22,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 pub(crate) use self::attach::Attachments;
 use self::bans::BanTrie;
+pub(crate) use self::lookups::Lookups;
 pub(crate) use self::mirror::Mirror;
 pub use self::probe::{Privileges, probe};
 use self::routes::RouteTrie;
@@ -36,7 +39,7 @@ const MAX_TCP_OPTIONS: usize = 40;
 const INNER_MAP: u32 = 1 << 12;
 /// Ports of all forwarded listeners together; a listener beyond that is refused.
 pub(crate) const MAX_PORTS: u32 = 131_072;
-/// Clients whose rate is tracked, and fragmented packets in flight. The least recently used is forgotten.
+/// Clients whose rate is tracked, sockets that may be handed over, and fragmented packets in flight. The least recently used is forgotten.
 const RECENT: u32 = 65_536;
 
 pub(crate) type Chunk = [u8; CHUNK_BYTES];
@@ -145,6 +148,7 @@ pub(crate) struct Kernel {
     /// User space only adds and removes entries.
     pub(crate) usages: Mirror<u32, abi::Usage>,
     pub(crate) cookie_keys: Array<MapData, abi::CookieKey>,
+    pub(crate) lookups: Arc<Lookups>,
     pub(crate) events: RingBuf<MapData>,
     tables: ArrayOfMaps<MapData, Array<MapData, Chunk>>,
     state: Array<MapData, abi::State>,
@@ -171,6 +175,7 @@ impl Kernel {
             .map_max_entries("allowances", scaled(abi::MAX_TABLES))
             .map_max_entries("usages", scaled(abi::MAX_TABLES))
             .map_max_entries("rates", scaled(RECENT))
+            .map_max_entries("last_segments", scaled(RECENT))
             .map_max_entries("fragments", scaled(RECENT / 8))
             .load(OBJECT)
             .map_err(Box::new)?;
@@ -199,6 +204,7 @@ impl Kernel {
             allowances: Mirror::new(take("allowances")?)?,
             usages: Mirror::new(take("usages")?)?,
             cookie_keys: take("cookie_keys")?.try_into()?,
+            lookups: Arc::new(Lookups::new(take("flow_index")?, take("last_segments")?)?),
             events: take("events")?.try_into()?,
             tables: take("tables")?.try_into()?,
             state: take("state")?.try_into()?,

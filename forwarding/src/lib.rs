@@ -13,6 +13,7 @@ mod host;
 mod kernel;
 mod lifetime;
 pub mod metrics;
+mod offsets;
 mod packets;
 mod problem;
 mod samples;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use guideway_accounting::handover::SessionLabels;
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::Pool;
 use guideway_plan::session::SessionRow;
@@ -27,6 +28,8 @@ pub struct Report {
     pub source: Option<SocketAddr>,
     /// The pool of its route, if the plan still has one.
     pub pool: Option<Arc<Pool>>,
+    /// Set if the proxy has handed the session over.
+    pub labels: Option<Arc<SessionLabels>>,
     /// The event.
     pub event: Event,
 }

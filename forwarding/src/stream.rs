@@ -6,11 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use guideway_plan::node::SocketKey;
+use guideway_accounting::handover::SessionLabels;
 use serde::{Deserialize, Serialize};
 
 use crate::abi::Flow;
+use crate::engine::AutoKey;
 use crate::lifetime::SECOND;
 
 /// The first byte of a request, and the version of the messages and of [`Flow`]. No JSON document begins with it.
@@ -18,6 +20,12 @@ pub(crate) const VERSION: u8 = 1;
 
 /// The first byte of a message that [`with_auto`] has extended.
 const AUTO_VERSION: u8 = 2;
+
+/// The first byte of a response that [`with_labels`] has extended.
+const LABELS_VERSION: u8 = 3;
+
+/// The labels of flows that were handed over, by flow ID.
+pub(crate) type Labels = Vec<(u64, Arc<SessionLabels>)>;
 
 /// Flows in one response.
 pub(crate) const BATCH: usize = 4096;
@@ -59,7 +67,7 @@ pub(crate) struct Status {
     pub(crate) addresses: Vec<IpAddr>,
     /// The listeners in mode Auto that it forwards. [`with_auto`] encodes them.
     #[serde(skip)]
-    pub(crate) auto_nat: BTreeSet<SocketKey>,
+    pub(crate) auto_nat: BTreeSet<AutoKey>,
 }
 
 /// A response, which flows follow.
@@ -89,7 +97,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<
 /// Prefixes a message with the `auto_nat` of each of its statuses, unless all are empty. Auto needs cluster level 8, so a binary that
 /// reads only version 1 never gets the prefix.
 pub(crate) fn with_auto<'a>(message: Vec<u8>, statuses: impl IntoIterator<Item = &'a Status>) -> Vec<u8> {
-    let sets: Vec<&BTreeSet<SocketKey>> = statuses.into_iter().map(|status| &status.auto_nat).collect();
+    let sets: Vec<&BTreeSet<AutoKey>> = statuses.into_iter().map(|status| &status.auto_nat).collect();
     if sets.iter().all(|set| set.is_empty()) {
         return message;
     }
@@ -101,8 +109,28 @@ pub(crate) fn with_auto<'a>(message: Vec<u8>, statuses: impl IntoIterator<Item =
 }
 
 /// The inverse of [`with_auto`].
-pub(crate) fn split_auto(bytes: &[u8]) -> Option<(Vec<BTreeSet<SocketKey>>, &[u8])> {
+pub(crate) fn split_auto(bytes: &[u8]) -> Option<(Vec<BTreeSet<AutoKey>>, &[u8])> {
     match bytes.strip_prefix(&[AUTO_VERSION]) {
+        Some(extended) => postcard::take_from_bytes(extended).ok(),
+        None => Some((Vec::new(), bytes)),
+    }
+}
+
+/// Prefixes a response with labels, if there are any. Handover needs cluster level 8 too.
+pub(crate) fn with_labels(response: Vec<u8>, labels: &Labels) -> Vec<u8> {
+    if labels.is_empty() {
+        return response;
+    }
+    [
+        postcard::to_extend(labels, vec![LABELS_VERSION]).unwrap_or_default(),
+        response,
+    ]
+    .concat()
+}
+
+/// The inverse of [`with_labels`].
+pub(crate) fn split_labels(bytes: &[u8]) -> Option<(Labels, &[u8])> {
+    match bytes.strip_prefix(&[LABELS_VERSION]) {
         Some(extended) => postcard::take_from_bytes(extended).ok(),
         None => Some((Vec::new(), bytes)),
     }
@@ -153,7 +181,7 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
-    use guideway_plan::node::{BindAddress, Protocol};
+    use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 
     use super::*;
 
@@ -188,7 +216,10 @@ mod tests {
             address: BindAddress::Exactly([192, 0, 2, 1].into()),
             port: 443,
         };
-        for (auto_nat, version) in [(BTreeSet::new(), VERSION), (BTreeSet::from([socket]), AUTO_VERSION)] {
+        for (auto_nat, version) in [
+            (BTreeSet::new(), VERSION),
+            (BTreeSet::from([(socket, None)]), AUTO_VERSION),
+        ] {
             let header = Header {
                 status: Status {
                     auto_nat,

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 
 use guideway_plan::node::{BindAddress, Protocol};
 use guideway_plan::plan::{
-    AffinityKind, ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, Upstream,
+    AffinityKind, ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, TlsHandling, TlsListener,
+    Upstream,
 };
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::resource::{ForwardingMode, PortRange};
 
 use crate::tables::MAX_ENDPOINTS;
 
@@ -39,9 +40,45 @@ pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
     if mode == ForwardingMode::Proxy {
         return None;
     }
-    let ListenerService::Opaque(opaque) = &listener.service else {
-        return Some("a TLS listener needs the proxy, which reads the ClientHello; use a TCP listener".to_owned());
-    };
+    match &listener.service {
+        ListenerService::Opaque(opaque) => obstacle_on(listener, (&opaque.settings, None), route),
+        ListenerService::Tls(port) => {
+            let is_attached = |tls: &&TlsListener| tls.routes.iter().any(|(_, other)| other.pool.id == route.pool.id);
+            let mut attached = port.listeners.iter().filter(is_attached);
+            attached.find_map(|tls| obstacle_on(listener, (&tls.settings, Some(&tls.handling)), route))
+        }
+    }
+}
+
+/// A listener's settings, and how it handles TLS if it is a TLS listener.
+pub(crate) type Front<'a> = (&'a ClientSettings, Option<&'a TlsHandling>);
+
+/// Whether a route's connections begin in the proxy, which hands them over once it has read the ClientHello or passed the PROXY header.
+pub(crate) fn starts_in_proxy(listener: &Listener, (settings, tls): Front<'_>, route: &Route) -> bool {
+    let sends_header = endpoints(&route.pool).any(|(_, upstream)| upstream.settings.proxy.is_some());
+    listener.socket.protocol == Protocol::Tcp && (tls.is_some() || settings.proxy.is_some() || sends_header)
+}
+
+/// [`obstacle`] on one of the listeners of a port, for a route that does not ask for the proxy.
+pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_>, route: &Route) -> Option<String> {
+    let (mode, starts_in_proxy) = (mode(route), starts_in_proxy(listener, front, route));
+    if matches!(tls, Some(TlsHandling::Terminate { .. })) {
+        return Some("TLS termination needs the proxy; use tls.mode Passthrough".to_owned());
+    }
+    if starts_in_proxy && mode == ForwardingMode::DirectReturn {
+        let setting = if tls.is_some() {
+            "a TLS listener"
+        } else {
+            "proxyProtocol"
+        };
+        return Some(format!("{setting} does not work with DirectReturn; use NAT"));
+    }
+    if starts_in_proxy && listener.ports().len() > PortRange::MAX_PROXIED {
+        let most = PortRange::MAX_PROXIED;
+        return Some(format!(
+            "proxyProtocol needs a socket for each port; use at most {most} ports"
+        ));
+    }
     if !matches!(listener.socket.address, BindAddress::Exactly(address) if !address.is_loopback() && !address.is_unspecified())
     {
         return Some("the Gateway has no address of its own; give it one from an IPAddressPool".to_owned());
@@ -56,12 +93,12 @@ pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
     if pool.entries.len() > MAX_ENDPOINTS {
         return Some(format!("the route has more than {MAX_ENDPOINTS} endpoints; split it"));
     }
-    if mode == ForwardingMode::Auto && pool.affinity.kind != AffinityKind::FiveTuple {
+    if mode == ForwardingMode::Auto && !starts_in_proxy && pool.affinity.kind != AffinityKind::FiveTuple {
         return Some("client-IP affinity would be lost at each change of mode; set forwarding.mode to NAT".to_owned());
     }
     let is_tcp = listener.socket.protocol == Protocol::Tcp;
     let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))
-        .or_else(|| client_setting(&opaque.settings, is_tcp))
+        .or_else(|| client_setting(settings, is_tcp))
         .or_else(|| endpoints(pool).find_map(|(_, upstream)| backend_setting(upstream, mode, is_tcp)));
     if let Some(setting) = setting {
         return Some(format!("{setting} needs the proxy; remove it"));
@@ -77,10 +114,6 @@ pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
 fn client_setting(settings: &ClientSettings, is_tcp: bool) -> Option<&'static str> {
     let datagrams = &settings.guard.datagrams;
     first_set([
-        (
-            is_tcp && settings.proxy.is_some(),
-            "proxyProtocol of the ClientTrafficPolicy",
-        ),
         (
             is_tcp && settings.keepalive.is_some(),
             "tcpKeepalive of the ClientTrafficPolicy",
@@ -105,7 +138,10 @@ fn backend_setting(upstream: &Upstream, mode: ForwardingMode, is_tcp: bool) -> O
     let sees_no_replies = mode == ForwardingMode::DirectReturn;
     first_set([
         (upstream.tls.is_some(), "the BackendTLSPolicy"),
-        (settings.proxy.is_some(), "proxyProtocol of the BackendTrafficPolicy"),
+        (
+            !is_tcp && settings.proxy.is_some(),
+            "proxyProtocol of the BackendTrafficPolicy",
+        ),
         (
             is_tcp && settings.keepalive.is_some(),
             "tcpKeepalive of the BackendTrafficPolicy",

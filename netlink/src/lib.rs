@@ -2,6 +2,7 @@
 //! may hold for seconds.
 #![forbid(unsafe_code)]
 
+mod conntrack;
 mod link;
 mod monitor;
 mod routes;
@@ -18,6 +19,7 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType};
 
+pub use self::conntrack::forget_connections;
 pub use self::link::{Filter, Link};
 pub use self::monitor::Monitor;
 pub use self::routes::RouteEntry;

@@ -25,6 +25,7 @@ pub use self::schedule::{Cable, Change, Fault, Installed, Schedule, Step};
 use self::sessions::Sessions;
 use super::run::note;
 use super::{Length, Report, Verdict};
+use crate::lab::preamble::Preamble;
 use crate::lab::profile::{Feature, Profile};
 use crate::lab::route::{Mode, Route};
 use crate::lab::site::{Site, Topology};
@@ -138,11 +139,15 @@ impl Run {
                 routes.push(route);
             }
         }
+        let plain = routes.len();
+        let preamble = Preamble::HANDED_OVER[usize::from(config.seed % 4 >= 2)];
+        routes.push(Route::with_preamble(&site, preamble).with_servers(&site));
+        routes[plain].apply(&site);
         site.wait_for_members();
         routes.iter().for_each(|route| route.serve(&site));
         Run {
             sessions: Sessions::default(),
-            outages: Outages::start(&site, &routes),
+            outages: Outages::start(&site, &routes[..plain]),
             routes,
             site,
             network: config.network,
@@ -154,7 +159,7 @@ impl Run {
     }
 
     fn step(&mut self, step: &Step) {
-        let failed = self.sessions.renew(&self.routes);
+        let failed = self.sessions.renew(&self.site, &self.routes);
         self.violations.extend(failed);
         let change_first = step.change.filter(|_| !step.is_fault_first);
         change_first

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use super::preamble::Preamble;
 use super::servers::{GREETING_BYTES, Greeting, SMALL, block};
 use crate::{traffic, wait};
 
@@ -40,6 +41,13 @@ impl Connection {
     /// Connects and reads the greeting.
     pub fn open(server: SocketAddr, from: IpAddr) -> io::Result<Connection> {
         Connection::greeted(traffic::connect_from(server, SocketAddr::new(from, 0))?)
+    }
+
+    /// [`Connection::open`], which sends a preamble first.
+    pub fn open_with(preamble: Preamble, server: SocketAddr, from: IpAddr) -> io::Result<Connection> {
+        let mut stream = traffic::connect_from(server, SocketAddr::new(from, 0))?;
+        stream.write_all(&preamble.encode(stream.local_addr()?))?;
+        Connection::greeted(stream)
     }
 
     /// [`Connection::open`] with a timeout for the handshake, and for each read.

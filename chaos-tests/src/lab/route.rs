@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde_json::{Value, json};
 
 use super::clients::{Connection, Flow};
+use super::preamble::{ORIGINAL_CLIENT, Preamble};
 use super::servers::{Greeting, Server};
 use super::site::{ENDPOINTS, FAMILIES, FIRST_SOURCE, Site};
 use super::{NODES, OUTSIDE};
@@ -71,7 +72,7 @@ fn last_byte(address: IpAddr) -> u8 {
 pub struct Route {
     /// The name of its objects and of its listener.
     pub name: String,
-    /// `TCP`, `UDP`, or `TLS` with termination.
+    /// `TCP`, `UDP`, or `TLS`: with termination, unless the preamble is a ClientHello.
     pub protocol: &'static str,
     /// The port of the listener and of the endpoints.
     pub port: u16,
@@ -85,6 +86,8 @@ pub struct Route {
     pub servers: BTreeMap<u8, Server>,
     /// Whether its policy leaves the mode to the pool.
     pub inherits_mode: bool,
+    /// What its connections begin with.
+    pub preamble: Preamble,
     addresses: [IpAddr; 2],
     clients: [IpAddr; 2],
 }
@@ -92,12 +95,27 @@ pub struct Route {
 impl Route {
     /// Starts a server in each of [`ENDPOINTS`], and makes the first two the endpoints.
     pub fn new(site: &Site, protocol: &'static str, mode: Mode) -> Route {
-        let mut route = Route::without_servers(site, protocol, mode);
-        route.servers = ENDPOINTS
-            .map(|number| (number, route.start_server(site, number, route.port)))
-            .into();
-        route.set_weights(site, &[(ENDPOINTS[0], 1), (ENDPOINTS[1], 1)]);
+        Route::without_servers(site, protocol, mode).with_servers(site)
+    }
+
+    /// A NAT route whose connections begin in the proxy, without servers or endpoints.
+    pub fn with_preamble(site: &Site, preamble: Preamble) -> Route {
+        let is_tls = preamble == Preamble::ClientHello;
+        let mut route = Route::without_servers(site, if is_tls { "TLS" } else { "TCP" }, Mode::Nat);
+        route.preamble = preamble;
+        if !is_tls {
+            route.policy = json!({"proxyProtocol": {"version": "V2"}});
+        }
         route
+    }
+
+    /// Adds the servers and endpoints of [`Route::new`].
+    pub fn with_servers(mut self, site: &Site) -> Route {
+        self.servers = ENDPOINTS
+            .map(|number| (number, self.start_server(site, number, self.port)))
+            .into();
+        self.set_weights(site, &[(ENDPOINTS[0], 1), (ENDPOINTS[1], 1)]);
+        self
     }
 
     /// [`Route::new`] and [`Route::serve`].
@@ -119,6 +137,7 @@ impl Route {
             policy: json!({}),
             servers: BTreeMap::new(),
             inherits_mode: site.is_auto,
+            preamble: Preamble::None,
             addresses: site.addresses,
             clients: site.host(OUTSIDE),
         }
@@ -129,7 +148,7 @@ impl Route {
         site.lab.inside(number, || match self.protocol {
             "UDP" if site.is_auto => Server::udp(number, port, &site.backend_host(number)),
             "UDP" => Server::udp(number, port, &[site.backend_host(number), site.addresses].concat()),
-            _ => Server::tcp(number, port),
+            _ => Server::tcp_after(self.preamble, number, port),
         })
     }
 
@@ -144,6 +163,9 @@ impl Route {
     /// The Gateway.
     pub fn gateway(&self) -> Value {
         let listener = match self.protocol {
+            "TLS" if self.preamble == Preamble::ClientHello => {
+                json!({"name": self.name, "port": self.port, "protocol": "TLS", "tls": {"mode": "Passthrough"}})
+            }
             "TLS" => manifest::terminating_listener(&self.name, self.port, TLS_NAME),
             protocol => json!({"name": self.name, "port": self.port, "protocol": protocol}),
         };
@@ -162,7 +184,7 @@ impl Route {
         route
     }
 
-    /// All four objects.
+    /// All of its objects.
     pub fn objects(&self) -> Vec<Value> {
         let (name, mut policy) = (&self.name, self.policy.clone());
         if !self.inherits_mode {
@@ -170,12 +192,17 @@ impl Route {
         }
         let endpoints =
             (self.endpoints.iter()).map(|(address, weight)| (SocketAddr::new(*address, self.port), *weight));
-        vec![
+        let trusted = json!({"proxyProtocol": {"trustedCIDRs": self.clients}});
+        let inbound =
+            (self.preamble == Preamble::ProxyHeader).then(|| manifest::client_traffic_policy(name, name, trusted));
+        let mut objects = vec![
             manifest::weighted_backend(name, endpoints),
             self.gateway(),
             self.object(),
             manifest::backend_traffic_policy(name, &format!("{}Route", self.protocol), name, policy),
-        ]
+        ];
+        objects.extend(inbound);
+        objects
     }
 
     /// Applies its objects.
@@ -208,7 +235,7 @@ impl Route {
 
     /// Opens a TCP connection from the outside box.
     pub fn try_connect(&self, family: usize) -> io::Result<Connection> {
-        Connection::open(self.target(family), self.clients[family])
+        Connection::open_with(self.preamble, self.target(family), self.clients[family])
     }
 
     /// Opens a TCP connection at the first attempt, and checks its mode.
@@ -257,7 +284,7 @@ impl Route {
         let (server, client) = (SocketAddr::new(self.addresses[family], port), self.clients[family]);
         let greeting = match self.protocol {
             "UDP" => Flow::open(server, client).map(|flow| flow.greeting),
-            _ => Connection::open(server, client).map(|connection| connection.greeting),
+            _ => Connection::open_with(self.preamble, server, client).map(|connection| connection.greeting),
         };
         greeting.map_err(|error| format!("{server}: {error}"))
     }
@@ -270,6 +297,24 @@ impl Route {
                 is_wanted(greeting).then_some(()).ok_or_else(|| format!("{greeting:?}"))
             })
         });
+    }
+
+    /// The client that the nodes report for a connection.
+    pub fn reported(&self, client: SocketAddr) -> SocketAddr {
+        match self.preamble {
+            Preamble::ProxyHeader => SocketAddr::new(ORIGINAL_CLIENT.parse().expect("an address"), client.port()),
+            Preamble::None | Preamble::ClientHello => client,
+        }
+    }
+
+    /// Waits until the kernel forwards a client's connection, and returns its Session.
+    pub fn handed_over(&self, site: &Site, client: SocketAddr) -> Value {
+        wait::until(&format!("the handover of {client} on {}", self.name), || {
+            let session = self.session(site, self.reported(client));
+            (session["spec"]["forwarding"] == "NAT")
+                .then(|| session.clone())
+                .ok_or_else(|| session.to_string())
+        })
     }
 
     /// Waits for the Session of a client.

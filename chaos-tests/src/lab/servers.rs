@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use socket2::{Domain, SockRef, Socket, Type};
 
+use super::preamble::Preamble;
+
 /// The length of a [`Greeting`].
 pub const GREETING_BYTES: usize = 64;
 
@@ -99,12 +101,17 @@ pub struct Server {
 impl Server {
     /// Serves TCP on every address of the box `endpoint`.
     pub fn tcp(endpoint: u8, port: u16) -> Server {
+        Server::tcp_after(Preamble::None, endpoint, port)
+    }
+
+    /// [`Server::tcp`] for connections that begin with a preamble.
+    pub fn tcp_after(preamble: Preamble, endpoint: u8, port: u16) -> Server {
         let listener = Arc::new(TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).expect("the port is free"));
         let accepting = Arc::clone(&listener);
         std::thread::spawn(move || {
             while let Ok((stream, peer)) = accepting.accept() {
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                std::thread::spawn(move || serve(stream, Greeting { endpoint, peer, port }));
+                std::thread::spawn(move || serve(stream, preamble, Greeting { endpoint, peer, port }));
             }
         });
         Server {
@@ -152,7 +159,8 @@ fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-fn serve(mut stream: TcpStream, greeting: Greeting) -> io::Result<()> {
+fn serve(mut stream: TcpStream, preamble: Preamble, greeting: Greeting) -> io::Result<()> {
+    preamble.skip(&mut stream)?;
     stream.set_nodelay(true)?;
     stream.write_all(&greeting.encode())?;
     let mut buffer = vec![0; 16_384];

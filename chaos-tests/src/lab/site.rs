@@ -320,6 +320,27 @@ impl Site {
         });
     }
 
+    /// Waits until no node proxies a connection, and all that run have the same flows.
+    pub fn wait_for_handovers(&self) {
+        let running = self.lab.running();
+        wait::until("every connection is handed over and replicated", || {
+            let flows = |node, state| self.sample(&[node], "guideway_forwarding_flows", &[("state", state)]);
+            let proxied = self.sample(&running, "guideway_dataplane_local_ports_used", &[]);
+            let carried: f64 = running.iter().map(|node| flows(*node, "carried")).sum();
+            let known: Vec<f64> = running
+                .iter()
+                .map(|node| flows(*node, "carried") + flows(*node, "replica"))
+                .collect();
+            let is_done = proxied == 0.0 && carried > 0.0 && known.iter().all(|known| *known == carried);
+            is_done.then_some(()).ok_or_else(|| {
+                let failures = self.sample(&running, "guideway_dataplane_kernel_handover_failures_total", &[]);
+                format!(
+                    "{proxied} are proxied, {failures} handovers failed, {carried} flows are carried, {known:?} known"
+                )
+            })
+        });
+    }
+
     /// Waits until `guideway status` on node 1 has, or lacks, a text. Returns its output.
     pub fn wait_for_status(&self, text: &str, is_expected: bool) -> String {
         wait::until(&format!("{text:?} in the status: {is_expected}"), || {

@@ -6,6 +6,7 @@ use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
 use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::preamble::Preamble;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::servers::BULK;
 use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site, Topology};
@@ -210,6 +211,35 @@ fn auto_survives(kernel: &'static str) {
     };
     lab.assert_serves();
     lab.assert_survives_power_cut();
+}
+
+#[test]
+fn handover_survives_on_linux_6_1() {
+    handover_survives("6.1");
+}
+
+#[test]
+fn handover_survives_on_linux_6_12() {
+    handover_survives("6.12");
+}
+
+fn handover_survives(kernel: &'static str) {
+    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
+    let routes = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(&site, preamble).with_servers(&site));
+    routes.iter().for_each(|route| route.serve(&site));
+    site.lab.join_guest(Machine::new(kernel), "virtio_net", Wiring::Plain);
+    site.wait_for_members();
+    site.gather_on(GUEST);
+    routes.iter().for_each(|route| route.serve(&site));
+    let mut load = Load::new(STALL_TIMEOUT);
+    load.add(&routes, 4);
+    site.wait_sample(&[GUEST], "guideway_dataplane_kernel_handovers_total", &[], 4.0);
+    site.wait_for_handovers();
+    load.assert_progress("after the handover");
+    site.lab.cut_power(GUEST);
+    site.wait_for_takeover(&[1, 2]);
+    load.assert_progress("after the power cut");
+    load.finish();
 }
 
 #[test]

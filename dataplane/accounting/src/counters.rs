@@ -170,8 +170,8 @@ impl<H> Counters<H> {
         self.mark(listener);
     }
 
-    /// A session leaves this node without having ended.
-    pub(crate) fn released(&mut self, listener: &Rc<ListenerCounters>) {
+    /// A session leaves this node or the proxy without having ended.
+    pub fn released(&mut self, listener: &Rc<ListenerCounters>) {
         self.shift_active(listener, -1);
         self.mark(listener);
     }

@@ -11,10 +11,11 @@ use guideway_plan::plan::ListenerName;
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use crate::access_log::Batch;
-use crate::access_log::line::{Closing, Line};
+use crate::access_log::line::{Closing, Line, TlsInfo};
 use crate::close_reason::CloseReason;
 use crate::connect_failure::ConnectFailure;
 use crate::counters::{Counters, EndpointCounters, ListenerCounters, Names};
+use crate::handover::{HelloLabels, SessionLabels};
 use crate::side::Side;
 use crate::traffic::closed::ClosedRecord;
 
@@ -98,6 +99,8 @@ pub(crate) struct ExternalBatch {
     endpoints: BTreeMap<(ListenerKey, SocketAddr), Rc<EndpointCounters>>,
 }
 
+type Labeled<'a> = (&'a ExternalSession, Option<&'a SessionLabels>);
+
 type ListenerKey = (SocketKey, Arc<ListenerName>, Arc<str>);
 
 impl ExternalBatch {
@@ -111,18 +114,20 @@ impl ExternalBatch {
         }
     }
 
-    pub(crate) fn count(&mut self, events: &[(ExternalSession, ExternalEvent)]) {
+    /// `labels` has those of each event's session, as far as it goes.
+    pub(crate) fn count(&mut self, events: &[(ExternalSession, ExternalEvent)], labels: &[Option<&SessionLabels>]) {
+        let mut labels = labels.iter().copied();
         for run in events.chunk_by(|(one, _), (other, _)| one.shares_counters_with(other)) {
             let (listener, endpoint) = self.counters_of(&run[0].0);
             for (session, event) in run {
-                self.count_event(session, *event, &listener, endpoint.as_ref());
+                self.count_event((session, labels.next().flatten()), *event, &listener, endpoint.as_ref());
             }
         }
     }
 
     fn count_event(
         &mut self,
-        session: &ExternalSession,
+        session: Labeled<'_>,
         event: ExternalEvent,
         listener: &Rc<ListenerCounters>,
         endpoint: Option<&Rc<EndpointCounters>>,
@@ -184,20 +189,20 @@ impl ExternalBatch {
         (listener, Some(endpoint))
     }
 
-    fn write(&mut self, session: &ExternalSession, listener: &ListenerCounters, closing: Option<Closing>) {
+    fn write(&mut self, (session, labels): Labeled<'_>, listener: &ListenerCounters, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
             time: SystemTime::now(),
             protocol: session.socket.protocol,
             names: Arc::clone(&listener.names),
             client: session.client,
-            peer: None,
+            peer: labels.and_then(|labels| labels.peer),
             local: session.local,
             source: session.source,
             endpoint: session.endpoint,
-            tries: u8::from(session.endpoint.is_some()),
+            tries: tries(session, labels),
             connect_errno: None,
-            hello: None,
+            hello: labels.and_then(|labels| labels.hello.as_ref()).map(tls_info),
             identity: None,
             closing,
         });
@@ -264,7 +269,20 @@ fn closing_of(event: ExternalEvent) -> Option<Closing> {
     })
 }
 
-fn record(session: &ExternalSession, closing: &Closing) -> ClosedRecord {
+fn tries(session: &ExternalSession, labels: Option<&SessionLabels>) -> u8 {
+    labels.map_or(u8::from(session.endpoint.is_some()), |labels| labels.tries)
+}
+
+fn tls_info(hello: &HelloLabels) -> TlsInfo {
+    const VERSIONS: [&str; 4] = ["1.0", "1.1", "1.2", "1.3"];
+    TlsInfo {
+        name: hello.name.clone(),
+        protocols: hello.protocols.clone(),
+        version: VERSIONS[usize::from(hello.minor_version.min(3))],
+    }
+}
+
+fn record((session, labels): Labeled<'_>, closing: &Closing) -> ClosedRecord {
     let failed = session
         .endpoint
         .filter(|_| closing.reason == CloseReason::ConnectFailed);
@@ -272,7 +290,8 @@ fn record(session: &ExternalSession, closing: &Closing) -> ClosedRecord {
         endpoint: session.endpoint,
         connected: session.endpoint.is_some() && failed.is_none(),
         failed_attempts: failed.into_iter().collect(),
-        tries: u8::from(session.endpoint.is_some()),
+        tries: tries(session, labels),
+        sni: labels.and_then(SessionLabels::server_name),
         bytes_from_client: closing.to_endpoint,
         bytes_from_endpoint: closing.to_client,
         duration: closing.duration,
@@ -280,7 +299,8 @@ fn record(session: &ExternalSession, closing: &Closing) -> ClosedRecord {
     }
 }
 
-/// Sessions that no worker carries. Their IDs have a [`LocalSessionId::forwarding`] mode other than Proxy.
+/// Sessions that no worker carries. Their IDs have a [`LocalSessionId::forwarding`] mode other than Proxy, unless a worker has handed
+/// them over.
 pub trait ExternalSessions: Send + Sync {
     /// Shows every active session to `visit`, in no order.
     fn visit(&self, visit: &mut dyn FnMut(SessionRow));

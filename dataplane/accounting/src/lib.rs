@@ -14,6 +14,7 @@ mod counters;
 mod drops;
 mod external;
 mod failure_counters;
+pub mod handover;
 pub mod metrics;
 mod registry;
 mod side;

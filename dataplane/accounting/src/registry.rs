@@ -17,6 +17,7 @@ use crate::counters::active::FairShare;
 use crate::counters::datagrams::UdpCounters;
 use crate::external::{ExternalBatch, ExternalEvent, ExternalSession};
 use crate::failure_counters::FailureRegistry;
+use crate::handover::SessionLabels;
 use crate::metrics::{ACCESS_LOG_LINES_DROPPED, SESSION_EVENTS_MISSED};
 use crate::traffic::{TrafficRegistry, now};
 use crate::watch::{SessionEvent, SessionWatch, Watch};
@@ -71,9 +72,14 @@ impl Accounting {
     /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a
     /// second.
     pub fn report(&self, events: &[(ExternalSession, ExternalEvent)]) {
+        self.report_labeled(events, &[]);
+    }
+
+    /// [`Accounting::report`], with the labels of each event's session if it was handed over.
+    pub fn report_labeled(&self, events: &[(ExternalSession, ExternalEvent)], labels: &[Option<&SessionLabels>]) {
         // These sessions take no file descriptors, so they do not count toward the workers' fair share.
         let mut batch = ExternalBatch::new(self.counters(&Arc::default()), self.log_batch(), self.open_lines);
-        batch.count(events);
+        batch.count(events, labels);
         batch.finish();
     }
 

@@ -340,6 +340,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         suspects: Mutex::default(),
         ejections: Arc::default(),
         external: std::sync::OnceLock::new(),
+        kernel: std::sync::OnceLock::new(),
         affinity: Affinity::new(config.max_affinity_entries),
         guards: SharedLimits::new(config.max_sources),
         binds: Mutex::default(),

@@ -1,5 +1,6 @@
 //! TCP socket operations. All sockets are non-blocking and close-on-exec.
 
+pub(crate) mod repair;
 pub(crate) mod tcp_info;
 pub(crate) mod tuning;
 

@@ -73,7 +73,7 @@ impl ListenerState {
             affinity_ref,
             ..Selection::new(attempt)
         };
-        let mut first = skip_unhealthy(pool, hash, first, shared, now);
+        let mut first = self.keep_family(pool, hash, skip_unhealthy(pool, hash, first, shared, now), shared, now);
         if pool.balancing.algorithm == Algorithm::LeastConnections
             && let Some(endpoint) = pool.address(first.attempt.entry)
         {
@@ -90,7 +90,8 @@ impl ListenerState {
         };
         let avoided = avoided(pool, shared, now);
         let is_avoided = |entry: u16| avoided.as_ref().is_some_and(|avoided| avoided(entry));
-        let selected = self.scheduler(pool, shared).lock().select(pool, is_avoided);
+        let is_skipped = |entry: u16| is_avoided(entry) || self.is_other_family(pool, entry, shared);
+        let selected = self.scheduler(pool, shared).lock().select(pool, is_skipped);
         Choice {
             entry: selected.unwrap_or(choice.entry),
             why,

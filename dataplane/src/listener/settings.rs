@@ -1,6 +1,7 @@
 //! Effective session settings for one listener and endpoint.
 
 use guideway_plan::plan::{BackendSettings, ClientSettings, ProxyOut};
+use guideway_plan::resource::ForwardingMode;
 
 use crate::core::expiry::Timeouts;
 use crate::io::sockets::tuning::Tuning;
@@ -13,6 +14,8 @@ pub(crate) struct SessionSettings {
     pub(crate) tuning: Tuning,
     /// The outbound PROXY header.
     pub(crate) proxy: Option<ProxyOut>,
+    /// Whether the route asks for NAT or Auto.
+    pub(crate) may_hand_over: bool,
 }
 
 impl SessionSettings {
@@ -35,6 +38,7 @@ impl SessionSettings {
                 user_timeout: backend.user_timeout,
             },
             proxy: backend.proxy,
+            may_hand_over: matches!(backend.forwarding, ForwardingMode::Nat | ForwardingMode::Auto),
         }
     }
 }

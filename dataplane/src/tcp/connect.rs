@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use guideway_accounting::Outcome;
+use guideway_plan::session::{Handover, HandoverFailure};
 use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
 
@@ -61,7 +62,9 @@ impl Sessions {
         let token = Token::Session(key, Side::Endpoint);
         let port = self.reserve.socket(address).and_then(|socket| {
             tuning.tune(&socket)?;
-            sockets::prepare(&socket, source)?;
+            let record = self.records.get_mut(key);
+            let is_bound = record.is_some_and(|record| record.bind_for_handover(&socket, target, &self.shared));
+            sockets::prepare(&socket, source.filter(|_| !is_bound))?;
             let mut port = Port::endpoint(socket);
             if !is_for_ring {
                 sockets::connect(&port.socket, target)?;
@@ -160,6 +163,7 @@ impl Sessions {
         }
         let record = self.records.get_mut(key)?;
         let greeted = matches!(record.pending[Side::Client.index()], Pending::Buffered(_));
+        self.handovers.schedule(record, key, now);
         self.listing().publish_opened(key);
         self.timers.arm_relay(&mut self.records, key);
         self.streams.consider(&mut self.records, key, 0);
@@ -182,7 +186,19 @@ impl Sessions {
 
     /// Fails an attempt with an errno.
     pub(super) fn dial_failed(&mut self, key: Key, errno: Errno) -> Option<Event> {
-        let endpoint = self.records.get(key)?.stats.endpoint.as_ref()?.address;
+        let record = self.records.get_mut(key)?;
+        let endpoint = record.stats.endpoint.as_ref()?.address;
+        // Another socket has the NAT source port. The node's own address reaches the same endpoint.
+        if errno == Errno::ADDRNOTAVAIL && record.handover.status == Some(Handover::Pending) {
+            record.fail_handover(HandoverFailure::NoSourceAddress, &self.shared);
+            if record.endpoint.take().is_some() {
+                self.endpoint_sockets -= 1;
+                self.stats.port_freed(&record.stats);
+            }
+            let next = Some(record.dial.as_ref()?.attempt);
+            let reason = ConnectFailure::NoLocalPort.reason();
+            return Some(Event::ConnectFailed { next, reason });
+        }
         self.attempt_failed(key, sockets::connect_failure(errno, endpoint), Some(errno))
     }
 

@@ -7,7 +7,7 @@ use crate::core::client_hello::Version;
 use crate::tcp::start_tls::SslRequest;
 
 /// TLS 1.x at index x.
-const TLS_VERSIONS: [Version; 4] = [Version::Tls10, Version::Tls11, Version::Tls12, Version::Tls13];
+pub(super) const TLS_VERSIONS: [Version; 4] = [Version::Tls10, Version::Tls11, Version::Tls12, Version::Tls13];
 
 /// By their numbers in the handover format.
 const SSL_REQUESTS: [SslRequest; 4] = [SslRequest::Off, SslRequest::Due, SslRequest::Sent, SslRequest::Accepted];

@@ -58,7 +58,7 @@ impl Listing<'_> {
             idle: self.now.since(session.touched),
             bytes: session.bytes,
             packets: [0; 2],
-            handover: None,
+            handover: record.handover.status,
         })
     }
 
@@ -85,6 +85,13 @@ impl Listing<'_> {
                 .stats
                 .local_address(self.shared.config.data_address, &record.client.socket),
         )
+    }
+
+    /// The source address of the session in a slot, if that may be a floating address.
+    pub(crate) fn nat_source(&self, index: u32) -> Option<SocketAddr> {
+        let record = self.records.tenant(index)?;
+        let endpoint = record.handover.status.and(record.endpoint.as_ref())?;
+        Some(sockets::local_address(&endpoint.socket))
     }
 
     pub(crate) fn detail(&self, key: Key) -> Option<SessionDetail> {

@@ -19,6 +19,7 @@ use crate::listener::settings::SessionSettings;
 use crate::state::affinity::AffinityRef;
 use crate::state::limits::endpoint_slots::EndpointSlot;
 use crate::tcp::interest::Interest;
+use crate::tcp::kernel_handover::HandoverState;
 use crate::tcp::pipe::Pipe;
 use crate::tcp::proxy_inbound::ProxyInbound;
 use crate::tcp::stats::{SessionStats, Sockets};
@@ -58,6 +59,7 @@ pub(super) struct Record {
     pub(super) permit: Option<Box<Permit>>,
     /// The endpoint slot, if the endpoint has a connection limit.
     pub(super) slot: Option<Box<EndpointSlot>>,
+    pub(super) handover: HandoverState,
     pub(super) promotion: Promotion,
     /// Set while the session is in the ring.
     pub(super) uring: Option<Box<UringSession>>,
@@ -103,6 +105,7 @@ impl Record {
             affinity_ref: None,
             permit: None,
             slot: None,
+            handover: HandoverState::default(),
             promotion: Promotion::default(),
             uring: None,
         }

@@ -18,6 +18,7 @@ use crate::io::sockets::tuning::Tuning;
 use crate::io::token::Token;
 use crate::state::Shared;
 use crate::tcp::interest::Interest;
+use crate::tcp::kernel_handover::Handovers;
 use crate::tcp::listing::Listing;
 use crate::tcp::record::{Pending, Ready, Record};
 use crate::tcp::reserve::Reserve;
@@ -49,6 +50,7 @@ pub(crate) struct Sessions {
     pub(super) reserve: Reserve,
     pub(crate) streams: Streams,
     pub(super) wait_queue: WaitQueue,
+    pub(super) handovers: Handovers,
     /// The number of endpoint sockets.
     pub(super) endpoint_sockets: u64,
 }
@@ -76,6 +78,7 @@ impl Sessions {
             reserve: Reserve::default(),
             streams: Streams::new(threshold, shared.metrics.ring_sessions.clone()),
             wait_queue: WaitQueue::default(),
+            handovers: Handovers::default(),
             endpoint_sockets: 0,
         }
     }
@@ -325,7 +328,10 @@ impl Sessions {
 
     /// The next deadline for [`Sessions::expire`].
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
-        self.timers.next_deadline()
+        [self.timers.next_deadline(), self.handovers.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Frees the slots that a burst has left; returns the bytes that records take.
@@ -353,6 +359,7 @@ impl Sessions {
         while let Some(key) = self.timers.take_due(&mut self.records) {
             self.on_timer(key);
         }
+        self.advance_handovers();
     }
 
     #[inline(never)]

@@ -404,6 +404,14 @@ impl TcpStats {
         }
     }
 
+    /// Stops counting a session that goes on in the kernel.
+    pub(super) fn handed_over(&mut self, session: &SessionStats) {
+        self.failed_attempts.remove(&(session.client, session.opened));
+        self.counters.released(&session.listener);
+        self.counters.served(&session.listener, -1);
+        self.port_freed(session);
+    }
+
     /// Adds a session to the recently closed ones.
     fn record(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
         let failed_attempts = self.failed_attempts.remove(&(session.client, session.opened));

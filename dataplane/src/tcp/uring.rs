@@ -346,7 +346,10 @@ impl RingRelay<'_> {
             return self.sessions.handle_event_if_any(key, event);
         }
         // Multishot receives have no backpressure, so they need buffer budget.
-        let is_eligible = record.is_plain() && self.ring.room() >= 2 && !self.sessions.shared.buffers.is_spent();
+        let is_eligible = record.is_plain()
+            && !record.handover.is_due
+            && self.ring.room() >= 2
+            && !self.sessions.shared.buffers.is_spent();
         let (true, Some(endpoint)) = (is_eligible, &mut record.endpoint) else {
             return self.sessions.watch(key, Interest::Read);
         };

@@ -245,6 +245,22 @@ metric!(
     "Connections in a burst that bypassed io_uring because earlier sessions were moved back to epoll by bulk transfers, resets or distant endpoints (16 per such session, at most 1024 in a row)."
 );
 metric!(
+    KERNEL_HANDOVERS,
+    "kernel_handovers_total",
+    Counter,
+    Count,
+    &[],
+    "Proxied connections that were handed over to NAT."
+);
+metric!(
+    KERNEL_HANDOVER_FAILURES,
+    "kernel_handover_failures_total",
+    Counter,
+    Count,
+    &["reason"],
+    "Connections that stayed in the proxy although their route is handed over; reason is no_source_address, options_differ, mss_differs, not_drained, flow_table_full, path_not_supported or system_error."
+);
+metric!(
     RING_CONNECTS_DECLINED,
     "ring_connects_declined_total",
     Counter,
@@ -336,6 +352,8 @@ pub const ALL: &[Metric] = &[
     RING_ACCEPTS_RECALLED,
     RING_BUFFERS_EXHAUSTED,
     RING_CLIENTS_PASSED_OVER,
+    KERNEL_HANDOVERS,
+    KERNEL_HANDOVER_FAILURES,
     RING_CONNECTS_DECLINED,
     RING_LISTENERS,
     RING_SESSIONS,

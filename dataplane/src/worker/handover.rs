@@ -41,6 +41,7 @@ impl Worker {
 
     fn export(&mut self, copied: &BTreeSet<BufferId>) -> Exported {
         self.empty_ring();
+        self.sessions.resume_paused();
         let (mut state, mut outgoing) = (WorkerState::default(), Outgoing::default());
         self.flows.export(&mut self.ring, &mut state, &mut outgoing);
         self.acceptors.export(&mut state, &mut outgoing);

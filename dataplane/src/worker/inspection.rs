@@ -68,10 +68,16 @@ impl Worker {
                 let (range, is_done) = self.slice(protocol, next);
                 let range = range.filter(|(protocol, index)| {
                     let local = match protocol {
-                        Protocol::Tcp => self.sessions.listing().dialled(*index),
-                        Protocol::Udp => self.flows.listing().dialled(*index),
+                        Protocol::Tcp => [
+                            self.sessions.listing().dialled(*index),
+                            self.sessions.listing().nat_source(*index),
+                        ],
+                        Protocol::Udp => [self.flows.listing().dialled(*index), None],
                     };
-                    local.is_some_and(|local| addresses.contains(&local.ip().to_canonical()))
+                    local
+                        .into_iter()
+                        .flatten()
+                        .any(|local| addresses.contains(&local.ip().to_canonical()))
                 });
                 let rows = range.filter_map(|(protocol, index)| self.row(protocol, index));
                 (Chunk::Rows(rows.collect()), is_done)

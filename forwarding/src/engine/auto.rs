@@ -11,7 +11,7 @@ use guideway_plan::plan::Pool;
 
 use super::endpoint_probes::Evidence;
 use super::program::path_problem;
-use super::services::Service;
+use super::services::{AutoKey, Service};
 use super::{Engine, Inputs, Running, Services};
 
 /// The mode that a listener should have on this node.
@@ -31,14 +31,19 @@ impl Engine {
     }
 
     pub(crate) fn auto_candidates(&mut self) -> BTreeSet<SocketKey> {
-        let nat = self
-            .auto_decisions()
-            .into_iter()
-            .filter(|(_, decision)| *decision == Decision::Nat);
-        nat.map(|(service, _)| service.names.socket).collect()
+        let nat = self.wanted_auto_nat().filter(|(_, pool)| pool.is_none());
+        nat.map(|(socket, _)| socket).collect()
     }
 
-    pub(crate) fn set_auto_nat(&mut self, nat: BTreeSet<SocketKey>) {
+    fn wanted_auto_nat(&mut self) -> impl Iterator<Item = AutoKey> {
+        let decisions = self.auto_decisions().into_iter();
+        decisions.filter_map(|(service, decision)| (decision == Decision::Nat).then(|| service.auto_key()))
+    }
+
+    /// A service that starts in the proxy needs no preparation there, and follows its decision at once.
+    pub(crate) fn set_auto_nat(&mut self, listeners: BTreeSet<SocketKey>) {
+        let mut nat: BTreeSet<AutoKey> = self.wanted_auto_nat().filter(|(_, pool)| pool.is_some()).collect();
+        nat.extend(listeners.into_iter().map(|socket| (socket, None)));
         if self.inputs.auto_nat != nat {
             self.inputs
                 .services
@@ -66,10 +71,10 @@ impl Running {
         if let Some(obstacle) = self.obstacle(inputs, service, pool) {
             return Decision::Proxy(Some(obstacle));
         }
-        let (socket, address) = (service.names.socket, service.address);
+        let (key, address) = (service.auto_key(), service.address);
         let mut peers = inputs.connected().map(|(_, status)| status);
         if inputs.is_standby(address) {
-            let is_forwarded = peers.any(|peer| peer.held.contains(&address) && peer.auto_nat.contains(&socket));
+            let is_forwarded = peers.any(|peer| peer.held.contains(&address) && peer.auto_nat.contains(&key));
             return if is_forwarded {
                 Decision::Nat
             } else {
@@ -83,9 +88,7 @@ impl Running {
             _ if !has_source => proxy("the node does not hold its NAT source address"),
             Evidence::Blocked(endpoint, source) => proxy(&format!("endpoint {endpoint}: {}", blocked(source))),
             Evidence::Answered => Decision::Nat,
-            Evidence::Pending
-                if inputs.auto_nat.contains(&socket) || peers.any(|peer| peer.auto_nat.contains(&socket)) =>
-            {
+            Evidence::Pending if inputs.auto_nat.contains(&key) || peers.any(|peer| peer.auto_nat.contains(&key)) => {
                 Decision::Nat
             }
             Evidence::Pending => Decision::Probing,

@@ -9,7 +9,7 @@ use guideway_plan::resource::ForwardingMode;
 use super::{Engine, Inputs, Running, listing, now};
 use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, event, flag, mode};
 use crate::session::{Event, Reason, Report};
-use crate::{cookies, packets};
+use crate::{cookies, offsets, packets};
 
 /// Events handled in one call. The thread calls at most a hundred times a second, which bounds the resets and ICMP errors that a flood
 /// can cause; beyond that the buffer fills and events are lost.
@@ -98,6 +98,7 @@ impl Running {
             local: event.tuple.destination(),
             source: None,
             pool: service.pool.as_ref().map(Arc::clone),
+            labels: None,
             event: Event::Refused(reason),
         });
     }
@@ -124,8 +125,8 @@ impl Running {
             _ => (client.source(), client.destination()),
         };
         if let Some(hop) = self.kernel.hops.get(&reply.source).copied() {
-            self.kernel
-                .inject(&packets::reset(from, to, flow.sequence[FROM_CLIENT], None), hop);
+            let sequence = offsets::toward_endpoint(flow, flow.sequence[FROM_CLIENT]);
+            self.kernel.inject(&packets::reset(from, to, sequence, None), hop);
         }
     }
 }

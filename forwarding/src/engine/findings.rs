@@ -73,7 +73,7 @@ impl Engine {
         }
         if let Some(running) = &mut self.running {
             running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
-            for (service, pool) in self.inputs.forwarded() {
+            for (service, pool) in self.inputs.in_kernel() {
                 let of_source = running.source_finding(&self.inputs, service, pool);
                 running
                     .findings(service, pool)
@@ -113,7 +113,7 @@ impl Engine {
             (service.mode == ForwardingMode::Nat && !service.is_auto).then(|| inputs.source_problem(service))?
         };
         let failures = inputs
-            .forwarded()
+            .in_kernel()
             .filter_map(|(service, _)| Some((service.names.socket, failure(service)?)));
         failures.collect()
     }

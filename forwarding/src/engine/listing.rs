@@ -74,7 +74,8 @@ impl Running {
         };
         let endpoint = SocketAddr::new(flow.mapping.reply.source().ip(), tracked.endpoint_port);
         self.reports.push(Report {
-            row: row(slot, flow, names, Some(endpoint)),
+            row: self.handovers.label(row(slot, flow, names, Some(endpoint)), flow),
+            labels: self.handovers.labels(flow).cloned(),
             socket: names.socket,
             local: flow.mapping.client.destination(),
             source: source(flow),
@@ -95,20 +96,24 @@ impl Running {
     }
 
     fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow) -> SessionRow {
+        self.handovers.label(self.flow_row(inputs, slot, flow), flow)
+    }
+
+    fn flow_row(&self, inputs: &Inputs, slot: u32, flow: &Flow) -> SessionRow {
         let endpoint = flow.mapping.reply.source();
         let tracked = self.tracked.get(slot as usize);
         if let Some((names, port)) = tracked.and_then(|tracked| Some((tracked.names.as_ref()?, tracked.endpoint_port)))
         {
             return row(slot, flow, names, Some(SocketAddr::new(endpoint.ip(), port)));
         }
-        match inputs.service(&flow.mapping.client) {
+        match self.handovers.service(inputs, flow) {
             Some(service) => {
                 let in_pool = service
                     .entry(endpoint)
                     .and_then(|entry| service.pool.as_ref()?.address(entry));
                 row(slot, flow, &service.names, in_pool.or(Some(endpoint)))
             }
-            None => row(slot, flow, &Names::unknown(&flow.mapping.client), Some(endpoint)),
+            None => row(slot, flow, &self.handovers.names(flow), Some(endpoint)),
         }
     }
 }
@@ -143,15 +148,20 @@ impl Engine {
         (rows.collect(), (end < used).then_some(end))
     }
 
-    fn find(&self, wanted: LocalSessionId) -> Option<Flow> {
-        let flow = self.running.as_ref()?.session(&self.inputs, wanted.index)?;
-        (id(wanted.index, &flow) == wanted).then_some(flow)
+    /// A session's slot and flow.
+    fn find(&self, wanted: LocalSessionId) -> Option<(u32, Flow)> {
+        let running = self.running.as_ref()?;
+        if let Some(slot) = running.handovers.slot(wanted) {
+            return Some((slot, running.session(&self.inputs, slot)?));
+        }
+        let flow = running.session(&self.inputs, wanted.index)?;
+        (id(wanted.index, &flow) == wanted).then_some((wanted.index, flow))
     }
 
     pub(crate) fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
-        let flow = self.find(id)?;
+        let (slot, flow) = self.find(id)?;
         Some(SessionDetail {
-            row: self.running.as_ref()?.session_row(&self.inputs, id.index, &flow),
+            row: self.running.as_ref()?.session_row(&self.inputs, slot, &flow),
             local: Some(flow.mapping.client.destination()),
             source: source(&flow),
             tcp: [None; 2],
@@ -163,13 +173,13 @@ impl Engine {
 
     /// Returns whether the session was alive.
     pub(crate) fn close(&mut self, id: LocalSessionId, reason: Reason) -> bool {
-        let (Some(_), Some(running)) = (self.find(id), &mut self.running) else {
+        let (Some((slot, _)), Some(running)) = (self.find(id), &mut self.running) else {
             return false;
         };
         let mut operations = Vec::new();
-        running.visit(&self.inputs, id.index, now(), &mut operations);
-        if let Some(flow) = running.session(&self.inputs, id.index) {
-            running.close(&self.inputs, id.index, &flow, reason, &mut operations);
+        running.visit(&self.inputs, slot, now(), &mut operations);
+        if let Some(flow) = running.session(&self.inputs, slot) {
+            running.close(&self.inputs, slot, &flow, reason, &mut operations);
         }
         running.operate(&mut operations);
         true

@@ -118,6 +118,9 @@ impl Running {
             return;
         };
         let tracked = Tracked::of(&mut self.tracked, slot);
+        if remote.is_handed_over() && self.handovers.attach(slot, remote) {
+            tracked.names = None;
+        }
         if remote.has(flag::EXPIRED) && own.seen > remote.seen + LATER {
             // Taking the flow over announces it again.
             cell.term.fetch_max(remote.term, Relaxed);

@@ -204,7 +204,9 @@ impl Engine {
                 header.next = Some(next);
             }
         }
-        Some(stream::with_auto(stream::encode(&header, &flows), [&header.status]))
+        let labels = self.running.as_ref().map(|running| running.handovers.labels_of(&flows));
+        let response = stream::with_auto(stream::encode(&header, &flows), [&header.status]);
+        Some(stream::with_labels(response, &labels.unwrap_or_default()))
     }
 
     /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether the peer has more.
@@ -216,6 +218,7 @@ impl Engine {
             return false;
         }
         let peer = self.inputs.peers.entry(node).or_default();
+        let (labels, response) = response.and_then(stream::split_labels).unzip();
         let Some((header, flows)) = response.and_then(stream::decode_response) else {
             peer.is_settled |= now() >= *peer.failing.get_or_insert(asked) + LOST;
             return false;
@@ -236,10 +239,12 @@ impl Engine {
         (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
         let written = running.program_sender(node, peer, is_new_session);
         running.programmed.has_failed |= written.is_err();
+        running.handovers.expect(labels.unwrap_or_default());
         // Dating the response to the request makes a delayed flow look older, never newer than its successor.
         self.metrics
             .repairs
             .increment(running.merge(&flows, asked - header.now));
+        running.handovers.expect(Vec::new());
         if !peer.is_settled && !header.has_more {
             (peer.is_settled, running.needs_full_sweep) = (true, true);
         }

@@ -84,6 +84,7 @@ impl Running {
         self.kernel.routes.replace(&self.routes.host.routes)?;
         self.program_peers(inputs)?;
         self.program_sources(inputs)?;
+        self.handovers.is_used |= inputs.handed_over().next().is_some();
         self.renew(inputs)?;
         if self.has_table() {
             self.program_listeners(inputs)?;
@@ -114,6 +115,7 @@ impl Running {
             max_tries: inputs.config.max_tries.min(MAX_TRIES),
             flags: u8::from(!self.kernel.routes.is_empty()) * config_flag::HAS_ROUTES
                 + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES
+                + u8::from(self.handovers.is_used) * config_flag::HAS_HANDOVERS
                 + cookie_flags,
             default_ifindex: self.kernel.routes.default_interfaces(),
             first_turn: (self.session >> 32) as u32,
@@ -161,6 +163,8 @@ impl Running {
 
     fn program_addresses(&mut self, inputs: &Inputs) -> Result<(), MapError> {
         let listening: BTreeSet<IpAddr> = inputs.forwardable().map(|(service, _)| service.address).collect();
+        let handing_over = inputs.forwardable().filter(|(service, _)| service.starts_in_proxy);
+        let handing_over: BTreeSet<IpAddr> = handing_over.map(|(service, _)| service.address).collect();
         let announced = &inputs.cluster.addresses;
         self.programmed
             .forwarded
@@ -179,6 +183,7 @@ impl Running {
             let flags = [
                 (is_forwarded, address_flag::FORWARDED),
                 (home.is_some(), address_flag::SOURCE),
+                (handing_over.contains(&address), address_flag::HANDS_OVER),
                 (home == Some(inputs.config.node), address_flag::HOME),
                 (
                     (home.is_some() || nat_ports.is_some()) && inputs.is_sole_holder(address),

@@ -5,11 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use guideway_accounting::handover::SessionLabels;
 use guideway_plan::Plan;
 use guideway_plan::diagnosis::Subject;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{
     AffinityKind, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, Pool, Route,
+    TlsHandling,
 };
 use guideway_plan::resource::{ForwardingMode, PortRange};
 use siphasher::sip::SipHasher24;
@@ -29,7 +32,7 @@ pub(crate) struct Names {
     pub(crate) route: Arc<str>,
 }
 
-/// A TCP or UDP listener on one address. Proxied ones are included, since flows outlive a change of mode.
+/// A listener on one address, with one route. Proxied ones are included, since flows outlive a change of mode.
 pub(crate) struct Service {
     pub(crate) names: Arc<Names>,
     pub(crate) address: IpAddr,
@@ -40,6 +43,8 @@ pub(crate) struct Service {
     pub(crate) mode: ForwardingMode,
     /// Whether it asks for Auto, and its settings allow NAT.
     pub(super) is_auto: bool,
+    /// Whether the proxy accepts its connections, and hands them over.
+    pub(super) starts_in_proxy: bool,
     /// On a port range, the pool's entries by address.
     by_address: BTreeMap<IpAddr, u16>,
 }
@@ -48,6 +53,8 @@ pub(crate) struct Services {
     pub(crate) seed: [u8; 16],
     /// By protocol, address and first port.
     all: BTreeMap<SocketKey, Service>,
+    /// The routes of TLS passthrough listeners.
+    by_name: BTreeMap<(SocketKey, Arc<ListenerName>, Arc<str>), Service>,
     /// The routes that cannot have the mode that they ask for, with the reason.
     pub(crate) refused: BTreeMap<(SocketKey, Subject), String>,
     /// The routes in mode Auto whose settings need the proxy, with the reason.
@@ -56,6 +63,18 @@ pub(crate) struct Services {
     pub(super) ports: BTreeMap<BindAddress, Vec<RangeInclusive<u16>>>,
     /// For each affinity scope, the servers that keep their clients.
     sticky: BTreeMap<u32, BTreeSet<IpAddr>>,
+}
+
+/// Identifies a service in mode Auto: by its socket, and by its pool too if it starts in the proxy.
+pub(crate) type AutoKey = (SocketKey, Option<PoolNumber>);
+
+/// A route with its listener's name and settings.
+#[derive(Clone, Copy)]
+struct Attachment<'a> {
+    name: &'a ListenerName,
+    settings: &'a Arc<ClientSettings>,
+    tls: Option<&'a TlsHandling>,
+    route: Option<&'a Route>,
 }
 
 /// The pool number under which a pool's pins and affinity entries are stored; the pools of an affinity group share one.
@@ -73,6 +92,14 @@ impl Names {
         Subject {
             listener: (*self.listener).clone(),
             route: self.route.to_string(),
+        }
+    }
+
+    pub(super) fn of(labels: &SessionLabels) -> Names {
+        Names {
+            socket: labels.socket,
+            listener: Arc::clone(&labels.listener),
+            route: Arc::clone(&labels.route),
         }
     }
 
@@ -101,6 +128,11 @@ fn dialed(client: &Tuple) -> SocketKey {
 }
 
 impl Service {
+    pub(super) fn auto_key(&self) -> AutoKey {
+        let pool = self.pool.as_ref().filter(|_| self.starts_in_proxy);
+        (self.names.socket, pool.map(|pool| pool.number))
+    }
+
     pub(crate) fn ports(&self) -> RangeInclusive<u16> {
         let port = self.names.socket.port;
         self.range.map_or(port..=port, PortRange::ports)
@@ -131,59 +163,88 @@ impl Service {
 }
 
 impl Services {
-    pub(crate) fn of(plan: &Plan) -> Services {
+    /// Without `allows_handover`, a peer may not be able to continue a connection that was handed over.
+    pub(crate) fn of(plan: &Plan, allows_handover: bool) -> Services {
         let mut services = Services {
             seed: plan.seed.0,
             all: BTreeMap::new(),
+            by_name: BTreeMap::new(),
             refused: BTreeMap::new(),
             proxied: BTreeMap::new(),
             ports: BTreeMap::new(),
             sticky: BTreeMap::new(),
         };
-        let (mut ports, mut tables) = (0, 0);
+        let mut used = (0, 0);
         for listener in &plan.listeners {
-            let mut mode = ForwardingMode::Proxy;
-            for (name, route) in routes(listener).filter(|(_, route)| support::mode(route) != ForwardingMode::Proxy) {
-                // Each has at most a table and an ACL, and a change may need both twice for a moment.
-                let fits = ports + listener.ports().len() <= MAX_PORTS as usize && 4 * (tables + 1) < MAX_TABLES;
-                let too_many = || {
-                    format!(
-                        "the cluster forwards its maximum of {MAX_PORTS} ports or {} listeners",
-                        MAX_TABLES / 4 - 1
-                    )
-                };
-                let Some(obstacle) = support::obstacle(listener, route).or_else(|| (!fits).then(too_many)) else {
-                    (ports, tables, mode) = (ports + listener.ports().len(), tables + 1, support::mode(route));
-                    continue;
-                };
-                let subject = Subject {
-                    listener: name.clone(),
-                    route: route_name(route),
-                };
-                match (support::mode(route), &listener.service) {
-                    // The status says so without a report, of which a shared port would need thousands.
-                    (ForwardingMode::Auto, ListenerService::Tls(_)) => None,
-                    (ForwardingMode::Auto, ListenerService::Opaque(_)) => services.proxied.insert(subject, obstacle),
-                    _ => services.refused.insert((listener.socket, subject), obstacle),
-                };
+            for attachment in attachments(listener) {
+                let mode = services.grant(listener, attachment, allows_handover, &mut used);
+                services.add(listener, attachment, mode);
             }
             services
                 .ports
                 .entry(listener.socket.address)
                 .or_default()
                 .push(listener.ports());
-            services.add(listener, mode);
         }
         services
     }
 
-    fn add(&mut self, listener: &Listener, mode: ForwardingMode) {
-        let (ListenerService::Opaque(opaque), BindAddress::Exactly(address)) =
-            (&listener.service, listener.socket.address)
+    /// The mode that a route gets. `ports` and `tables` count what the program holds so far.
+    fn grant(
+        &mut self,
+        listener: &Listener,
+        attachment: Attachment<'_>,
+        allows_handover: bool,
+        (ports, tables): &mut (usize, u32),
+    ) -> ForwardingMode {
+        let Some(route) = attachment
+            .route
+            .filter(|route| support::mode(route) != ForwardingMode::Proxy)
+        else {
+            return ForwardingMode::Proxy;
+        };
+        let (front, mode) = ((&**attachment.settings, attachment.tls), support::mode(route));
+        let starts_in_proxy = support::starts_in_proxy(listener, front, route);
+        // Each has at most a table and an ACL, and a change may need both twice for a moment.
+        let fits = *ports + listener.ports().len() <= MAX_PORTS as usize && 4 * (*tables + 1) < MAX_TABLES;
+        let limit = || match starts_in_proxy {
+            true => (!allows_handover).then(|| {
+                "NAT with a TLS listener or proxyProtocol needs cluster level 8; run `guideway cluster finalize`"
+                    .to_owned()
+            }),
+            false => (!fits).then(|| {
+                let listeners = MAX_TABLES / 4 - 1;
+                format!("the cluster forwards its maximum of {MAX_PORTS} ports or {listeners} listeners")
+            }),
+        };
+        let Some(obstacle) = support::obstacle_on(listener, front, route).or_else(limit) else {
+            if !starts_in_proxy {
+                (*ports, *tables) = (*ports + listener.ports().len(), *tables + 1);
+            }
+            return mode;
+        };
+        let subject = Subject {
+            listener: attachment.name.clone(),
+            route: route_name(route),
+        };
+        match (mode, attachment.tls) {
+            // The status says so without a report, of which a shared port would need thousands.
+            (ForwardingMode::Auto, Some(TlsHandling::Terminate { .. })) => None,
+            (ForwardingMode::Auto, _) => self.proxied.insert(subject, obstacle),
+            _ => self.refused.insert((listener.socket, subject), obstacle),
+        };
+        ForwardingMode::Proxy
+    }
+
+    fn add(&mut self, listener: &Listener, attachment: Attachment<'_>, mode: ForwardingMode) {
+        let (None | Some(TlsHandling::Passthrough), BindAddress::Exactly(address)) =
+            (attachment.tls, listener.socket.address)
         else {
             return;
         };
-        let pool = opaque.route.as_ref().map(|route| Arc::clone(&route.pool));
+        let pool = attachment.route.map(|route| Arc::clone(&route.pool));
+        let front = (&**attachment.settings, attachment.tls);
+        let starts_in_proxy = (attachment.route).is_some_and(|route| support::starts_in_proxy(listener, front, route));
         let servers = |wanted: fn(&Pool, u16) -> bool| {
             let entries = pool
                 .iter()
@@ -202,14 +263,14 @@ impl Services {
         }
         let names = Names {
             socket: listener.socket,
-            listener: Arc::new(opaque.name.clone()),
-            route: opaque.route.as_ref().map(route_name).unwrap_or_default().into(),
+            listener: Arc::new(attachment.name.clone()),
+            route: attachment.route.map(route_name).unwrap_or_default().into(),
         };
         let service = Service {
             names: Arc::new(names),
             address,
             range,
-            settings: Arc::clone(&opaque.settings),
+            settings: Arc::clone(attachment.settings),
             pool,
             mode: if mode == ForwardingMode::Auto {
                 ForwardingMode::Proxy
@@ -217,15 +278,21 @@ impl Services {
                 mode
             },
             is_auto: mode == ForwardingMode::Auto,
+            starts_in_proxy,
             by_address,
         };
-        self.all.insert(listener.socket, service);
+        let (name, route) = (Arc::clone(&service.names.listener), Arc::clone(&service.names.route));
+        match attachment.tls {
+            Some(_) => self.by_name.insert((listener.socket, name, route), service),
+            None => self.all.insert(listener.socket, service),
+        };
     }
 
-    /// Gives the listeners in mode Auto their mode.
-    pub(super) fn set_auto_nat(&mut self, nat: &BTreeSet<SocketKey>) {
-        for (socket, service) in self.all.iter_mut().filter(|(_, service)| service.is_auto) {
-            service.mode = if nat.contains(socket) {
+    /// Gives the services in mode Auto their mode.
+    pub(super) fn set_auto_nat(&mut self, nat: &BTreeSet<AutoKey>) {
+        let all = self.all.values_mut().chain(self.by_name.values_mut());
+        for service in all.filter(|service| service.is_auto) {
+            service.mode = if nat.contains(&service.auto_key()) {
                 ForwardingMode::Nat
             } else {
                 ForwardingMode::Proxy
@@ -233,27 +300,53 @@ impl Services {
         }
     }
 
-    /// The listeners that are forwarded or may come to be, with their pools.
+    /// The services that are forwarded or may come to be, with their pools.
     pub(super) fn forwardable(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
-        let forwardable = self
-            .all
-            .values()
+        let forwardable = (self.all.values().chain(self.by_name.values()))
             .filter(|service| service.is_auto || service.mode != ForwardingMode::Proxy);
         forwardable.filter_map(|service| Some((service, service.pool.as_ref()?)))
     }
+
+    /// The service of a session that was handed over.
+    pub(super) fn labeled(&self, labels: &SessionLabels) -> Option<&Service> {
+        let key = (labels.socket, Arc::clone(&labels.listener), Arc::clone(&labels.route));
+        let is_same = |service: &&Service| service.names.route == labels.route;
+        (self.by_name.get(&key)).or_else(|| self.all.get(&labels.socket).filter(is_same))
+    }
 }
 
-fn routes(listener: &Listener) -> Box<dyn Iterator<Item = (&ListenerName, &Route)> + '_> {
+fn attachments(listener: &Listener) -> Box<dyn Iterator<Item = Attachment<'_>> + '_> {
     match &listener.service {
-        ListenerService::Opaque(opaque) => Box::new(opaque.route.iter().map(|route| (&opaque.name, route))),
-        ListenerService::Tls(port) => {
-            Box::new((port.listeners.iter()).flat_map(|tls| tls.routes.iter().map(|(_, route)| (&tls.name, route))))
-        }
+        ListenerService::Opaque(opaque) => Box::new(std::iter::once(Attachment {
+            name: &opaque.name,
+            settings: &opaque.settings,
+            tls: None,
+            route: opaque.route.as_ref(),
+        })),
+        ListenerService::Tls(port) => Box::new(port.listeners.iter().flat_map(|tls| {
+            tls.routes.iter().map(|(_, route)| Attachment {
+                name: &tls.name,
+                settings: &tls.settings,
+                tls: Some(&tls.handling),
+                route: Some(route),
+            })
+        })),
     }
 }
 
 impl Inputs {
+    /// The services whose flows the program creates.
     pub(crate) fn forwarded(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
+        self.in_kernel().filter(|(service, _)| !service.starts_in_proxy)
+    }
+
+    /// The services whose connections the proxy hands over.
+    pub(super) fn handed_over(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
+        self.in_kernel().filter(|(service, _)| service.starts_in_proxy)
+    }
+
+    /// The services of both kinds.
+    pub(crate) fn in_kernel(&self) -> impl Iterator<Item = (&Service, &Arc<Pool>)> {
         self.forwardable()
             .filter(|(service, _)| service.mode != ForwardingMode::Proxy)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::services::{Names, Service};
+use super::services::Service;
 use super::tracked::{Tracked, state, tenths};
 use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
@@ -166,6 +166,7 @@ impl Running {
             if is_due {
                 self.floods.release(tracked, now - cell.created.load(Relaxed));
                 *tracked = Tracked::default();
+                self.handovers.remove(slot);
                 operations.push(Operation::on(Code::Free, slot));
             }
         } else if is_due
@@ -197,13 +198,18 @@ impl Running {
             take_over(cell, &mut flow, own);
         }
         let is_verified = is_live && verify_handshake(inputs, slot, &mut flow, now, operations);
-        let service = inputs
-            .service(&flow.mapping.client)
+        let service = self
+            .handovers
+            .service(inputs, &flow)
             .filter(|_| !flow.is_affinity_entry());
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
         if !flow.is_affinity_entry() {
             self.account(slot, &flow, service, is_carrier, operations);
+        }
+        if flow.is_handed_over() {
+            self.handovers
+                .update_permits(inputs, &flow, service.filter(|_| is_carrier && is_live), is_carrier);
         }
         if flow.has(flag::UNLINKED) {
             if is_carrier && !flow.is_affinity_entry() {
@@ -286,13 +292,13 @@ impl Running {
         // A replica may arrive before the plan that has its listener.
         if tracked.names.is_none() || (service.is_some() && !tracked.has(state::OPEN)) {
             tracked.names = Some(service.map_or_else(
-                || Arc::new(Names::unknown(&flow.mapping.client)),
+                || Arc::new(self.handovers.names(flow)),
                 |service| Arc::clone(&service.names),
             ));
             let in_pool = service.and_then(|service| service.pool.as_ref()?.address(service.entry(endpoint)?));
             tracked.endpoint_port = in_pool.unwrap_or(endpoint).port();
         }
-        let is_new = flow.term == 0 && !tracked.has(state::IMPORTED);
+        let is_new = flow.term == 0 && !tracked.has(state::IMPORTED) && !flow.is_handed_over();
         let bytes = [FROM_CLIENT, FROM_ENDPOINT]
             .map(|direction| flow.bytes[direction].saturating_sub(tracked.accounted[direction]));
         tracked.accounted =
@@ -393,7 +399,8 @@ impl Running {
         if (aborts || fails_client) && inputs.cluster.holds(flow.mapping.client.destination().ip()) {
             self.reset_both_sides(flow);
         }
-        let service = inputs.service(&flow.mapping.client);
+        let service = self.handovers.service(inputs, flow);
+        self.handovers.update_permits(inputs, flow, None, false);
         let failure = failure(flow, reason);
         if let Some(failure) = failure {
             let event = if flow.has(flag::REDISPATCHED) {

@@ -17,7 +17,7 @@ use crate::abi::Flow;
 pub(crate) struct Slot {
     mapping: [AtomicU64; 12],
     pub(crate) flags: AtomicU32,
-    ifindex: AtomicU32,
+    pub(crate) ifindex: AtomicU32,
     pub(crate) seen: AtomicI64,
     pub(crate) bytes: [AtomicU64; 2],
     pub(crate) packets: [AtomicU64; 2],

@@ -124,7 +124,7 @@ impl DrainTask {
             let mut found = Vec::new();
             // The next scan finds the sessions of a worker that timed out.
             data_plane.visit_sessions(|row| {
-                if selector.matches(row.id, row.endpoint) {
+                if selector.matches(&row) {
                     found.push(row.id);
                 }
             });

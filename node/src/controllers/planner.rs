@@ -54,6 +54,8 @@ pub(crate) struct Planner {
     loops: watch::Sender<Arc<Loops>>,
     /// The loops have changed, although the plan may not have.
     are_loops_outdated: bool,
+    /// The cluster level of the last plan.
+    level: u32,
     previous: Option<Arc<Plan>>,
     /// No endpoint of `previous` uses a management port.
     is_clear: bool,
@@ -83,6 +85,7 @@ impl Planner {
             node,
             loops: watch::Sender::default(),
             are_loops_outdated: false,
+            level: 0,
             previous: None,
             is_clear: false,
             threads: available_parallelism().unwrap_or(NonZeroUsize::MIN),
@@ -106,6 +109,8 @@ impl Planner {
         let sealing = ReportedSealing(self.sealing.clone());
         let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
         let (node, are_loops_outdated) = (self.node, std::mem::take(&mut self.are_loops_outdated));
+        // The forwarder refuses some routes below a level.
+        let has_new_level = std::mem::replace(&mut self.level, applied.state.level()) != applied.state.level();
         let work = move || {
             let started = Instant::now();
             let yielder = Yielder::default();
@@ -124,7 +129,7 @@ impl Planner {
             metrics.history(applied.state.history());
             // Most state changes, including pins, leave the plan unchanged. Skip those: applying a plan scans every
             // session.
-            if previous.as_ref() == Some(&plan) && !are_loops_outdated {
+            if previous.as_ref() == Some(&plan) && !are_loops_outdated && !has_new_level {
                 return (plan, None);
             }
             let built = plan.tables_built(previous.as_deref());

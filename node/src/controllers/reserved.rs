@@ -229,6 +229,8 @@ impl Parts for ListenerFilter {
             *known = refused;
             has_changed
         });
+        let state = self.applied.borrow().state.clone();
+        super::forwarding::allow_listener_sources(&self.forwarding, &state);
         self.forwarding.apply(self.next.serve(plan), &self.data_plane)
     }
 }

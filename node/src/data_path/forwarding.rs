@@ -14,7 +14,7 @@ use guideway_forwarding::{Forwarder, Reason, support};
 use guideway_model::Plan;
 use guideway_model::diagnosis::{Counts, Subject};
 use guideway_model::node::{BindAddress, BindFailure, Protocol, SocketKey};
-use guideway_model::plan::{Entry, Listener, ListenerName, ListenerService, Pool, Standing};
+use guideway_model::plan::{Entry, Listener, ListenerName, ListenerService, Pool, Route, Standing, TlsHandling};
 use guideway_model::resource::{ForwardingMode, PortRange};
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 use tokio::sync::watch;
@@ -63,6 +63,12 @@ impl Forwarding {
             forwarded: Mutex::default(),
         });
         data_plane.include_sessions(Arc::<Forwarding>::downgrade(&forwarding));
+        let reporter = forwarding.reporter.clone();
+        data_plane.hand_over_to(
+            (forwarding.forwarder).accept_handovers(move |labels, settings, pool, endpoint| {
+                reporter.readmit(labels, settings, pool, endpoint)
+            }),
+        );
         Ok(forwarding)
     }
 
@@ -73,6 +79,10 @@ impl Forwarding {
         let (mut pools, mut udp_listeners, mut subjects) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         let (mut listeners, mut auto_udp) = (Vec::new(), BTreeMap::new());
         for listener in &plan.listeners {
+            for (name, route) in forwarded_by_name(listener) {
+                pools.push(Arc::clone(&route.pool));
+                subjects.insert((name.clone(), format!("{}/{}", route.namespace, route.name)));
+            }
             if let (ListenerService::Opaque(opaque), BindAddress::Exactly(address)) =
                 (&listener.service, listener.socket.address)
                 && let Some(route) = opaque
@@ -215,6 +225,17 @@ impl Forwarding {
     fn forwarded(&self) -> MutexGuard<'_, Forwarded> {
         self.forwarded.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The routes of a port's TLS passthrough listeners that ask for kernel forwarding.
+fn forwarded_by_name(listener: &Listener) -> impl Iterator<Item = (&ListenerName, &Route)> {
+    let listeners = match &listener.service {
+        ListenerService::Tls(port) => port.listeners.as_slice(),
+        ListenerService::Opaque(_) => &[],
+    };
+    let passthrough = listeners.iter().filter(|tls| tls.handling == TlsHandling::Passthrough);
+    let routes = passthrough.flat_map(|tls| tls.routes.iter().map(|(_, route)| (&tls.name, route)));
+    routes.filter(|(_, route)| support::mode(route) != ForwardingMode::Proxy)
 }
 
 fn restrict(listener: &mut Arc<Listener>, refused: &BTreeSet<(SocketKey, String)>) {

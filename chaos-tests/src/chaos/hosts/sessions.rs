@@ -9,9 +9,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use crate::lab::clients::{self, Connection, Flow};
+use crate::lab::preamble::Preamble;
 use crate::lab::route::{Mode, Route};
 use crate::lab::servers::{Greeting, SMALL};
-use crate::lab::site::FAMILIES;
+use crate::lab::site::{FAMILIES, Site};
 
 /// Steps for which a session stays open.
 const LIFETIME: usize = 4;
@@ -19,6 +20,9 @@ const LIFETIME: usize = 4;
 const TIMEOUT: Duration = Duration::from_secs(45);
 /// The pauses between the echoes of a busy and of an idle connection.
 const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(3600)];
+
+/// Three pulls of the replication stream, which alone carries a connection that was handed over.
+const REPLICATION_DELAY: Duration = Duration::from_millis(600);
 
 #[derive(Default)]
 pub(super) struct Sessions {
@@ -52,18 +56,23 @@ enum Kind {
 
 impl Sessions {
     /// Opens the sessions of a step, and describes those that could not be opened.
-    pub(super) fn renew(&mut self, routes: &[Route]) -> Vec<String> {
+    pub(super) fn renew(&mut self, site: &Site, routes: &[Route]) -> Vec<String> {
         self.removed.clear();
         if self.generations.len() == LIFETIME {
             self.generations.pop_front();
         }
-        let (mut opened, mut failed) = (Vec::new(), Vec::new());
+        let (mut opened, mut failed, mut pending) = (Vec::new(), Vec::new(), Vec::new());
         for (route, family) in routes.iter().flat_map(|route| FAMILIES.map(|family| (route, family))) {
             let group = format!("{} at {}", route.name, route.target(family));
             for pause in PAUSES {
                 let session = match route.protocol {
                     "UDP" => Ok(hold_flow(route.flow(family))),
-                    _ => route.try_connect(family).map(|connection| hold(connection, pause)),
+                    _ => route.try_connect(family).map(|connection| {
+                        if route.preamble != Preamble::None && Mode::of(connection.greeting.peer.ip()) == Mode::Nat {
+                            pending.push((route, connection.client));
+                        }
+                        hold(connection, pause)
+                    }),
                 };
                 let group = group.clone();
                 match session {
@@ -72,6 +81,10 @@ impl Sessions {
                 }
             }
         }
+        for (route, client) in pending {
+            route.handed_over(site, client);
+        }
+        std::thread::park_timeout(REPLICATION_DELAY);
         self.opened += opened.len() as u64;
         self.generations.push_back(opened);
         failed

@@ -127,7 +127,7 @@ fn external_sessions_count_across_batches() {
         let counters = Counters::new(&Arc::new(FailureRegistry::new()), &Arc::default(), &registry);
         let mut batch = ExternalBatch::new(counters, None, false);
         for event in events {
-            batch.count(&[(session.clone(), *event)]);
+            batch.count(&[(session.clone(), *event)], &[]);
         }
         batch.finish();
     };

@@ -4,15 +4,21 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
+use guideway_accounting::handover::{KernelForwarding, Permits, SessionLabels};
 use guideway_accounting::{Accounting, ExternalEvent, ExternalSession, ExternalSessions};
 use guideway_plan::health::Watched;
-use guideway_plan::plan::{Entry, Pool};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{Algorithm, ClientSettings, Entry, Pool};
 use guideway_plan::session::SessionRow;
 
 use super::DataPlane;
+use crate::admission::ListenerGuard;
 use crate::core::close_reason::CloseReason;
 use crate::core::ejection;
 use crate::state::Shared;
+use crate::state::limits::endpoint_slots::EndpointSlot;
+use crate::state::limits::scope::ScopeKey;
+use crate::state::schedulers::Counted;
 
 /// Reports external sessions to the data plane. Any thread may use it, and it never waits for a worker or for I/O.
 #[derive(Clone, Debug)]
@@ -25,6 +31,11 @@ impl DataPlane {
     /// call counts.
     pub fn include_sessions(&self, sessions: Weak<dyn ExternalSessions>) {
         self.shared.external.get_or_init(|| sessions);
+    }
+
+    /// Hands the connections of NAT routes over to kernel forwarding. Only the first call counts.
+    pub fn hand_over_to(&self, kernel: Weak<dyn KernelForwarding>) {
+        self.shared.kernel.get_or_init(|| kernel);
     }
 
     /// The node's session accounting, to which other data paths report directly.
@@ -80,6 +91,34 @@ impl ExternalReporter {
         if let Some(check) = upstream.check.clone().filter(|_| !was_accepted) {
             shared.suspect(Watched { endpoint, check });
         }
+    }
+
+    /// Counts a session that another node or process has handed over toward this node's limits, beyond them if need be.
+    pub fn readmit(
+        &self,
+        labels: &SessionLabels,
+        settings: &ClientSettings,
+        pool: &Pool,
+        endpoint: SocketAddr,
+    ) -> Permits {
+        let shared = &self.shared;
+        let scope = || (shared.guards.scopes).scope(ScopeKey::Listener(labels.socket, (*labels.listener).clone()));
+        let guard = ListenerGuard::of(&settings.guard, Protocol::Tcp, scope, Some(&pool.id), shared);
+        let permit = (guard.as_ref()).and_then(|guard| guard.readmit(labels.client.ip(), shared, shared.clock.now()));
+        let slot = match pool
+            .entry(endpoint)
+            .and_then(|entry| pool.entries.get(usize::from(entry)))
+        {
+            Some(Entry::Endpoint { upstream, .. }) => {
+                shared.guards.endpoints.limit(&pool.id, endpoint, &upstream.settings)
+            }
+            Some(Entry::Reject { .. }) | None => None,
+        };
+        let slot = slot.and_then(|limit| EndpointSlot::readmit(shared, limit));
+        let is_counted = pool.balancing.algorithm == Algorithm::LeastConnections;
+        let counted = is_counted.then(|| Counted::new(&shared.schedulers.of(&pool.id), endpoint));
+        // The guard keeps the number under which the listener's clients are counted.
+        Box::new((permit, slot, counted, guard))
     }
 
     /// The endpoints of a pool that fail this node's active or passive checks.

@@ -26,14 +26,22 @@ impl DataPlane {
     /// Calls `visit` once for each active session, in no order. Sessions that open or close meanwhile may be missed.
     /// Blocks, and returns the number of workers that timed out.
     pub fn visit_sessions(&self, mut visit: impl FnMut(SessionRow)) -> usize {
-        if let Some(external) = self.external() {
-            external.visit(&mut visit);
-        }
-        self.query_all(Query::List, |chunk| {
+        // The workers come first, so that a session that they hand over meanwhile is not missed.
+        let mut may_move = BTreeSet::new();
+        let silent = self.query_all(Query::List, |chunk| {
             if let Chunk::Rows(rows) = chunk {
+                may_move.extend(rows.iter().filter(|row| row.handover.is_some()).map(|row| row.id));
                 rows.into_iter().for_each(&mut visit);
             }
-        })
+        });
+        if let Some(external) = self.external() {
+            external.visit(&mut |row| {
+                if !may_move.contains(&row.id) {
+                    visit(row);
+                }
+            });
+        }
+        silent
     }
 
     /// The active sessions that match a filter, in no order. Blocks. The filter runs on the caller's thread.
@@ -47,7 +55,8 @@ impl DataPlane {
         Answer { found, silent }
     }
 
-    /// The workers' active sessions whose clients dialled one of these local addresses, in no order. Blocks.
+    /// The workers' active sessions whose clients dialled one of these local addresses, or that connect from one for a handover,
+    /// in no order. Blocks.
     pub fn sessions_at(&self, addresses: BTreeSet<IpAddr>) -> Answer<Vec<SessionRow>> {
         let mut found = Vec::new();
         if addresses.is_empty() {
@@ -77,7 +86,7 @@ impl DataPlane {
         // An unknown worker index means no such session, not a timeout.
         let exists = usize::from(id.seat) < self.shared.workers.len();
         Answer {
-            found,
+            found: found.or_else(|| self.external()?.detail(id)),
             silent: if exists { silent } else { 0 },
         }
     }
@@ -85,12 +94,11 @@ impl DataPlane {
     /// Resets sessions and returns how many were still active. Blocks. Sessions of a worker that times out are not
     /// counted.
     pub fn close_sessions(&self, ids: &[LocalSessionId], reason: CloseReason) -> Answer<usize> {
-        let forwarded = self.external().map_or(0, |external| {
-            let forwarded = ids.iter().filter(|id| id.forwarding() != ForwardingMode::Proxy);
-            forwarded.filter(|id| external.close(**id, reason)).count()
-        });
         let mut answer = self.change_sessions(ids, |ids| Query::Close(ids, reason));
-        answer.found += forwarded;
+        // A connection keeps its ID when it is handed over.
+        if let Some(external) = self.external().filter(|_| answer.found < ids.len()) {
+            answer.found += ids.iter().filter(|id| external.close(**id, reason)).count();
+        }
         answer
     }
 
@@ -121,13 +129,6 @@ impl DataPlane {
     pub fn count_at(&self, endpoints: &[SocketAddr]) -> Answer<BTreeMap<SocketAddr, u64>> {
         let wanted: BTreeSet<SocketAddr> = endpoints.iter().copied().collect();
         let mut found: BTreeMap<SocketAddr, u64> = wanted.iter().map(|endpoint| (*endpoint, 0)).collect();
-        if let Some(external) = self.external().filter(|_| !wanted.is_empty()) {
-            external.visit(&mut |row| {
-                if let Some(count) = row.endpoint.and_then(|endpoint| found.get_mut(&endpoint)) {
-                    *count += 1;
-                }
-            });
-        }
         let silent = self.query_all(Query::Count(Arc::new(wanted)), |chunk| {
             if let Chunk::Counts(counts) = chunk {
                 for (endpoint, count) in counts {
@@ -135,6 +136,13 @@ impl DataPlane {
                 }
             }
         });
+        if let Some(external) = self.external().filter(|_| !endpoints.is_empty()) {
+            external.visit(&mut |row| {
+                if let Some(count) = row.endpoint.and_then(|endpoint| found.get_mut(&endpoint)) {
+                    *count += 1;
+                }
+            });
+        }
         Answer { found, silent }
     }
 

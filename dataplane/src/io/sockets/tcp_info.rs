@@ -40,7 +40,7 @@ pub(crate) fn facts(socket: &OwnedFd) -> Option<TcpFacts> {
 }
 
 /// `TCP_INFO`, and how many bytes of it the kernel has filled in; the others are zero.
-fn tcp_info(socket: &OwnedFd) -> Option<(libc::tcp_info, usize)> {
+pub(super) fn tcp_info(socket: &OwnedFd) -> Option<(libc::tcp_info, usize)> {
     // SAFETY: the structure holds integers only, for which zero is a value.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut length = libc::socklen_t::try_from(size_of_val(&info)).ok()?;

@@ -94,6 +94,16 @@ impl EndpointSlot {
         if is_full { Err(Full) } else { Ok(slot) }
     }
 
+    /// Acquires a slot for a session that was admitted elsewhere, beyond the limit if need be.
+    pub(crate) fn readmit(shared: &Arc<Shared>, limit: EndpointLimit) -> Option<Box<EndpointSlot>> {
+        let unlimited = EndpointLimit {
+            max: u32::MAX,
+            max_waiting: 0,
+            ..limit
+        };
+        EndpointSlot::take(shared, &unlimited).ok()
+    }
+
     /// Whether the session has yet to wait.
     pub(crate) fn is_waiting(&self) -> bool {
         self.is_waiting

@@ -24,7 +24,7 @@ use crate::listener::{EndpointState, ListenerState};
 use crate::state::Shared;
 use crate::state::handover::Incoming;
 use crate::state::handover::format::{self, Connection, Half, Phase, Profile, WorkerState};
-use crate::state::limits::endpoint_slots::{EndpointLimit, EndpointSlot};
+use crate::state::limits::endpoint_slots::EndpointSlot;
 use crate::tcp::interest::Interest;
 use crate::tcp::pipe::Pipe;
 use crate::tcp::proxy_inbound::{ProxyHeader, ProxyInbound};
@@ -153,7 +153,11 @@ impl Sessions {
         for side in Side::BOTH {
             record.import_half(side, saved.halves[side.index()], incoming, &self.shared);
         }
+        record.import_handover(&self.shared);
         let key = self.insert_imported(saved, record);
+        if let Some(record) = self.records.get(key).filter(|_| is_relaying) {
+            self.handovers.schedule(record, key, now);
+        }
         self.timers.arm_relay(&mut self.records, key);
         // The timer fires at once and computes the real deadline.
         self.timers.rearm(&mut self.records, key, now);
@@ -189,12 +193,7 @@ impl Sessions {
             .as_ref()
             .and_then(|endpoint_state| endpoint_state.limit.clone());
         if let Some(limit) = limit.filter(|_| record.endpoint.is_some()) {
-            let unlimited = EndpointLimit {
-                max: u32::MAX,
-                max_waiting: 0,
-                ..limit
-            };
-            record.slot = EndpointSlot::take(&self.shared, &unlimited).ok();
+            record.slot = EndpointSlot::readmit(&self.shared, limit);
         }
     }
 

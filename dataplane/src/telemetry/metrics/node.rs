@@ -32,6 +32,7 @@ pub(crate) struct NodeMetrics {
     pub(crate) ring_buffers_exhausted: Counter,
     pub(crate) ring_clients_passed_over: Counter,
     pub(crate) ring_connects_declined: Counter,
+    pub(crate) handovers: Counter,
     pub(crate) ring_listeners: Gauge,
     pub(crate) ring_sessions: Gauge,
     pub(crate) pins_needed: Gauge,
@@ -66,11 +67,16 @@ impl NodeMetrics {
             ring_buffers_exhausted: metrics::counter!(list::RING_BUFFERS_EXHAUSTED.name),
             ring_clients_passed_over: metrics::counter!(list::RING_CLIENTS_PASSED_OVER.name),
             ring_connects_declined: metrics::counter!(list::RING_CONNECTS_DECLINED.name),
+            handovers: metrics::counter!(list::KERNEL_HANDOVERS.name),
             ring_listeners: metrics::gauge!(list::RING_LISTENERS.name),
             ring_sessions: metrics::gauge!(list::RING_SESSIONS.name),
             pins_needed: metrics::gauge!(list::PINS_NEEDED.name),
             pin_changes_waiting: metrics::gauge!(list::PIN_CHANGES_WAITING.name),
         }
+    }
+
+    pub(crate) fn handover_failed(&self, failure: guideway_plan::session::HandoverFailure) {
+        metrics::counter!(list::KERNEL_HANDOVER_FAILURES.name, "reason" => failure.as_str()).increment(1);
     }
 
     /// Counts a failed accept; rare, so the handle is looked up each time.

@@ -26,6 +26,8 @@ pub enum HandoverFailure {
     NotDrained,
     /// The flow table had no free slot.
     FlowTableFull,
+    /// The packets of client or endpoint do not pass an Ethernet interface of the node.
+    PathNotSupported,
     /// A system call failed. A reason that only a newer peer knows also decodes as this.
     #[serde(other)]
     SystemError,
@@ -39,6 +41,7 @@ impl HandoverFailure {
         HandoverFailure::MssDiffers,
         HandoverFailure::NotDrained,
         HandoverFailure::FlowTableFull,
+        HandoverFailure::PathNotSupported,
         HandoverFailure::SystemError,
     ];
 
@@ -50,6 +53,7 @@ impl HandoverFailure {
             HandoverFailure::MssDiffers => "mss_differs",
             HandoverFailure::NotDrained => "not_drained",
             HandoverFailure::FlowTableFull => "flow_table_full",
+            HandoverFailure::PathNotSupported => "path_not_supported",
             HandoverFailure::SystemError => "system_error",
         }
     }
@@ -57,13 +61,14 @@ impl HandoverFailure {
     /// The reason as a clause for users.
     pub fn explanation(self) -> &'static str {
         match self {
-            HandoverFailure::NoSourceAddress => "the node had no NAT source address or port when the connection began",
+            HandoverFailure::NoSourceAddress => "the node had no NAT source address or port toward the endpoint",
             HandoverFailure::OptionsDiffer => "client and endpoint differ in TCP timestamps or SACK",
             HandoverFailure::MssDiffers => "the endpoint's MSS is below the client's",
             HandoverFailure::NotDrained => {
                 "the receiver has not read what the node had buffered, and the node keeps trying"
             }
             HandoverFailure::FlowTableFull => "the node's flow table was full (forwarding.max_flows)",
+            HandoverFailure::PathNotSupported => "client or endpoint is not reached through an Ethernet interface",
             HandoverFailure::SystemError => "a system call failed on the node",
         }
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_model::meta::Uid;
 use guideway_model::resource::{AtDeadline, Drain, Drained};
-use guideway_model::session::LocalSessionId;
+use guideway_model::session::{Handover, SessionRow};
 use guideway_model::{NodeId, State};
 
 use super::closing::Pace;
@@ -32,10 +32,10 @@ pub(super) enum Selector {
 
 impl Selector {
     /// Whether a session is selected.
-    pub(super) fn matches(&self, id: LocalSessionId, endpoint: Option<SocketAddr>) -> bool {
+    pub(super) fn matches(&self, row: &SessionRow) -> bool {
         match self {
-            Selector::Connections => id.is_proxied_connection(),
-            Selector::To(endpoints) => endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint)),
+            Selector::Connections => row.id.is_proxied_connection() && row.handover != Some(Handover::Done),
+            Selector::To(endpoints) => row.endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint)),
         }
     }
 }

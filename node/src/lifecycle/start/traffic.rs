@@ -17,6 +17,7 @@ use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::planner::{Loops, Planner};
 use crate::controllers::{forwarding, key_rotation};
 use crate::data_path::DataPath;
+use crate::lifecycle::upgrade::FORWARDING_LABELS;
 use crate::lifecycle::upgrade::take_over::Predecessor;
 use crate::lifecycle::{StartError, TakeOverError, Tasks};
 use crate::telemetry::readiness::Readiness;
@@ -66,7 +67,11 @@ pub(super) async fn start(
     import.adopt();
     startup.serving.send_replace(true);
     predecessor.confirm();
-    activate_forwarding(&planes.data_path, &floating).await?;
+    let labels = predecessor
+        .sections
+        .take(FORWARDING_LABELS)
+        .map(|section| section.payload);
+    activate_forwarding(&planes.data_path, &floating, labels.unwrap_or_default()).await?;
     Ok(Traffic {
         floating,
         loops,
@@ -83,11 +88,12 @@ fn start_floating(
     Floating::start(own, inherited, sources, &mut workers.running, &workers.stop).map_err(StartError::Floating)
 }
 
-async fn activate_forwarding(data_path: &DataPath, floating: &Floating) -> Result<(), StartError> {
+async fn activate_forwarding(data_path: &DataPath, floating: &Floating, labels: Vec<u8>) -> Result<(), StartError> {
     let (own, view) = (data_path.forwarding().clone(), floating.view().borrow().clone());
     let cluster = forwarding::cluster(&data_path.state(), data_path.node(), &view, &[].into());
     let activate = move || {
         own.forwarder.set_cluster(cluster);
+        own.forwarder.import_labels(&labels);
         own.forwarder.activate();
     };
     tokio::task::spawn_blocking(activate)

@@ -12,7 +12,7 @@ use guideway_dataplane::plane::handover::{ExportError, Frozen};
 use super::control::{ControlSocket, Request, Response, Upgraded};
 use super::protocol::{FORMATS, Message, Offer};
 use super::successor::{Successor, SuccessorError};
-use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, FORWARDING_KEYS, PEER_SOCKET};
+use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, FORWARDING_KEYS, FORWARDING_LABELS, PEER_SOCKET};
 use crate::lifecycle::{Node, stop};
 use crate::system::sections::{Section, Sections};
 use crate::system::{notify, old_processes};
@@ -88,6 +88,7 @@ impl Node {
                 if let Err(error) = successor.kill() {
                     tracing::warn!(%error, "failed to kill the new process");
                 }
+                self.forwarding.forwarder.resume_handovers();
                 // Only now is the store's lock free.
                 drop(suspended);
                 Err(error.to_string())
@@ -122,6 +123,10 @@ impl Node {
             descriptors: floating.sockets.into_iter().map(OwnedFd::from).collect(),
         };
         sections.insert(FLOATING_ADDRESSES, section)?;
+        let (payload, descriptors) = (self.forwarding.forwarder.export_labels(), Vec::new());
+        if !payload.is_empty() {
+            sections.insert(FORWARDING_LABELS, Section { payload, descriptors })?;
+        }
         Ok(sections)
     }
 

@@ -1,0 +1,197 @@
+//! No byte is lost, repeated or reordered, whatever a handover meets.
+
+use std::io::{self, Write};
+use std::net::Shutdown;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+
+use guideway_chaos_tests::lab::clients::{self, Connection};
+use guideway_chaos_tests::lab::route::Route;
+use guideway_chaos_tests::lab::servers::{BULK, block};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::wait;
+
+use super::{TIMEOUT, routes};
+
+const FAILURES: &str = "guideway_dataplane_kernel_handover_failures_total";
+
+/// A connection that sends as fast as it can, and verifies the echo.
+struct Stream {
+    client: std::net::SocketAddr,
+    received: Arc<AtomicUsize>,
+    stop: Arc<AtomicBool>,
+    threads: [JoinHandle<io::Result<usize>>; 2],
+}
+
+impl Stream {
+    /// It reads nothing before `is_reading` returns true.
+    fn start(connection: Connection, is_reading: impl Fn() -> bool + Send + 'static) -> Stream {
+        let Connection { mut stream, client, .. } = connection;
+        stream.set_read_timeout(Some(TIMEOUT)).expect("it is not zero");
+        stream.set_write_timeout(None).expect("a socket");
+        let (received, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+        let (mut sender, is_stopped, count) = (
+            stream.try_clone().expect("a descriptor"),
+            stop.clone(),
+            received.clone(),
+        );
+        let send = move || {
+            let mut sent = 0;
+            while !is_stopped.load(Ordering::Relaxed) {
+                sender.write_all(block(sent, BULK.bytes))?;
+                sent += 1;
+            }
+            sender.shutdown(Shutdown::Write).map(|()| sent)
+        };
+        let receive = move || {
+            wait::until("the signal to read", || {
+                is_reading().then_some(()).ok_or_else(String::new)
+            });
+            while stream.peek(&mut [0])? > 0 {
+                clients::receive(&mut stream, count.load(Ordering::Relaxed), BULK.bytes)?;
+                count.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok(count.load(Ordering::Relaxed))
+        };
+        Stream {
+            client,
+            received,
+            stop,
+            threads: [std::thread::spawn(send), std::thread::spawn(receive)],
+        }
+    }
+
+    /// Waits for more than any buffer holds, and checks that every block has come back.
+    #[track_caller]
+    fn finish(self, what: &str) {
+        let goal = self.received.load(Ordering::Relaxed) + 400;
+        wait::until(&format!("the stream goes on: {what}"), || {
+            let received = self.received.load(Ordering::Relaxed);
+            let is_done = received >= goal || self.threads.iter().any(JoinHandle::is_finished);
+            is_done
+                .then_some(())
+                .ok_or_else(|| format!("{received} of {goal} blocks"))
+        });
+        self.stop.store(true, Ordering::Relaxed);
+        let [sent, received] = self
+            .threads
+            .map(|thread| thread.join().expect("no panic").map_err(|error| error.to_string()));
+        assert!(
+            sent == received && received.as_ref().is_ok_and(|blocks| *blocks >= goal),
+            "{what}: {sent:?}, {received:?}"
+        );
+    }
+}
+
+fn hand_over_a_stream(site: &Site, route: &Route, family: usize, what: &str) {
+    let stream = Stream::start(route.connect(family), || true);
+    route.handed_over(site, stream.client);
+    stream.finish(what);
+}
+
+#[test]
+fn streams_meet_loss_a_zero_window_a_half_close_and_an_upgrade() {
+    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let routes = routes(&site);
+    let [by_name, by_header] = &routes;
+    hand_over_a_stream(&site, by_name, IPV4, "without a pause");
+
+    let is_reading = Arc::new(AtomicBool::new(false));
+    let signal = is_reading.clone();
+    let stalled = Stream::start(by_header.connect(IPV4), move || signal.load(Ordering::Relaxed));
+    site.wait_sample(&[1], FAILURES, &[("reason", "not_drained")], 1.0);
+    // The next process has to find out that the connection still waits, and to ask both sides for their timestamps.
+    site.lab.upgrade(1);
+    is_reading.store(true, Ordering::Relaxed);
+    by_header.handed_over(&site, stalled.client);
+    stalled.finish("after a zero window");
+
+    half_close(&site, by_name);
+
+    for number in [OUTSIDE].into_iter().chain(ENDPOINTS) {
+        let rules = routes.iter().flat_map(|route| {
+            ["sport", "dport"].map(|port| {
+                format!(
+                    "add rule inet loss input tcp {port} {} numgen random mod 50 0 drop;",
+                    route.port
+                )
+            })
+        });
+        let chain = "add table inet loss; add chain inet loss input { type filter hook input priority 0; };";
+        site.lab
+            .must(number, &format!("nft '{chain} {}'", rules.collect::<String>()));
+    }
+    site.disable_offload([OUTSIDE].into_iter().chain(NODES).chain(ENDPOINTS));
+    for (route, family) in routes.iter().zip(FAMILIES) {
+        hand_over_a_stream(&site, route, family, "with 2 % loss");
+    }
+}
+
+/// The client has sent its FIN before the handover, and the server answers after it.
+fn half_close(site: &Site, route: &Route) {
+    let mut late = Route::with_preamble(site, route.preamble);
+    late.inherits_mode = false;
+    late.set_weights(site, &[(ENDPOINTS[0], 1)]);
+    let listener = site.lab.inside(ENDPOINTS[0], || {
+        std::net::TcpListener::bind(("::", late.port)).expect("a free port")
+    });
+    late.apply(site);
+    site.lab.api(1).wait_condition(&late.gateway(), "Programmed", "True");
+    let from = (site.host(OUTSIDE)[IPV4], 0).into();
+    let mut client = guideway_chaos_tests::traffic::connect_from(late.target(IPV4), from).expect("a connection");
+    let address = client.local_addr().expect("an address");
+    client.write_all(&late.preamble.encode(address)).expect("room");
+    client.shutdown(Shutdown::Write).expect("a FIN");
+    let (mut server, _) = listener.accept().expect("the node connects");
+    late.handed_over(site, address);
+    late.preamble.skip(&mut server).expect("the ClientHello");
+    assert_eq!(server.peek(&mut [0]).ok(), Some(0), "the client's FIN");
+    server.write_all(block(0, BULK.bytes)).expect("room");
+    drop(server);
+    clients::receive(&mut client, 0, BULK.bytes).expect("the answer");
+    assert_eq!(client.peek(&mut [0]).ok(), Some(0), "the server's FIN");
+    late.logged(site, address, "client_fin");
+}
+
+#[test]
+fn peers_may_differ_in_their_options() {
+    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let [route, _] = &routes(&site);
+    // Checksums are verified only without offload.
+    site.disable_offload([OUTSIDE].into_iter().chain(NODES).chain(ENDPOINTS));
+    let sysctl = |name: &str, value| format!("echo {value} >/proc/sys/net/ipv4/tcp_{name}");
+    let mtu = |bytes| format!("ip link set eth0 mtu {bytes}; ip link set eth1 mtu {bytes}");
+    let (client, endpoints, both) = (
+        &[OUTSIDE][..],
+        &ENDPOINTS[..2],
+        &[OUTSIDE, ENDPOINTS[0], ENDPOINTS[1]][..],
+    );
+    let switch = |name, on, off| [sysctl(name, on), sysctl(name, off)];
+    let cases = [
+        (client, switch("window_scaling", 0, 1), None),
+        (endpoints, switch("window_scaling", 0, 1), None),
+        (client, switch("ecn", 1, 2), None),
+        (client, [mtu(1300), mtu(1500)], None),
+        (both, switch("timestamps", 0, 1), None),
+        (both, switch("sack", 0, 1), None),
+        (endpoints, [mtu(1300), mtu(1500)], Some("mss_differs")),
+        (client, switch("timestamps", 0, 1), Some("options_differ")),
+        (endpoints, switch("sack", 0, 1), Some("options_differ")),
+    ];
+    for ((boxes, [change, undo], failure), family) in cases.into_iter().zip(FAMILIES.into_iter().cycle()) {
+        let what = format!("{change} in {boxes:?}");
+        boxes.iter().for_each(|number| drop(site.lab.must(*number, &change)));
+        match failure {
+            None => hand_over_a_stream(&site, route, family, &what),
+            Some(reason) => {
+                let before = site.sample(&[1], FAILURES, &[("reason", reason)]);
+                let stream = Stream::start(route.connect(family), || true);
+                site.wait_sample(&[1], FAILURES, &[("reason", reason)], before + 1.0);
+                stream.finish(&what);
+            }
+        }
+        boxes.iter().for_each(|number| drop(site.lab.must(*number, &undo)));
+    }
+}

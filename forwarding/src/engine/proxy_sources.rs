@@ -1,0 +1,137 @@
+//! The NAT source addresses and ports from which the proxy connects, so that its connections can be handed over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use guideway_accounting::handover::Source;
+use guideway_plan::node::SocketKey;
+use guideway_plan::pin::PoolNumber;
+use siphasher::sip::SipHasher13;
+
+use super::{Inputs, Running, random};
+use crate::abi::{FIRST_PORT, PortSpan, Tuple};
+use crate::kernel::Lookups;
+
+/// Ports that are tried in turn, and in all. The others are random, to get past a long run of ports in use.
+const PORTS_IN_ORDER: usize = 2;
+const PORT_TRIES: usize = 16;
+
+/// For each hash of source and endpoint, the turn of the next port. Taking them in order leaves each the longest time in `TIME_WAIT`.
+pub(super) struct Cursors([AtomicU32; 1024]);
+
+/// A snapshot of the engine's inputs.
+pub(crate) struct ProxySources {
+    /// The routes that are handed over, with their listener's address.
+    pub(crate) routes: BTreeMap<(SocketKey, PoolNumber), IpAddr>,
+    sources: BTreeMap<IpAddr, Sources>,
+    pub(crate) floating: BTreeSet<IpAddr>,
+    pub(crate) lookups: Arc<Lookups>,
+    index_key: [u64; 10],
+    cursors: Arc<Cursors>,
+}
+
+/// The sources of one listener address.
+struct Sources {
+    /// Those that this node holds.
+    addresses: Vec<IpAddr>,
+    ports: PortSpan,
+    /// The nodes that hold one of them too. A server there would send its replies to its own host.
+    holders: BTreeSet<IpAddr>,
+}
+
+impl Default for Cursors {
+    fn default() -> Cursors {
+        let first = random();
+        Cursors(std::array::from_fn(|_| AtomicU32::new(first)))
+    }
+}
+
+impl Running {
+    pub(super) fn proxy_sources(&self, inputs: &Inputs) -> Option<ProxySources> {
+        let (mut routes, mut sources) = (BTreeMap::new(), BTreeMap::new());
+        for (service, pool) in inputs.handed_over() {
+            routes.insert((service.names.socket, pool.number), service.address);
+            (sources.entry(service.address)).or_insert_with(|| self.sources_of(inputs, service.address));
+        }
+        self.has_table().then(|| ProxySources {
+            routes,
+            sources,
+            floating: inputs.cluster.addresses.keys().copied().collect(),
+            lookups: Arc::clone(&self.kernel.lookups),
+            index_key: self.index_key,
+            cursors: Arc::clone(&self.handovers.cursors),
+        })
+    }
+
+    fn sources_of(&self, inputs: &Inputs, listener: IpAddr) -> Sources {
+        let (mut addresses, ports): (Vec<IpAddr>, _) = match inputs.nat_ports(listener) {
+            Some(ports) => (vec![listener], ports),
+            None => {
+                let (first, count) = (FIRST_PORT, 65_536 - FIRST_PORT);
+                (Running::own_sources(inputs).collect(), PortSpan { first, count })
+            }
+        };
+        addresses.retain(|source| source.is_ipv4() == listener.is_ipv4() && inputs.cluster.held.contains(source));
+        let peers = inputs.connected().map(|(_, status)| status);
+        let peers = peers.filter(|peer| addresses.iter().any(|source| peer.held.contains(source)));
+        let own = self
+            .routes
+            .host
+            .interfaces
+            .values()
+            .map(|interface| &interface.addresses);
+        Sources {
+            holders: peers
+                .map(|peer| &peer.addresses)
+                .chain(own)
+                .flatten()
+                .copied()
+                .collect(),
+            addresses,
+            ports,
+        }
+    }
+}
+
+impl ProxySources {
+    pub(crate) fn choose(&self, route: (SocketKey, PoolNumber), client: IpAddr, endpoint: SocketAddr) -> Source {
+        let Some(sources) = self.routes.get(&route).and_then(|listener| self.sources.get(listener)) else {
+            return Source::NotWanted;
+        };
+        // All of a client's connections have one source address, as with the program's own flows.
+        let index = hash(client).checked_rem(sources.addresses.len());
+        let address = index.map(|index| sources.addresses[index]);
+        let is_usable = |address: &IpAddr| {
+            let endpoint = endpoint.ip();
+            address.is_ipv4() == endpoint.is_ipv4() && !endpoint.is_loopback() && !sources.holders.contains(&endpoint)
+        };
+        let source = address
+            .filter(is_usable)
+            .and_then(|address| self.free_port(address, sources.ports, endpoint));
+        source.map_or(Source::Unavailable, Source::Address)
+    }
+
+    fn free_port(&self, address: IpAddr, ports: PortSpan, endpoint: SocketAddr) -> Option<SocketAddr> {
+        let cursor = &self.cursors.0[hash((address, endpoint)) % self.cursors.0.len()];
+        (0..PORT_TRIES).find_map(|attempt| {
+            let turn = match attempt < PORTS_IN_ORDER {
+                true => cursor.fetch_add(1, Ordering::Relaxed),
+                false => random(),
+            };
+            let source = SocketAddr::new(
+                address,
+                u16::try_from(ports.first + turn.checked_rem(ports.count)?).ok()?,
+            );
+            (!self.lookups.has_flow(&self.index_key, &Tuple::tcp(endpoint, source))).then_some(source)
+        })
+    }
+}
+
+fn hash(value: impl Hash) -> usize {
+    let mut hasher = SipHasher13::new();
+    value.hash(&mut hasher);
+    (hasher.finish() >> 32) as usize
+}
