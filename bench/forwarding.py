@@ -20,12 +20,18 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import balancers, report
-from harness.balancers import VIP, Cluster
+from harness.balancers import SERVER_NAME, SNI_PORT, VIP, Cluster
 from harness.processes import BUILD, LOAD, ROOT, Json, load, load_argv, wait_tcp
 from harness.topology import ADDRESS, ECHO_PORT, SOURCE_PORT, Topology
 
 # The address that the client connects to. Guideway's paths are named after their forwarding mode.
 PATHS = {"direct": ADDRESS["endpoint"], "haproxy": ADDRESS["haproxy"], "nftables": ADDRESS["nftables"], **VIP}
+# These route by SNI, so their connections begin with a ClientHello. They have no bulk figure.
+SNI_PATHS = {"haproxy-sni": ADDRESS["haproxy"], "handover": VIP["NAT"]}
+PATHS |= SNI_PATHS
+GUIDEWAY_PATHS = [*VIP, "handover"]
+# How long new connections stay idle before an exchange is measured, so that they have been handed over.
+SETTLE_S = 0.4
 # Guideway deletes a NAT mapping, and closes a DirectReturn session, 5 s after its last packet. That work counts too.
 GUIDEWAY_TEARDOWN_S = 6.5
 TEARDOWN_S = 0.1
@@ -63,6 +69,8 @@ GOALS = [
     ("per 64-byte exchange, against HAProxy", "exchange", "haproxy", {"NAT": 0.6, "DirectReturn": 0.3}),
     ("per GB, against HAProxy with splicing", "bulk", "haproxy", {"NAT": 0.6, "DirectReturn": 0.3}),
     ("per 64-byte exchange, against nftables NAT", "exchange", "nftables", {"NAT": 1.0, "DirectReturn": 0.7}),
+    ("per connection, against HAProxy with SNI", "connection", "haproxy-sni", {"handover": 1.1}),
+    ("per 64-byte exchange, against HAProxy with SNI", "exchange", "haproxy-sni", {"handover": 0.5}),
 ]
 
 
@@ -88,9 +96,12 @@ def sample(figure: Figure, path: str, seconds: float, cluster: Cluster | None) -
     """Loads one path, and waits until it has finished with the connections."""
     replicating = cluster if path in VIP and figure.command == "crr" else None
     replicas = replicating.replicas() if replicating else 0
+    handing_over = cluster if path == "handover" and figure.command == "rr" else None
+    handovers = handing_over.handovers() if handing_over else 0
     clock = MachineClock()
-    destination = f"{PATHS[path]}:{figure.port}"
-    result = load(figure.command, dst=destination, secs=seconds, warm=0, src_ips=0, **figure.options)
+    destination = f"{PATHS[path]}:{SNI_PORT if path in SNI_PATHS else figure.port}"
+    by_name = {"sni": SERVER_NAME, "settle": SETTLE_S} if path in SNI_PATHS else {}
+    result = load(figure.command, dst=destination, secs=seconds, warm=0, src_ips=0, **figure.options, **by_name)
     time.sleep(GUIDEWAY_TEARDOWN_S if replicating else TEARDOWN_S)
     wall, busy = clock.elapsed()
     count = result[figure.count]
@@ -99,12 +110,15 @@ def sample(figure: Figure, path: str, seconds: float, cluster: Cluster | None) -
     # Two records for each connection also prove that the proxy did not serve it.
     if replicating and (records := replicating.replicas() - replicas) < 0.99 * 2 * count:
         raise RuntimeError(f"{path}: {count} connections, but the other two nodes accepted {records:.0f} records")
+    if handing_over and (done := handing_over.handovers() - handovers) != figure.options["conns"]:
+        raise RuntimeError(f"{done:.0f} of {figure.options['conns']} connections were handed over")
     return {"count": count, "wall_s": wall, "busy_s": busy, "_raw": result}
 
 
 def measure(name: str, options: argparse.Namespace, topology: Topology, cluster: Cluster | None) -> Json:
     """All rounds of a figure. Each starts with an idle window, and with another path than the round before."""
-    figure, paths = FIGURES[name], options.paths
+    figure = FIGURES[name]
+    paths = [path for path in options.paths if name != "bulk" or path not in SNI_PATHS]
     runs: dict[str, list[Json]] = {path: [] for path in paths}
     idle = []
     for number in range(options.runs * figure.repeats):
@@ -138,8 +152,13 @@ def benchmark(options: argparse.Namespace, topology: Topology) -> Json:
         balancers.start_haproxy(topology)
     if "nftables" in options.paths:
         balancers.start_nftables(topology)
-    cluster = Cluster(topology, options.binary) if VIP.keys() & options.paths else None
+    if "haproxy-sni" in options.paths:
+        balancers.start_haproxy_sni(topology)
+    cluster = Cluster(topology, options.binary) if set(GUIDEWAY_PATHS) & set(options.paths) else None
     for path in options.paths:
+        if path in SNI_PATHS:
+            wait_tcp(f"{PATHS[path]}:{SNI_PORT}")
+            continue
         for port in (SOURCE_PORT, ECHO_PORT):
             wait_tcp(f"{PATHS[path]}:{port}")
         check = load("check-tcp", dst=f"{PATHS[path]}:{ECHO_PORT}")
@@ -149,9 +168,9 @@ def benchmark(options: argparse.Namespace, topology: Topology) -> Json:
     return {"environment": report.environment(), "figures": figures}
 
 
-def ratio(runs: dict[str, list[Json]], mode: str, peer: str, goal: float) -> str:
+def ratio(runs: dict[str, list[Json]], mode: str, peer: str, goal: float | None) -> str:
     """The median CPU that a mode adds, divided by the peer's."""
-    if mode not in runs or peer not in runs:
+    if goal is None or mode not in runs or peer not in runs:
         return "-"
     own, other = (statistics.median(run["added"] for run in runs[path]) for path in (mode, peer))
     if other <= 0:
@@ -168,13 +187,14 @@ def markdown(results: Json) -> Iterator[str]:
     yield f"| machine CPU, median (min..max) | {' | '.join(['direct', *(f'added by {path}' for path in paths)])} |"
     yield "|---|---|" + "---|" * len(paths)
     for name, figure in figures.items():
-        cells = [report.cell(figure["runs"][path], "added") for path in paths]
+        cells = [report.cell(figure["runs"][path], "added") if path in figure["runs"] else "-" for path in paths]
         yield f"| {FIGURES[name].title} | {' | '.join([report.cell(figure['runs']['direct'], 'cpu'), *cells])} |"
-    yield f"\n| added CPU | {' | '.join(VIP)} |"
-    yield "|---|---|---|"
+    yield f"\n| added CPU | {' | '.join(GUIDEWAY_PATHS)} |"
+    yield "|---|" + "---|" * len(GUIDEWAY_PATHS)
     for title, name, peer, goals in GOALS:
         if name in figures:
-            yield f"| {title} | {' | '.join(ratio(figures[name]['runs'], mode, peer, goals[mode]) for mode in VIP)} |"
+            ratios = [ratio(figures[name]["runs"], mode, peer, goals.get(mode)) for mode in GUIDEWAY_PATHS]
+            yield f"| {title} | {' | '.join(ratios)} |"
     idle = max(figure["idle_cores"] for figure in figures.values())
     yield f"\nWithout load up to {idle:.2f} cores were busy, which is subtracted."
     if idle > NOISY_CORES:
@@ -198,7 +218,8 @@ def parse_arguments() -> argparse.Namespace:
     if not 1 <= options.runs <= 250 or not 0 < options.secs <= 60:
         parser.error("--runs must be from 1 to 250, and --secs above 0 and at most 60")
     options.binary = os.path.abspath(os.environ.get("GUIDEWAY_BIN") or BUILD.parent / "release/guideway")
-    programs = {"direct": str(LOAD), "haproxy": "haproxy", "nftables": "nft"} | dict.fromkeys(VIP, options.binary)
+    programs = {"direct": str(LOAD), "haproxy": "haproxy", "haproxy-sni": "haproxy", "nftables": "nft"}
+    programs |= dict.fromkeys(GUIDEWAY_PATHS, options.binary)
     if missing := [programs[path] for path in options.paths if not shutil.which(programs[path])]:
         parser.error(f"{missing[0]} not found; run: {ROOT}/scripts/bench.sh --prepare")
     if os.geteuid() != 0:

@@ -17,6 +17,8 @@ ENDPOINT = ADDRESS["endpoint"]
 VIP = {"NAT": "198.18.0.100", "DirectReturn": "198.18.0.101"}
 # Four for each node, so that a long window does not run out of ports.
 SOURCES = "198.18.0.110-198.18.0.121"
+# HAProxy and the NAT address route this name on this port to the echo server.
+SNI_PORT, SERVER_NAME = 9443, "bench.test"
 GUIDEWAY, GATEWAY = "guideway.dev/v1alpha1", "gateway.networking.k8s.io/v1"
 
 
@@ -28,6 +30,16 @@ def start_haproxy(topology: Topology) -> None:
         spec.work.mkdir()
         peer.write(spec)
         topology.start("haproxy", peer.name, peer.argv(spec))
+
+
+def start_haproxy_sni(topology: Topology) -> None:
+    """The peer `haproxy` with one SNI rule."""
+    (peer,) = find_peers(["haproxy"])
+    route = Route(f"{ADDRESS['haproxy']}:{SNI_PORT}", [], {SERVER_NAME: [f"{ENDPOINT}:{ECHO_PORT}"]})
+    spec = Spec("sni", [route], topology.directory / "haproxy-sni", maxconn=1000)
+    spec.work.mkdir()
+    peer.write(spec)
+    topology.start("haproxy", "haproxy-sni", peer.argv(spec))
 
 
 def start_nftables(topology: Topology) -> None:
@@ -73,6 +85,21 @@ def forwarded_routes(mode: str) -> list[Json]:
     return [*objects, resource(GATEWAY, "Gateway", gateway, **spec)]
 
 
+def handover_route() -> list[Json]:
+    """A TLS passthrough Gateway on the NAT address, with a route to the echo server."""
+    name = "handover"
+    listener = {"name": name, "protocol": "TLS", "port": SNI_PORT, "tls": {"mode": "Passthrough"}}
+    addresses = [{"value": VIP["NAT"]}]
+    rules = [{"backendRefs": [{"group": "guideway.dev", "kind": "Backend", "name": name}]}]
+    targets = [{"group": "gateway.networking.k8s.io", "kind": "TLSRoute", "name": name}]
+    return [
+        resource(GUIDEWAY, "Backend", name, endpoints=[{"ip": ENDPOINT, "port": ECHO_PORT}]),
+        resource(GATEWAY, "TLSRoute", name, parentRefs=[{"name": name}], hostnames=[SERVER_NAME], rules=rules),
+        resource(GUIDEWAY, "BackendTrafficPolicy", name, targetRefs=targets, forwarding={"mode": "NAT"}),
+        resource(GATEWAY, "Gateway", name, gatewayClassName="guideway", addresses=addresses, listeners=[listener]),
+    ]
+
+
 class Cluster:
     """Three Guideway nodes that forward in both modes."""
 
@@ -89,7 +116,7 @@ class Cluster:
             resource(GUIDEWAY, "IPAddressPool", "sources", addresses=[SOURCES], purpose="Source"),
         ):
             self.request(NODES[0], f"/apis/{GUIDEWAY}/ipaddresspools", pool)
-        objects = [one for mode in VIP for one in forwarded_routes(mode)]
+        objects = [one for mode in VIP for one in forwarded_routes(mode)] + handover_route()
         change = resource(GUIDEWAY, "ChangeSet", "bench", objects=objects)
         self.request(NODES[0], f"/apis/{GUIDEWAY}/namespaces/default/changesets?fieldManager=bench", change)
         wait("kernel forwarding", self.check_ready)
@@ -136,6 +163,10 @@ class Cluster:
     def replicas(self) -> float:
         """How many flows the nodes have received from each other's programs."""
         return self.metric("guideway_forwarding_records_total", 'result="accepted"')
+
+    def handovers(self) -> float:
+        """How many connections the proxies have handed over to the kernel."""
+        return self.metric("guideway_dataplane_kernel_handovers_total")
 
     def check_ready(self) -> None:
         """Raises unless every address has an owner, source addresses are at home, and all nodes replicate."""
