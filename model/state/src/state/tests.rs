@@ -3,6 +3,7 @@
 mod addresses;
 mod bans;
 mod drains;
+mod extended_checks;
 mod findings;
 mod health;
 mod holds;

@@ -24,7 +24,7 @@ fn records(state: &State) -> Vec<Vec<u8>> {
     state.snapshot_records().collect()
 }
 
-fn restored(state: &State) -> State {
+pub(super) fn restored(state: &State) -> State {
     let records = records(state);
     State::from_snapshot_records(records.iter().map(Vec::as_slice)).expect("round trip")
 }
@@ -179,7 +179,7 @@ fn check_changes(before: &State, after: &State) {
 }
 
 /// Also compares the derived state that snapshots omit, since later commands depend on it.
-fn check_same(one: &State, other: &State) {
+pub(super) fn check_same(one: &State, other: &State) {
     assert_eq!(one.pools, other.pools);
     assert_eq!(one.health, other.health);
     assert_eq!(one.generations, other.generations);
