@@ -268,6 +268,17 @@ fn broadcast_address_and_rp_filter_are_named() {
     let gateway = announce("broadcast", site.lab.v4(255).to_string(), json!({}));
     site.wait_for_status("it is the broadcast address", true);
     site.lab.api(1).wait_condition(&gateway, "Programmed", "False");
+    let mut service = manifest::service("web", 81);
+    service["spec"]["type"] = json!("LoadBalancer");
+    service["spec"]["loadBalancerIP"] = json!(site.lab.v4(255));
+    site.lab.api(1).apply(&service);
+    wait::until("the Service names the cause", || {
+        let ready = site
+            .lab
+            .api(1)
+            .wait_condition(&service, "guideway.dev/LoadBalancerReady", "False");
+        (ready.message.contains("it is the broadcast address").then_some(())).ok_or(ready.message)
+    });
 
     for node in NODES {
         site.lab.must(

@@ -48,7 +48,8 @@ pub mod meta {
 /// Objects mirrored from Kubernetes.
 pub mod mirror {
     pub use guideway_resources::mirror::{
-        MIRRORED_KINDS, Mirror, OTHER_SOURCE, SOURCE_LABEL, mirrored_from, mirrored_uid, source_of,
+        MIRRORED_KINDS, Mirror, OTHER_SOURCE, PREVIOUS_ADDRESSES, SOURCE_LABEL, mirrored_from, mirrored_uid,
+        previous_addresses, source_of,
     };
 }
 

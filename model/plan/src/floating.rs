@@ -23,7 +23,31 @@ pub struct AddressReport {
     /// Members with which it has exchanged no heartbeats on the address's interface for some seconds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unheard: Vec<NodeId>,
+    /// What the node knows of its BGP daemon; `None` if it has seen none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bgp: Option<BgpState>,
 }
+
+/// Whether a node's BGP daemon advertises an address. The variants are ordered from best to worst.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum BgpState {
+    /// The daemon says that it advertises the address to an established peer.
+    Advertised,
+    /// The daemon has a TCP connection on the BGP port. No socket is configured to ask it for more.
+    Connected,
+    /// The node has not held the address for long enough to expect an advertisement.
+    Pending,
+    /// The daemon's socket cannot be queried, for this cause.
+    QueryFailed(String),
+    /// The daemon has a session, and does not advertise the address.
+    NotAdvertised,
+    /// The daemon has no established session.
+    SessionsDown,
+}
+
+/// The message of a node that withdraws an address because of `withdrawWhenDown`.
+pub const WITHDRAWN: &str =
+    "withdrawn, because none of its routes has a healthy endpoint and the pool has withdrawWhenDown";
 
 /// One node's tenure of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

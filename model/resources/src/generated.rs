@@ -29,6 +29,19 @@ pub fn gateway_key(service: &ObjectKey) -> ObjectKey {
     Name::new(&service.namespace, &format!("{NAME_PREFIX}{}", service.name)).key(Kind::Gateway)
 }
 
+/// The key of the route for a port of a Service.
+pub fn route_key(service: &ObjectKey, port: &ServicePort) -> ObjectKey {
+    let kind = match port.protocol {
+        IpProtocol::Udp => Kind::UdpRoute,
+        IpProtocol::Tcp | IpProtocol::Sctp => Kind::TcpRoute,
+    };
+    Name::new(
+        &service.namespace,
+        &format!("{NAME_PREFIX}{}-{}", service.name, port.port),
+    )
+    .key(kind)
+}
+
 /// The name of the listener for a port.
 pub fn listener_name(port: &ServicePort) -> String {
     format!("{}-{}", port.protocol, port.port).to_lowercase()

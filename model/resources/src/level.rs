@@ -6,6 +6,8 @@ pub const OLDEST_LEVEL: u32 = 6;
 pub const AUTO_FORWARDING: u32 = 8;
 /// Introduced Bans.
 pub const BANS: u32 = 8;
+/// Introduced `withdrawWhenDown` in an IPAddressPool, and the BGP daemon's state in address reports.
+pub const BGP_STATE: u32 = 8;
 /// Introduced the condition `guideway.dev/Healthy`.
 pub const DIAGNOSED: u32 = 6;
 /// Introduced the Endpoints kind, and enforcement of settings that level 6 only stored.
@@ -23,6 +25,9 @@ pub const KERNEL_FORWARDING: u32 = 7;
 pub const KUBERNETES_SOURCES: u32 = 7;
 /// Introduced last good versions of Secrets and ConfigMaps.
 pub const LAST_GOOD: u32 = 8;
+/// Introduced MetalLB's annotations, reclaiming of previous addresses, the condition `guideway.dev/Healthy` of a Service, and
+/// `servicesWithoutClass` and `disconnect` in a KubernetesSource.
+pub const METALLB_MIGRATION: u32 = 8;
 /// Introduced the role `system:monitoring`.
 pub const MONITORING: u32 = 7;
 /// Introduced ResourceQuotas and ExposurePolicies.

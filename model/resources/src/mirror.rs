@@ -2,6 +2,8 @@
 //!
 //! The uid says which source an object is from, because users can neither choose nor change it. The label repeats it for selectors.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use crate::generated::generator;
@@ -15,6 +17,10 @@ use crate::resource::{
 
 /// The label of mirrored objects; its value is the name of the source.
 pub const SOURCE_LABEL: &str = "guideway.dev/kubernetes-source";
+
+/// The annotation with the addresses, separated by commas, that a Gateway or Service had in its status when it was first mirrored.
+/// Allocation prefers them.
+pub const PREVIOUS_ADDRESSES: &str = "guideway.dev/previous-addresses";
 
 /// The kinds that are mirrored, in the order in which they are written: a listener opens after its policies and certificates exist.
 pub const MIRRORED_KINDS: [Kind; 13] = [
@@ -62,6 +68,16 @@ pub struct Mirror {
 /// The uid of the copy of an object that has the uid `remote` in Kubernetes.
 pub fn mirrored_uid(source: &str, remote: &str) -> Uid {
     Uid(format!("{UID_PREFIX}{source}/{remote}"))
+}
+
+/// The first 16 addresses in [`PREVIOUS_ADDRESSES`].
+pub fn previous_addresses(meta: &ObjectMeta) -> impl Iterator<Item = IpAddr> {
+    let entries = meta
+        .annotations
+        .get(PREVIOUS_ADDRESSES)
+        .into_iter()
+        .flat_map(|text| text.split(','));
+    entries.take(16).filter_map(|entry| entry.trim().parse().ok())
 }
 
 /// The source that wrote an object.

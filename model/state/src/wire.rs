@@ -437,6 +437,7 @@ mod tests {
                 message: "m".to_owned(),
             }),
             unheard: vec![node],
+            bgp: None,
         }
     }
 

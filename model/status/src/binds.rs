@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindAddress, BindFailure, BindResult, SocketKey};
+use guideway_resources::meta::ConditionStatus;
 
 use crate::condition::enumerate;
 use crate::floating_address::{PENDING, announced};
@@ -56,7 +57,7 @@ impl Binds {
                 let message = format!("floating address {address}: {}", announced.message);
                 if announced.reason == PENDING {
                     binds.unannounced = Some(message);
-                } else if !announced.is_true() {
+                } else if announced.status == ConditionStatus::False {
                     binds.unannounceable.push(message);
                 }
             } else if state.is_on_no_node(address) {

@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
-use guideway_plan::floating::{Assignment, ProblemKind};
+use guideway_plan::floating::{Assignment, BgpState, ProblemKind, WITHDRAWN};
 use guideway_plan::node::NodeId;
+use guideway_resources::level;
 use guideway_resources::resource::{
     AddressMove, Announce, FloatingAddress, IpAddressPool, IpAddressPoolStatus, MoveReason,
 };
@@ -105,6 +106,17 @@ pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
     if let Some(failure) = failure(ANNOUNCED, &conflicts) {
         return failure;
     }
+    let is_bgp = state.level() >= level::BGP_STATE
+        && (state.address_pool_of(address)).is_some_and(|pool| pool.spec.announce == Announce::Bgp);
+    if is_bgp && !holders.is_empty() {
+        return advertised(state, address);
+    }
+    let mut reported = state
+        .address_reports(address)
+        .filter_map(|(_, report)| report.problem.as_ref());
+    if is_bgp && reported.any(|problem| problem.message == WITHDRAWN) {
+        return Derived::fails(ANNOUNCED, "EndpointsDown", WITHDRAWN);
+    }
     if !holders.is_empty() {
         let names: Vec<String> = holders.iter().map(|node| format!("{:?}", name(state, *node))).collect();
         return Derived::holds(
@@ -122,6 +134,60 @@ pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
     }
     failure(ANNOUNCED, &problems)
         .unwrap_or_else(|| Derived::fails(ANNOUNCED, "NoEligibleNode", "every node is down or drained"))
+}
+
+/// `Announced` for a BGP address that some node holds. The best state among the holders decides.
+fn advertised(state: &dyn StateView, address: IpAddr) -> Derived {
+    let holders = || {
+        state
+            .address_reports(address)
+            .filter(|(_, report)| report.owner.is_some())
+    };
+    let best = holders().filter_map(|(_, report)| report.bgp.as_ref()).min();
+    // A node that has seen no daemon may export the address in another way.
+    let is_unknown = holders().any(|(_, report)| report.bgp.is_none());
+    let best = best.filter(|best| !is_unknown || **best <= BgpState::Pending);
+    let nodes = holders().filter(|(_, report)| report.bgp.as_ref() == best);
+    let nodes: Vec<String> = nodes.map(|(node, _)| format!("{:?}", name(state, node))).collect();
+    let nodes = enumerate(&nodes, ", ");
+    let remedy = "set bgp.bird_socket or bgp.frr_socket to verify that it is advertised";
+    match best {
+        Some(BgpState::Advertised) => Derived::holds(
+            ANNOUNCED,
+            "Announced",
+            format!("advertised to a BGP peer by node {nodes}"),
+        ),
+        Some(BgpState::Connected) => Derived::holds(
+            ANNOUNCED,
+            "BgpConnected",
+            format!("on loopback of node {nodes}, where a BGP daemon has a TCP connection to a peer; {remedy}"),
+        ),
+        Some(BgpState::Pending) => Derived::fails(ANNOUNCED, PENDING, "waiting for a BGP daemon to advertise it"),
+        Some(BgpState::QueryFailed(cause)) => Derived::unknown(
+            ANNOUNCED,
+            "BgpQueryFailed",
+            format!("on loopback of node {nodes}, whose BGP daemon cannot be queried: {cause}"),
+        ),
+        Some(BgpState::NotAdvertised) => Derived::fails(
+            ANNOUNCED,
+            "NotAdvertised",
+            format!(
+                "the BGP daemon of node {nodes} does not advertise it; run `guideway bgp-config` again and reload the daemon"
+            ),
+        ),
+        Some(BgpState::SessionsDown) => Derived::fails(
+            ANNOUNCED,
+            "BgpSessionsDown",
+            format!("node {nodes} has no established BGP session; check the daemon, its peers and the password"),
+        ),
+        None => Derived::unknown(
+            ANNOUNCED,
+            "NoBgpDaemon",
+            format!(
+                "on loopback of node {nodes}, where no BGP daemon was seen; start one with the output of `guideway bgp-config`"
+            ),
+        ),
+    }
 }
 
 /// Whether the address would survive the loss of a node, and every live node could take it.

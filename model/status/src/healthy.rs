@@ -204,7 +204,7 @@ fn not_local<'a>(mut verdicts: impl Iterator<Item = &'a Verdict>) -> Option<Deri
 }
 
 /// An error message if no weighted backendRef has a ready endpoint.
-fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
+pub(crate) fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
     let refs = undrained(state, route);
     if refs.iter().any(|(_, ready)| !ready.is_empty()) {
         return None;

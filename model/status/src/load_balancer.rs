@@ -1,5 +1,6 @@
 //! Status of a Service of type LoadBalancer: its addresses, and whether they are served.
 
+use guideway_plan::diagnosis::Cause;
 use guideway_resources::generated::{self, PORTS};
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
@@ -10,10 +11,10 @@ use guideway_resources::resource::{
     ServiceType,
 };
 
-use crate::condition::{ACCEPTED, Derived, LOAD_BALANCER_READY, PROGRAMMED, Stamp};
+use crate::condition::{ACCEPTED, Derived, HEALTHY, LOAD_BALANCER_READY, PROGRAMMED, Stamp};
 use crate::owner::Owner;
 use crate::view::StateView;
-use crate::{gateway, requests};
+use crate::{gateway, healthy, requests};
 
 /// The reason for a Service that is older than the cluster level, and names no class.
 pub(crate) const NOT_EXPOSED: &str = "NotExposed";
@@ -56,7 +57,9 @@ pub(crate) fn derive(
     let status = LoadBalancerStatus {
         ingress: ingress.collect(),
     };
-    let invalid = requests::requests(service).err().or(service.source_ranges().err());
+    let invalid = requests::requests(service, state.level())
+        .err()
+        .or(service.source_ranges().err());
     let failure = (invalid.map(|message| ("Invalid", message)))
         .or_else(|| state.address_shortfall(&key))
         .or_else(|| Some(("NotGenerated", state.missing_generated(&key)?)))
@@ -67,6 +70,25 @@ pub(crate) fn derive(
         None => Derived::holds(LOAD_BALANCER_READY, "Ready", "every port is served at every address"),
     };
     Some((condition, Some(status)))
+}
+
+/// `Healthy=False` for an exposed Service with a port that has no ready endpoint.
+pub(crate) fn no_endpoints(state: &dyn StateView, service: &Service) -> Option<Derived> {
+    if state.level() < level::METALLB_MIGRATION || !state.exposes(service) {
+        return None;
+    }
+    let key = Name::of(&service.metadata).key(Kind::Service);
+    generated::served_ports(service).find_map(|port| {
+        let route = state.route(&generated::route_key(&key, port));
+        let route = route.filter(|route| generated::generator(route.metadata).as_ref() == Some(&key))?;
+        let message = format!(
+            "port {}/{}: {}",
+            port.port,
+            port.protocol,
+            healthy::without_endpoints(state, &route)?
+        );
+        Some(Derived::fails(HEALTHY, Cause::NoEndpoints.reason(), message))
+    })
 }
 
 /// Why a port has no listener.

@@ -5,13 +5,15 @@ use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{LoadBalancerStatus, Service, ServiceStatus};
 
-use crate::condition::{Derived, LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, Stamp, merge};
+use crate::condition::{Derived, HEALTHY, LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, Stamp, merge};
 use crate::load_balancer;
 use crate::view::StateView;
 
 /// The condition types that this controller owns.
 pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
-    if state.level() >= level::FLOATING_ADDRESSES {
+    if state.level() >= level::METALLB_MIGRATION {
+        &[NO_ENDPOINT_SLICES, LOAD_BALANCER_READY, HEALTHY]
+    } else if state.level() >= level::FLOATING_ADDRESSES {
         &[NO_ENDPOINT_SLICES, LOAD_BALANCER_READY]
     } else {
         &[NO_ENDPOINT_SLICES]
@@ -36,7 +38,11 @@ pub fn derive(state: &dyn StateView, service: &Service, stamp: Stamp) -> Service
     let was_exposed = state.level() >= level::FLOATING_ADDRESSES
         && (service.status.conditions.iter())
             .any(|old| old.condition_type == LOAD_BALANCER_READY && old.reason != load_balancer::NOT_EXPOSED);
-    let derived = derived.into_iter().chain(ready).collect();
+    let derived = derived
+        .into_iter()
+        .chain(ready)
+        .chain(load_balancer::no_endpoints(state, service))
+        .collect();
     ServiceStatus {
         conditions: merge(&service.status.conditions, own(state), derived, stamp),
         load_balancer: match addresses.flatten() {

@@ -3156,6 +3156,8 @@ export interface components {
             apiAddress?: string;
             /** @description Proxy or Auto: the mode of routes on these addresses whose BackendTrafficPolicy sets none. Default Proxy. */
             defaultForwardingMode?: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
+            /** @description For BGP: withdraw an address while none of its routes has a healthy endpoint, so that another site takes over. */
+            withdrawWhenDown?: boolean;
         };
         "dev.guideway.v1alpha1.AddressRange": string;
         /**
@@ -3370,6 +3372,10 @@ export interface components {
             endpoints: components["schemas"]["dev.guideway.v1alpha1.KubernetesEndpoints"];
             /** @description The Kubernetes namespaces to mirror; default all. */
             namespaces?: string[];
+            /** @description Also serve Services of type LoadBalancer that have no `loadBalancerClass`. Stop the cluster's other load balancer first. */
+            servicesWithoutClass?: boolean;
+            /** @description Stop serving the cluster, and clear Guideway's addresses and conditions in Kubernetes. `guideway kubernetes disconnect` sets it. */
+            disconnect?: boolean;
         };
         /** @description A Secret with a kubeconfig. */
         "dev.guideway.v1alpha1.KubeconfigSecretRef": {
@@ -3385,7 +3391,7 @@ export interface components {
         "dev.guideway.v1alpha1.KubernetesEndpoints": "Pod" | "NodePort";
         /** @description `status` of a KubernetesSource. */
         "dev.guideway.v1alpha1.KubernetesSourceStatus": {
-            /** @description `Connected`, `CRDsInstalled`, `Authorized`, `Synced` and `ObjectsAccepted`. */
+            /** @description `Connected`, `CRDsInstalled`, `Authorized`, `Synced` and `ObjectsAccepted`; with `spec.disconnect` also `StatusCleared`. */
             conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
             /**
              * Format: int64

@@ -205,7 +205,7 @@ pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expir
 
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[
     applies("", "addresses announce autoAssign sharing interface apiAddress"),
-    applies("", "defaultForwardingMode"),
+    applies("", "defaultForwardingMode withdrawWhenDown"),
     noted(
         "",
         "purpose",
@@ -223,6 +223,6 @@ pub(super) const EXPOSURE_POLICY: &[Row] = &[
 ];
 
 pub(super) const KUBERNETES_SOURCE: &[Row] = &[
-    applies("", "endpoints namespaces"),
+    applies("", "endpoints namespaces servicesWithoutClass disconnect"),
     applies("kubeconfigSecretRef", "namespace name"),
 ];

@@ -60,6 +60,9 @@ pub struct IpAddressPoolSpec {
     /// Proxy or Auto: the mode of routes on these addresses whose BackendTrafficPolicy sets none. Default Proxy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub default_forwarding_mode: ForwardingMode,
+    /// For BGP: withdraw an address while none of its routes has a healthy endpoint, so that another site takes over.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub withdraw_when_down: bool,
 }
 
 /// How traffic for an address reaches the nodes.
@@ -199,6 +202,12 @@ impl Rules for IpAddressPool {
                 "spec.defaultForwardingMode",
                 "must be Proxy or Auto, because other modes refuse some routes; set those in a BackendTrafficPolicy",
             ),
+        }
+        if spec.withdraw_when_down && (spec.announce != Announce::Bgp || spec.purpose != PoolPurpose::Listener) {
+            errors.forbidden(
+                "spec.withdrawWhenDown",
+                "must only be set when announce is BGP and purpose is Listener",
+            );
         }
         if let Some(interface) = &spec.interface {
             if spec.announce != Announce::Layer2 {

@@ -37,6 +37,12 @@ pub struct KubernetesSourceSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     pub namespaces: Vec<String>,
+    /// Also serve Services of type LoadBalancer that have no `loadBalancerClass`. Stop the cluster's other load balancer first.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub services_without_class: bool,
+    /// Stop serving the cluster, and clear Guideway's addresses and conditions in Kubernetes. `guideway kubernetes disconnect` sets it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub disconnect: bool,
 }
 
 /// A Secret with a kubeconfig.
@@ -64,7 +70,7 @@ pub enum KubernetesEndpoints {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KubernetesSourceStatus {
-    /// `Connected`, `CRDsInstalled`, `Authorized`, `Synced` and `ObjectsAccepted`.
+    /// `Connected`, `CRDsInstalled`, `Authorized`, `Synced` and `ObjectsAccepted`; with `spec.disconnect` also `StatusCleared`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
     /// Number of mirrored objects.
@@ -78,6 +84,9 @@ pub struct KubernetesSourceStatus {
 impl KubernetesSource {
     /// The key of the kubeconfig in its Secret.
     pub const KUBECONFIG_KEY: &'static str = "kubeconfig";
+
+    /// The condition that is True once `spec.disconnect` has taken full effect.
+    pub const STATUS_CLEARED: &'static str = "StatusCleared";
 }
 
 impl Rules for KubernetesSource {

@@ -6,6 +6,7 @@
 mod admit;
 mod allocate;
 mod isolation;
+mod preferred;
 mod reports;
 pub(crate) mod requests;
 pub(crate) mod services;

@@ -70,6 +70,13 @@ impl State {
     /// endpoints from SRV records and ExternalName Services.
     pub const EXTENDED_CHECKS: u32 = level::EXTENDED_CHECKS;
 
+    /// The level that introduced `withdrawWhenDown` in an IPAddressPool, and the BGP daemon's state in address reports.
+    pub const BGP_STATE: u32 = level::BGP_STATE;
+
+    /// The level that introduced MetalLB's annotations, reclaiming of previous addresses, and `servicesWithoutClass` and
+    /// `disconnect` in a KubernetesSource.
+    pub const METALLB_MIGRATION: u32 = level::METALLB_MIGRATION;
+
     /// An object as the current level stores it. Binaries below level 8 do not keep an explicit `mode: Proxy`.
     pub fn at_level(&self, mut object: Object) -> Object {
         if let Object::BackendTrafficPolicy(policy) = &mut object
@@ -179,6 +186,14 @@ impl Command {
             }
             Command::Mirror(mirror) if mirror.put.iter().any(has_extended_check) => State::EXTENDED_CHECKS,
             Command::Mirror(_) => State::KUBERNETES_SOURCES,
+            Command::ReportAddresses { reports, .. }
+                if reports
+                    .iter()
+                    .flat_map(|(_, report)| report)
+                    .any(|report| report.bgp.is_some()) =>
+            {
+                State::BGP_STATE
+            }
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object_level(object),
             Command::Delete { key, .. } => key.kind.level(),
@@ -216,6 +231,10 @@ fn object_level(object: &Object) -> u32 {
         Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
         Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode == ForwardingMode::Auto => {
             State::AUTO_FORWARDING
+        }
+        Object::IpAddressPool(pool) if pool.spec.withdraw_when_down => State::BGP_STATE,
+        Object::KubernetesSource(source) if source.spec.services_without_class || source.spec.disconnect => {
+            State::METALLB_MIGRATION
         }
         Object::IpAddressPool(pool) if pool.spec.default_forwarding_mode != ForwardingMode::Proxy => {
             State::AUTO_FORWARDING

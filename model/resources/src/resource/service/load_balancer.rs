@@ -10,12 +10,25 @@ use crate::settings::{AffinityKind, SourceFilter};
 /// Kubernetes reads this annotation when `spec.loadBalancerSourceRanges` is empty.
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
+/// The prefixes of MetalLB's annotations: the current one, then the deprecated one.
+const METALLB_PREFIXES: [&str; 2] = ["metallb.io", "metallb.universe.tf"];
+
 impl Service {
     /// The `loadBalancerClass` of Services that Guideway serves.
     pub const LOAD_BALANCER_CLASS: &'static str = "guideway.dev/load-balancer";
 
     /// The annotation that names the IPAddressPool to take addresses from.
     pub const ADDRESS_POOL: &'static str = "guideway.dev/address-pool";
+
+    /// The value of a MetalLB annotation such as `address-pool`, unless it is blank.
+    #[doc(hidden)]
+    pub fn metallb_annotation(&self, name: &str) -> Option<&str> {
+        let annotations = &self.metadata.annotations;
+        let values = METALLB_PREFIXES
+            .iter()
+            .filter_map(|prefix| annotations.get(&format!("{prefix}/{name}")));
+        values.map(|value| value.trim()).find(|value| !value.is_empty())
+    }
 
     /// The CIDRs whose clients may connect; empty for all.
     ///

@@ -34,6 +34,7 @@ impl State {
         }
         let mut users: Vec<ObjectKey> = users.into_iter().collect();
         users.sort_by_cached_key(|user| self.get(user).map(Precedence::of_object));
+        users.sort_by_cached_key(|user| self.reclaimable(user).next().is_none());
         // Allocate requested addresses first, so that automatic assignment cannot take them.
         for exact in [true, false] {
             for user in &users {

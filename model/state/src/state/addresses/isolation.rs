@@ -168,7 +168,7 @@ fn free_requests(object: &Object) -> Vec<Request> {
             let class = service.spec.load_balancer_class.as_ref();
             let is_ours = service.spec.service_type == ServiceType::LoadBalancer
                 && class.is_none_or(|class| class == Service::LOAD_BALANCER_CLASS);
-            let mut all = requests(service).unwrap_or_default();
+            let mut all = requests(service, State::FLOATING_ADDRESSES).unwrap_or_default();
             all.retain(|request| is_ours && matches!(request, Request::Free { .. }));
             all
         }

@@ -35,7 +35,9 @@ impl State {
             Some(Object::Gateway(gateway)) if self.is_ours(&gateway.spec.gateway_class_name) => {
                 self.gateway_requests(user, gateway)
             }
-            Some(Object::Service(service)) if self.exposes(service) => requests::requests(service).unwrap_or_default(),
+            Some(Object::Service(service)) if self.exposes(service) => {
+                requests::requests(service, self.level).unwrap_or_default()
+            }
             Some(Object::IpAddressPool(pool)) if pool.spec.purpose == PoolPurpose::Source => {
                 let addresses = pool.spec.addresses.iter().flat_map(|range| range.addresses());
                 addresses.take(IpAddressPool::MAX_SOURCES).map(Request::Exact).collect()
@@ -151,6 +153,9 @@ impl State {
         if matches!(request, Request::Free { optional: true, .. }) && family.is_some_and(is_held) {
             return Err("it already has an address of the preferred family".to_owned());
         }
+        if let Some(address) = self.preferred_address(user, pool, family, held) {
+            return Ok(address);
+        }
         let pools = self.candidate_pools(user, pool)?;
         let assignable: Vec<_> = pools
             .iter()
@@ -190,7 +195,7 @@ impl State {
         })
     }
 
-    fn check_exact(&self, user: &ObjectKey, address: IpAddr) -> Result<(), String> {
+    pub(super) fn check_exact(&self, user: &ObjectKey, address: IpAddr) -> Result<(), String> {
         if let Some((node, _)) = self.node_with_address(|own| own == address) {
             return Err(format!("{address} is the own address of node {node:?}; choose another"));
         }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use guideway_resources::generated::{NAME_PREFIX, UID_PREFIX, gateway_key, generator, listener_name, served_ports};
+use guideway_resources::generated::{UID_PREFIX, gateway_key, generator, listener_name, route_key, served_ports};
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::{ObjectMeta, OwnerReference, Uid};
 use guideway_resources::mirror::{SOURCE_LABEL, mirrored_from};
 use guideway_resources::name::Name;
 use guideway_resources::object::{FieldValidation, Object, ObjectKey};
-use guideway_resources::resource::{IpProtocol, Service, ServicePort, ServiceType};
+use guideway_resources::resource::{Service, ServiceType};
 use serde_json::{Value, json};
 
 use crate::state::batch::Batch;
@@ -148,18 +148,6 @@ impl State {
         let own = all.filter(|object| generator(object.meta()).as_ref() == Some(service));
         own.map(Object::key).collect()
     }
-}
-
-fn route_key(service: &ObjectKey, port: &ServicePort) -> ObjectKey {
-    let kind = match port.protocol {
-        IpProtocol::Udp => Kind::UdpRoute,
-        IpProtocol::Tcp | IpProtocol::Sctp => Kind::TcpRoute,
-    };
-    Name::new(
-        &service.namespace,
-        &format!("{NAME_PREFIX}{}-{}", service.name, port.port),
-    )
-    .key(kind)
 }
 
 /// Decoded like a manifest, so that it has the same defaults.

@@ -46,8 +46,11 @@ impl State {
             let quotas = self.list(Kind::ResourceQuota, Some(&user.namespace), None);
             work.dirty_status.extend(quotas.map(Object::key));
         }
-        let gateways = work.dirty_status.iter().filter(|key| key.kind == Kind::Gateway);
-        let services = gateways.filter_map(|key| generated::generator(self.get(key)?.meta()));
+        let parts = work.dirty_status.iter().filter(|key| match key.kind {
+            Kind::TcpRoute | Kind::UdpRoute => self.level >= State::METALLB_MIGRATION,
+            kind => kind == Kind::Gateway,
+        });
+        let services = parts.filter_map(|key| generated::generator(self.get(key)?.meta()));
         work.dirty_status.extend(services.collect::<Vec<ObjectKey>>());
     }
 

@@ -81,6 +81,63 @@ fn new_pool_adopts_only_named_addresses() {
     }
 }
 
+fn annotated(name: &str, port: u16, annotations: Value) -> Value {
+    let mut service = balanced(name, json!({"ports": [{"port": port}]}));
+    service["metadata"]["annotations"] = annotations;
+    service
+}
+
+#[test]
+fn metallb_annotations_select_addresses() {
+    let mut world = World::new();
+    world.create(pool("p", json!({"addresses": ["203.0.113.1-203.0.113.9"]})));
+    world.create(pool(
+        "q",
+        json!({"addresses": ["198.51.100.1-198.51.100.9"], "autoAssign": false}),
+    ));
+    let shared = |key: &str| json!({"metallb.io/allow-shared-ip": key});
+    for (name, port, annotations, expected) in [
+        (
+            "exact",
+            80,
+            json!({"metallb.io/loadBalancerIPs": " 203.0.113.7 "}),
+            "203.0.113.7",
+        ),
+        (
+            "pooled",
+            80,
+            json!({"metallb.universe.tf/address-pool": "q"}),
+            "198.51.100.1",
+        ),
+        ("first", 80, shared("a"), "203.0.113.1"),
+        ("other-port", 81, shared("a"), "203.0.113.1"),
+        ("same-port", 80, shared("a"), "203.0.113.2"),
+        ("other-key", 82, shared("b"), "203.0.113.3"),
+        ("malformed", 80, json!({"metallb.io/loadBalancerIPs": "203.0.113"}), ""),
+        (
+            "two-ipv4",
+            80,
+            json!({"metallb.io/loadBalancerIPs": "203.0.113.8,203.0.113.9"}),
+            "",
+        ),
+    ] {
+        world.create(annotated(name, port, annotations));
+        assert_eq!(held(&world, Kind::Service, name).join(","), expected, "{name}");
+    }
+}
+
+#[test]
+fn previous_address_is_reclaimed_if_free() {
+    let mut world = World::new();
+    let previous = json!({"guideway.dev/previous-addresses": "203.0.113.1"});
+    world.create(annotated("a-new", 80, json!({})));
+    world.create(annotated("returning", 80, previous.clone()));
+    world.create(pool("p", json!({"addresses": ["203.0.113.1-203.0.113.9"]})));
+    world.create(annotated("late", 81, previous));
+    let found = ["a-new", "returning", "late"].map(|name| held(&world, Kind::Service, name).join(","));
+    assert_eq!(found, ["203.0.113.2", "203.0.113.1", "203.0.113.3"]);
+}
+
 #[test]
 fn namespace_selector_affects_only_new_users() {
     let mut world = World::new();
