@@ -27,7 +27,8 @@ if [[ -z ${KUBERNETES_BIN:-} ]]; then
 fi
 KUBECTL=$(scripts/kubectl.sh)
 GATEWAY_API_DIR=$(scripts/gateway-api.sh)
-export KUBERNETES_BIN KUBECTL GATEWAY_API_DIR
+OLD_GATEWAY_API_DIRS=$(scripts/gateway-api.sh v1.1.0):$(scripts/gateway-api.sh v1.4.0)
+export KUBERNETES_BIN KUBECTL GATEWAY_API_DIR OLD_GATEWAY_API_DIRS
 
 # The same selection as `make test`, so that the two share one build.
 mkdir -p "$target"

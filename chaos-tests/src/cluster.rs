@@ -82,23 +82,33 @@ impl Cluster {
 
     /// [`Cluster::start`] with `KEY=VALUE` settings for every node.
     pub fn start_with(settings: &[&str]) -> Cluster {
+        Cluster::start_nodes(3, settings)
+    }
+
+    /// Starts one node, for tests in which several could not bind the same address.
+    pub fn start_single() -> Cluster {
+        Cluster::start_nodes(1, &[])
+    }
+
+    fn start_nodes(nodes: usize, settings: &[&str]) -> Cluster {
         let temporary = tempfile::tempdir().expect("a temporary directory can be made");
-        let mut cluster = Cluster::start_in_with(temporary.path(), settings);
+        let mut cluster = Cluster::start_in_with(temporary.path(), nodes, settings);
         cluster.temporary = Some(temporary);
         cluster
     }
 
     /// [`Cluster::start`] with everything in `directory`, which may have been prepared.
     pub fn start_in(directory: &Path) -> Cluster {
-        Cluster::start_in_with(directory, &[])
+        Cluster::start_in_with(directory, 3, &[])
     }
 
-    fn start_in_with(directory: &Path, settings: &[&str]) -> Cluster {
+    fn start_in_with(directory: &Path, nodes: usize, settings: &[&str]) -> Cluster {
         let addresses = Addresses::claim();
         let ready_file = directory.join("ready.json");
         let (base, data) = (addresses.base().to_string(), directory.join(DATA));
         let (data, ready) = (data.to_string_lossy(), ready_file.to_string_lossy());
-        let mut arguments = vec!["demo", "--no-endpoints", "--nodes", "3", "--base-address", &base];
+        let count = nodes.to_string();
+        let mut arguments = vec!["demo", "--no-endpoints", "--nodes", &count, "--base-address", &base];
         arguments.extend(["--data-dir", &data, "--ready-file", &ready]);
         arguments.extend(settings.iter().flat_map(|setting| ["--set", *setting]));
         let mut demo = Process::start(binary::guideway(), arguments);
@@ -107,7 +117,7 @@ impl Cluster {
             let text = std::fs::read(&ready_file).map_err(|error| format!("{error}; output:\n{}", demo.tail()))?;
             serde_json::from_slice(&text).map_err(|error| error.to_string())
         });
-        assert_eq!(ready.nodes.len(), 3, "the ready file lists every node");
+        assert_eq!(ready.nodes.len(), nodes, "the ready file lists every node");
         credentials::read(&ready.kubeconfig);
         Cluster {
             origin: Origin::Demo(demo),

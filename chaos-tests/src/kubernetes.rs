@@ -7,7 +7,7 @@ mod proxy;
 mod site;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use base64::Engine;
@@ -140,6 +140,19 @@ impl Kubernetes {
             .chain(files.iter().map(String::as_str))
             .collect();
         self.kubectl.must(&arguments);
+        wait::until("the CRDs are established", || {
+            self.kubectl
+                .run(&["wait", "--for=condition=Established", "--timeout=90s", "crd", "--all"])
+        });
+    }
+
+    /// Installs or upgrades to the experimental channel of a Gateway API module.
+    pub fn install_experimental_gateway_api(&self, module: &Path) {
+        for kind in ["gatewayclasses", "gateways", "tcproutes"] {
+            let file = module.join(format!("config/crd/experimental/gateway.networking.k8s.io_{kind}.yaml"));
+            self.kubectl
+                .must(&["apply", "--server-side", &format!("--filename={}", file.display())]);
+        }
         wait::until("the CRDs are established", || {
             self.kubectl
                 .run(&["wait", "--for=condition=Established", "--timeout=90s", "crd", "--all"])

@@ -7,7 +7,9 @@ mod conditions;
 mod dashboard;
 mod external_name;
 mod faults;
+mod migration;
 mod traffic;
+mod versions;
 
 use guideway_chaos_tests::api::path_of;
 use guideway_chaos_tests::{Api, wait};

@@ -1,7 +1,9 @@
 //! The watch cache of one Kubernetes cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use guideway_model::resource::GATEWAY_GROUP;
 use guideway_model::{Kind, ObjectKey};
 
 use crate::node_ports::Node;
@@ -55,6 +57,8 @@ pub(crate) struct Failure {
     /// The HTTP status; `None` without a response.
     pub(crate) code: Option<u16>,
     pub(crate) message: String,
+    /// The delay that the response's `Retry-After` asks for.
+    pub(crate) retry_after: Duration,
 }
 
 #[derive(Default)]
@@ -77,6 +81,11 @@ impl Watch {
             Kind::Secret | Kind::ConfigMap => Watch::One(key.clone()),
             kind => Watch::All(kind),
         }
+    }
+
+    /// Whether a failure only says that a kind of the Gateway API is not installed. Each version and channel has its own set.
+    pub(crate) fn is_absent(&self, failure: &Failure) -> bool {
+        failure.code == Some(404) && matches!(self, Watch::All(kind) if kind.info().group == GATEWAY_GROUP)
     }
 
     pub(crate) fn name(&self) -> String {

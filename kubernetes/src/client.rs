@@ -1,13 +1,15 @@
-//! Requests to one API server, each with a timeout.
+//! Requests to one API server, each with a timeout. A failure carries the response's `Retry-After`, which the caller must wait for.
 
 use std::error::Error;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use guideway_model::Kind;
-use hyper::header::CONTENT_TYPE;
-use hyper::{Method, Request};
+use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
+use hyper::{Method, Request, Response};
+use kube::client::Body;
 use kube::config::{Config, Kubeconfig};
 use kube::core::WatchEvent;
 use serde_json::Value;
@@ -18,6 +20,13 @@ use crate::{kubeconfig, metrics};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A longer `Retry-After` is cut to this, so that one response cannot stop a mirror for good.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
+/// A request extension that receives the response's `Retry-After`, because kube's errors have no headers.
+#[derive(Clone, Default)]
+struct RetryAfter(Arc<OnceLock<Duration>>);
 
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -37,8 +46,10 @@ impl Client {
         config.proxy_url = None;
         config.default_retry = false;
         config.connect_timeout = Some(PROBE_TIMEOUT);
+        let transport = kube::Client::try_from(config).map_err(|error| error.to_string())?;
+        let service = tower::service_fn(move |request| Box::pin(exchange(transport.clone(), request)));
         Ok(Client {
-            inner: kube::Client::try_from(config).map_err(|error| error.to_string())?,
+            inner: kube::Client::new(service, "default"),
             source: source.to_owned(),
         })
     }
@@ -63,9 +74,10 @@ impl Client {
         &self,
         path: &str,
     ) -> Result<BoxStream<'static, kube::Result<WatchEvent<Value>>>, Failure> {
-        let request = self.request("watch", path, None)?;
+        let mut request = self.request("watch", path, None)?;
+        let retry_after = RetryAfter::attach(&mut request);
         match timeout(REQUEST_TIMEOUT, Box::pin(self.inner.request_events::<Value>(request))).await {
-            Ok(events) => Ok(events?.boxed()),
+            Ok(events) => Ok(events.map_err(|error| retry_after.failure(error))?.boxed()),
             Err(_) => Err(Failure::new("the request timed out")),
         }
     }
@@ -83,12 +95,40 @@ impl Client {
         request.map_err(|error| Failure::new(&error.to_string()))
     }
 
-    async fn send(&self, request: Request<Vec<u8>>, limit: Duration) -> Result<String, Failure> {
+    async fn send(&self, mut request: Request<Vec<u8>>, limit: Duration) -> Result<String, Failure> {
+        let retry_after = RetryAfter::attach(&mut request);
         match timeout(limit, Box::pin(self.inner.request_text(request))).await {
-            Ok(response) => Ok(response?),
+            Ok(response) => response.map_err(|error| retry_after.failure(error)),
             Err(_) => Err(Failure::new("the request timed out")),
         }
     }
+}
+
+impl RetryAfter {
+    fn attach(request: &mut Request<Vec<u8>>) -> RetryAfter {
+        let slot = RetryAfter::default();
+        request.extensions_mut().insert(slot.clone());
+        slot
+    }
+
+    fn failure(&self, error: kube::Error) -> Failure {
+        Failure {
+            retry_after: self.0.get().copied().unwrap_or_default(),
+            ..error.into()
+        }
+    }
+}
+
+/// Sends a request and fills its [`RetryAfter`]. Kubernetes gives the delay in seconds, never as a date.
+async fn exchange(transport: kube::Client, mut request: Request<Body>) -> kube::Result<Response<Body>> {
+    let slot = request.extensions_mut().remove::<RetryAfter>();
+    let response = transport.send(request).await?;
+    let header = response.headers().get(RETRY_AFTER);
+    let seconds = header.and_then(|value| value.to_str().ok()?.trim().parse::<u64>().ok());
+    if let Some((slot, seconds)) = slot.zip(seconds) {
+        slot.0.get_or_init(|| Duration::from_secs(seconds).min(MAX_RETRY_AFTER));
+    }
+    Ok(response)
 }
 
 /// The path of a kind's objects in one namespace, or in all for the empty name.
@@ -108,6 +148,7 @@ impl Failure {
         Failure {
             code: None,
             message: message.chars().take(500).collect(),
+            retry_after: Duration::ZERO,
         }
     }
 }

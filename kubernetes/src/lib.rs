@@ -2,7 +2,7 @@
 //!
 //! The Raft leader runs one `worker` for each KubernetesSource. Watches fill a `cache`; `selection` derives from it what should be
 //! stored; the worker proposes the difference, and `status` computes the patches for Kubernetes. Every pass compares both sides in
-//! full, so nothing depends on which events a leader has seen. `remote`, `cache`, `selection`, `node_ports`, `status` and `report` do no I/O.
+//! full, so nothing depends on which events a leader has seen. `remote`, `cache`, `selection`, `reclaim`, `node_ports`, `status` and `report` do no I/O.
 #![forbid(unsafe_code)]
 
 mod cache;
@@ -11,6 +11,7 @@ pub mod kubeconfig;
 mod manifest;
 mod metrics;
 mod node_ports;
+mod reclaim;
 mod remote;
 mod report;
 mod selection;
@@ -28,7 +29,7 @@ use guideway_model::state::Applied;
 use guideway_model::{Command, Outcome};
 use tokio::sync::watch;
 
-pub use self::manifest::manifest;
+pub use self::manifest::{manifest, manifest_without_gateway_api};
 pub use self::metrics::describe_metrics;
 pub use self::supervisor::run;
 

@@ -13,6 +13,16 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 /// A YAML stream with the ServiceAccount, its token and RBAC rules, the CRDs of the traffic policies, and the GatewayClass.
 /// `node_ports` adds permission to read Nodes.
 pub fn manifest(node_ports: bool) -> String {
+    let class = json!({
+        "apiVersion": Kind::GatewayClass.info().api_version(), "kind": "GatewayClass",
+        "metadata": {"name": BUILT_IN_CLASS}, "spec": {"controllerName": CONTROLLER_NAME},
+    });
+    // Last, so that everything else is applied in a cluster without the Gateway API's CRDs.
+    format!("{}\n---\n{}", manifest_without_gateway_api(node_ports), yaml(&class))
+}
+
+/// [`manifest`] without the GatewayClass.
+pub fn manifest_without_gateway_api(node_ports: bool) -> String {
     let objects = [
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}),
         json!({
@@ -37,16 +47,14 @@ pub fn manifest(node_ports: bool) -> String {
         }),
         definition(Kind::ClientTrafficPolicy),
         definition(Kind::BackendTrafficPolicy),
-        // Last, so that everything else is applied in a cluster without the Gateway API's CRDs.
-        json!({
-            "apiVersion": Kind::GatewayClass.info().api_version(), "kind": "GatewayClass",
-            "metadata": {"name": BUILT_IN_CLASS}, "spec": {"controllerName": CONTROLLER_NAME},
-        }),
     ];
-    // JSON is YAML too.
-    let text = |object: &Value| serde_saphyr::to_string(object).unwrap_or_else(|_| object.to_string());
-    let documents: Vec<String> = objects.iter().map(text).collect();
+    let documents: Vec<String> = objects.iter().map(yaml).collect();
     documents.join("\n---\n")
+}
+
+fn yaml(object: &Value) -> String {
+    // JSON is YAML too.
+    serde_saphyr::to_string(object).unwrap_or_else(|_| object.to_string())
 }
 
 fn rules(node_ports: bool) -> Vec<Value> {

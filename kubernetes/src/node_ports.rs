@@ -14,6 +14,8 @@ use crate::remote::{items, text};
 
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
+const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
+
 /// Maximum endpoints in an EndpointSlice.
 const SLICE_ENDPOINTS: usize = 1000;
 
@@ -21,16 +23,14 @@ const SLICE_ENDPOINTS: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) name: String,
-    /// Internal addresses, then external ones; none if the node is not ready or is excluded from load balancers.
+    /// Internal addresses, then external ones; none if the node is excluded from load balancers.
     addresses: Vec<IpAddr>,
 }
 
 impl Node {
     pub(crate) fn read(json: &Value) -> Node {
         let status = &json["status"];
-        let mut conditions = items(&status["conditions"]).iter();
-        let is_ready = conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
-        let is_eligible = is_ready && json["metadata"]["labels"][EXCLUDED].is_null();
+        let is_eligible = is_eligible(json);
         let mut addresses: Vec<IpAddr> = Vec::new();
         for wanted in ["InternalIP", "ExternalIP"] {
             let entries = items(&status["addresses"])
@@ -46,7 +46,20 @@ impl Node {
     }
 }
 
-/// The slices of a Service. With `externalTrafficPolicy: Local`, a node is an endpoint only while `pods` has one on it.
+/// The stable node set of Kubernetes' service controller (KEP-3458). It ignores readiness, because a node whose kubelet is silent
+/// may still carry traffic.
+fn is_eligible(node: &Value) -> bool {
+    let meta = &node["metadata"];
+    // The label excludes the node unless Go's `strconv.ParseBool` reads it as false.
+    let is_included = (meta["labels"][EXCLUDED].as_str())
+        .is_none_or(|value| ["0", "f", "F", "false", "False", "FALSE"].contains(&value));
+    let is_tainted = items(&node["spec"]["taints"])
+        .iter()
+        .any(|taint| taint["key"] == TO_BE_DELETED);
+    is_included && !is_tainted && meta["deletionTimestamp"].is_null()
+}
+
+/// The slices of a Service. No node is ready while no pod serves. With `externalTrafficPolicy: Local`, a node is an endpoint only while `pods` has one on it.
 pub(crate) fn slices(source: &str, service: &Service, nodes: &[&Node], pods: &[&EndpointSlice]) -> Vec<EndpointSlice> {
     let spec = &service.spec;
     let ports = spec
@@ -64,13 +77,21 @@ pub(crate) fn slices(source: &str, service: &Service, nodes: &[&Node], pods: &[&
         return Vec::new();
     }
     let local = (spec.external_traffic_policy == Some(ExternalTrafficPolicy::Local)).then(|| by_node(pods));
+    // kube-proxy falls back to terminating pods that still serve.
+    let mut all_pods = pods.iter().flat_map(|slice| &slice.endpoints).map(|pod| pod.conditions);
+    let has_pod = all_pods.any(|pod| pod.is_ready() || (pod.terminating == Some(true) && pod.is_serving()));
+    let cluster_wide = EndpointConditions {
+        ready: (!has_pod).then_some(false),
+        serving: (!has_pod).then_some(false),
+        ..EndpointConditions::default()
+    };
     // The primary family only, or each node would count twice.
     let is_ipv4 = spec.ip_families.first() != Some(&IpFamily::IPv6);
     let endpoints = nodes.iter().filter_map(|node| {
         let address = node.addresses.iter().find(|address| address.is_ipv4() == is_ipv4)?;
         let conditions = match &local {
             Some(local) => *local.get(node.name.as_str())?,
-            None => EndpointConditions::default(),
+            None => cluster_wide,
         };
         Some(SliceEndpoint {
             addresses: vec![address.to_string()],
@@ -120,4 +141,36 @@ fn by_node<'a>(pods: &[&'a EndpointSlice]) -> BTreeMap<&'a str, EndpointConditio
         }
     }
     nodes
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn selects_the_stable_node_set() {
+        let labelled = |value: &str| json!({"metadata": {"labels": {EXCLUDED: value}}});
+        for (node, expected) in [
+            (
+                json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}),
+                true,
+            ),
+            (
+                json!({"spec": {"unschedulable": true, "taints": [{"key": "other"}]}}),
+                true,
+            ),
+            (labelled("false"), true),
+            (labelled(""), false),
+            (labelled("true"), false),
+            (json!({"spec": {"taints": [{"key": TO_BE_DELETED}]}}), false),
+            (
+                json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}),
+                false,
+            ),
+        ] {
+            assert_eq!(is_eligible(&node), expected, "{node}");
+        }
+    }
 }

@@ -1,8 +1,9 @@
 //! Reads a Kubernetes object: its references, and the copy that Guideway would store.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_model::mirror::{SOURCE_LABEL, mirrored_uid};
+use guideway_model::mirror::{PREVIOUS_ADDRESSES, SOURCE_LABEL, mirrored_uid};
 use guideway_model::object::FieldValidation;
 use guideway_model::resource::{
     EndpointSlice, GATEWAY_GROUP, KubernetesEndpoints, KubernetesSource, Service, ServiceSpec, ServiceType,
@@ -27,6 +28,8 @@ pub(crate) struct Remote {
     pub(crate) generation: Option<i64>,
     pub(crate) status: Value,
     pub(crate) links: Links,
+    /// Whether it is a Service without a class that the source serves.
+    pub(crate) is_adopted: bool,
     /// The copy to store, or why the object is invalid.
     pub(crate) object: Result<Object, String>,
 }
@@ -36,7 +39,7 @@ pub(crate) struct Remote {
 pub(crate) struct Links {
     /// The class of a Gateway.
     pub(crate) class: String,
-    /// Whether it is a Service of Guideway's `loadBalancerClass`.
+    /// Whether it is a Service of type LoadBalancer that Guideway serves.
     pub(crate) is_load_balancer: bool,
     /// The parents of a route or ListenerSet, the targets of a policy, or the Service of a slice; each with the reference.
     pub(crate) parents: Vec<(ObjectKey, Value)>,
@@ -50,7 +53,12 @@ impl Remote {
         let key = object_key(kind, text(&meta["namespace"]), text(&meta["name"]));
         let (resource_version, generation) = (text(&meta["resourceVersion"]).to_owned(), meta["generation"].as_i64());
         let uid = mirrored_uid(&source.metadata.name, text(&meta["uid"]));
-        let (status, links) = (json["status"].clone(), Links::of(&key, &json));
+        let (status, mut links) = (json["status"].clone(), Links::of(&key, &json));
+        let is_adopted = source.spec.services_without_class
+            && kind == Kind::Service
+            && json["spec"]["type"] == "LoadBalancer"
+            && json["spec"]["loadBalancerClass"].is_null();
+        links.is_load_balancer |= is_adopted;
         let info = kind.info();
         let metadata = json!({
             "name": key.name, "namespace": key.namespace, "uid": uid, "creationTimestamp": meta["creationTimestamp"],
@@ -70,7 +78,7 @@ impl Remote {
             FieldValidation::Strict
         };
         let object = match Object::decode(kind, json, validation) {
-            Ok(decoded) => Ok(normalize(source, decoded.object, &links)),
+            Ok(decoded) => Ok(normalize(source, decoded.object, &links, &status)),
             Err(causes) => Err(describe(&causes)),
         };
         Remote {
@@ -80,6 +88,7 @@ impl Remote {
             generation,
             status,
             links,
+            is_adopted,
             object,
         }
     }
@@ -94,11 +103,20 @@ pub(crate) fn describe(causes: &[guideway_model::outcome::Cause]) -> String {
     causes.join("; ")
 }
 
-fn normalize(source: &KubernetesSource, mut object: Object, links: &Links) -> Object {
+fn normalize(source: &KubernetesSource, mut object: Object, links: &Links, status: &Value) -> Object {
     let keeps_annotations = !matches!(object.kind(), Kind::Secret | Kind::ConfigMap | Kind::EndpointSlice);
+    let previous = match object.kind() {
+        Kind::Gateway => addresses(&status["addresses"], "value"),
+        Kind::Service if links.is_load_balancer => addresses(&status["loadBalancer"]["ingress"], "ip"),
+        _ => Vec::new(),
+    };
     let meta = object.meta_mut();
     meta.annotations
-        .retain(|key, _| keeps_annotations && key != LAST_APPLIED);
+        .retain(|key, _| keeps_annotations && key != LAST_APPLIED && key != PREVIOUS_ADDRESSES);
+    if !previous.is_empty() {
+        meta.annotations
+            .insert(PREVIOUS_ADDRESSES.to_owned(), previous.join(","));
+    }
     meta.labels
         .insert(SOURCE_LABEL.to_owned(), source.metadata.name.clone());
     match &mut object {
@@ -129,11 +147,23 @@ fn normalize(source: &KubernetesSource, mut object: Object, links: &Links) -> Ob
     object
 }
 
+/// The IP addresses in a field of a status list.
+fn addresses(list: &Value, field: &str) -> Vec<String> {
+    let parsed = items(list)
+        .iter()
+        .filter_map(|entry| text(&entry[field]).parse::<IpAddr>().ok());
+    parsed.map(|address| address.to_string()).collect()
+}
+
 fn normalize_service(source: &KubernetesSource, spec: &mut ServiceSpec, links: &Links) {
     // Kubernetes has resolved it into EndpointSlices.
     spec.selector.clear();
     if source.spec.endpoints == KubernetesEndpoints::Pod {
         spec.health_check_node_port = 0;
+    }
+    // The copy of an adopted Service has the class too, so that it can stand in for the original.
+    if links.is_load_balancer {
+        spec.load_balancer_class = Some(Service::LOAD_BALANCER_CLASS.to_owned());
     }
     // Another load balancer's Service is only a backend here.
     if spec.service_type == ServiceType::LoadBalancer && !links.is_load_balancer {

@@ -2,6 +2,7 @@
 
 use guideway_model::ObjectKey;
 use guideway_model::meta::{Condition, ConditionStatus, Timestamp};
+use guideway_model::resource::KubernetesSource;
 
 use crate::cache::{Failure, Watch};
 use crate::selection::Problem;
@@ -13,6 +14,8 @@ const NAMED: usize = 12;
 pub(crate) struct Check {
     pub(crate) name: &'static str,
     pub(crate) problem: Option<Problem>,
+    /// The message while it is True.
+    note: String,
 }
 
 pub(crate) const CONNECTED: &str = "Connected";
@@ -27,9 +30,11 @@ pub(crate) fn disconnected(reason: &'static str, message: &str) -> Vec<Check> {
     ]
 }
 
-/// The conditions, from the watches that fail, the status writes that fail, and the objects that are rejected.
+/// The conditions, from the watches that fail, the status writes that fail, and the objects that are rejected. `absent` has the
+/// kinds of the Gateway API that the cluster does without.
 pub(crate) fn checks(
     watches: &[(&Watch, &Failure)],
+    absent: &[String],
     writes: &[(&ObjectKey, &Failure)],
     rejected: &[(&ObjectKey, &Problem)],
 ) -> Vec<Check> {
@@ -62,12 +67,18 @@ pub(crate) fn checks(
         .map(|(key, problem)| format!("{key}: {}", problem.message))
         .collect();
     let remedy = "apply `guideway kubernetes manifest`";
-    let missing =
-        list(&missing).map(|kinds| format!("not served: {kinds}; install the Gateway API's CRDs and {remedy}"));
+    let missing = list(&missing).map(|kinds| {
+        format!("not served: {kinds}; install their CRDs; Guideway's are in `guideway kubernetes manifest`")
+    });
     let forbidden = list(&forbidden).map(|verbs| format!("not permitted: {verbs}; {remedy}"));
     vec![
         check(CONNECTED, "", None),
-        check("CRDsInstalled", "MissingCRDs", missing),
+        Check {
+            note: list(absent)
+                .map(|kinds| format!("optional kinds that are not installed: {kinds}"))
+                .unwrap_or_default(),
+            ..check("CRDsInstalled", "MissingCRDs", missing)
+        },
         check("Authorized", "Forbidden", forbidden),
         check(SYNCED, "RequestFailed", list(&failing)),
         check(
@@ -76,6 +87,16 @@ pub(crate) fn checks(
             list(&objects),
         ),
     ]
+}
+
+/// The condition of a source that disconnects.
+pub(crate) fn status_cleared(failing_watches: usize, outdated: usize) -> Check {
+    let obstacle = match (failing_watches, outdated) {
+        (0, 0) => None,
+        (0, _) => Some(format!("{outdated} objects in Kubernetes still have Guideway's status")),
+        _ => Some("some objects in Kubernetes cannot be listed; see the other conditions".to_owned()),
+    };
+    check(KubernetesSource::STATUS_CLEARED, "Pending", obstacle)
 }
 
 /// Each condition keeps its `lastTransitionTime` from `previous` unless its status changes.
@@ -88,7 +109,7 @@ pub(crate) fn conditions(
     let condition = |check: Check| {
         let (status, reason, message) = match check.problem {
             Some(problem) => (ConditionStatus::False, problem.reason, problem.message),
-            None => (ConditionStatus::True, check.name, String::new()),
+            None => (ConditionStatus::True, check.name, check.note),
         };
         let same = previous
             .iter()
@@ -107,7 +128,11 @@ pub(crate) fn conditions(
 
 fn check(name: &'static str, reason: &'static str, message: Option<String>) -> Check {
     let problem = message.map(|message| Problem { reason, message });
-    Check { name, problem }
+    Check {
+        name,
+        problem,
+        note: String::new(),
+    }
 }
 
 fn list(items: &[String]) -> Option<String> {

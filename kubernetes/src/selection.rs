@@ -14,6 +14,7 @@ use guideway_model::{Kind, Object, ObjectKey, State};
 
 use crate::cache::{Cache, Watch};
 use crate::node_ports::{self, Node};
+use crate::reclaim;
 use crate::remote::{Links, Remote, object_key};
 
 /// Most Secrets and ConfigMaps of one source, since each has a watch. Further ones are rejected with `TooManyReferences`.
@@ -48,6 +49,7 @@ pub(crate) struct Selection {
 struct Selector<'a> {
     source: &'a KubernetesSource,
     cache: &'a Cache,
+    state: &'a State,
     stored: &'a BTreeMap<ObjectKey, &'a Object>,
     stand_ins: &'a BTreeMap<ObjectKey, Links>,
     is_refused: &'a dyn Fn(&ObjectKey) -> bool,
@@ -66,11 +68,18 @@ pub(crate) fn select(
     let all = MIRRORED_KINDS.into_iter().flat_map(|kind| state.list(kind, None, None));
     let own = all.filter(|object| mirrored_from(object.meta()) == Some(source.metadata.name.as_str()));
     let stored: BTreeMap<ObjectKey, &Object> = own.map(|object| (object.key(), object)).collect();
+    if source.spec.disconnect {
+        return Selection {
+            obsolete: stored.into_keys().collect(),
+            ..Selection::default()
+        };
+    }
     let unknown = stored.iter().filter(|(key, _)| !cache.is_listed(&Watch::of(key)));
     let stand_ins: BTreeMap<ObjectKey, Links> = unknown.map(|(key, object)| (key.clone(), links_of(object))).collect();
     let mut selector = Selector {
         source,
         cache,
+        state,
         stored: &stored,
         stand_ins: &stand_ins,
         is_refused,
@@ -238,7 +247,7 @@ impl<'a> Selector<'a> {
             return;
         };
         let desired = match &remote.object {
-            Ok(object) => self.resolve_selectors(object).map_or(Desired::Keep, Desired::Store),
+            Ok(object) => (self.resolve_selectors(object)).map_or(Desired::Keep, |object| self.reclaim(remote, object)),
             Err(message) => Desired::Reject(Problem {
                 reason: "Invalid",
                 message: message.clone(),
@@ -248,6 +257,23 @@ impl<'a> Selector<'a> {
             self.note_needs(key, &remote.links);
         }
         self.insert(key, desired);
+    }
+
+    fn reclaim(&self, remote: &Remote, mut object: Object) -> Desired {
+        match self
+            .stored
+            .get(&remote.key)
+            .filter(|stored| reclaim::is_served(&object, stored))
+        {
+            Some(stored) => reclaim::keep_previous_addresses(&mut object, stored),
+            None if remote.is_adopted => {
+                if let Err(problem) = reclaim::check_adoption(self.state, &object) {
+                    return Desired::Reject(problem);
+                }
+            }
+            None => {}
+        }
+        Desired::Store(object)
     }
 
     fn keep(&mut self, key: &ObjectKey) {

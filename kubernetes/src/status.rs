@@ -22,6 +22,8 @@ const STANDARD_TYPES: [&str; 8] = [
     "SupportedVersion",
 ];
 
+const LOAD_BALANCER_READY: &str = "guideway.dev/LoadBalancerReady";
+
 /// The outcome of mirroring an object.
 pub(crate) enum Verdict<'a> {
     /// This is its current copy.
@@ -29,6 +31,8 @@ pub(crate) enum Verdict<'a> {
     /// Its current version is not mirrored; an older one may be.
     Rejected(&'a Problem, Option<&'a Object>),
     NotOurs,
+    /// It is Guideway's, and its source disconnects.
+    Released,
 }
 
 /// The fields of `status` to patch; `None` if it is up to date.
@@ -41,7 +45,7 @@ pub(crate) fn patch(
     let ours = match verdict {
         Verdict::Mirrored(stored) => status_of(stored),
         Verdict::Rejected(problem, stored) => rejection(remote, problem, *stored, now),
-        Verdict::NotOurs => Value::Null,
+        Verdict::NotOurs | Verdict::Released => Value::Null,
     };
     let (old, kind) = (&remote.status, remote.key.kind);
     let mut patch = Map::new();
@@ -66,6 +70,7 @@ pub(crate) fn patch(
             );
         }
         Kind::Service if !remote.links.is_load_balancer => set("conditions", conditions(remote, old, &Value::Null)),
+        Kind::Service if has_foreign_address(remote, verdict) => set("conditions", conditions(remote, old, &ours)),
         Kind::Service => {
             set("conditions", conditions(remote, old, &ours));
             let ingress = &ours["loadBalancer"]["ingress"];
@@ -76,18 +81,53 @@ pub(crate) fn patch(
         _ if matches!(verdict, Verdict::NotOurs) => {}
         _ => {
             set("conditions", conditions(remote, old, &ours));
-            for field in ["addresses", "attachedListenerSets", "supportedFeatures"] {
+            for field in ["addresses", "attachedListenerSets"] {
                 set(field, ours[field].clone());
+            }
+            if feature_names(old) != feature_names(&ours) {
+                set("supportedFeatures", ours["supportedFeatures"].clone());
             }
             if kind != Kind::GatewayClass {
                 set(
                     "listeners",
-                    keyed(remote, &old["listeners"], items(&ours["listeners"]), "name", &|_| true),
+                    keyed(remote, &old["listeners"], &listeners(&ours), "name", &|_| true),
                 );
             }
         }
     }
     (!patch.is_empty()).then_some(Value::Object(patch))
+}
+
+/// Whether the address of a Service without a class is still that of its previous load balancer.
+fn has_foreign_address(remote: &Remote, verdict: &Verdict<'_>) -> bool {
+    // Guideway lists the ports of each address, and MetalLB does not.
+    let is_ours = !remote.status["loadBalancer"]["ingress"][0]["ports"].is_null()
+        && (items(&remote.status["conditions"]).iter()).any(|condition| condition["type"] == LOAD_BALANCER_READY);
+    remote.is_adopted
+        && match verdict {
+            Verdict::Mirrored(_) => false,
+            Verdict::Rejected(_, stored) => {
+                stored.is_none_or(|stored| status_of(stored)["loadBalancer"]["ingress"].is_null())
+            }
+            Verdict::NotOurs | Verdict::Released => !is_ours,
+        }
+}
+
+/// The names in `supportedFeatures`. Gateway API 1.1 has a list of names, and later versions a list of objects.
+pub(crate) fn feature_names(status: &Value) -> Vec<&str> {
+    let features = items(&status["supportedFeatures"]).iter();
+    features
+        .map(|feature| feature.as_str().unwrap_or_else(|| text(&feature["name"])))
+        .collect()
+}
+
+/// The listeners of a status, each with `supportedKinds`, which Gateway API 1.4 and older require.
+fn listeners(status: &Value) -> Vec<Value> {
+    let mut listeners = items(&status["listeners"]).to_vec();
+    for listener in listeners.iter_mut().filter_map(Value::as_object_mut) {
+        listener.entry("supportedKinds").or_insert_with(|| json!([]));
+    }
+    listeners
 }
 
 /// Kubernetes omits empty lists.
@@ -108,7 +148,7 @@ fn rejection(remote: &Remote, problem: &Problem, stored: Option<&Object>, now: T
         ""
     };
     let types: &[&str] = match remote.key.kind {
-        Kind::Service => &["guideway.dev/LoadBalancerReady"],
+        Kind::Service => &[LOAD_BALANCER_READY],
         Kind::Gateway | Kind::ListenerSet => &["Accepted", "Programmed"],
         _ => &["Accepted"],
     };

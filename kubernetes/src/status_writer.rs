@@ -1,6 +1,6 @@
 //! Sends status patches to Kubernetes. Each patch is a task; they are aborted with the writer, and the next leader repeats them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_model::mirror::mirrored_from;
 use guideway_model::resource::KubernetesSource;
@@ -8,6 +8,7 @@ use guideway_model::state::BUILT_IN_CLASS;
 use guideway_model::{Kind, ObjectKey, State};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
 use crate::cache::{Cache, Failure, WATCHED_KINDS};
 use crate::client::{Client, collection};
@@ -30,6 +31,10 @@ pub(crate) struct StatusWriter {
     queue: BTreeMap<ObjectKey, (String, Value)>,
     running: JoinSet<(ObjectKey, Result<(), Failure>)>,
     failures: BTreeMap<ObjectKey, Failure>,
+    /// Objects whose latest patch has not been accepted yet.
+    outdated: BTreeSet<ObjectKey>,
+    /// No patch starts before this time, which a `Retry-After` has set.
+    paused_until: Option<Instant>,
 }
 
 impl StatusWriter {
@@ -40,6 +45,8 @@ impl StatusWriter {
             queue: BTreeMap::new(),
             running: JoinSet::new(),
             failures: BTreeMap::new(),
+            outdated: BTreeSet::new(),
+            paused_until: None,
         }
     }
 
@@ -48,6 +55,7 @@ impl StatusWriter {
         self.computed.retain(|key, _| cache.get(key).is_some());
         self.queue.retain(|key, _| cache.get(key).is_some());
         self.failures.retain(|key, _| cache.get(key).is_some());
+        self.outdated.retain(|key| cache.get(key).is_some());
         let state = writer.state();
         let kinds = WATCHED_KINDS
             .into_iter()
@@ -56,6 +64,7 @@ impl StatusWriter {
             let class = check_class(remote);
             let verdict = match &class {
                 _ if !covers(source, &remote.key.namespace) => None,
+                _ if source.spec.disconnect => Some(release(source, cache, remote)),
                 Some(Ok(())) => state
                     .get(&object_key(Kind::GatewayClass, "", BUILT_IN_CLASS))
                     .map(Verdict::Mirrored),
@@ -77,7 +86,7 @@ impl StatusWriter {
                 let stored = stored.map(|stored| stored.meta().resource_version);
                 (version, stored, Some(Problem::clone(problem)))
             }
-            Verdict::NotOurs => (version, None, None),
+            Verdict::NotOurs | Verdict::Released => (version, None, None),
         };
         if self.computed.get(key) == Some(&inputs) {
             return;
@@ -91,6 +100,7 @@ impl StatusWriter {
         ) else {
             self.queue.remove(key);
             self.failures.remove(key);
+            self.outdated.remove(key);
             return;
         };
         let path = collection(key.kind, remote.version, &key.namespace);
@@ -98,33 +108,58 @@ impl StatusWriter {
         // Lists are replaced whole, so the patch must fail if another controller has written meanwhile.
         let body = json!({"metadata": {"resourceVersion": remote.resource_version}, "status": status});
         self.queue.insert(key.clone(), (path, body));
+        self.outdated.insert(key.clone());
     }
 
     fn start(&mut self) {
-        while self.running.len() < CONCURRENCY
+        while self.paused_until.is_none()
+            && self.running.len() < CONCURRENCY
             && let Some((key, (path, body))) = self.queue.pop_first()
         {
             let client = self.client.clone();
             self.running
-                .spawn(async move { (key, client.patch(&path, &body).await) });
+                .spawn(async move { (key, send(&client, &path, body).await) });
         }
     }
 
-    /// Sends the queued patches. Returns when the set of failures has changed. Safe to cancel.
+    /// Sends the queued patches. Returns when the set of failures has changed, or a pause has ended. Safe to cancel.
     pub(crate) async fn drive(&mut self) {
         while let Some(joined) = self.running.join_next().await {
+            let has_changed = joined.is_ok_and(|(key, result)| self.record(key, result));
             self.start();
-            let Ok((key, result)) = joined else { continue };
-            let has_changed = match result {
-                // After a conflict the watch delivers the newer version.
-                Ok(()) | Err(Failure { code: Some(409), .. }) => self.failures.remove(&key).is_some(),
-                Err(failure) => self.failures.insert(key, failure).is_none(),
-            };
             if has_changed {
                 return;
             }
         }
-        std::future::pending::<()>().await;
+        match self.paused_until {
+            Some(end) => sleep_until(end).await,
+            None => std::future::pending::<()>().await,
+        }
+        self.paused_until = None;
+        self.retry();
+    }
+
+    /// Returns whether the set of failures has changed.
+    fn record(&mut self, key: ObjectKey, result: Result<(), Failure>) -> bool {
+        match result {
+            Ok(()) => {
+                self.outdated.remove(&key);
+                self.failures.remove(&key).is_some()
+            }
+            // After a conflict the watch delivers the newer version.
+            Err(Failure { code: Some(409), .. }) => self.failures.remove(&key).is_some(),
+            Err(failure) => {
+                if !failure.retry_after.is_zero() {
+                    self.paused_until = self.paused_until.max(Some(Instant::now() + failure.retry_after));
+                }
+                self.failures.insert(key, failure).is_none()
+            }
+        }
+    }
+
+    /// The number of objects whose status in Kubernetes is out of date.
+    pub(crate) fn outdated(&self) -> usize {
+        self.outdated.len()
     }
 
     /// Makes the next update repeat the patches that failed. Returns whether there are any.
@@ -138,6 +173,36 @@ impl StatusWriter {
     pub(crate) fn failures(&self) -> impl Iterator<Item = (&ObjectKey, &Failure)> {
         self.failures.iter()
     }
+}
+
+/// Sends a patch. If `supportedFeatures` is refused, sends it again in the format of Gateway API 1.1.
+async fn send(client: &Client, path: &str, mut body: Value) -> Result<(), Failure> {
+    let names = json!(status::feature_names(&body["status"]));
+    match client.patch(path, &body).await {
+        Err(Failure { code: Some(422), .. }) if names != json!([]) => {
+            body["status"]["supportedFeatures"] = names;
+            client.patch(path, &body).await
+        }
+        result => result,
+    }
+}
+
+/// The verdict for an object of a source that disconnects.
+fn release(source: &KubernetesSource, cache: &Cache, remote: &Remote) -> Verdict<'static> {
+    let has_our_class = |gateway: &Remote| {
+        let class = cache.get(&object_key(Kind::GatewayClass, "", &gateway.links.class));
+        class.and_then(check_class).is_some()
+    };
+    let is_ours = match remote.key.kind {
+        // Another Guideway cluster may serve the other namespaces.
+        Kind::GatewayClass => source.spec.namespaces.is_empty() && check_class(remote).is_some(),
+        Kind::Gateway => has_our_class(remote),
+        Kind::ListenerSet => {
+            (remote.links.parents.iter()).any(|(parent, _)| cache.get(parent).is_some_and(has_our_class))
+        }
+        _ => false,
+    };
+    if is_ours { Verdict::Released } else { Verdict::NotOurs }
 }
 
 /// `None` while it is unknown.

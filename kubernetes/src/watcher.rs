@@ -56,6 +56,7 @@ impl Watcher {
                 Watch::Connection => self.probe().await,
                 _ => Box::pin(self.list_and_watch()).await,
             };
+            let retry_after = failure.retry_after;
             // An expired resourceVersion only calls for a new list.
             if failure.code != Some(410) {
                 self.send(Event::Failed(failure)).await;
@@ -63,7 +64,7 @@ impl Watcher {
             if began.elapsed() > MAX_BACKOFF {
                 backoff = MIN_BACKOFF;
             }
-            sleep(backoff).await;
+            sleep(backoff.max(retry_after)).await;
             backoff = MAX_BACKOFF.min(backoff * 2);
         }
     }

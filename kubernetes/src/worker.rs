@@ -106,7 +106,7 @@ impl Worker {
                     if has_changed && let Err(error) = self.writer.reconsider() {
                         tracing::debug!(source = %self.source.metadata.name, %error, "dry run of refused objects failed");
                     }
-                    has_changed || is_unfinished || self.owes_report
+                    has_changed || is_unfinished || self.owes_report || self.source.spec.disconnect
                 }
             };
             if is_due {
@@ -179,7 +179,11 @@ impl Worker {
 
     /// The conditions and the number of mirrored objects. Also sets the gauges.
     fn assess(&self, selection: &Selection) -> (Vec<report::Check>, u64) {
-        let watches: Vec<(&Watch, &Failure)> = self.cache.failures().collect();
+        // A kind that has disappeared from under its mirrored objects is a fault.
+        let is_used = |watch: &Watch| selection.objects.keys().any(|key| Watch::of(key) == *watch);
+        let (absent, watches): (Vec<_>, Vec<(&Watch, &Failure)>) =
+            (self.cache.failures()).partition(|(watch, failure)| watch.is_absent(failure) && !is_used(watch));
+        let absent: Vec<String> = absent.iter().map(|(watch, _)| watch.name()).collect();
         let writes: Vec<(&ObjectKey, &Failure)> = self.statuses.failures().collect();
         let mut rejected: Vec<(&ObjectKey, &Problem)> = Vec::new();
         for (key, desired) in &selection.objects {
@@ -196,7 +200,12 @@ impl Worker {
         self.gauges.objects.set(objects as f64);
         self.gauges.rejected.set(rejected.len() as f64);
         self.gauges.failing.set(watches.len() as f64);
-        (report::checks(&watches, &writes, &rejected), objects as u64)
+        let mut checks = report::checks(&watches, &absent, &writes, &rejected);
+        if self.source.spec.disconnect {
+            let failing = watches.iter().filter(|(_, failure)| failure.code != Some(404)).count();
+            checks.push(report::status_cleared(failing, self.statuses.outdated()));
+        }
+        (checks, objects as u64)
     }
 
     fn set_lag_gauge(&self) {

@@ -12,7 +12,7 @@ use guideway_model::{Command, Kind, Object, ObjectKey, Outcome, Proposal, Refusa
 use crate::remote::{describe, object_key};
 use crate::report::{self, Check};
 use crate::selection::{Desired, Problem, Selection};
-use crate::{Cluster, metrics};
+use crate::{Cluster, metrics, reclaim};
 
 /// A Raft entry is closed at this many objects or bytes, so that other writes get their turn.
 const BATCH_OBJECTS: usize = 64;
@@ -102,8 +102,13 @@ impl Writer {
                 changes.push(object.clone());
             }
         }
-        // Of two Gateways that want one port, the one that is written first keeps it.
-        changes.sort_by_key(|object| (rank(object.kind()), object.meta().creation_timestamp));
+        // Objects that reclaim an address come before those that could be given it. Of two Gateways that want one port, the one
+        // that is written first keeps it.
+        changes.sort_by_cached_key(|object| {
+            let has_claim = reclaim::has_claim(state, object);
+            let kind = if has_claim { Kind::Service } else { object.kind() };
+            (rank(kind), !has_claim, object.meta().creation_timestamp)
+        });
         changes
     }
 

@@ -1,4 +1,4 @@
-//! A plain HTTP proxy in front of the real API server that makes watches expire and cuts lists off.
+//! A plain HTTP proxy in front of the real API server that makes watches expire, cuts lists off and throttles requests.
 //!
 //! One thread accepts until the process ends, and each connection has two that end with it.
 
@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 /// A running proxy.
 #[derive(Debug)]
@@ -18,6 +19,9 @@ pub struct FaultyProxy {
 struct Shared {
     is_faulty: AtomicBool,
     cut_lists: AtomicU64,
+    /// The start of the request lines that get 429, and the value of `Retry-After`.
+    throttle: Mutex<Option<(&'static str, u64)>>,
+    throttled: Mutex<Vec<Instant>>,
     /// Connections that carry a watch of EndpointSlices.
     watches: Mutex<Vec<TcpStream>>,
 }
@@ -51,6 +55,17 @@ impl FaultyProxy {
         }
     }
 
+    /// Answers the next two requests that start with `prefix` with 429 and this `Retry-After`.
+    pub fn throttle(&self, prefix: &'static str, seconds: u64) {
+        self.shared.throttled.lock().expect("the lock is not poisoned").clear();
+        *self.shared.throttle.lock().expect("the lock is not poisoned") = Some((prefix, seconds));
+    }
+
+    /// When those requests arrived.
+    pub fn throttled(&self) -> Vec<Instant> {
+        self.shared.throttled.lock().expect("the lock is not poisoned").clone()
+    }
+
     /// Relays everything unchanged again.
     pub fn heal(&self) {
         self.shared.is_faulty.store(false, Ordering::SeqCst);
@@ -72,6 +87,18 @@ fn relay(mut client: TcpStream, upstream: u16, shared: &Shared) -> io::Result<()
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = client.read(&mut buffer) {
         let text = String::from_utf8_lossy(&buffer[..length]).into_owned();
+        let throttle = *shared.throttle.lock().expect("the lock is not poisoned");
+        if let Some((_, seconds)) = throttle.filter(|(prefix, _)| text.starts_with(prefix)) {
+            let mut throttled = shared.throttled.lock().expect("the lock is not poisoned");
+            if throttled.len() < 2 {
+                throttled.push(Instant::now());
+                let head = "HTTP/1.1 429 Too Many Requests\r\nconnection: close\r\ncontent-length: 0";
+                client.write_all(format!("{head}\r\nretry-after: {seconds}\r\n\r\n").as_bytes())?;
+                drop(throttled);
+                server.shutdown(Shutdown::Both)?;
+                return io::copy(&mut client, &mut io::sink()).map(drop);
+            }
+        }
         let is_slices = text.starts_with("GET /apis/discovery.k8s.io/v1/endpointslices?");
         let is_faulty = is_slices && shared.is_faulty.load(Ordering::SeqCst);
         if is_faulty && text.contains("continue=") {

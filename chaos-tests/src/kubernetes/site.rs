@@ -23,13 +23,26 @@ pub struct Site {
 impl Site {
     /// Starts both, without connecting them.
     pub fn start() -> Site {
+        Site::start_with(Cluster::start, |kubernetes| {
+            kubernetes.install_gateway_api();
+            kubernetes.apply_manifest(&[])
+        })
+    }
+
+    /// Starts one Guideway node, and Kubernetes with the manifest for these arguments and without the Gateway API.
+    pub fn without_gateway_api(arguments: &[&str]) -> Site {
+        Site::start_with(Cluster::start_single, |kubernetes| {
+            kubernetes.apply_manifest(&[&["--no-gateway-api"], arguments].concat())
+        })
+    }
+
+    fn start_with(guideway: fn() -> Cluster, prepare: impl FnOnce(&Kubernetes) -> Result<String, String>) -> Site {
         let boxes = Boxes::make(1);
         boxes.enter(1);
         let kubernetes = Kubernetes::start();
-        kubernetes.install_gateway_api();
-        kubernetes.apply_manifest(&[]).expect("Kubernetes accepts the manifest");
+        prepare(&kubernetes).expect("Kubernetes accepts the manifest");
         Site {
-            cluster: Cluster::start(),
+            cluster: guideway(),
             kubernetes,
             boxes,
         }
@@ -41,6 +54,13 @@ impl Site {
         connect(&site.cluster, "east", &site.kubernetes.service_account(), &[]).expect("the source is created");
         site.cluster.api(0).wait_condition(&source("east"), "Connected", "True");
         site
+    }
+
+    /// Runs `guideway kubernetes disconnect` for the source `east`.
+    pub fn disconnect(&self) {
+        let mut command = program::command(&binary::guideway().to_string_lossy());
+        command.args(["kubernetes", "disconnect", "--name", "east", "--kubeconfig"]);
+        program::must(command.arg(self.cluster.kubeconfig()));
     }
 
     /// Adds the address that ends in `number`, from 2, for a pod or a Kubernetes node.
@@ -60,12 +80,18 @@ impl Site {
     /// Creates the Gateway `edge` and the TCPRoute and Service `app` in Kubernetes. Returns the port and the three
     /// objects.
     pub fn expose_app(&self) -> (u16, [Value; 3]) {
+        self.expose_app_as("v1")
+    }
+
+    /// [`Site::expose_app`] with this API version for the TCPRoute.
+    pub fn expose_app_as(&self, version: &str) -> (u16, [Value; 3]) {
         let port = super::unused_port();
-        let objects = [
+        let mut objects = [
             manifest::gateway("edge", &[("main", port)]),
             manifest::tcp_route("app", "edge", "main", &[("app", 80, 1)]),
             service("app", "TCP"),
         ];
+        objects[1]["apiVersion"] = json!(format!("gateway.networking.k8s.io/{version}"));
         self.kubernetes.api.apply_all(&objects);
         (port, objects)
     }

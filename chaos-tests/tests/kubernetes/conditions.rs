@@ -129,6 +129,9 @@ fn references_follow_kubernetes_grants_and_a_second_cluster_lacks_crds() {
     connect(&site.cluster, "west", &west.kubeconfig("expired", None, "expired"), &[]).expect("the source is created");
     wait_reason(&api, &source("west"), "Connected", "Unauthorized");
     connect(&site.cluster, "west", &west.service_account(), &[]).expect("the source is updated");
+    api.wait_condition(&source("west"), "CRDsInstalled", "True");
+    west.kubectl
+        .must(&["delete", "crd", "clienttrafficpolicies.guideway.dev"]);
     wait_reason(&api, &source("west"), "CRDsInstalled", "MissingCRDs");
     let [colliding, own] = ["app", "west"].map(|name| {
         let mut balancer = service(name, "TCP");

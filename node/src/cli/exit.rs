@@ -21,7 +21,7 @@ use crate::cli::expose::ExposeError;
 use crate::cli::get::GetError;
 use crate::cli::history::HistoryError;
 use crate::cli::import::ImportError;
-use crate::cli::kubernetes::ConnectError;
+use crate::cli::kubernetes::{ConnectError, DisconnectError};
 use crate::cli::recover::RecoverCommandError;
 use crate::cli::rollout::RolloutError;
 use crate::cli::selection::SelectionError;
@@ -112,6 +112,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error(transparent)]
+    Disconnect(#[from] DisconnectError),
+    #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(transparent)]
     History(#[from] HistoryError),
@@ -167,7 +169,7 @@ impl Failure {
             Failure::Tokens(TokensError::Request(_) | TokensError::NotFound { .. } | TokensError::NoRole(_)) => CLUSTER,
             Failure::Tokens(TokensError::Token(_) | TokensError::Output(_)) => FAILED,
             Failure::EgressPolicy(_) | Failure::Address(_) | Failure::Bgp(BgpError::Request(_)) => CLUSTER,
-            Failure::Connect(ConnectError::Request(_)) => CLUSTER,
+            Failure::Connect(ConnectError::Request(_)) | Failure::Disconnect(_) => CLUSTER,
             Failure::Connect(_) => CONFIGURATION,
             Failure::Bgp(BgpError::NoPool) | Failure::EndpointConfig(EndpointConfigError::NoRoute) => FAILED,
             Failure::Bgp(_) => USAGE,

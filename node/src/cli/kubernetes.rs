@@ -1,4 +1,6 @@
-//! `guideway kubernetes`: prints what a Kubernetes cluster needs, and makes the cluster a source.
+//! `guideway kubernetes`: prints what a Kubernetes cluster needs, makes the cluster a source, and disconnects it.
+
+mod disconnect;
 
 use std::path::PathBuf;
 
@@ -9,6 +11,8 @@ use guideway_kubernetes::kubeconfig::{self, KubeconfigError};
 use guideway_model::resource::KubernetesSource;
 use serde_json::json;
 
+use self::disconnect::DisconnectArgs;
+pub(super) use self::disconnect::DisconnectError;
 use super::address::REQUEST_TIMEOUT;
 use super::exit::Failure;
 use super::output::print;
@@ -27,9 +31,14 @@ pub(super) enum Task {
         /// Where connections go; node-port also needs permission to read Nodes
         #[arg(long, value_enum, default_value_t = Endpoints::Pod)]
         endpoints: Endpoints,
+        /// Leave out the GatewayClass, for a cluster without the Gateway API's CRDs
+        #[arg(long)]
+        no_gateway_api: bool,
     },
     /// Create or update a KubernetesSource and the Secret with its kubeconfig
     Connect(Box<ConnectArgs>),
+    /// Stop serving a cluster, clear the addresses and conditions there, and delete the KubernetesSource
+    Disconnect(Box<DisconnectArgs>),
 }
 
 #[derive(Debug, Args)]
@@ -46,6 +55,9 @@ pub(super) struct ConnectArgs {
     /// Kubernetes namespaces to mirror, separated by commas. Default: all
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     namespaces: Vec<String>,
+    /// Also serve Services of type LoadBalancer without a loadBalancerClass, at the addresses that they have
+    #[arg(long)]
+    services_without_class: bool,
     /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
     #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
     reset: Vec<Setting>,
@@ -74,6 +86,7 @@ pub(super) enum Endpoints {
 enum Setting {
     Endpoints,
     Namespaces,
+    ServicesWithoutClass,
 }
 
 /// Why `connect` failed.
@@ -89,7 +102,21 @@ pub(super) enum ConnectError {
 
 pub(super) async fn execute(task: Task) -> Result<(), Failure> {
     match task {
-        Task::Manifest { endpoints } => print(&guideway_kubernetes::manifest(endpoints == Endpoints::NodePort)),
+        Task::Manifest {
+            endpoints,
+            no_gateway_api,
+        } => {
+            let manifest = if no_gateway_api {
+                guideway_kubernetes::manifest_without_gateway_api
+            } else {
+                guideway_kubernetes::manifest
+            };
+            print(&manifest(endpoints == Endpoints::NodePort))
+        }
+        Task::Disconnect(args) => {
+            let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
+            print(&disconnect::execute(&client, &args).await?)
+        }
         Task::Connect(args) => {
             let kubeconfig = read(&args)?;
             let server = ServerArgs {
@@ -131,6 +158,14 @@ async fn connect(client: &Client, args: &ConnectArgs, kubeconfig: &str) -> Resul
         [] => kept(Setting::Namespaces, "namespaces").unwrap_or_else(|| json!([])),
         namespaces => json!(namespaces),
     };
+    let mut spec = json!({"kubeconfigSecretRef": secret, "endpoints": endpoints, "namespaces": namespaces});
+    // Older nodes refuse these fields, so they are sent only when they are in use.
+    let adopts = args.services_without_class || kept(Setting::ServicesWithoutClass, "servicesWithoutClass").is_some();
+    for (field, value) in [("servicesWithoutClass", adopts), ("disconnect", false)] {
+        if value || stored["spec"].get(field).is_some() {
+            spec[field] = json!(value);
+        }
+    }
     let objects = json!([
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}},
         {
@@ -139,7 +174,7 @@ async fn connect(client: &Client, args: &ConnectArgs, kubeconfig: &str) -> Resul
         },
         {
             "apiVersion": "guideway.dev/v1alpha1", "kind": "KubernetesSource", "metadata": {"name": name},
-            "spec": {"kubeconfigSecretRef": secret, "endpoints": endpoints, "namespaces": namespaces},
+            "spec": spec,
         },
     ]);
     let set = json!({
