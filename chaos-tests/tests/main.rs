@@ -7,6 +7,7 @@ mod bad_input;
 mod bad_store;
 mod balancing;
 mod bans;
+mod bgp_options;
 mod cables;
 mod chaos;
 mod chaos_hosts;

@@ -49,6 +49,8 @@ pub struct Config {
     pub data: Data,
     /// Heartbeats of floating addresses.
     pub failover: Failover,
+    /// The BGP daemon to query, if any.
+    pub bgp_daemon: Option<BgpDaemon>,
     /// Slots of the flow table of kernel forwarding.
     pub forwarding_max_flows: u32,
     /// How DNS names of endpoints are looked up.
@@ -103,6 +105,15 @@ pub struct Failover {
     pub port: u16,
     /// The interval between heartbeats.
     pub heartbeat_interval: Duration,
+}
+
+/// A BGP daemon, by the path of its control socket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BgpDaemon {
+    /// BIRD 2.
+    Bird(PathBuf),
+    /// FRR's bgpd.
+    Frr(PathBuf),
 }
 
 /// How DNS names of endpoints are looked up.
@@ -257,6 +268,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let data = read_data(reader);
     let failover_port = reader.read(&keys::FAILOVER_PORT, value::port);
     let heartbeat_interval = reader.read(&keys::FAILOVER_INTERVAL, value::heartbeat_interval);
+    let bgp_daemon = read_bgp_daemon(reader);
     let forwarding_max_flows = reader.read(&keys::FORWARDING_MAX_FLOWS, value::forwarded_flows);
     let name_servers = reader.read(&keys::DNS_SERVERS, value::name_servers);
     let keep_names = reader.read(&keys::DNS_KEEP, value::keep_names);
@@ -285,6 +297,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
             port: failover_port?,
             heartbeat_interval: heartbeat_interval?,
         },
+        bgp_daemon: bgp_daemon?,
         forwarding_max_flows: forwarding_max_flows?,
         dns: Dns {
             servers: name_servers?,
@@ -306,6 +319,20 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
             free_space_mark: free_space_mark?,
         },
     })
+}
+
+fn read_bgp_daemon(reader: &mut Reader<'_>) -> Option<Option<BgpDaemon>> {
+    let bird = reader.read(&keys::BGP_BIRD_SOCKET, value::optional_path);
+    let frr = reader.read(&keys::BGP_FRR_SOCKET, value::optional_path);
+    let (bird, frr) = (bird?.map(BgpDaemon::Bird), frr?.map(BgpDaemon::Frr));
+    if bird.is_some() && frr.is_some() {
+        reader.fault(
+            &keys::BGP_FRR_SOCKET,
+            "must not be set together with bgp.bird_socket; remove one".to_owned(),
+        );
+        return None;
+    }
+    Some(bird.or(frr))
 }
 
 fn read_data(reader: &mut Reader<'_>) -> Option<Data> {

@@ -7,7 +7,7 @@ use crate::process::Process;
 use crate::wait;
 
 /// The routing daemons; they end when this is dropped.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Speakers(Vec<Process>);
 
 /// Starts the router, and the daemon of this format (`bird` or `frr`) on each member. A BGP pool must exist.
@@ -28,11 +28,18 @@ impl Speakers {
     pub fn add(&mut self, lab: &Lab, node: u8, format: &str) {
         lab.boxes()
             .ip(node, &format!("route replace default via {}", lab.v4(OUTSIDE)));
-        let arguments = format!(
-            "bgp-config --format {format} --peer {} --peer {}",
-            lab.v4(OUTSIDE),
-            lab.v6(OUTSIDE.into())
-        );
+        let peers = format!("--peer {} --peer {}", lab.v4(OUTSIDE), lab.v6(OUTSIDE.into()));
+        self.add_with(lab, node, format, &peers);
+    }
+
+    /// Starts BIRD with this configuration in the outside box.
+    pub fn add_router(&mut self, lab: &Lab, config: &str) {
+        self.0.push(bird(lab, OUTSIDE, config));
+    }
+
+    /// Starts the daemon of this format on a node, with these flags for `guideway bgp-config`.
+    pub fn add_with(&mut self, lab: &Lab, node: u8, format: &str, flags: &str) {
+        let arguments = format!("bgp-config --format {format} {flags}");
         let config = wait::until("a configuration", || lab.guideway(node, &arguments));
         match format {
             "bird" => self.0.push(bird(lab, node, &config)),

@@ -241,6 +241,20 @@ pub(crate) const DATA_DRIVER: Key = Key {
         always use epoll.",
 };
 
+pub(crate) const BGP_BIRD_SOCKET: Key = Key {
+    name: "bgp.bird_socket",
+    default: Some("\"\""),
+    rule: "an absolute path, or \"\" for none",
+    meaning: "BIRD's control socket, usually /run/bird/bird.ctl. The node asks it which floating addresses are advertised.",
+};
+
+pub(crate) const BGP_FRR_SOCKET: Key = Key {
+    name: "bgp.frr_socket",
+    default: Some("\"\""),
+    rule: "an absolute path, or \"\" for none",
+    meaning: "The same for FRR: the VTY socket of bgpd, usually /run/frr/bgpd.vty. Set at most one of the two.",
+};
+
 pub(crate) const FAILOVER_PORT: Key = Key {
     name: "failover.port",
     default: Some("7446"),
@@ -376,6 +390,8 @@ pub(crate) const ALL: &[&Key] = &[
     &DATA_DRIVER,
     &FAILOVER_PORT,
     &FAILOVER_INTERVAL,
+    &BGP_BIRD_SOCKET,
+    &BGP_FRR_SOCKET,
     &FORWARDING_MAX_FLOWS,
     &DNS_SERVERS,
     &DNS_KEEP,

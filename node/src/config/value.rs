@@ -43,6 +43,13 @@ pub(super) fn node_name(value: &DeValue<'_>) -> Option<String> {
     valid.then(|| name.to_owned())
 }
 
+pub(super) fn optional_path(value: &DeValue<'_>) -> Option<Option<PathBuf>> {
+    match value.as_str()? {
+        "" => Some(None),
+        _ => absolute_path(value).map(Some),
+    }
+}
+
 pub(super) fn absolute_path(value: &DeValue<'_>) -> Option<PathBuf> {
     let path = PathBuf::from(value.as_str()?);
     path.is_absolute().then_some(path)

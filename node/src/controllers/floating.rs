@@ -6,11 +6,13 @@
 //! announcer's own threads outlive them, so that an address which no other node can take stays until the sessions have drained.
 
 pub(crate) mod api;
+mod bgp_daemon;
 mod bgp_sessions;
 mod eligibility;
 mod reports;
 mod settings;
 mod stranded;
+mod withdrawal;
 
 use std::io;
 use std::sync::Arc;
@@ -69,7 +71,12 @@ impl Floating {
             stop,
             eligibility::follow(consensus.clone(), data_path, Arc::clone(&announcer), view.clone()),
         ));
-        tasks.spawn(until(stop, bgp_sessions::follow(sources.data_path.clone())));
+        let (bgp_publisher, bgp_states) = watch::channel(bgp_sessions::BgpStates::new());
+        let (data_path, daemon) = (sources.data_path.clone(), sources.bgp_daemon.clone());
+        tasks.spawn(until(
+            stop,
+            bgp_sessions::follow(data_path, daemon, view.clone(), bgp_publisher),
+        ));
         let stopping = watch::Sender::new(false);
         let reporter = NodeMetrics::address_reports(&consensus);
         tasks.spawn(until(
@@ -78,7 +85,7 @@ impl Floating {
         ));
         tasks.spawn(until(
             stop,
-            reports::report(consensus, incarnation, reporter, view.clone()),
+            reports::report(consensus, incarnation, reporter, view.clone(), bgp_states),
         ));
         tasks.spawn(until(
             stop,

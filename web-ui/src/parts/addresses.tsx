@@ -51,7 +51,7 @@ function Row({ address: { metadata, status } }: { address: FloatingAddress }) {
       <td>
         {failed ? (
           <>
-            <Badge tone={failed.type === "Announced" ? "bad" : "warn"}>{failed.reason}</Badge> {failed.message}
+            <Badge tone={failed.type === "Announced" && failed.status === "False" ? "bad" : "warn"}>{failed.reason}</Badge> {failed.message}
           </>
         ) : (
           <Badge tone="good">{status?.announce === "None" ? "external" : "announced"}</Badge>

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use guideway_consensus::Consensus;
 use guideway_forwarding::{HostProblem, support};
-use guideway_model::floating::ProblemKind;
+use guideway_model::floating::{ProblemKind, WITHDRAWN};
 use guideway_model::node::BindAddress;
 use guideway_model::resource::{Announce, ForwardingMode};
 use guideway_model::{Plan, State};
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use self::decision::{Decision, Findings};
 use self::probes::Probes;
+use super::withdrawal;
 use crate::data_path::{AddressFaults, DataPath, Fault};
 use crate::rpc;
 
@@ -71,7 +72,12 @@ pub(super) async fn follow(
                 format!("the node leaves the address to others, because {}", decision.cause()?),
             ))
         });
-        announcer.set_impaired(impaired.collect());
+        let withdrawn = withdrawal::addresses(&state, data_path.plan().as_deref()).into_iter();
+        announcer.set_impaired(
+            impaired
+                .chain(withdrawn.map(|address| (address, WITHDRAWN.to_owned())))
+                .collect(),
+        );
         if let Some(addresses) = data_path
             .block_on_forwarder(|forwarder| forwarder.peer_addresses())
             .await

@@ -9,6 +9,7 @@ use guideway_model::{Command, Incarnation, NodeId, State};
 use guideway_vip::View;
 use tokio::sync::watch;
 
+use super::bgp_sessions::BgpStates;
 use crate::telemetry::reporter::Reporter;
 
 /// Proposes the difference between the view and what is recorded, until there is none.
@@ -17,6 +18,7 @@ pub(super) async fn report(
     incarnation: Incarnation,
     mut reporter: Reporter,
     mut views: watch::Receiver<View>,
+    mut bgp_states: watch::Receiver<BgpStates>,
 ) {
     let (node, mut states) = (consensus.node_id(), consensus.watch());
     // Apart from the reports, which may wait for a leader for as long as there is none.
@@ -24,7 +26,17 @@ pub(super) async fn report(
     let reporting = async {
         loop {
             let state = states.borrow_and_update().state.clone();
-            let reports = difference(&state, (node, incarnation), &views.borrow_and_update());
+            let mut view = views.borrow_and_update().clone();
+            for (address, bgp) in bgp_states.borrow_and_update().iter() {
+                if let Some(report) = view
+                    .reports
+                    .get_mut(address)
+                    .filter(|_| state.level() >= State::BGP_STATE)
+                {
+                    report.bgp = Some(bgp.clone());
+                }
+            }
+            let reports = difference(&state, (node, incarnation), &view);
             if !reports.is_empty() {
                 reporter
                     .report(Command::ReportAddresses {
@@ -39,6 +51,7 @@ pub(super) async fn report(
             tokio::select! {
                 changed = states.changed() => if changed.is_err() { return },
                 changed = views.changed() => if changed.is_err() { return },
+                Ok(()) = bgp_states.changed() => {}
             }
         }
     };

@@ -13,6 +13,7 @@ use guideway_vip::core::Membership;
 use guideway_vip::{Announcer, Listening, Settings};
 use tokio::sync::watch;
 
+use crate::config::BgpDaemon;
 use crate::controllers::reserved::Binds;
 use crate::data_path::DataPath;
 use crate::parts::Parts;
@@ -34,6 +35,7 @@ pub(crate) struct Sources {
     pub(crate) data_path: DataPath,
     pub(crate) parts: Arc<dyn Parts>,
     pub(crate) readiness: Readiness,
+    pub(crate) bgp_daemon: Option<BgpDaemon>,
     /// The floating addresses on which the API is served.
     pub(crate) api: watch::Receiver<BTreeSet<IpAddr>>,
 }

@@ -39,6 +39,7 @@ pub(super) async fn start(
     let api_addresses = watch::Sender::default();
     let sources = Sources {
         parts: startup.parts.clone(),
+        bgp_daemon: startup.config.bgp_daemon.clone(),
         api: api_addresses.subscribe(),
         consensus: member.consensus.clone(),
         binds: planes.filter.binds(),
