@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CORES = len(os.sched_getaffinity(0))
 
 # Crates whose tests open no socket and have no deadline, so that a busy machine cannot fail them.
-COMPUTE_CRATES = {"duties", "fuzz", "haproxy", "identity", "maglev", "model", "simulation"}
+COMPUTE_CRATES = {"duties", "fuzz", "identity", "import", "maglev", "model", "simulation"}
 COMPUTE_CRATES |= {"resources", "plan", "status", "compiler", "state"}  # The crates in model/.
 
 # Far above every deadline inside a test; reached only by one that hangs.

@@ -11,7 +11,7 @@ source scripts/go-flags.sh
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
-packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr haproxy iproute2 mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
+packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr haproxy iproute2 keepalived libnginx-mod-stream mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
   postfix postgresql prometheus python3 python3-grpcio python3-venv redis-server shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
   busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
@@ -27,6 +27,7 @@ declare -A programs=(
   [firewalld]='dbus-daemon firewall-cmd firewalld'
   [FRR]=vtysh
   [HAProxy]=haproxy
+  [keepalived]=keepalived
   [MariaDB]='mariadb mariadb-install-db mariadbd'
   [Mosquitto]='mosquitto mosquitto_pub mosquitto_sub'
   [nginx]=nginx

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 27] = [
+const MAY_SEE: [(&str, &[&str]); 28] = [
     ("maglev", &[]),
     ("resources", &["maglev"]),
     ("plan", &["maglev", "resources"]),
@@ -26,7 +26,8 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
     ("vip", &["netlink", "plan"]),
     ("forwarding", &["accounting", "netlink", "plan"]),
     ("kubernetes", &["model"]),
-    ("haproxy", &["plan"]),
+    ("import", &["plan"]),
+    ("haproxy", &["import"]),
     ("duties", &["model"]),
     ("api", &["identity", "model"]),
     (
@@ -36,7 +37,7 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
             "consensus",
             "dataplane",
             "duties",
-            "haproxy",
+            "import",
             "forwarding",
             "health",
             "identity",
@@ -71,7 +72,7 @@ const MAY_SEE: [(&str, &[&str]); 27] = [
     ),
     (
         "fuzz",
-        &["api", "consensus", "dataplane", "haproxy", "health", "model", "vip"],
+        &["api", "consensus", "dataplane", "health", "import", "model", "vip"],
     ),
     (
         "simulation",

@@ -120,6 +120,33 @@ fn weights_and_backups_agree() {
 }
 
 #[test]
+fn single_writer_idioms_agree() {
+    let cluster = Cluster::start();
+    let (ports, client) = ([(); 3].map(|()| cluster.free_port()), cluster.addresses().client(0));
+    let [red, blue, green] = endpoints(&cluster);
+    let ([a, b, c], [first, counted, probed]) = ([&red, &blue, &green].map(Endpoint::address), ports);
+    let sections = format!(
+        " default-server check inter 500\nlisten first\n bind ADDRESS:{first}\n balance first\n server a {a}\n server b {b}\n server c {c}\n\
+         frontend counted\n bind ADDRESS:{counted}\n use_backend spare if {{ nbsrv(main) lt 1 }}\n default_backend main\n\
+         backend main\n server a {a}\nbackend spare\n server b {b}\n\
+         listen probed\n bind ADDRESS:{probed}\n option tcp-check\n tcp-check expect rstring ^blue\n tcp-check send auth\\n\n \
+         tcp-check expect string auth\n server b {b}\n server c {c}"
+    );
+    let pair = Pair::start(&cluster, first, &sections);
+    let expect = |port: u16, label: &str| {
+        pair.agree(port, &format!("{label}=6"), |listener| {
+            tally((0..6).map(|_| landing(listener, client)))
+        });
+    };
+    expect(first, "red");
+    expect(counted, "red");
+    expect(probed, "blue");
+    drop(red);
+    expect(first, "blue");
+    expect(counted, "blue");
+}
+
+#[test]
 fn least_connections_and_stickiness_agree() {
     let cluster = Cluster::start();
     let (least, sticky, shared) = (cluster.free_port(), cluster.free_port(), cluster.free_port());
@@ -281,6 +308,7 @@ fn skipped_service_sets_the_exit_code() {
 
     for (text, message) in [
         ("listen web\n mode http\n bind :1\n", "in TCP mode"),
+        ("stream {\n}\n", "guideway import nginx haproxy.cfg"),
         ("\nbind :1\n", "haproxy.cfg:2: "),
     ] {
         let Printed { out, err } = import(folder.path(), text, 1);

@@ -51,6 +51,8 @@ mod history;
 mod host_problems;
 mod house;
 mod import_haproxy;
+mod import_keepalived;
+mod import_nginx;
 mod in_place_upgrade;
 mod in_place_upgrade_floating;
 mod in_place_upgrade_tls;

@@ -7,7 +7,7 @@
 
 mod api_body;
 mod client_hello;
-mod haproxy_config;
+mod import;
 mod neighbour;
 mod proxy_header;
 mod raft;
@@ -24,7 +24,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 13] = [
     Target {
         name: "health_response",
         check: guideway_health::parse_responses,
@@ -59,7 +59,19 @@ pub const TARGETS: [Target; 10] = [
     },
     Target {
         name: "haproxy_config",
-        check: haproxy_config::check,
+        check: import::haproxy,
+    },
+    Target {
+        name: "keepalived_config",
+        check: import::keepalived,
+    },
+    Target {
+        name: "nginx_config",
+        check: import::nginx,
+    },
+    Target {
+        name: "metallb_config",
+        check: import::metallb,
     },
     Target {
         name: "ssl_request",

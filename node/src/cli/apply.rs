@@ -216,7 +216,27 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
         path: path.to_owned(),
         problem,
     };
-    let documents: Vec<Value> = serde_saphyr::from_multiple(text).map_err(|error| wrong(error.to_string()))?;
+    let documents: Result<Vec<Value>, _> = serde_saphyr::from_multiple(text);
+    // A ConfigMap or a Secret may hold another product's configuration.
+    let is_manifest = |document: &Value| {
+        document.is_null()
+            || document["apiVersion"]
+                .as_str()
+                .is_some_and(|version| !version.starts_with("metallb.io/"))
+    };
+    let may_be_metallb =
+        |document: &Value| document["metadata"]["namespace"] == "metallb-system" || document["items"].is_array();
+    let is_foreign = !documents.as_ref().is_ok_and(|all| {
+        all.iter()
+            .all(|document| is_manifest(document) && !may_be_metallb(document))
+    });
+    if let Some(format) = is_foreign
+        .then(|| guideway_import::Format::detect(text.as_bytes()))
+        .flatten()
+    {
+        return Err(wrong(super::import::pointer(format, &path.display().to_string())));
+    }
+    let documents = documents.map_err(|error| wrong(error.to_string()))?;
     for document in documents {
         let objects = match &document {
             Value::Null => continue,

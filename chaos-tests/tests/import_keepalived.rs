@@ -1,0 +1,45 @@
+//! Promise: one import replaces a running HAProxy with keepalived, and takes the address only once keepalived has released it.
+//!
+//! Needs root, which makes network namespaces, and HAProxy, and keepalived, and the tools: ip.
+
+use guideway_chaos_tests::lab::traffic::{self, PORT, Servers};
+use guideway_chaos_tests::lab::{Lab, OUTSIDE, Setup};
+use guideway_chaos_tests::wait;
+use rustix::process::Signal;
+
+#[test]
+fn cut_over_from_haproxy_with_keepalived() {
+    let lab = Lab::start(&Setup::Plain);
+    let (servers, address, folder) = (Servers::start(&lab), lab.v4(100), lab.boxes().folder(1));
+    let haproxy = format!("listen db\n bind *:{PORT}\n server a {} check\n", servers.tcp.address());
+    let keepalived = format!(
+        "vrrp_instance main {{\ninterface eth0\nvirtual_router_id 7\nvirtual_ipaddress {{\n{address}\n}}\n}}\n"
+    );
+    for (name, text) in [("haproxy.cfg", haproxy), ("keepalived.conf", keepalived)] {
+        std::fs::write(folder.join(name), text).expect("a file");
+    }
+    let folder = folder.display();
+    let _haproxy = lab
+        .boxes()
+        .start(OUTSIDE, &format!("haproxy -db -f {folder}/haproxy.cfg"));
+    let command = format!("keepalived -nlP -f {folder}/keepalived.conf -p {folder}/main.pid -r {folder}/vrrp.pid");
+    let mut keepalived = lab.boxes().start(OUTSIDE, &command);
+    let mut session = traffic::connect(&lab, address);
+
+    let import = format!(
+        "guideway import haproxy {folder}/haproxy.cfg --keepalived {folder}/keepalived.conf >{folder}/out.yaml"
+    );
+    lab.must(1, &import);
+    lab.guideway(1, &format!("apply -f {folder}/out.yaml"))
+        .expect("valid manifests");
+    wait::until("the address is reported as in use", || {
+        let gateways = lab.guideway(1, "get gateways -o json")?;
+        gateways.contains("another host (MAC").then_some(()).ok_or(gateways)
+    });
+    session.echo("still HAProxy").expect("the old pair serves");
+
+    keepalived.end(Signal::TERM);
+    lab.settled(address);
+    assert!(!lab.boxes().has_address(OUTSIDE, address));
+    traffic::connect(&lab, address);
+}

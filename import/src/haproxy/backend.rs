@@ -1,0 +1,276 @@
+//! A `backend` section, or the backend half of a `listen` section.
+
+use serde_json::json;
+
+use crate::haproxy::condition::{Condition, Matcher};
+use crate::haproxy::config::{Proxy, Statement};
+use crate::haproxy::rules::Rules;
+use crate::haproxy::server::{self, Server};
+use crate::haproxy::tls::Reencryption;
+use crate::haproxy::units::{self, FOREVER_MS, HOUR_MS, Time};
+use crate::haproxy::{Context, check, untranslated};
+use crate::report::Problem;
+use crate::service;
+
+pub(crate) struct Backend<'a> {
+    /// Empty if it refuses every client.
+    pub(crate) servers: Vec<Server<'a>>,
+    pub(crate) rules: Rules,
+    /// `use-server` rules.
+    pub(crate) selectors: Vec<(&'a str, Condition)>,
+    /// Its endpoints are those of `servers`.
+    pub(crate) translated: service::Backend,
+    /// Whether the first server that is up gets all clients.
+    is_ordered: bool,
+    server_timeout: Option<Time>,
+    tunnel_timeout: Option<Time>,
+}
+
+impl<'a> Backend<'a> {
+    pub(crate) fn translate(context: &Context<'_>, proxy: &Proxy<'a>) -> Result<Backend<'a>, Problem> {
+        untranslated::check(proxy)?;
+        let mut servers = server::servers(context, proxy)?;
+        if proxy.is_disabled() {
+            servers.clear();
+        }
+        let mut backend = Backend {
+            rules: Rules::parse(context, proxy)?,
+            selectors: Vec::new(),
+            translated: service::Backend {
+                line: proxy.section.line,
+                name: proxy.section.name.clone(),
+                endpoints: servers.iter().map(|server| server.endpoint.clone()).collect(),
+                ..service::Backend::default()
+            },
+            servers,
+            is_ordered: false,
+            server_timeout: Time::of(proxy, "timeout server")?,
+            tunnel_timeout: Time::of(proxy, "timeout tunnel")?,
+        };
+        backend.transport(context)?;
+        check::apply(context, proxy, &backend.servers, &mut backend.translated)?;
+        backend.standby(proxy);
+        backend.balance(proxy)?;
+        backend.stick(context, proxy)?;
+        backend.use_server(context, proxy)?;
+        backend.limit()?;
+        let policy = &mut backend.translated.policy;
+        if let Some(timeout) = Time::of(proxy, "timeout connect")? {
+            policy["timeout"]["tcp"]["connectTimeout"] = json!(timeout.within(context, 1..=HOUR_MS));
+        }
+        if proxy.option("tcpka").or(proxy.option("srvtcpka")).is_some() {
+            policy["tcpKeepalive"] = json!({});
+        }
+        Ok(backend)
+    }
+
+    /// The whole backend, or the server that `use-server` selects, behind a frontend with this timeout.
+    pub(crate) fn select(
+        &self,
+        context: &Context<'_>,
+        server: Option<&str>,
+        client_timeout: Option<Time>,
+    ) -> service::Backend {
+        let mut backend = self.translated.clone();
+        // An idle connection ends at the first of the two sides' timeouts, unless `timeout tunnel` replaces them.
+        let first = client_timeout
+            .into_iter()
+            .chain(self.server_timeout)
+            .min_by_key(|time| time.ms);
+        backend.policy["timeout"]["tcp"]["idleTimeout"] = json!(match self.tunnel_timeout.or(first) {
+            Some(time) => time.within(context, 1..=FOREVER_MS),
+            None => units::duration(FOREVER_MS),
+        });
+        if let Some(index) = self.servers.iter().position(|found| Some(found.name) == server) {
+            let mut endpoint = backend.endpoints.swap_remove(index);
+            (endpoint.weight, endpoint.is_backup) = (1, false);
+            backend.endpoints = vec![endpoint];
+            backend.name = format!("{}-{}", backend.name, self.servers[index].name);
+        } else if self.is_ordered {
+            backend.endpoints.sort_by_key(|endpoint| endpoint.is_backup);
+            backend.use_in_order();
+        }
+        backend
+    }
+
+    fn standby(&mut self, proxy: &Proxy<'a>) {
+        let spec = &mut self.translated.spec;
+        if self.servers.iter().any(|server| server.endpoint.is_backup) {
+            spec["standby"]["mode"] = json!(if proxy.option("allbackups").is_some() {
+                "All"
+            } else {
+                "First"
+            });
+            let fails_back =
+                |server: &Server<'_>| server.options.value("on-marked-up") == Some("shutdown-backup-sessions");
+            if !spec["healthCheck"]["active"].is_null() && self.servers.iter().any(fails_back) {
+                spec["standby"]["failback"] = json!("Close");
+            }
+        }
+    }
+
+    fn balance(&mut self, proxy: &Proxy<'a>) -> Result<(), Problem> {
+        let balance = proxy.last("balance");
+        let (line, args) = balance
+            .as_ref()
+            .map_or((0, &[][..]), |balance| (balance.line, &balance.args[..]));
+        let method = args
+            .first()
+            .and_then(|method| method.split('(').next())
+            .unwrap_or("roundrobin");
+        let algorithm = match method {
+            // The HTTP algorithms fall back to round robin in TCP mode.
+            "roundrobin" | "static-rr" | "uri" | "url_param" | "hdr" => "RoundRobin",
+            "leastconn" => "LeastConnections",
+            "random" => "Maglev",
+            _ if method == "source" || args == ["hash", "src"] => {
+                self.set_affinity(&proxy.section.name);
+                "Maglev"
+            }
+            "first" => {
+                let has_limit = |server: &Server<'_>| server.options.value("maxconn").is_some_and(|limit| limit != "0");
+                if self.servers.len() > 1 && self.servers.iter().any(has_limit) {
+                    return Err(Problem::unsupported(
+                        line,
+                        "`balance first` that overflows at `maxconn`",
+                    ));
+                }
+                if self.servers.iter().any(|server| server.options.get("id").is_some())
+                    || self.translated.spec["standby"]["failback"] == "Close"
+                {
+                    return Err(Problem::unsupported(
+                        line,
+                        "`balance first` with `id` or `shutdown-backup-sessions`",
+                    ));
+                }
+                self.is_ordered = true;
+                "RoundRobin"
+            }
+            _ if self.servers.len() < 2 => "RoundRobin",
+            other => return Err(Problem::unsupported(line, &format!("`balance {other}`"))),
+        };
+        self.translated.policy["loadBalancer"]["type"] = json!(algorithm);
+        Ok(())
+    }
+
+    fn stick(&mut self, context: &Context<'_>, proxy: &Proxy<'a>) -> Result<(), Problem> {
+        let rules = proxy.all("stick");
+        for rule in &rules {
+            let (key, table) = match rule.args[..] {
+                ["on" | "match" | "store-request", key] => (key, proxy.section.name.as_str()),
+                ["on" | "match" | "store-request", key, "table", table] => (key, table),
+                _ => ("", ""),
+            };
+            if key != "src" {
+                if self.servers.len() < 2 {
+                    continue;
+                }
+                return Err(Problem::unsupported(rule.line, "this `stick` rule"));
+            }
+            self.set_affinity(table);
+            let declared = stick_table(context, table);
+            let timeout = match declared.and_then(|table| Some((table.line, table.after("expire")?))) {
+                Some((line, text)) => Time::parse(line, text)?.within(context, 1..=FOREVER_MS),
+                None => units::duration(FOREVER_MS),
+            };
+            let policy = &mut self.translated.policy;
+            policy["affinity"]["clientIP"]["timeout"] = json!(timeout);
+        }
+        Ok(())
+    }
+
+    fn set_affinity(&mut self, table: &str) {
+        self.translated.affinity_table = Some(table.to_owned());
+        self.translated.set_affinity();
+    }
+
+    /// HAProxy skips a rule whose server is down. That is the same as refusing the client only if no other server would take it.
+    fn use_server(&mut self, context: &Context<'_>, proxy: &Proxy<'a>) -> Result<(), Problem> {
+        for rule in proxy.all("use-server") {
+            let words = rule.args.get(1..).unwrap_or_default();
+            if words.iter().any(|word| word.starts_with("nbsrv(")) {
+                let message = "a quorum of Sentinels cannot be translated; remove the `use-server` rules to rely on the check alone";
+                return Err(Problem::new(rule.line, message));
+            }
+            let condition = Condition::parse(context, proxy, rule.line, words)?.stateless(rule.line)?;
+            let is_by_name =
+                |matcher: &Matcher| matches!(matcher, Matcher::Sni { .. } | Matcher::Port(_) | Matcher::ClientHello);
+            let server = self.servers.iter().find(|server| server.name == rule.value());
+            let server = server.filter(|server| {
+                let is_alone = self
+                    .servers
+                    .iter()
+                    .all(|other| other.name == server.name || other.endpoint.weight == 0);
+                !server.options.is_disabled() && (is_alone || !server.options.is_on("check"))
+            });
+            match server {
+                Some(server) if condition.matchers().all(is_by_name) => self.selectors.push((server.name, condition)),
+                _ => return Err(Problem::unsupported(rule.line, "this `use-server`")),
+            }
+        }
+        Ok(())
+    }
+
+    /// The PROXY protocol and TLS, in which all servers must agree.
+    fn transport(&mut self, context: &Context<'_>) -> Result<(), Problem> {
+        let Some((first, others)) = self.servers.split_first() else {
+            return Ok(());
+        };
+        let tls = Reencryption::of(context, first.line, &first.options)?;
+        for server in others {
+            if server.proxy_version() != first.proxy_version()
+                || Reencryption::of(context, server.line, &server.options)? != tls
+            {
+                let message = format!(
+                    "this server differs from line {} in `send-proxy` or TLS; make them equal",
+                    first.line
+                );
+                return Err(Problem::new(server.line, message));
+            }
+        }
+        if let Some(version) = first.proxy_version() {
+            self.translated.policy["proxyProtocol"]["version"] = json!(version);
+        }
+        if let Some(tls) = tls {
+            self.translated.tls = Some(tls.validation);
+            self.translated.objects.extend(tls.objects);
+        }
+        Ok(())
+    }
+
+    fn limit(&mut self) -> Result<(), Problem> {
+        let Some(connections) = shared_limit(&self.servers, "maxconn")? else {
+            return Ok(());
+        };
+        let breaker = &mut self.translated.policy["circuitBreaker"];
+        breaker["perEndpoint"]["maxConnections"] = json!(connections);
+        if let Some(queued) = shared_limit(&self.servers, "maxqueue")? {
+            breaker["maxPendingRequests"] = json!(queued);
+        }
+        Ok(())
+    }
+}
+
+/// The `stick-table` of the section with this name.
+pub(crate) fn stick_table<'a>(context: &Context<'a>, name: &str) -> Option<Statement<'a>> {
+    let config = context.config;
+    config
+        .named("frontend backend listen", name)
+        .iter()
+        .find_map(|proxy| proxy.last("stick-table"))
+}
+
+/// A route has one limit for all of its endpoints.
+fn shared_limit(servers: &[Server<'_>], name: &str) -> Result<Option<u32>, Problem> {
+    let mut shared = None;
+    for server in servers {
+        let limit = server.options.number(name)?.filter(|limit| *limit > 0);
+        if *shared.get_or_insert(limit) != limit {
+            return Err(Problem::new(
+                server.line,
+                format!("the servers differ in `{name}`; make them equal"),
+            ));
+        }
+    }
+    Ok(shared.flatten())
+}

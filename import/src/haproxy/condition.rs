@@ -1,0 +1,296 @@
+//! ACLs and the conditions that combine them.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use ipnet::IpNet;
+
+use crate::acl;
+use crate::haproxy::Context;
+use crate::haproxy::config::{Proxy, is_one_of};
+use crate::haproxy::units;
+use crate::report::Problem;
+
+/// An equivalence class of clients, on which every condition has one value.
+#[derive(Clone, Copy)]
+pub(crate) struct Client<'a> {
+    pub(crate) source: IpNet,
+    pub(crate) port: u16,
+    /// Whether HAProxy terminates its TLS.
+    pub(crate) is_terminated: bool,
+    /// Its SNI: a name, a wildcard, or empty for any other. `None` without a ClientHello.
+    pub(crate) hello: Option<&'a str>,
+    /// The backends that have no server up.
+    pub(crate) down: &'a [&'a str],
+}
+
+/// `if` or `unless`, with a disjunction of conjunctions.
+pub(crate) struct Condition {
+    pub(crate) is_negated: bool,
+    pub(crate) alternatives: Vec<Vec<Term>>,
+}
+
+/// An ACL, which matches if one of its lines does.
+pub(crate) struct Term {
+    pub(crate) is_negated: bool,
+    pub(crate) matchers: Vec<Matcher>,
+}
+
+pub(crate) enum Matcher {
+    Constant(bool),
+    Source(BTreeSet<IpNet>),
+    Port(Vec<RangeInclusive<u16>>),
+    ClientHello,
+    /// `nbsrv` of a backend is zero, or is not.
+    Available {
+        backend: String,
+        is_up: bool,
+    },
+    Sni {
+        is_terminated: bool,
+        is_suffix: bool,
+        names: BTreeSet<String>,
+    },
+    /// A stick-table counter of the client's connections, or of their rate, exceeds a value. Only a limit can have it.
+    Counter {
+        is_rate: bool,
+        above: u32,
+    },
+}
+
+impl Condition {
+    /// Parses a rule's trailing condition. An empty one is always true.
+    pub(crate) fn parse(
+        context: &Context<'_>,
+        proxy: &Proxy<'_>,
+        line: usize,
+        words: &[&str],
+    ) -> Result<Condition, Problem> {
+        let (is_negated, words) = match *words {
+            [] => (false, words),
+            ["if", _, ..] => (false, &words[1..]),
+            ["unless", _, ..] => (true, &words[1..]),
+            _ => {
+                return Err(Problem::access(
+                    line,
+                    "a rule without a condition after `if` or `unless`",
+                ));
+            }
+        };
+        let (mut alternatives, mut terms) = (Vec::new(), Vec::new());
+        let mut words = words.iter().copied();
+        let mut negates = false;
+        while let Some(word) = words.next() {
+            let name = word.trim_start_matches('!');
+            negates ^= !(word.len() - name.len()).is_multiple_of(2);
+            let matchers = match name {
+                "" => continue,
+                "||" | "or" | "OR" if !terms.is_empty() && words.clone().next().is_some() => {
+                    alternatives.push(std::mem::take(&mut terms));
+                    continue;
+                }
+                "{" if words.clone().any(|word| word == "}") => {
+                    let inner: Vec<&str> = words.by_ref().take_while(|word| *word != "}").collect();
+                    vec![Matcher::parse(context, line, &inner)?]
+                }
+                _ => named(context, proxy, line, name)?,
+            };
+            let is_negated = std::mem::take(&mut negates);
+            terms.push(Term { is_negated, matchers });
+        }
+        alternatives.push(terms);
+        Ok(Condition {
+            is_negated,
+            alternatives,
+        })
+    }
+
+    pub(crate) fn holds(&self, client: &Client<'_>) -> bool {
+        let holds = |term: &Term| term.matchers.iter().any(|matcher| matcher.matches(client)) != term.is_negated;
+        self.alternatives.iter().any(|terms| terms.iter().all(holds)) != self.is_negated
+    }
+
+    pub(crate) fn matchers(&self) -> impl Iterator<Item = &Matcher> {
+        self.alternatives.iter().flatten().flat_map(|term| &term.matchers)
+    }
+
+    /// Whether it has an SNI suffix that also matches within a label, as no wildcard does.
+    pub(crate) fn has_partial_label(&self) -> bool {
+        self.matchers().any(|matcher| {
+            matches!(matcher, Matcher::Sni { is_suffix: true, names, .. } if names.iter().any(|name| !name.starts_with('.')))
+        })
+    }
+
+    /// Fails if the condition depends on a counter, and so on more than the client.
+    pub(crate) fn stateless(self, line: usize) -> Result<Condition, Problem> {
+        if self
+            .matchers()
+            .any(|matcher| matches!(matcher, Matcher::Counter { .. }))
+        {
+            return Err(Problem::access(line, "this use of a stick-table counter"));
+        }
+        Ok(self)
+    }
+}
+
+fn named(context: &Context<'_>, proxy: &Proxy<'_>, line: usize, name: &str) -> Result<Vec<Matcher>, Problem> {
+    let lines = proxy.all(&format!("acl {name}"));
+    if !lines.is_empty() {
+        return lines
+            .iter()
+            .map(|acl| Matcher::parse(context, acl.line, &acl.args))
+            .collect();
+    }
+    let predefined: &[&str] = match name {
+        "TRUE" => &["always_true"],
+        "FALSE" => &["always_false"],
+        "LOCALHOST" => &["src", "127.0.0.0/8"],
+        _ => {
+            return Err(Problem::access(
+                line,
+                &format!("the ACL `{name}`, which this section does not define,"),
+            ));
+        }
+    };
+    Ok(vec![Matcher::parse(context, line, predefined)?])
+}
+
+impl Matcher {
+    fn parse(context: &Context<'_>, line: usize, words: &[&str]) -> Result<Matcher, Problem> {
+        let fetch = words.first().copied().unwrap_or_default();
+        let (method, patterns) = patterns(context, line, words.get(1..).unwrap_or_default())?;
+        let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
+        let unknown = |pattern: &str| Problem::access(line, &format!("the pattern {pattern:?} of `{fetch}`"));
+        match (fetch.trim_end_matches(",lower"), method.as_str(), &patterns[..]) {
+            ("always_true", "", []) => Ok(Matcher::Constant(true)),
+            ("always_false", "", []) => Ok(Matcher::Constant(false)),
+            ("src", "" | "ip", _) => {
+                let mut networks = BTreeSet::new();
+                for &pattern in &patterns {
+                    networks.extend(acl::parse(pattern).ok_or_else(|| unknown(pattern))?);
+                }
+                Ok(Matcher::Source(networks))
+            }
+            ("dst_port", "" | "int", _) => {
+                let mut ranges = Vec::new();
+                for &pattern in patterns.iter().filter(|pattern| **pattern != "eq") {
+                    let (first, last) = pattern.split_once([':', '-']).unwrap_or((pattern, pattern));
+                    let port = |text: &str| text.parse::<u16>().map_err(|_| unknown(pattern));
+                    ranges.push(port(first)?..=port(last)?);
+                }
+                Ok(Matcher::Port(ranges))
+            }
+            ("req.ssl_hello_type" | "req_ssl_hello_type", "" | "int", ["1"] | ["eq", "1"]) => Ok(Matcher::ClientHello),
+            ("req.ssl_ver" | "req_ssl_ver", "" | "int", ["gt", "0"]) => Ok(Matcher::ClientHello),
+            (name, "" | "int", comparison) if name.starts_with("nbsrv(") => Ok(Matcher::Available {
+                backend: name["nbsrv(".len()..].trim_end_matches(')').to_owned(),
+                is_up: match comparison {
+                    ["gt", "0"] | ["ge", "1"] => true,
+                    ["0"] | ["eq" | "le", "0"] | ["lt", "1"] => false,
+                    _ => {
+                        return Err(Problem::unsupported(
+                            line,
+                            "comparing `nbsrv` with more than zero servers",
+                        ));
+                    }
+                },
+            }),
+            (name @ ("req.ssl_sni" | "req_ssl_sni" | "ssl_fc_sni" | "ssl_fc_sni_end"), "" | "str" | "end", _) => {
+                if let Some(&pattern) = patterns.iter().find(|pattern| !is_hostname(pattern)) {
+                    return Err(unknown(pattern));
+                }
+                let is_suffix = method == "end" || (name == "ssl_fc_sni_end" && method.is_empty());
+                for suffix in patterns.iter().filter(|_| is_suffix) {
+                    warn_about_partial_label(context, line, suffix);
+                }
+                Ok(Matcher::Sni {
+                    is_terminated: name.starts_with("ssl_fc"),
+                    is_suffix,
+                    names: patterns.iter().map(|name| name.to_ascii_lowercase()).collect(),
+                })
+            }
+            (name, "" | "int", [operator @ ("gt" | "ge"), value]) if is_counter(name) => Ok(Matcher::Counter {
+                is_rate: name.contains("rate"),
+                above: units::number(line, value)?.saturating_sub(u32::from(*operator == "ge")),
+            }),
+            (_, "", _) => Err(Problem::access(line, &format!("this test of `{fetch}`"))),
+            _ => Err(Problem::access(line, &format!("`{fetch} -m {method}`"))),
+        }
+    }
+
+    pub(crate) fn matches(&self, client: &Client<'_>) -> bool {
+        match self {
+            Matcher::Constant(value) => *value,
+            Matcher::Source(networks) => acl::supernets(client.source).any(|network| networks.contains(&network)),
+            Matcher::Port(ranges) => ranges.iter().any(|range| range.contains(&client.port)),
+            Matcher::ClientHello => client.hello.is_some() && !client.is_terminated,
+            Matcher::Sni {
+                is_terminated,
+                is_suffix,
+                names,
+            } => match client.hello {
+                Some(_) if *is_terminated != client.is_terminated => false,
+                Some(sni) if *is_suffix => names.iter().any(|suffix| sni.ends_with(suffix.as_str())),
+                Some(sni) => names.contains(sni),
+                None => false,
+            },
+            Matcher::Available { backend, is_up } => client.down.contains(&backend.as_str()) != *is_up,
+            Matcher::Counter { .. } => false,
+        }
+    }
+}
+
+pub(crate) fn is_hostname(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '.')
+}
+
+pub(crate) fn warn_about_partial_label(context: &Context<'_>, line: usize, suffix: &str) {
+    if !suffix.starts_with('.') {
+        context.warn(
+            line,
+            format!("the suffix {suffix} matches only that name and its subdomains"),
+        );
+    }
+}
+
+fn is_counter(fetch: &str) -> bool {
+    fetch
+        .split_once('_')
+        .is_some_and(|(source, counter)| match counter.split_once('(') {
+            Some((counter, slot)) => {
+                source == "sc" && is_one_of(counter, "conn_cur conn_rate") && is_one_of(slot, "0) 1) 2)")
+            }
+            None => is_one_of(source, "src sc0 sc1 sc2") && is_one_of(counter, "conn_cur conn_rate"),
+        })
+}
+
+/// The match method, empty by default, and the patterns of an ACL with those of its files.
+fn patterns(context: &Context<'_>, line: usize, mut words: &[&str]) -> Result<(String, Vec<String>), Problem> {
+    let (mut method, mut patterns) = (String::new(), Vec::new());
+    loop {
+        let length = match *words {
+            ["-i" | "-n" | "--", ..] => 1,
+            ["-m", name, ..] => {
+                name.clone_into(&mut method);
+                2
+            }
+            ["-f", path, ..] => {
+                let unreadable = |error: String| Problem::access(line, &format!("the ACL ({error})"));
+                let text = context.read(path).map_err(unreadable)?;
+                let entries = text
+                    .lines()
+                    .map(str::trim)
+                    .filter(|entry| !entry.is_empty() && !entry.starts_with('#'));
+                patterns.extend(entries.map(str::to_owned));
+                2
+            }
+            [flag, ..] if flag.starts_with('-') => {
+                return Err(Problem::access(line, &format!("the ACL flag `{flag}`")));
+            }
+            _ => break,
+        };
+        words = &words[length..];
+    }
+    patterns.extend(words.iter().map(|word| (*word).to_owned()));
+    Ok((method, patterns))
+}

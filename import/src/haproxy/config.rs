@@ -1,0 +1,224 @@
+//! The sections of a configuration, and what a proxy inherits from `defaults`.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::Host;
+use crate::haproxy::syntax;
+pub(crate) use crate::report::is_one_of;
+use crate::report::{Problem, Source};
+
+const SECTIONS: &str = "global defaults frontend backend listen acme cache crt-store fcgi-app http-errors log-forward \
+                        log-profile mailers peers program resolvers ring traces userlist";
+
+pub(crate) struct Config {
+    pub(crate) sections: Vec<Section>,
+}
+
+pub(crate) struct Section {
+    pub(crate) line: usize,
+    /// Its keyword, such as `listen`.
+    pub(crate) kind: String,
+    pub(crate) name: String,
+    pub(crate) directives: Vec<Directive>,
+    /// Index of the earlier `defaults` section that it inherits from.
+    defaults: Option<usize>,
+}
+
+pub(crate) struct Directive {
+    pub(crate) line: usize,
+    /// At least one.
+    pub(crate) words: Vec<String>,
+    /// Set by [`Proxy::all`]. The code that reads a directive must translate or report it; unread ones are reported at
+    /// the end.
+    pub(crate) is_read: Cell<bool>,
+}
+
+/// A section with the directives in force, inherited ones first.
+pub(crate) struct Proxy<'a> {
+    pub(crate) section: &'a Section,
+    pub(crate) directives: Vec<&'a Directive>,
+}
+
+/// The words of a directive after its keyword.
+pub(crate) struct Statement<'a> {
+    pub(crate) line: usize,
+    pub(crate) args: Vec<&'a str>,
+}
+
+impl Config {
+    pub(crate) fn parse(source: &Source, host: &dyn Host) -> Result<Config, Problem> {
+        let mut config = Config { sections: Vec::new() };
+        let mut variables: BTreeMap<String, String> = BTreeMap::new();
+        for (line, text) in source.lines() {
+            let error = |message: String| Problem::new(line, message);
+            let variable = |name: &str| variables.get(name).cloned().or_else(|| host.variable(name));
+            let words = syntax::words(text, &variable).map_err(error)?;
+            if let [keyword, name, value] = words.as_slice()
+                && (keyword == "setenv" || (keyword == "presetenv" && variable(name).is_none()))
+            {
+                variables.insert(name.clone(), value.clone());
+            }
+            config.push(line, &words).map_err(error)?;
+        }
+        Ok(config)
+    }
+
+    /// Every `frontend`, `backend` and `listen` section.
+    pub(crate) fn proxies(&self) -> impl Iterator<Item = Proxy<'_>> {
+        let sections = self.sections.iter();
+        sections
+            .filter(|section| is_one_of(&section.kind, "frontend backend listen"))
+            .map(|section| self.proxy(section))
+    }
+
+    /// The sections of these kinds with this name.
+    pub(crate) fn named(&self, kinds: &str, name: &str) -> Vec<Proxy<'_>> {
+        let sections = self.sections.iter();
+        let named = sections.filter(|section| section.name == name && is_one_of(&section.kind, kinds));
+        named.map(|section| self.proxy(section)).collect()
+    }
+
+    pub(crate) fn proxy<'a>(&'a self, section: &'a Section) -> Proxy<'a> {
+        let parent = |section: &&'a Section| self.sections.get(section.defaults?);
+        let chain: Vec<&Section> = std::iter::successors(Some(section), parent).collect();
+        let directives = chain.into_iter().rev().flat_map(|section| &section.directives);
+        Proxy {
+            section,
+            directives: directives.collect(),
+        }
+    }
+
+    fn push(&mut self, line: usize, words: &[String]) -> Result<(), String> {
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let Some((&keyword, args)) = words.split_first() else {
+            return Ok(());
+        };
+        if is_one_of(keyword, SECTIONS) {
+            return self.open(line, keyword, args);
+        }
+        if is_one_of(keyword, ".if .elif .else .endif") {
+            return Err("conditional blocks are not supported; keep only the branch that applies".to_owned());
+        }
+        let Some(section) = self.sections.last_mut() else {
+            return Err(format!(
+                "`{keyword}` is outside any section; expected global, defaults, frontend, backend or listen"
+            ));
+        };
+        let keyword = match keyword {
+            "clitimeout" => "timeout client",
+            "contimeout" => "timeout connect",
+            "srvtimeout" => "timeout server",
+            other => other,
+        };
+        let words = keyword.split(' ').chain(args.iter().copied());
+        section.directives.push(Directive {
+            line,
+            words: words.map(str::to_owned).collect(),
+            is_read: Cell::new(false),
+        });
+        Ok(())
+    }
+
+    fn open(&mut self, line: usize, kind: &str, args: &[&str]) -> Result<(), String> {
+        let is_proxy = is_one_of(kind, "frontend backend listen");
+        let (args, from) = match args {
+            [before @ .., "from", name] => (before, Some(*name)),
+            _ => (args, None),
+        };
+        let is_inherited =
+            |section: &Section| section.kind == "defaults" && from.is_none_or(|name| section.name == name);
+        let defaults = self.sections.iter().rposition(is_inherited);
+        if let (Some(name), None) = (from, defaults) {
+            return Err(format!("no earlier defaults section is named {name:?}"));
+        }
+        let name = args.first().copied().unwrap_or_default();
+        if is_proxy && name.is_empty() {
+            return Err(format!("`{kind}` needs a name"));
+        }
+        self.sections.push(Section {
+            line,
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            directives: Vec::new(),
+            defaults: defaults.filter(|_| is_proxy || from.is_some()),
+        });
+        match args {
+            // `listen NAME ADDRESS`, as before HAProxy 1.6.
+            [_, address @ ..] if is_proxy && !address.is_empty() => {
+                let words = ["bind"].iter().chain(address);
+                self.push(line, &words.map(|word| (*word).to_owned()).collect::<Vec<_>>())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for Section {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(format!("{} {}", self.kind, self.name).trim_end())
+    }
+}
+
+impl<'a> Proxy<'a> {
+    /// The directives that start with these words, which are marked as read.
+    pub(crate) fn all(&self, keyword: &str) -> Vec<Statement<'a>> {
+        let keyword: Vec<&str> = keyword.split(' ').collect();
+        let mut found = Vec::new();
+        for &directive in &self.directives {
+            if let Some((head, args)) = directive.words.split_at_checked(keyword.len())
+                && head.iter().map(String::as_str).eq(keyword.iter().copied())
+            {
+                directive.is_read.set(true);
+                found.push(Statement {
+                    line: directive.line,
+                    args: args.iter().map(String::as_str).collect(),
+                });
+            }
+        }
+        found
+    }
+
+    /// The one in force, for a keyword whose later use overrides an earlier one.
+    pub(crate) fn last(&self, keyword: &str) -> Option<Statement<'a>> {
+        self.all(keyword).pop()
+    }
+
+    /// `option NAME`, unless `no option NAME` follows it.
+    pub(crate) fn option(&self, name: &str) -> Option<Statement<'a>> {
+        self.last_unless(&format!("option {name}"), &format!("no option {name}"))
+    }
+
+    pub(crate) fn is_disabled(&self) -> bool {
+        self.last_unless("disabled", "enabled").is_some()
+    }
+
+    pub(crate) fn mode(&self) -> &'a str {
+        self.last("mode").map_or("tcp", |mode| mode.value())
+    }
+
+    /// Whether it accepts connections and is not known to use a non-TCP mode.
+    pub(crate) fn is_tcp_service(&self) -> bool {
+        let has_bind = self.directives.iter().any(|directive| directive.words[0] == "bind");
+        let listens = self.section.kind == "frontend" || (self.section.kind == "listen" && has_bind);
+        listens && !is_one_of(self.mode(), "http health log spop") && !self.is_disabled()
+    }
+
+    fn last_unless(&self, on: &str, off: &str) -> Option<Statement<'a>> {
+        let off = self.last(off).map(|off| off.line);
+        self.last(on).filter(|on| off.is_none_or(|off| off < on.line))
+    }
+}
+
+impl<'a> Statement<'a> {
+    /// The first argument; empty if there is none.
+    pub(crate) fn value(&self) -> &'a str {
+        self.args.first().copied().unwrap_or_default()
+    }
+
+    /// The argument that follows `name`.
+    pub(crate) fn after(&self, name: &str) -> Option<&'a str> {
+        self.args.iter().copied().skip_while(|arg| *arg != name).nth(1)
+    }
+}

@@ -1,0 +1,89 @@
+//! Where a class of clients goes: a backend, one server of it, or backends that replace each other by `nbsrv`.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use crate::haproxy::Context;
+use crate::haproxy::backend::Backend;
+use crate::haproxy::units::Time;
+use crate::report::Problem;
+use crate::service;
+
+/// A backend, and the server that `use-server` selects.
+pub(crate) type Choice<'a> = (&'a str, Option<&'a str>);
+
+/// The first choice that has a server up gets the clients. There is at least one.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Destination<'a>(pub(crate) Vec<Choice<'a>>);
+
+impl Destination<'_> {
+    pub(crate) fn key(&self) -> String {
+        let names = self
+            .0
+            .iter()
+            .flat_map(|(backend, server)| std::iter::once(*backend).chain(*server));
+        names.collect::<Vec<_>>().join("/")
+    }
+
+    /// One Backend, in which the servers of later choices are standby endpoints.
+    pub(crate) fn backend(
+        &self,
+        context: &Context<'_>,
+        backends: &BTreeMap<&str, Backend<'_>>,
+        client_timeout: Option<Time>,
+    ) -> Result<service::Backend, Problem> {
+        let tiers = self
+            .0
+            .iter()
+            .filter_map(|(name, server)| Some(backends.get(name)?.select(context, *server, client_timeout)));
+        let tiers: Vec<service::Backend> = tiers.collect();
+        let mut merged = tiers.first().cloned().unwrap_or_default();
+        for tier in tiers.iter().skip(1) {
+            let is_unchecked = tier.spec["healthCheck"].is_null() && !merged.spec["healthCheck"].is_null();
+            let is_alike = (is_unchecked || tier.spec["healthCheck"] == merged.spec["healthCheck"])
+                && tier.policy["proxyProtocol"] == merged.policy["proxyProtocol"]
+                && tier.tls == merged.tls
+                && tier.policy["circuitBreaker"] == merged.policy["circuitBreaker"]
+                && (tier.endpoints.len() == 1
+                    || ["loadBalancer", "affinity"]
+                        .iter()
+                        .all(|field| tier.policy[field] == merged.policy[field]));
+            if !is_alike {
+                let what = format!(
+                    "failing over from {} to a backend with other checks or settings",
+                    merged.name
+                );
+                return Err(Problem::unsupported(tier.line, &what));
+            }
+            if tier.policy["timeout"] != merged.policy["timeout"] {
+                context.warn(
+                    tier.line,
+                    format!("as a standby, this backend gets the timeouts of {}", merged.name),
+                );
+            }
+            for mut endpoint in tier.endpoints.iter().cloned() {
+                endpoint.is_backup = true;
+                if is_unchecked {
+                    endpoint.check = json!({ "disabled": true });
+                }
+                merged.endpoints.push(endpoint);
+            }
+        }
+        if tiers.len() > 1 {
+            let has_backups = tiers
+                .iter()
+                .flat_map(|tier| &tier.endpoints)
+                .any(|endpoint| endpoint.is_backup);
+            let is_ordered = tiers[1..].iter().all(|tier| tier.endpoints.len() == 1);
+            if has_backups || (tiers.len() > 2 && !is_ordered) {
+                return Err(Problem::unsupported(
+                    merged.line,
+                    "more than one tier of standby servers",
+                ));
+            }
+            merged.spec["standby"]["mode"] = json!(if is_ordered { "First" } else { "All" });
+        }
+        Ok(merged)
+    }
+}

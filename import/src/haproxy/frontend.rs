@@ -1,0 +1,257 @@
+//! A `frontend` or `listen` section: its listeners, their policies and their routes.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use crate::Format;
+use crate::acl::Acl;
+use crate::haproxy::backend::Backend;
+use crate::haproxy::bind::{self, Bind};
+use crate::haproxy::condition::{Client, Matcher};
+use crate::haproxy::config::Proxy;
+use crate::haproxy::routing::{Router, Table};
+use crate::haproxy::rules::{Rules, admits};
+use crate::haproxy::units::{self, HOUR_MS, Time};
+use crate::haproxy::{Context, switch, untranslated};
+use crate::report::{Problem, merge};
+use crate::service::{self, Listener, Protocol, Service};
+
+/// Adds the first lines of the sections that the service uses to `imported`.
+pub(crate) fn translate<'a>(
+    context: &Context<'a>,
+    proxy: &Proxy<'a>,
+    imported: &mut BTreeSet<usize>,
+) -> Result<Service, Problem> {
+    untranslated::check(proxy)?;
+    let section = proxy.section;
+    let binds = bind::binds(context, proxy)?;
+    let router = router(context, proxy)?;
+    let client_timeout = Time::of(proxy, "timeout client")?;
+    let (mut listeners, mut backends) = (Vec::new(), BTreeMap::new());
+    for bind in &binds {
+        for ports in service::port_ranges(bind.line, bind.ports.clone(), is_uniform(&router, bind))? {
+            let port = *ports.start();
+            let table = router.table(bind, port)?;
+            for target in table.by_name.values() {
+                if let Entry::Vacant(entry) = backends.entry(target.destination.key()) {
+                    entry.insert(target.destination.backend(context, &router.backends, client_timeout)?);
+                }
+            }
+            let mut template = Listener {
+                address: bind.address,
+                port,
+                policy: policy(context, proxy, &router, bind, port)?,
+                ..Listener::default()
+            };
+            if ports.len() > 1 {
+                template.policy["portRange"] = json!({ "start": port, "end": ports.end() });
+            }
+            if let Some(tls) = &bind.tls {
+                template.protocol = Protocol::Terminate(tls.certificate_refs.clone());
+                template.objects.clone_from(&tls.objects);
+            } else if needs_hello(&table) {
+                template.protocol = Protocol::Passthrough;
+                passthrough(context, proxy, &backends, bind, &table, &mut template.policy)?;
+            }
+            if table.by_name.is_empty() {
+                context.warn(
+                    bind.line,
+                    format!("port {port} is not translated: no client reaches a server through it"),
+                );
+            }
+            listeners.extend(split_by_acl(&template, &table));
+        }
+    }
+    if listeners.is_empty() {
+        return Err(Problem::new(section.line, "no client reaches a server through it"));
+    }
+    imported.insert(section.line);
+    imported.extend(router.backends.values().map(|backend| backend.translated.line));
+    Ok(Service {
+        format: Format::Haproxy,
+        line: section.line,
+        title: section.to_string(),
+        name: section.name.clone(),
+        listeners,
+        backends,
+    })
+}
+
+fn router<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<Router<'a>, Problem> {
+    let (config, section) = (context.config, proxy.section);
+    let rules = Rules::parse(context, proxy)?;
+    let switches = switch::switches(context, proxy)?;
+    let mut backends = BTreeMap::new();
+    for (line, name) in switches
+        .iter()
+        .filter_map(|switch| Some((switch.line, switch.backend?)))
+    {
+        let Entry::Vacant(entry) = backends.entry(name) else {
+            continue;
+        };
+        let found = config.named("backend listen", name);
+        let [found] = &found[..] else {
+            return Err(Problem::new(
+                line,
+                format!("{} backends are named {name:?}; expected one", found.len()),
+            ));
+        };
+        let backend = Backend::translate(context, found)?;
+        if let Some(line) = backend
+            .rules
+            .limit_line
+            .filter(|_| backend.translated.line != section.line)
+        {
+            return Err(Problem::access(line, "a limit per client in a backend"));
+        }
+        entry.insert(backend);
+    }
+    Ok(Router {
+        rules,
+        switches,
+        backends,
+    })
+}
+
+/// Whether all ports of a range behave alike, and each maps to the same server port.
+fn is_uniform(router: &Router<'_>, bind: &Bind) -> bool {
+    let by_source_only = |matcher: &Matcher| matches!(matcher, Matcher::Source(_) | Matcher::Constant(_));
+    bind.tls.is_none()
+        && router.matchers().into_iter().all(by_source_only)
+        && router
+            .backends
+            .values()
+            .all(|backend| backend.translated.keeps_dialed_port())
+}
+
+fn needs_hello(table: &Table<'_>) -> bool {
+    table.by_name.keys().any(|name| !name.is_empty()) || table.by_name.get("") != table.without_tls.as_ref()
+}
+
+fn passthrough(
+    context: &Context<'_>,
+    proxy: &Proxy<'_>,
+    backends: &BTreeMap<String, service::Backend>,
+    bind: &Bind,
+    table: &Table<'_>,
+    policy: &mut Value,
+) -> Result<(), Problem> {
+    if let Some(target) = &table.without_tls {
+        match backends.get(&target.destination.key()) {
+            Some(backend) if table.by_name.get("") == Some(target) => {
+                backend.check_default_of_sni_router(context, bind.line)?
+            }
+            _ => {
+                return Err(Problem::unsupported(
+                    bind.line,
+                    "serving TLS and another protocol on one port",
+                ));
+            }
+        }
+    }
+    let mut backends = table
+        .by_name
+        .values()
+        .filter_map(|target| backends.get(&target.destination.key()));
+    if let Some(backend) = backends.find(|backend| backend.tls.is_some()) {
+        return Err(Problem::new(
+            backend.line,
+            "`ssl` on a server cannot be combined with TLS passthrough",
+        ));
+    }
+    if let Some(delay) = Time::of(proxy, "tcp-request inspect-delay")? {
+        policy["timeout"]["tls"]["handshakeTimeout"] = json!(delay.within(context, 1..=HOUR_MS));
+    }
+    Ok(())
+}
+
+/// An ACL belongs to a listener, so hostnames with different ACLs get one each.
+fn split_by_acl(template: &Listener, table: &Table<'_>) -> Vec<Listener> {
+    let first = table.by_name.values().next().map(|target| &target.acl);
+    let is_shared = table.by_name.values().all(|target| Some(&target.acl) == first);
+    let mut listeners: BTreeMap<&str, Listener> = BTreeMap::new();
+    for (name, target) in &table.by_name {
+        let hostname = if is_shared { "" } else { name.as_str() };
+        let listener = listeners.entry(hostname).or_insert_with(|| {
+            let mut listener = template.clone();
+            hostname.clone_into(&mut listener.hostname);
+            if !target.acl.allows_all() {
+                listener.policy["authorization"] = target.acl.authorization();
+            }
+            listener
+        });
+        listener.routes.insert(name.clone(), target.destination.key());
+    }
+    listeners.into_values().collect()
+}
+
+/// The fields of a ClientTrafficPolicy that do not depend on the SNI.
+fn policy(
+    context: &Context<'_>,
+    proxy: &Proxy<'_>,
+    router: &Router<'_>,
+    bind: &Bind,
+    port: u16,
+) -> Result<Value, Problem> {
+    let limit = |keyword: &str| -> Result<Option<u32>, Problem> {
+        let limit = proxy
+            .last(keyword)
+            .map(|found| units::number(found.line, found.value()));
+        Ok(limit.transpose()?.filter(|limit| *limit > 0))
+    };
+    let mut policy = bind.tls.as_ref().map(|tls| tls.policy.clone()).unwrap_or_default();
+    if !router.rules.limits.is_null() {
+        merge(&mut policy["connection"], &router.rules.limits);
+    }
+    if let Some(connections) = limit("maxconn")?.into_iter().chain(bind.max_connections).min() {
+        policy["connection"]["connectionLimit"]["value"] = json!(connections);
+    }
+    if let Some(connections) = limit("rate-limit sessions")? {
+        policy["connection"]["rateLimit"]["listener"] = json!({ "connections": connections, "unit": "Second" });
+    }
+    if router.rules.drops_silently {
+        policy["refusalAction"] = json!("Drop");
+    }
+    if proxy.option("tcpka").or(proxy.option("clitcpka")).is_some() {
+        policy["tcpKeepalive"] = json!({});
+    }
+    if bind.accepts_proxy || router.rules.expect_proxy.is_some() {
+        policy["proxyProtocol"] = proxy_protocol(context, router, bind, port)?;
+    }
+    Ok(policy)
+}
+
+/// The peers that HAProxy takes a header from are the trusted ones.
+fn proxy_protocol(context: &Context<'_>, router: &Router<'_>, bind: &Bind, port: u16) -> Result<Value, Problem> {
+    let rules = &router.rules;
+    if let Some(line) = rules.limit_line.filter(|_| rules.limits_peers) {
+        return Err(Problem::access(line, "a limit per peer of the PROXY protocol"));
+    }
+    let expect = rules.expect_proxy.as_ref();
+    if let (Some(_), Some(rule)) = (expect, rules.connection.first()) {
+        return Err(Problem::access(rule.line, "a connection rule beside `expect-proxy`"));
+    }
+    let expect = expect.filter(|_| !bind.accepts_proxy);
+    let trusted = Acl::evaluate(&router.networks(), bind.has_ipv6, |source| {
+        let peer = Client {
+            source,
+            port,
+            is_terminated: false,
+            hello: None,
+            down: &[],
+        };
+        admits(&rules.connection, &peer) && expect.is_none_or(|rule| rule.condition.holds(&peer))
+    });
+    let mut settings = json!({ "trustedCIDRs": trusted.allowed_networks() });
+    if trusted.allows_all() {
+        context.warn(
+            bind.line,
+            "as in HAProxy, any peer may claim any address by PROXY header; narrow trustedCIDRs",
+        );
+    } else if expect.is_some() {
+        settings["optional"] = json!(true);
+    }
+    Ok(settings)
+}

@@ -1,0 +1,221 @@
+//! Decides where the clients of one port land, by evaluating the rules for each class of SNI and source address.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+
+use crate::acl::Acl;
+use crate::haproxy::backend::Backend;
+use crate::haproxy::bind::Bind;
+use crate::haproxy::condition::{Client, Matcher};
+use crate::haproxy::destination::{Choice, Destination};
+use crate::haproxy::rules::{Rules, admits};
+use crate::haproxy::switch::Switch;
+use crate::report::Problem;
+
+/// The most backends whose `nbsrv` a frontend may test, since every combination is evaluated.
+const MAX_TESTED_BACKENDS: usize = 8;
+
+/// The inputs of the routing decision.
+pub(crate) struct Router<'a> {
+    pub(crate) rules: Rules,
+    pub(crate) switches: Vec<Switch<'a>>,
+    pub(crate) backends: BTreeMap<&'a str, Backend<'a>>,
+}
+
+/// The backend of a class of SNI, and the sources that reach it.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Target<'a> {
+    pub(crate) destination: Destination<'a>,
+    pub(crate) acl: Acl,
+}
+
+/// The targets of one port.
+pub(crate) struct Table<'a> {
+    /// By hostname or wildcard. The empty name stands for all others.
+    pub(crate) by_name: BTreeMap<String, Target<'a>>,
+    /// For clients that send no ClientHello.
+    pub(crate) without_tls: Option<Target<'a>>,
+}
+
+impl<'a> Router<'a> {
+    pub(crate) fn matchers(&self) -> Vec<&Matcher> {
+        let mut matchers: Vec<&Matcher> = self.rules.matchers().collect();
+        matchers.extend(self.switches.iter().flat_map(Switch::matchers));
+        let selectors = self.backends.values().flat_map(|backend| &backend.selectors);
+        matchers.extend(selectors.flat_map(|(_, condition)| condition.matchers()));
+        matchers.extend(self.backends.values().flat_map(|backend| backend.rules.matchers()));
+        matchers
+    }
+
+    /// Every network that a rule names.
+    pub(crate) fn networks(&self) -> BTreeSet<IpNet> {
+        let mut all = BTreeSet::new();
+        for matcher in self.matchers() {
+            if let Matcher::Source(networks) = matcher {
+                all.extend(networks.iter().copied());
+            }
+        }
+        all
+    }
+
+    pub(crate) fn table(&self, bind: &Bind, port: u16) -> Result<Table<'a>, Problem> {
+        let networks = self.networks();
+        let tested = self.tested(bind.line)?;
+        let mut all = BTreeMap::new();
+        for name in self.names() {
+            let target = self.target(bind, port, &networks, &tested, Some(&name))?;
+            all.insert(name, target);
+        }
+        let mut by_name = BTreeMap::new();
+        for (name, target) in &all {
+            let fallback = wider_names(name).iter().find_map(|wider| all.get(wider));
+            match (target, fallback.and_then(Option::as_ref)) {
+                (Some(target), fallback) if fallback != Some(target) => {
+                    by_name.insert(name.clone(), target.clone());
+                }
+                (None, Some(_)) => {
+                    return Err(Problem::access(
+                        bind.line,
+                        &format!("refusing {name} while serving the names around it"),
+                    ));
+                }
+                _ => {}
+            }
+        }
+        let without_tls = match bind.tls {
+            Some(_) => None,
+            None => self.target(bind, port, &networks, &tested, None)?,
+        };
+        Ok(Table { by_name, without_tls })
+    }
+
+    /// The classes of SNI.
+    fn names(&self) -> BTreeSet<String> {
+        let mut all = BTreeSet::from([String::new()]);
+        for matcher in self.matchers() {
+            let Matcher::Sni { is_suffix, names, .. } = matcher else {
+                continue;
+            };
+            all.extend(names.iter().filter(|name| !name.starts_with('.')).cloned());
+            if *is_suffix {
+                all.extend(names.iter().map(|name| format!("*.{}", name.trim_start_matches('.'))));
+            }
+        }
+        all
+    }
+
+    /// The backends whose `nbsrv` a rule tests.
+    fn tested(&self, line: usize) -> Result<Vec<&str>, Problem> {
+        let names = self.matchers().into_iter().filter_map(|matcher| match matcher {
+            Matcher::Available { backend, .. } => Some(backend.as_str()),
+            _ => None,
+        });
+        let names: BTreeSet<&str> = names.collect();
+        if names.len() > MAX_TESTED_BACKENDS {
+            return Err(Problem::unsupported(
+                line,
+                &format!("testing `nbsrv` of more than {MAX_TESTED_BACKENDS} backends"),
+            ));
+        }
+        Ok(names.into_iter().collect())
+    }
+
+    fn target(
+        &self,
+        bind: &Bind,
+        port: u16,
+        networks: &BTreeSet<IpNet>,
+        tested: &[&str],
+        hello: Option<&str>,
+    ) -> Result<Option<Target<'a>>, Problem> {
+        let is_terminated = bind.tls.is_some();
+        let has_header = bind.accepts_proxy || self.rules.expect_proxy.is_some();
+        // The line of a switch that selects each destination.
+        let mut reached: BTreeMap<Destination<'a>, usize> = BTreeMap::new();
+        let mut is_failover = true;
+        let acl = Acl::evaluate(networks, bind.has_ipv6 || has_header, |source| {
+            let client = Client {
+                source,
+                port,
+                is_terminated,
+                hello,
+                down: &[],
+            };
+            let Some(destination) = self.failover_order(&client, has_header, tested) else {
+                is_failover = false;
+                return false;
+            };
+            let Some((line, _)) = self.choice(&client, has_header) else {
+                return false;
+            };
+            reached.entry(destination).or_insert(line);
+            true
+        });
+        if !is_failover {
+            return Err(Problem::unsupported(
+                bind.line,
+                "a use of `nbsrv` other than failing over from that backend",
+            ));
+        }
+        if let Some(line) = reached.values().min().filter(|_| reached.len() > 1) {
+            return Err(Problem::access(*line, "selecting a backend by source address"));
+        }
+        Ok(reached
+            .into_keys()
+            .next()
+            .map(|destination| Target { destination, acl }))
+    }
+
+    /// The backends that a client gets as one after another goes down. `None` if some state of the backends contradicts that order.
+    fn failover_order(&self, client: &Client<'_>, has_header: bool, tested: &[&str]) -> Option<Destination<'a>> {
+        let usable = |down: &[&str]| {
+            let (_, choice) = self.choice(&Client { down, ..*client }, has_header)?;
+            (!down.contains(&choice.0)).then_some(choice)
+        };
+        let (mut order, mut down) = (Vec::new(), Vec::new());
+        while let Some(choice) = usable(&down) {
+            order.push(choice);
+            down.push(choice.0);
+        }
+        let is_consistent = (0..1_usize << tested.len()).all(|set| {
+            let down: Vec<&str> = (0..tested.len())
+                .filter(|bit| (set >> bit) & 1 == 1)
+                .map(|bit| tested[bit])
+                .collect();
+            usable(&down) == order.iter().copied().find(|choice| !down.contains(&choice.0))
+        });
+        is_consistent.then_some(Destination(order))
+    }
+
+    /// The line of the switch and its backend. With a PROXY header, the connection rules select the trusted peers instead.
+    fn choice(&self, client: &Client<'_>, has_header: bool) -> Option<(usize, Choice<'a>)> {
+        let connecting = Client { hello: None, ..*client };
+        let handshaken = if client.is_terminated { *client } else { connecting };
+        let is_admitted = (has_header || admits(&self.rules.connection, &connecting))
+            && admits(&self.rules.session, &handshaken)
+            && admits(&self.rules.content, client);
+        if !is_admitted {
+            return None;
+        }
+        let switch = self.switches.iter().find(|switch| switch.holds(client))?;
+        let name = switch.backend?;
+        let backend = self.backends.get(name)?;
+        let server = backend
+            .selectors
+            .iter()
+            .find(|(_, condition)| condition.holds(client))
+            .map(|(server, _)| *server);
+        (!backend.servers.is_empty() && admits(&backend.rules.content, client)).then_some((switch.line, (name, server)))
+    }
+}
+
+/// The classes that would take a name's clients if it had no route, the narrowest first.
+fn wider_names(name: &str) -> Vec<String> {
+    if name.is_empty() {
+        return Vec::new();
+    }
+    let name = name.trim_start_matches("*.");
+    let wildcards = name.match_indices('.').map(|(dot, _)| format!("*{}", &name[dot..]));
+    wildcards.chain([String::new()]).collect()
+}

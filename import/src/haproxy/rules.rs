@@ -1,0 +1,227 @@
+//! `tcp-request` rules: ACLs, limits per client, and `expect-proxy`.
+
+use serde_json::{Value, json};
+
+use crate::haproxy::Context;
+use crate::haproxy::backend::stick_table;
+use crate::haproxy::condition::{Client, Condition, Matcher, Term};
+use crate::haproxy::config::{Proxy, Statement, is_one_of};
+use crate::haproxy::units::{HOUR_MS, Time};
+use crate::report::Problem;
+
+/// Actions that affect neither admission nor routing. A condition on a variable that one sets is not translated either.
+const HARMLESS: &str = "capture set-log-level set-mark set-nice set-tos set-var set-var-fmt unset-var";
+
+#[derive(Default)]
+pub(crate) struct Rules {
+    /// These see the peer's address, also with the PROXY protocol.
+    pub(crate) connection: Vec<Rule>,
+    pub(crate) session: Vec<Rule>,
+    pub(crate) content: Vec<Rule>,
+    pub(crate) expect_proxy: Option<Rule>,
+    /// `spec.connection` of a ClientTrafficPolicy.
+    pub(crate) limits: Value,
+    /// The line of a limit.
+    pub(crate) limit_line: Option<usize>,
+    /// Whether the limits count by the peer's address.
+    pub(crate) limits_peers: bool,
+    pub(crate) drops_silently: bool,
+}
+
+pub(crate) struct Rule {
+    pub(crate) line: usize,
+    accepts: bool,
+    pub(crate) condition: Condition,
+}
+
+/// The first rule whose condition holds decides; without one, the client is accepted.
+pub(crate) fn admits(rules: &[Rule], client: &Client<'_>) -> bool {
+    rules
+        .iter()
+        .find(|rule| rule.condition.holds(client))
+        .is_none_or(|rule| rule.accepts)
+}
+
+impl Rules {
+    pub(crate) fn parse(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<Rules, Problem> {
+        let mut statements = Vec::new();
+        for stage in ["connection", "session", "content"] {
+            let found = proxy.all(&format!("tcp-request {stage}"));
+            statements.extend(found.into_iter().map(|statement| (stage, statement)));
+        }
+        let mut parser = Parser {
+            context,
+            proxy,
+            statements: &statements,
+            rules: Rules::default(),
+        };
+        let mut problems: Vec<Problem> = (0..statements.len())
+            .filter_map(|index| parser.add(index).err())
+            .collect();
+        if problems.is_empty() {
+            let trackers = statements
+                .iter()
+                .filter(|(_, rule)| rule.value().starts_with("track-sc"));
+            for (_, rule) in trackers.filter(|_| parser.rules.limit_line.is_none()) {
+                context.warn(
+                    rule.line,
+                    format!("`{}` is not translated: no limit uses it", rule.value()),
+                );
+            }
+            return Ok(parser.rules);
+        }
+        let first = problems.remove(0);
+        for problem in problems.into_iter().filter(|problem| problem.line != first.line) {
+            context.error(problem.line, problem.message);
+        }
+        Err(first)
+    }
+
+    pub(crate) fn matchers(&self) -> impl Iterator<Item = &Matcher> {
+        let all = self
+            .connection
+            .iter()
+            .chain(&self.session)
+            .chain(&self.content)
+            .chain(&self.expect_proxy);
+        all.flat_map(|rule| rule.condition.matchers())
+    }
+}
+
+struct Parser<'p, 'a, 'b> {
+    context: &'p Context<'a>,
+    proxy: &'p Proxy<'b>,
+    /// The rules with their stages, in the order of evaluation.
+    statements: &'p [(&'static str, Statement<'b>)],
+    rules: Rules,
+}
+
+impl Parser<'_, '_, '_> {
+    fn add(&mut self, index: usize) -> Result<(), Problem> {
+        let (context, proxy, statements) = (self.context, self.proxy, self.statements);
+        let (stage, statement) = (statements[index].0, &statements[index].1);
+        let line = statement.line;
+        let action = statement.value().split('(').next().unwrap_or_default();
+        let what = format!("`tcp-request {stage} {action}`");
+        // An `accept` only shields a client from the later rules of its stage.
+        let shields = statements[index..].iter().any(|(other, rule)| {
+            let action = rule.value().split('(').next().unwrap_or_default();
+            *other == stage && action != "accept" && !is_one_of(action, HARMLESS)
+        });
+        match statement.args[..] {
+            ["accept", ..] if !shields => {
+                // Reads the ACLs, so that they are not reported.
+                for name in &statement.args {
+                    proxy.all(&format!("acl {}", name.trim_start_matches('!')));
+                }
+            }
+            ["accept" | "reject" | "silent-drop", ref words @ ..] => {
+                let mut condition = Condition::parse(context, proxy, line, words)?;
+                if condition.has_partial_label() {
+                    return Err(Problem::access(line, "an SNI suffix without a leading dot"));
+                }
+                let accepts = action == "accept";
+                if !accepts && !condition.is_negated {
+                    for (is_rate, above) in condition.alternatives.iter().filter_map(|terms| counter(terms)) {
+                        self.limit(index, is_rate, above)?;
+                    }
+                    condition.alternatives.retain(|terms| counter(terms).is_none());
+                }
+                let condition = condition.stateless(line)?;
+                self.rules.drops_silently |= action == "silent-drop";
+                let rules = match stage {
+                    "connection" => &mut self.rules.connection,
+                    "session" => &mut self.rules.session,
+                    _ => &mut self.rules.content,
+                };
+                rules.push(Rule {
+                    line,
+                    accepts,
+                    condition,
+                });
+            }
+            ["expect-proxy", "layer4", ref words @ ..]
+                if stage == "connection" && self.rules.expect_proxy.is_none() =>
+            {
+                let condition = Condition::parse(context, proxy, line, words)?.stateless(line)?;
+                self.rules.expect_proxy = Some(Rule {
+                    line,
+                    accepts: true,
+                    condition,
+                });
+            }
+            _ if action.starts_with("track-sc") => {}
+            _ if is_one_of(action, HARMLESS) => context.warn(line, format!("{what} is not translated")),
+            _ => return Err(Problem::access(line, &what)),
+        }
+        Ok(())
+    }
+
+    /// Translates a `reject` on a counter, if the section's only `track-sc` rule tracks every client by its address.
+    fn limit(&mut self, index: usize, is_rate: bool, above: u32) -> Result<(), Problem> {
+        let statements = self.statements;
+        let line = statements[index].1.line;
+        let unsupported = || Problem::access(line, "this use of a stick-table counter");
+        let mut trackers = (0..statements.len()).filter(|other| statements[*other].1.value().starts_with("track-sc"));
+        let (Some(tracker), None) = (trackers.next(), trackers.next()) else {
+            return Err(unsupported());
+        };
+        let table = match statements[tracker].1.args[..] {
+            [_, "src"] => self.proxy.section.name.as_str(),
+            [_, "src", "table", table] => table,
+            _ => return Err(unsupported()),
+        };
+        let table = stick_table(self.context, table).ok_or_else(unsupported)?;
+        // Before the client is tracked, the counter lacks its new connection.
+        let most = u64::from(above) + u64::from(index < tracker);
+        let (field, name, value) = if is_rate {
+            ("rateLimit", "client", rate(&table, most).ok_or_else(unsupported)?)
+        } else {
+            ("connectionLimit", "perClient", json!(most))
+        };
+        if !std::mem::replace(&mut self.rules.limits[field][name], value).is_null() {
+            return Err(unsupported());
+        }
+        self.rules.limit_line = Some(line);
+        self.rules.limits_peers |= statements[tracker].0 == "connection";
+        let stage = statements[index].0;
+        if statements[..index]
+            .iter()
+            .any(|(other, rule)| *other == stage && rule.value() == "accept")
+        {
+            return Err(Problem::new(
+                line,
+                "a limit from which an earlier `accept` exempts clients cannot be translated",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The counter, if that is all that a conjunction tests.
+fn counter(terms: &[Term]) -> Option<(bool, u32)> {
+    let [
+        Term {
+            is_negated: false,
+            matchers,
+        },
+    ] = terms
+    else {
+        return None;
+    };
+    match matchers[..] {
+        [Matcher::Counter { is_rate, above }] => Some((is_rate, above)),
+        _ => None,
+    }
+}
+
+/// A token bucket for so many connections in the period of the table's `conn_rate`.
+fn rate(table: &Statement<'_>, connections: u64) -> Option<Value> {
+    let mut stored = table.args.iter().flat_map(|arg| arg.split(','));
+    let period = stored.find_map(|item| item.strip_prefix("conn_rate(")?.strip_suffix(')'))?;
+    let period_ms = Time::parse(table.line, period).ok()?.ms.max(1);
+    let mut units = [("Second", 1000_u64), ("Minute", 60_000)].into_iter();
+    let exact = units.find(|(_, unit_ms)| (connections * unit_ms).is_multiple_of(period_ms));
+    let (unit, unit_ms) = exact.unwrap_or(("Hour", HOUR_MS));
+    Some(json!({ "connections": connections * unit_ms / period_ms, "unit": unit, "burst": connections }))
+}

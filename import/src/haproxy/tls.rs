@@ -1,0 +1,183 @@
+//! TLS termination and re-encryption, and the Secrets and ConfigMaps that they need.
+
+use serde_json::{Value, json};
+
+use crate::haproxy::Context;
+use crate::haproxy::options::{Options, Setting};
+use crate::pem;
+use crate::report::Problem;
+
+/// The TLS options of a `bind` line.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Termination {
+    pub(crate) certificate_refs: Vec<Value>,
+    /// Fields of a ClientTrafficPolicy.
+    pub(crate) policy: Value,
+    pub(crate) objects: Vec<Value>,
+}
+
+/// The TLS options of a `server` line.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Reencryption {
+    /// `spec.validation` of a BackendTLSPolicy.
+    pub(crate) validation: Value,
+    pub(crate) objects: Vec<Value>,
+}
+
+impl Termination {
+    pub(crate) fn of(context: &Context<'_>, options: &Options<'_>) -> Result<Option<Termination>, Problem> {
+        let Some(ssl) = options.get("ssl") else {
+            if let Some(setting) = options.get("alpn ca-file crl-file crt verify") {
+                context.warn(setting.line, "TLS options are not translated without `ssl`");
+            }
+            return Ok(None);
+        };
+        let mut tls = Termination::default();
+        for setting in options.0.iter().filter(|setting| setting.name.starts_with("crt")) {
+            let paths = match setting.name {
+                "crt" => certificate_files(context, &resolve(context, "crt-base", setting.value)),
+                _ => listed_files(context, *setting)?,
+            };
+            for path in paths {
+                let name = secret(context, setting.line, &path, &mut tls.objects)?;
+                tls.certificate_refs.push(json!({ "name": name }));
+            }
+        }
+        if tls.certificate_refs.is_empty() {
+            return Err(Problem::new(ssl.line, "`ssl` needs a certificate; add `crt FILE`"));
+        }
+        if let Some(protocols) = options.value("alpn") {
+            tls.policy["tls"]["alpnProtocols"] = json!(protocols.split(',').collect::<Vec<_>>());
+        }
+        let verify = options.value("verify").unwrap_or("none");
+        match (verify, options.get("ca-file")) {
+            ("none", None) => {}
+            ("none", Some(file)) => context.warn(file.line, "`ca-file` is not translated without `verify`"),
+            ("required" | "optional", Some(file)) => {
+                let mut client = json!({ "caCertificateRefs": [config_map(context, file, &mut tls.objects)?] });
+                if let Some(file) = options.get("crl-file") {
+                    client["crlRefs"] = json!([config_map(context, file, &mut tls.objects)?]);
+                }
+                if verify == "optional" {
+                    client["optional"] = json!(true);
+                }
+                tls.policy["clientCertificate"] = client;
+            }
+            (_, None) => return Err(Problem::access(ssl.line, "`verify` without `ca-file`")),
+            _ => return Err(Problem::access(ssl.line, &format!("`verify {verify}`"))),
+        }
+        Ok(Some(tls))
+    }
+}
+
+impl Reencryption {
+    pub(crate) fn of(
+        context: &Context<'_>,
+        line: usize,
+        options: &Options<'_>,
+    ) -> Result<Option<Reencryption>, Problem> {
+        if !options.is_on("ssl") {
+            return Ok(None);
+        }
+        if let Some(setting) = options.get("crt crl-file") {
+            return Err(Problem::access(
+                setting.line,
+                &format!("the server option `{}`", setting.name),
+            ));
+        }
+        let sni = options.value("sni");
+        let fixed_sni = sni.and_then(|sni| sni.strip_prefix("str(")?.strip_suffix(')'));
+        // HAProxy verifies against the SNI if it sends one.
+        let hostname = fixed_sni.or(options.value("verifyhost"));
+        let is_verified = options.value("verify").or_else(|| context.global("ssl-server-verify")) != Some("none");
+        let (true, Some(hostname), Some(file)) = (is_verified, hostname, options.get("ca-file")) else {
+            let message = "Guideway always verifies a TLS endpoint, and dropping `ssl` would send plaintext; \
+                           set `verify required`, `ca-file` and `verifyhost`";
+            return Err(Problem::new(line, message));
+        };
+        if sni.is_some() && fixed_sni.is_none() {
+            context.warn(
+                line,
+                format!("the server option `sni` is not translated: the SNI is always {hostname}"),
+            );
+        }
+        let mut objects = Vec::new();
+        let mut validation = json!({ "hostname": hostname.to_ascii_lowercase() });
+        if file.value == "@system-ca" {
+            validation["wellKnownCACertificates"] = json!("System");
+        } else {
+            validation["caCertificateRefs"] = json!([config_map(context, file, &mut objects)?]);
+        }
+        Ok(Some(Reencryption { validation, objects }))
+    }
+}
+
+/// A path below `crt-base` or `ca-base`.
+pub(crate) fn resolve(context: &Context<'_>, base: &str, path: &str) -> String {
+    match context.global(base) {
+        Some(base) if !path.starts_with('/') => format!("{}/{path}", base.trim_end_matches('/')),
+        _ => path.to_owned(),
+    }
+}
+
+/// The file itself, or the certificates of a directory in alphabetical order.
+fn certificate_files(context: &Context<'_>, path: &str) -> Vec<String> {
+    let Some(mut names) = context.host.list(path) else {
+        return vec![path.to_owned()];
+    };
+    let is_companion = |name: &str| {
+        [".key", ".issuer", ".ocsp", ".sctl"]
+            .iter()
+            .any(|end| name.ends_with(end))
+    };
+    names.retain(|name| !name.starts_with('.') && !is_companion(name));
+    names.sort();
+    names
+        .iter()
+        .map(|name| format!("{}/{name}", path.trim_end_matches('/')))
+        .collect()
+}
+
+/// The certificates of a `crt-list` whose lines have neither options nor SNI filters.
+fn listed_files(context: &Context<'_>, list: Setting<'_>) -> Result<Vec<String>, Problem> {
+    let text = context
+        .read(list.value)
+        .map_err(|error| Problem::new(list.line, error))?;
+    let mut paths = Vec::new();
+    for entry in text.lines() {
+        match entry
+            .split('#')
+            .next()
+            .unwrap_or_default()
+            .split_whitespace()
+            .collect::<Vec<_>>()[..]
+        {
+            [] => {}
+            [path] | [path, "[]"] => paths.push(resolve(context, "crt-base", path)),
+            _ => return Err(Problem::access(list.line, "a `crt-list` with options or SNI filters")),
+        }
+    }
+    Ok(paths)
+}
+
+/// Adds the Secret for a PEM file, and returns its name.
+pub(crate) fn secret(
+    context: &Context<'_>,
+    line: usize,
+    path: &str,
+    objects: &mut Vec<Value>,
+) -> Result<String, Problem> {
+    pem::secret(context, line, path, &[path, &format!("{path}.key")], objects)
+}
+
+/// Adds the ConfigMap for a `ca-file` or `crl-file`, and returns a reference to it.
+fn config_map(context: &Context<'_>, file: Setting<'_>, objects: &mut Vec<Value>) -> Result<Value, Problem> {
+    let key = if file.name == "crl-file" { "ca.crl" } else { "ca.crt" };
+    pem::config_map(
+        context,
+        file.line,
+        &resolve(context, "ca-base", file.value),
+        key,
+        objects,
+    )
+}

@@ -1,0 +1,199 @@
+//! The checkers of real servers. keepalived has any number per server; a Backend has one, with a destination per endpoint.
+
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+
+use super::syntax::{self, is_on};
+use crate::probe;
+use crate::report::{Problem, Report};
+use crate::service::{Backend, Port};
+use crate::tree::Node;
+use crate::units::{self, HOUR_MS};
+
+const TRANSLATED: &str = "alpha connect_ip connect_port connect_timeout delay_before_retry delay_loop enable_sni helo_name name \
+                          nb_get_retry retry type url virtualhost";
+const DROPPED: &str =
+    "bind_if bind_port bindto fast_recovery fwmark http_protocol log_all_failures tls_compliant warmup";
+
+/// A checker, its real server and its virtual server: the innermost setting applies.
+struct Scope<'a>([&'a Node; 3]);
+
+/// Sets the check of a backend whose endpoints are the real servers in order. `sockets` are the virtual server's.
+pub(super) fn apply(
+    report: &Report<'_>,
+    root: &Node,
+    server: &Node,
+    backend: &mut Backend,
+    sockets: &[(IpAddr, u16)],
+) -> Result<(), Problem> {
+    let mut shared: Option<Value> = None;
+    let reals = server.all("real_server");
+    for (index, endpoint) in backend.endpoints.iter_mut().enumerate() {
+        let checkers = reals
+            .get(index)
+            .map(|real| real.all("DNS_CHECK HTTP_GET SMTP_CHECK SSL_GET TCP_CHECK"));
+        let (real, checker) = match checkers.unwrap_or_default()[..] {
+            [] => {
+                endpoint.check["disabled"] = json!(true);
+                continue;
+            }
+            [checker] => (reals[index], checker),
+            [_, second, ..] => return Err(Problem::unsupported(second.line, "a second checker of one server")),
+        };
+        checker.check_children(report, TRANSLATED, DROPPED)?;
+        if let Some(ssl) = root
+            .last("SSL")
+            .filter(|ssl| checker.name() == "SSL_GET" && ssl.last("certificate").is_some())
+        {
+            return Err(Problem::unsupported(ssl.line, "the client certificate of `SSL_GET`"));
+        }
+        let check = Scope([checker, real, server]).check()?;
+        if *shared.get_or_insert_with(|| check.clone()) != check {
+            return Err(Problem::new(
+                checker.line,
+                "this checker differs from the first in more than its address; make them equal",
+            ));
+        }
+        let port = checker
+            .last("connect_port")
+            .map(Node::value)
+            .or(real.args().get(1).copied())
+            .filter(|port| *port != "0");
+        if let Some(port) = port.map(|port| units::port(checker.line, port)).transpose()? {
+            let is_own = endpoint.port == Port::Fixed(port)
+                || (endpoint.port == Port::Offset(0) && sockets.iter().all(|socket| socket.1 == port));
+            if !is_own {
+                endpoint.check["port"] = json!(port);
+            }
+        }
+        if let Some(address) = checker
+            .last("connect_ip")
+            .filter(|address| address.value() != endpoint.host)
+        {
+            endpoint.check["ip"] = json!(address.value());
+        }
+    }
+    match shared {
+        Some(check) => backend.set_check(&check),
+        None => backend
+            .endpoints
+            .iter_mut()
+            .for_each(|endpoint| endpoint.check = Value::Null),
+    }
+    Ok(())
+}
+
+impl Scope<'_> {
+    fn get(&self, names: &str) -> Option<&Node> {
+        self.0.iter().find_map(|block| block.last(names))
+    }
+
+    fn duration(&self, name: &str, default_ms: u64) -> Result<String, Problem> {
+        let ms = self.get(name).map(syntax::time_ms).transpose()?;
+        Ok(units::duration(ms.unwrap_or(default_ms).clamp(20, HOUR_MS)))
+    }
+
+    /// `spec.healthCheck`, with the defaults of keepalived.conf(5).
+    fn check(&self) -> Result<Value, Problem> {
+        let checker = self.0[0];
+        let (mut active, retries, retry_ms) = match checker.name() {
+            "TCP_CHECK" => (json!({ "type": "TCP" }), 1, 1000),
+            "SMTP_CHECK" => {
+                let hello = format!(
+                    "HELO {}",
+                    checker
+                        .last("helo_name")
+                        .map_or("smtpchecker.keepalived.org", Node::value)
+                );
+                (
+                    json!({ "type": "TCP", "tcp": { "steps": probe::smtp_steps(&hello) } }),
+                    1,
+                    1000,
+                )
+            }
+            "DNS_CHECK" => {
+                if let Some(record) = checker
+                    .last("type")
+                    .filter(|record| !record.value().eq_ignore_ascii_case("SOA"))
+                {
+                    return Err(Problem::unsupported(
+                        record.line,
+                        "a DNS check of another type than SOA",
+                    ));
+                }
+                let mut active = json!({ "type": "DNS" });
+                if let Some(name) = checker.last("name").filter(|name| name.value() != ".") {
+                    active["dns"]["name"] = json!(name.value().trim_end_matches('.'));
+                }
+                (active, 3, 1000)
+            }
+            _ => (self.http()?, 1, 3000),
+        };
+        let retries = self
+            .get("retry nb_get_retry")
+            .map_or(Ok(retries), |retry| units::number(retry.line, retry.value()))?;
+        active["interval"] = json!(self.duration("delay_loop", 60_000)?);
+        active["retryInterval"] = json!(self.duration("delay_before_retry", retry_ms)?);
+        active["timeout"] = json!(self.duration("connect_timeout", 5000)?);
+        active["unhealthyThreshold"] = json!(retries.saturating_add(1));
+        active["healthyThreshold"] = json!(1);
+        if is_on(self.get("alpha")) {
+            active["initialState"] = json!("Down");
+        }
+        let mut check = json!({ "active": active, "panicThreshold": 0 });
+        // Otherwise keepalived removes a failed server from IPVS, which then drops the packets of its connections.
+        if !is_on(self.get("inhibit_on_failure")) {
+            check["sessionsOnDown"] = json!("Close");
+        }
+        Ok(check)
+    }
+
+    fn http(&self) -> Result<Value, Problem> {
+        let checker = self.0[0];
+        let [url] = checker.all("url")[..] else {
+            return Err(Problem::unsupported(
+                checker.line,
+                "a checker without exactly one `url`",
+            ));
+        };
+        let mut http = json!({ "path": url.last("path").map_or("/", Node::value) });
+        for setting in &url.children {
+            match setting.name() {
+                "path" | "status_code" | "virtualhost" | "regex_no_match" => {}
+                "regex" => {
+                    http["expect"] =
+                        json!([{ "regex": setting.value(), "invert": url.last("regex_no_match").is_some() }])
+                }
+                "digest" => {
+                    return Err(Problem::new(
+                        setting.line,
+                        "a `digest` cannot be translated; use `status_code` or `regex`",
+                    ));
+                }
+                other => return Err(Problem::unsupported(setting.line, &format!("`{other}`"))),
+            }
+        }
+        let ranges = probe::status_ranges(url.all("status_code").into_iter().flat_map(Node::args));
+        let ranges = ranges
+            .map(|ranges| if ranges.is_empty() { vec![200..=299] } else { ranges })
+            .unwrap_or_default();
+        if !probe::set_statuses(&mut http, |status| ranges.iter().any(|range| range.contains(&status))) {
+            return Err(Problem::new(
+                url.line,
+                "`status_code` needs statuses or ranges from 100 to 599",
+            ));
+        }
+        let host = url.last("virtualhost").or(self.get("virtualhost")).map(Node::value);
+        if let Some(host) = host {
+            http["hostname"] = json!(host);
+        }
+        let mut active = json!({ "type": "HTTP", "http": http });
+        if checker.name() == "SSL_GET" {
+            active["tls"] = host
+                .filter(|_| is_on(checker.last("enable_sni")))
+                .map_or(json!({}), |host| json!({ "hostname": host }));
+        }
+        Ok(active)
+    }
+}

@@ -1,0 +1,283 @@
+//! `virtual_server`: an IPVS service becomes a forwarded route.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde_json::json;
+
+use super::{check, syntax};
+use crate::Format;
+use crate::report::{Problem, Report};
+use crate::service::{Backend, Endpoint, Listener, Port, Protocol, Service};
+use crate::tree::Node;
+use crate::units;
+
+const TRANSLATED: &str = "alpha connect_timeout delay_before_retry delay_loop hysteresis inhibit_on_failure ip_family lb_algo \
+                          lb_kind lvs_method lvs_sched mh-fallback mh-port persistence_granularity persistence_timeout protocol \
+                          quorum real_server retry sh-fallback sh-port sorry_server sorry_server_inhibit virtualhost";
+/// keepalived itself ignores `nat_mask` and `net_mask`.
+const DROPPED: &str = "ha_suspend hashed nat_mask net_mask omega quorum_down quorum_up smtp_alert snmp_name warmup";
+const REAL_TRANSLATED: &str = "alpha connect_timeout delay_before_retry delay_loop inhibit_on_failure retry virtualhost weight \
+                               DNS_CHECK HTTP_GET SMTP_CHECK SSL_GET TCP_CHECK";
+const REAL_DROPPED: &str = "notify_down notify_up smtp_alert snmp_name warmup";
+/// A longer address range leaves its service out.
+const MAX_RANGE: u32 = 32;
+
+pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Result<Service, Problem> {
+    server.check_children(report, TRANSLATED, DROPPED)?;
+    for (name, neutral) in [("quorum", "1"), ("hysteresis", "0")] {
+        if let Some(directive) = server.last(name).filter(|directive| directive.value() != neutral) {
+            return Err(Problem::unsupported(
+                directive.line,
+                &format!("`{name} {}`", directive.value()),
+            ));
+        }
+    }
+    let is_udp = match server
+        .last("protocol")
+        .map(|protocol| (protocol.line, protocol.value().to_ascii_uppercase()))
+    {
+        Some((line, name)) if name != "TCP" && name != "UDP" => {
+            return Err(Problem::new(line, format!("the protocol {name} is not supported")));
+        }
+        found => found.is_some_and(|(_, name)| name == "UDP"),
+    };
+    let sockets = sockets(root, server)?;
+    let name = match server.args()[..] {
+        ["group", name] => name.to_owned(),
+        _ => format!("vs-{}{}", server.args().join("-"), if is_udp { "-udp" } else { "" }),
+    };
+    let mut backend = Backend {
+        line: server.line,
+        name: name.clone(),
+        ..Backend::default()
+    };
+    let is_direct = forwarding(report, server, &mut backend)?;
+    real_servers(report, server, &mut backend)?;
+    if is_direct {
+        // Direct routing never rewrites the port. A real server's port is only that of its check.
+        for endpoint in &mut backend.endpoints {
+            endpoint.port = Port::Offset(0);
+        }
+    }
+    check::apply(report, root, server, &mut backend, &sockets)?;
+    scheduler(server, &mut backend)?;
+    persistence(server, &mut backend)?;
+    idle_timeout(root, is_udp, &mut backend)?;
+    let listeners = sockets.iter().map(|(address, port)| Listener {
+        address: Some(*address),
+        port: *port,
+        protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
+        routes: BTreeMap::from([(String::new(), name.clone())]),
+        ..Listener::default()
+    });
+    Ok(Service {
+        format: Format::Keepalived,
+        line: server.line,
+        title: server.words.join(" "),
+        listeners: listeners.collect(),
+        backends: BTreeMap::from([(name.clone(), backend)]),
+        name,
+    })
+}
+
+/// The addresses and ports of the server, or of its group.
+fn sockets(root: &Node, server: &Node) -> Result<Vec<(IpAddr, u16)>, Problem> {
+    let entries: Vec<(usize, &[String])> = match server.args()[..] {
+        ["group", name] => {
+            let group = root
+                .all("virtual_server_group")
+                .into_iter()
+                .find(|group| group.value() == name);
+            let group = group.filter(|group| !group.children.is_empty());
+            let group = group
+                .ok_or_else(|| Problem::new(server.line, format!("no virtual_server_group {name} lists an address")))?;
+            group
+                .children
+                .iter()
+                .map(|entry| (entry.line, &entry.words[..]))
+                .collect()
+        }
+        _ => vec![(server.line, &server.words[1..])],
+    };
+    let mut sockets = Vec::new();
+    for (line, words) in entries {
+        let [text, port] = words else {
+            return Err(Problem::new(line, "a virtual server needs an address and a port"));
+        };
+        if text == "fwmark" || port == "0" {
+            return Err(Problem::new(
+                line,
+                "a service by firewall mark or for all ports cannot be translated; list its addresses and ports",
+            ));
+        }
+        let (first, last) = text.split_once('-').unwrap_or((text, ""));
+        let addresses = match (first.parse::<IpAddr>(), last.parse::<u8>()) {
+            (Ok(address), _) if last.is_empty() => vec![address],
+            (Ok(IpAddr::V4(address)), Ok(last))
+                if u32::from(last).wrapping_sub(address.octets()[3].into()) < MAX_RANGE =>
+            {
+                let [a, b, c, first] = address.octets();
+                (first..=last).map(|d| IpAddr::from([a, b, c, d])).collect()
+            }
+            _ => {
+                return Err(Problem::new(
+                    line,
+                    format!("{text:?} is neither an IP address nor a range of up to {MAX_RANGE} IPv4 addresses"),
+                ));
+            }
+        };
+        let port = units::port(line, port)?;
+        sockets.extend(addresses.into_iter().map(|address| (address, port)));
+    }
+    Ok(sockets)
+}
+
+/// Returns whether the method is direct routing.
+fn forwarding(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Result<bool, Problem> {
+    let (line, method) = server
+        .last("lb_kind lvs_method")
+        .map_or((server.line, "NAT"), |kind| (kind.line, kind.value()));
+    let mode = match method {
+        "NAT" => {
+            report.warn(
+                line,
+                "Guideway's NAT also rewrites the source: real servers see the virtual address, not the client's",
+            );
+            "NAT"
+        }
+        "DR" => "DirectReturn",
+        other => {
+            return Err(Problem::new(
+                line,
+                format!("the method {other} cannot be translated; use NAT or DR"),
+            ));
+        }
+    };
+    backend.policy["forwarding"]["mode"] = json!(mode);
+    Ok(method == "DR")
+}
+
+/// The endpoints of the real servers in order, and then that of the sorry server.
+fn real_servers(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Result<(), Problem> {
+    for real in server.all("real_server").into_iter().chain(server.last("sorry_server")) {
+        real.check_children(report, REAL_TRANSLATED, REAL_DROPPED)?;
+        let port = match real.args()[..] {
+            [_] | [_, "0"] => Port::Offset(0),
+            [_, port] => Port::Fixed(units::port(real.line, port)?),
+            _ => return Err(Problem::new(real.line, "a real server needs an address and a port")),
+        };
+        if real.value().parse::<IpAddr>().is_err() {
+            return Err(Problem::new(
+                real.line,
+                format!("{:?} is not an IP address", real.value()),
+            ));
+        }
+        let mut endpoint = Endpoint::new(real.line, real.value(), port)?;
+        if let Some(weight) = real.last("weight") {
+            endpoint.weight = units::number(weight.line, weight.value())?;
+        }
+        endpoint.is_backup = real.name() == "sorry_server";
+        backend.endpoints.push(endpoint);
+    }
+    if backend.endpoints.iter().any(|endpoint| {
+        endpoint
+            .host
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
+    }) {
+        return Err(Problem::new(
+            server.line,
+            "a server on the load balancer itself cannot be forwarded to; move it to another host",
+        ));
+    }
+    if backend.endpoints.is_empty() {
+        return Err(Problem::new(server.line, "it has no `real_server`"));
+    }
+    Ok(())
+}
+
+fn scheduler(server: &Node, backend: &mut Backend) -> Result<(), Problem> {
+    let (line, name) = server
+        .last("lb_algo lvs_sched")
+        .map_or((server.line, "wlc"), |found| (found.line, found.value()));
+    if matches!(name, "rr" | "lc") {
+        for endpoint in &mut backend.endpoints {
+            endpoint.weight = endpoint.weight.min(1);
+        }
+    }
+    let algorithm = match name {
+        "rr" | "wrr" => "RoundRobin",
+        "lc" | "wlc" => "LeastConnections",
+        "sh" | "mh" => {
+            if server.last(&format!("{name}-port")).is_none() {
+                backend.set_affinity();
+            }
+            "Maglev"
+        }
+        "fo" => {
+            // The highest weight wins. The kernel lists the server that was added last first.
+            backend.endpoints.reverse();
+            backend
+                .endpoints
+                .sort_by_key(|endpoint| (endpoint.is_backup, std::cmp::Reverse(endpoint.weight)));
+            backend.use_in_order();
+            "RoundRobin"
+        }
+        other => return Err(Problem::unsupported(line, &format!("the scheduler {other}"))),
+    };
+    backend.policy["loadBalancer"]["type"] = json!(algorithm);
+    Ok(())
+}
+
+fn persistence(server: &Node, backend: &mut Backend) -> Result<(), Problem> {
+    let Some(timeout) = server.last("persistence_timeout") else {
+        return Ok(());
+    };
+    let ms = if timeout.value().is_empty() {
+        360_000
+    } else {
+        syntax::time_ms(timeout)?
+    };
+    if ms == 0 {
+        return Ok(());
+    }
+    backend.set_affinity();
+    let client = &mut backend.policy["affinity"]["clientIP"];
+    client["timeout"] = json!(units::duration(ms));
+    if let Some(mask) = server.last("persistence_granularity") {
+        match mask
+            .value()
+            .parse()
+            .ok()
+            .and_then(|mask| ipnet::ipv4_mask_to_prefix(mask).ok())
+        {
+            Some(length) => client["ipv4PrefixLength"] = json!(length),
+            None => client["ipv6PrefixLength"] = json!(units::number(mask.line, mask.value())?),
+        }
+    }
+    Ok(())
+}
+
+/// The kernel's defaults are 15 minutes for TCP and 5 for UDP.
+fn idle_timeout(root: &Node, is_udp: bool, backend: &mut Backend) -> Result<(), Problem> {
+    let (protocol, mut seconds) = if is_udp { ("udp", 300) } else { ("tcp", 900) };
+    for timeouts in root
+        .all("global_defs")
+        .into_iter()
+        .flat_map(|global| global.all("lvs_timeouts"))
+    {
+        if let Some(text) = timeouts.args().into_iter().skip_while(|word| *word != protocol).nth(1) {
+            seconds = Some(units::number(timeouts.line, text)?)
+                .filter(|set| *set > 0)
+                .unwrap_or(seconds);
+        }
+    }
+    let parent = if is_udp {
+        &mut backend.policy["udp"]
+    } else {
+        &mut backend.policy["timeout"]["tcp"]
+    };
+    parent["idleTimeout"] = json!(units::duration(u64::from(seconds) * 1000));
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! Translates the configurations of HAProxy, keepalived, nginx and MetalLB into manifests.
+//!
+//! Each importer parses its format into the intermediate form of `service.rs`, from which `manifests.rs` builds and validates the
+//! objects. The translation fails closed: a setting that decides which server gets a client, when a server is down, or who is
+//! admitted is either translated, or leaves its service out. Only tuning is dropped, with a warning.
+#![forbid(unsafe_code)]
+
+mod acl;
+mod format;
+mod haproxy;
+mod keepalived;
+mod manifests;
+mod metallb;
+mod nginx;
+mod pem;
+mod probe;
+mod report;
+mod service;
+mod tree;
+mod units;
+
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+
+pub use self::format::Format;
+use self::report::Report;
+use self::service::{Config, Pool};
+
+/// The files and environment variables that a configuration refers to.
+pub trait Host {
+    /// The contents of a file.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    fn read(&self, path: &str) -> std::io::Result<Vec<u8>>;
+    /// The file names in a directory; `None` if the path is not a readable directory.
+    fn list(&self, path: &str) -> Option<Vec<String>>;
+    /// The value of an environment variable.
+    fn variable(&self, name: &str) -> Option<String>;
+}
+
+/// A configuration file.
+#[derive(Clone, Copy, Debug)]
+pub struct File<'a> {
+    /// Its name in diagnostics.
+    pub name: &'a str,
+    /// Its contents, in UTF-8 or in UTF-16 with a byte order mark.
+    pub bytes: &'a [u8],
+}
+
+/// Where the imported services listen.
+#[derive(Clone, Debug, Default)]
+pub struct Options<'a> {
+    /// The addresses of all wildcard binds. Default: those of `keepalived`, or else each Gateway's default addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The name of an IPAddressPool to create for `addresses`.
+    pub pool: Option<&'a str>,
+    /// A keepalived configuration to import together with the file.
+    pub keepalived: Option<File<'a>>,
+}
+
+/// The result of a translation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Import {
+    /// The manifests, without namespaces.
+    pub objects: Vec<Value>,
+    /// Untranslated directives, in file order.
+    pub diagnostics: Vec<Diagnostic>,
+    /// The services and pools that have no manifests, such as `listen db`.
+    pub left_out: Vec<String>,
+}
+
+/// A message about one line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnostic {
+    /// The imported or included file.
+    pub file: String,
+    /// The line, from 1.
+    pub line: usize,
+    /// Whether something is left out because of it.
+    pub is_error: bool,
+    /// The directive and the consequence.
+    pub message: String,
+}
+
+/// A file cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{file}:{line}: {message}")]
+pub struct SyntaxError {
+    /// The imported or included file.
+    pub file: String,
+    /// The line, from 1.
+    pub line: usize,
+    /// The error and its remedy.
+    pub message: String,
+}
+
+/// Translates a configuration file.
+///
+/// # Errors
+/// A file has a syntax error, an unset variable, a conditional block or an unreadable include.
+pub fn import(format: Format, file: File<'_>, options: &Options<'_>, host: &dyn Host) -> Result<Import, SyntaxError> {
+    let report = Report::new(host);
+    let mut config = Config::default();
+    let files = std::iter::once((format, file)).chain(options.keepalived.map(|file| (Format::Keepalived, file)));
+    for (format, file) in files {
+        let translate = match format {
+            Format::Haproxy => haproxy::translate,
+            Format::Keepalived => keepalived::translate,
+            Format::Nginx => nginx::translate,
+            Format::Metallb => metallb::translate,
+        };
+        let source = report.open(file.name, file.bytes);
+        let result = source.and_then(|source| translate(&report, &source, &mut config));
+        result.map_err(|problem| report.syntax_error(problem))?;
+    }
+    if let Some(name) = options.pool {
+        config.pools.push(Pool {
+            format,
+            line: 1,
+            title: format!("the pool {name}"),
+            name: name.to_owned(),
+            spec: json!({ "addresses": options.addresses, "autoAssign": false }),
+        });
+    }
+    let objects = manifests::render(&report, &config, &options.addresses);
+    Ok(report.finish(objects))
+}

@@ -1,0 +1,306 @@
+//! Builds and validates the objects of the intermediate form.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use guideway_plan::object::FieldValidation;
+use guideway_plan::{Kind, Object};
+use serde_json::{Value, json};
+
+use crate::Format;
+use crate::report::{Problem, Report, merge};
+use crate::service::{Backend, Config, Listener, Protocol, Service};
+
+const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
+const GATEWAY_API: &str = "gateway.networking.k8s.io/v1";
+const GUIDEWAY_API: &str = "guideway.dev/v1alpha1";
+/// A backend with more hostnames gets several TLSRoutes.
+const MAX_HOSTNAMES: usize = 16;
+
+/// Listeners share a route if all these fields are equal.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Route<'a> {
+    backend: &'a str,
+    /// The listener's port, if the servers' ports depend on it.
+    dialed: Option<u16>,
+    kind: &'static str,
+    hostnames: Vec<&'a str>,
+}
+
+/// The objects of all valid pools and services. Wildcard binds listen on `addresses`, or else on the VRRP addresses.
+pub(crate) fn render(report: &Report<'_>, config: &Config, addresses: &[IpAddr]) -> Vec<Value> {
+    let floating: Vec<IpAddr> = config.floating.keys().copied().collect();
+    let wildcard = if addresses.is_empty() { &floating[..] } else { addresses };
+    let (mut objects, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut add = |format: Format, line: usize, title: &str, rendered: Vec<Value>| {
+        if let Err(problem) = rendered.iter().try_for_each(|object| validate(report, line, object)) {
+            return report.leave_out(title, &problem);
+        }
+        for mut object in rendered {
+            object["metadata"]["labels"] = json!({ "guideway.dev/import": format.command() });
+            // Services share Backends and certificates.
+            if seen.insert(format!("{} {}", object["kind"], object["metadata"]["name"])) {
+                objects.push(object);
+            }
+        }
+    };
+    for pool in &config.pools {
+        let object = with_spec(GUIDEWAY_API, "IPAddressPool", &pool.name, pool.spec.clone());
+        add(pool.format, pool.line, &pool.title, vec![object]);
+    }
+    let groups = affinity_groups(&config.services);
+    for service in &config.services {
+        add(
+            service.format,
+            service.line,
+            &service.title,
+            service_objects(report, service, &groups, wildcard),
+        );
+    }
+    warn_about_addresses(report, config, wildcard);
+    objects
+}
+
+fn warn_about_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr]) {
+    let binds = |service: &Service, address: Option<IpAddr>| {
+        service.listeners.iter().any(|listener| listener.address == address)
+    };
+    let wildcards: Vec<&Service> = config.services.iter().filter(|service| binds(service, None)).collect();
+    if let (Some(second), []) = (wildcards.get(1), wildcard) {
+        let message =
+            "in a cluster with an IPAddressPool, each wildcard bind takes another address; `--address` puts all on one";
+        report.warn(second.line, message);
+    }
+    for (address, line) in &config.floating {
+        let is_used = (!wildcards.is_empty() && wildcard.contains(address))
+            || config.services.iter().any(|service| binds(service, Some(*address)));
+        if !is_used {
+            let message = format!(
+                "no imported service listens on {address}, and Guideway announces an address only while a Gateway uses it"
+            );
+            report.warn(*line, message);
+        }
+    }
+}
+
+/// The affinity tables that several listeners use, which keep a client on one server across all of them.
+fn affinity_groups(services: &[Service]) -> BTreeSet<&str> {
+    let (mut used, mut shared) = (BTreeSet::new(), BTreeSet::new());
+    for service in services {
+        for listener in &service.listeners {
+            let backends: BTreeSet<&String> = listener.routes.values().collect();
+            let tables = backends
+                .into_iter()
+                .filter_map(|name| service.backends.get(name)?.affinity_table.as_deref());
+            shared.extend(tables.filter(|table| !used.insert(*table)));
+        }
+    }
+    shared
+}
+
+fn service_objects(report: &Report<'_>, service: &Service, groups: &BTreeSet<&str>, wildcard: &[IpAddr]) -> Vec<Value> {
+    // A Gateway serves every listener on every address, so each address gets its own.
+    let mut gateways: BTreeMap<Option<IpAddr>, Vec<&Listener>> = BTreeMap::new();
+    for listener in &service.listeners {
+        gateways.entry(listener.address).or_default().push(listener);
+    }
+    let mut objects = Vec::new();
+    let mut routes: BTreeMap<Route<'_>, Vec<Value>> = BTreeMap::new();
+    for (address, listeners) in gateways {
+        let name = report.name("Gateway", &format!("{} {address:?}", service.line), &service.name);
+        objects.push(gateway(
+            &name,
+            if address.is_some() {
+                address.as_slice()
+            } else {
+                wildcard
+            },
+            &listeners,
+        ));
+        for listener in listeners {
+            objects.extend(client_policy(report, &name, listener));
+            objects.extend(listener.objects.iter().cloned());
+            for route in routes_of(service, listener) {
+                let parent = json!({ "name": name, "sectionName": listener_name(listener) });
+                routes.entry(route).or_default().push(parent);
+            }
+        }
+    }
+    for (route, parents) in &routes {
+        if let Some(backend) = service.backends.get(route.backend) {
+            let mut policy = backend.policy.clone();
+            if let Some(table) = backend.affinity_table.as_deref().filter(|table| groups.contains(table)) {
+                policy["affinity"]["clientIP"]["group"] = json!(report.name("group", table, table));
+            }
+            let name = report.name("route", &format!("{} {route:?}", service.line), &backend.name);
+            objects.extend(route_objects(report, &name, route, parents, backend, &policy));
+        }
+    }
+    objects
+}
+
+fn protocol(listener: &Listener) -> &'static str {
+    match listener.protocol {
+        Protocol::Tcp => "TCP",
+        Protocol::Udp => "UDP",
+        Protocol::Passthrough | Protocol::Terminate(_) => "TLS",
+    }
+}
+
+fn listener_name(listener: &Listener) -> String {
+    let name = format!("{}-{}", protocol(listener).to_ascii_lowercase(), listener.port);
+    match listener.hostname.strip_prefix('*') {
+        Some(suffix) => format!("{name}-any{suffix}"),
+        None if listener.hostname.is_empty() => name,
+        None => format!("{name}.{}", listener.hostname),
+    }
+}
+
+fn gateway(name: &str, addresses: &[IpAddr], listeners: &[&Listener]) -> Value {
+    let mut spec = json!({ "gatewayClassName": "guideway" });
+    if !addresses.is_empty() {
+        spec["addresses"] = addresses
+            .iter()
+            .map(|address| json!({ "type": "IPAddress", "value": address }))
+            .collect();
+    }
+    let mut entries = Vec::new();
+    for listener in listeners {
+        let mut entry =
+            json!({ "name": listener_name(listener), "protocol": protocol(listener), "port": listener.port });
+        if !listener.hostname.is_empty() {
+            entry["hostname"] = json!(listener.hostname);
+        }
+        match &listener.protocol {
+            Protocol::Terminate(certificates) => {
+                entry["tls"] = json!({ "mode": "Terminate", "certificateRefs": certificates })
+            }
+            Protocol::Passthrough => entry["tls"] = json!({ "mode": "Passthrough" }),
+            Protocol::Tcp | Protocol::Udp => {}
+        }
+        entries.push(entry);
+    }
+    spec["listeners"] = json!(entries);
+    with_spec(GATEWAY_API, "Gateway", name, spec)
+}
+
+fn client_policy(report: &Report<'_>, gateway: &str, listener: &Listener) -> Option<Value> {
+    if listener.policy.is_null() {
+        return None;
+    }
+    let section = listener_name(listener);
+    let name = report.name(
+        "ClientTrafficPolicy",
+        &format!("{gateway} {section}"),
+        &format!("{gateway}-{section}"),
+    );
+    let target = json!({ "group": GATEWAY_GROUP, "kind": "Gateway", "name": gateway, "sectionName": section });
+    let mut spec = json!({ "targetRefs": [target] });
+    merge(&mut spec, &listener.policy);
+    Some(with_spec(GUIDEWAY_API, "ClientTrafficPolicy", &name, spec))
+}
+
+/// Routes for the hostnames of each backend, and one for all other names.
+fn routes_of<'a>(service: &Service, listener: &'a Listener) -> Vec<Route<'a>> {
+    let mut hostnames: BTreeMap<(&'a str, bool), Vec<&'a str>> = BTreeMap::new();
+    for (name, backend) in &listener.routes {
+        hostnames
+            .entry((backend.as_str(), name.is_empty()))
+            .or_default()
+            .push(name);
+    }
+    let mut routes = Vec::new();
+    for ((backend, is_default), hostnames) in hostnames {
+        let is_relative = service
+            .backends
+            .get(backend)
+            .is_some_and(Backend::depends_on_dialed_port);
+        routes.extend(hostnames.chunks(MAX_HOSTNAMES).map(|hostnames| Route {
+            backend,
+            dialed: is_relative.then_some(listener.port),
+            kind: match listener.protocol {
+                Protocol::Udp => "UDPRoute",
+                Protocol::Tcp | Protocol::Terminate(_) if is_default => "TCPRoute",
+                _ => "TLSRoute",
+            },
+            hostnames: if is_default { Vec::new() } else { hostnames.to_vec() },
+        }));
+    }
+    routes
+}
+
+/// A route, its policy, and its Backend.
+fn route_objects(
+    report: &Report<'_>,
+    name: &str,
+    route: &Route<'_>,
+    parents: &[Value],
+    backend: &Backend,
+    policy: &Value,
+) -> Vec<Value> {
+    let backend_name = report.name(
+        "Backend",
+        &format!("{} {} {:?}", backend.line, route.backend, route.dialed),
+        &backend.name,
+    );
+    let backend_ref = json!({ "group": "guideway.dev", "kind": "Backend", "name": backend_name });
+    let kind = route.kind;
+    let mut version = GATEWAY_API;
+    let mut spec = json!({ "parentRefs": parents });
+    if !route.hostnames.is_empty() {
+        spec["hostnames"] = json!(route.hostnames);
+    } else if kind == "TLSRoute" {
+        // The only version in which a TLSRoute may match every name.
+        version = "gateway.networking.k8s.io/v1alpha2";
+    }
+    spec["rules"] = json!([{ "backendRefs": [backend_ref] }]);
+    let mut objects = vec![with_spec(version, kind, name, spec)];
+
+    let mut spec = json!({ "targetRefs": [{ "group": GATEWAY_GROUP, "kind": kind, "name": name }] });
+    merge(&mut spec, policy);
+    objects.push(with_spec(GUIDEWAY_API, "BackendTrafficPolicy", name, spec));
+
+    let mut spec = json!({ "endpoints": backend.endpoints_for(route.dialed.unwrap_or_default()) });
+    merge(&mut spec, &backend.spec);
+    objects.push(with_spec(GUIDEWAY_API, "Backend", &backend_name, spec));
+
+    if let Some(validation) = &backend.tls {
+        let spec = json!({ "targetRefs": [backend_ref], "validation": validation });
+        objects.push(with_spec(GATEWAY_API, "BackendTLSPolicy", &backend_name, spec));
+    }
+    objects.extend(backend.objects.iter().cloned());
+    objects
+}
+
+fn with_spec(api_version: &str, kind: &str, name: &str, spec: Value) -> Value {
+    let mut object = json!({ "apiVersion": api_version, "kind": kind, "metadata": { "name": name } });
+    object["spec"] = spec;
+    object
+}
+
+fn validate(report: &Report<'_>, line: usize, object: &Value) -> Result<(), Problem> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let (api_version, kind) = (text(&object["apiVersion"]), text(&object["kind"]));
+    let what = format!("{kind} {}", text(&object["metadata"]["name"]));
+    let group = api_version.split_once('/').map_or("", |(group, _)| group);
+    let kind =
+        Kind::by_name(group, &kind).ok_or_else(|| Problem::new(line, format!("{what} is of an unknown kind")))?;
+    match Object::decode(kind, object.clone(), FieldValidation::Strict) {
+        Ok(decoded) => {
+            for warning in decoded.warnings {
+                report.warn(line, format!("{what}: {warning}"));
+            }
+            Ok(())
+        }
+        Err(causes) => {
+            let causes: Vec<String> = causes
+                .iter()
+                .map(|cause| format!("{}: {}", cause.field, cause.message))
+                .collect();
+            Err(Problem::new(
+                line,
+                format!("{what} would be invalid: {}", causes.join("; ")),
+            ))
+        }
+    }
+}

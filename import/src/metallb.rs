@@ -1,0 +1,262 @@
+//! MetalLB's pools and advertisements. BGP peers belong to BIRD or FRR, so they become hints for `guideway bgp-config`.
+
+mod addresses;
+mod documents;
+
+use serde_json::{Value, json};
+
+use self::documents::Resource;
+use crate::Format;
+use crate::report::{Problem, Report, Source, is_one_of};
+use crate::service::{Config, Pool};
+
+pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Config) -> Result<(), Problem> {
+    let resources = documents::resources(report, source)?;
+    for resource in &resources {
+        let title = format!("{} {}", resource.kind, resource.name);
+        match resource.kind.as_str() {
+            "IPAddressPool" if config.pools.iter().any(|pool| pool.name == resource.name) => {
+                report.leave_out(
+                    &title,
+                    &Problem::new(resource.line, "an earlier pool has the same name"),
+                );
+            }
+            "IPAddressPool" => match pool(report, resource, &resources) {
+                // Services name pools in their annotations, so the name stays.
+                Ok(spec) => config.pools.push(Pool {
+                    format: Format::Metallb,
+                    line: resource.line,
+                    title,
+                    name: resource.name.clone(),
+                    spec,
+                }),
+                Err(problem) => report.leave_out(&title, &problem),
+            },
+            "BGPPeer" => peer(report, resource),
+            "L2Advertisement" | "BGPAdvertisement" | "Community" => {}
+            _ => report.warn(resource.line, format!("{title} is not translated")),
+        }
+    }
+    Ok(())
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A string or a number as text.
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The fields of an object that are set, other than these.
+fn other_fields<'a>(object: &'a Value, known: &'a str) -> impl Iterator<Item = &'a str> {
+    let is_set =
+        |value: &Value| !value.is_null() && *value != json!([]) && *value != json!("") && *value != json!(false);
+    let fields = object.as_object().into_iter().flatten();
+    fields
+        .filter(move |(name, value)| is_set(value) && !is_one_of(name, known))
+        .map(|(name, _)| name.as_str())
+}
+
+fn pool(report: &Report<'_>, pool: &Resource, resources: &[Resource]) -> Result<Value, Problem> {
+    let allocation = &pool.spec["serviceAllocation"];
+    let mut unknown = other_fields(&pool.spec, "addresses autoAssign avoidBuggyIPs serviceAllocation")
+        .chain(other_fields(allocation, "namespaces namespaceSelectors priority"));
+    if let Some(field) = unknown.next() {
+        return Err(Problem::access(pool.line, &format!("`{field}`")));
+    }
+    let mut spec = json!({ "addresses": addresses::ranges(pool)? });
+    if !pool.spec["autoAssign"].is_null() {
+        spec["autoAssign"] = pool.spec["autoAssign"].clone();
+    }
+    match (
+        items(&allocation["namespaces"]),
+        items(&allocation["namespaceSelectors"]),
+    ) {
+        ([], []) => {}
+        ([], [selector]) => spec["namespaceSelector"] = selector.clone(),
+        (names, []) => {
+            spec["namespaceSelector"]["matchExpressions"] =
+                json!([{ "key": "kubernetes.io/metadata.name", "operator": "In", "values": names }]);
+        }
+        _ => return Err(Problem::access(pool.line, "more than one way of selecting namespaces")),
+    }
+    if !allocation["priority"].is_null() {
+        report.warn(
+            pool.line,
+            "`priority` is not translated: a new Service may take its address from any pool that admits it",
+        );
+    }
+    announce(report, pool, resources, &mut spec)?;
+    Ok(spec)
+}
+
+fn announce(report: &Report<'_>, pool: &Resource, resources: &[Resource], spec: &mut Value) -> Result<(), Problem> {
+    let advertisements = |kind: &str| -> Vec<&Resource> {
+        resources
+            .iter()
+            .filter(|resource| resource.kind == kind && selects(&resource.spec, pool))
+            .collect()
+    };
+    let (layer2, bgp) = (advertisements("L2Advertisement"), advertisements("BGPAdvertisement"));
+    for advertisement in layer2.iter().chain(&bgp) {
+        check_advertisement(report, advertisement, &pool.name, resources)?;
+    }
+    match (&layer2[..], &bgp[..]) {
+        ([], []) => {
+            report.warn(
+                pool.line,
+                "no advertisement in the input selects this pool, so nothing announces its addresses",
+            );
+            spec["announce"] = json!("None");
+        }
+        (_, []) => {
+            let lists = layer2
+                .iter()
+                .map(|advertisement| items(&advertisement.spec["interfaces"]));
+            let mut interfaces: Vec<&Value> = lists.clone().flatten().collect();
+            interfaces.dedup();
+            // With several, each node uses the one whose subnet contains the address.
+            if let ([interface], false) = (&interfaces[..], lists.clone().any(<[Value]>::is_empty)) {
+                spec["interface"] = (*interface).clone();
+            } else if !interfaces.is_empty() {
+                report.warn(
+                    pool.line,
+                    "addresses are announced only on the interface whose subnet contains them",
+                );
+            }
+        }
+        ([], _) => {
+            spec["announce"] = json!("BGP");
+            spec["withdrawWhenDown"] = json!(true);
+        }
+        _ => {
+            return Err(Problem::new(
+                pool.line,
+                "a pool is announced either by Layer 2 or by BGP; remove one advertisement",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// An advertisement without names and selectors applies to all pools.
+fn selects(advertisement: &Value, pool: &Resource) -> bool {
+    let (names, selectors) = (
+        items(&advertisement["ipAddressPools"]),
+        items(&advertisement["ipAddressPoolSelectors"]),
+    );
+    let matches = |selector: &Value| {
+        let mut labels = selector["matchLabels"].as_object().into_iter().flatten();
+        let holds = |expression: &Value| {
+            let label = &pool.labels[expression["key"].as_str().unwrap_or_default()];
+            match expression["operator"].as_str() {
+                Some("In") => items(&expression["values"]).contains(label),
+                Some("NotIn") => !items(&expression["values"]).contains(label),
+                Some("Exists") => !label.is_null(),
+                _ => label.is_null(),
+            }
+        };
+        labels.all(|(key, value)| pool.labels[key] == *value) && items(&selector["matchExpressions"]).iter().all(holds)
+    };
+    (names.is_empty() && selectors.is_empty())
+        || names.iter().any(|name| text(name) == pool.name)
+        || selectors.iter().any(matches)
+}
+
+fn check_advertisement(
+    report: &Report<'_>,
+    advertisement: &Resource,
+    pool: &str,
+    resources: &[Resource],
+) -> Result<(), Problem> {
+    let (line, spec) = (advertisement.line, &advertisement.spec);
+    for field in other_fields(spec, "ipAddressPools ipAddressPoolSelectors interfaces") {
+        match field {
+            "aggregationLength" if spec[field] == 32 => {}
+            "aggregationLengthV6" if spec[field] == 128 => {}
+            "nodeSelectors" => report.warn(
+                line,
+                "`nodeSelectors` is not translated: Guideway's nodes announce, not those of Kubernetes",
+            ),
+            "localPref" if spec[field] == 0 || spec[field] == 100 => {}
+            "communities" => {
+                let aliases = resources.iter().filter(|resource| resource.kind == "Community");
+                let aliases: Vec<&Value> = aliases
+                    .flat_map(|resource| items(&resource.spec["communities"]))
+                    .collect();
+                for community in items(&spec[field]) {
+                    let value = aliases
+                        .iter()
+                        .find(|alias| alias["name"] == *community)
+                        .map_or(community, |alias| &alias["value"]);
+                    report.warn(
+                        line,
+                        format!("add `--community {pool}={}` to `guideway bgp-config`", text(value)),
+                    );
+                }
+            }
+            "peers"
+                if resources
+                    .iter()
+                    .filter(|peer| peer.kind == "BGPPeer")
+                    .all(|peer| items(&spec[field]).contains(&json!(peer.name))) => {}
+            _ => {
+                return Err(Problem::new(
+                    line,
+                    format!("`{field}` of its advertisement cannot be translated, and changes what routers learn"),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn peer(report: &Report<'_>, peer: &Resource) {
+    let spec = &peer.spec;
+    let mut command = vec!["guideway bgp-config --format bird".to_owned()];
+    for (field, flag) in [
+        ("myASN", "local-as"),
+        ("peerAddress", "peer"),
+        ("peerASN", "peer-as"),
+        ("routerID", "router-id"),
+    ] {
+        if !spec[field].is_null() {
+            command.push(format!("--{flag} {}", text(&spec[field])));
+        }
+    }
+    let flags = [
+        (spec["ebgpMultiHop"] == true, "--multihop 255"),
+        (
+            spec["password"].is_string() || spec["passwordSecret"]["name"].is_string(),
+            "--password-file FILE",
+        ),
+        (spec["bfdProfile"].is_null(), "--no-bfd"),
+    ];
+    command.extend(
+        flags
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, flag)| flag.to_owned()),
+    );
+    report.warn(
+        peer.line,
+        format!(
+            "BGPPeer {} needs a BGP daemon on each node; configure it with `{}`",
+            peer.name,
+            command.join(" ")
+        ),
+    );
+    for field in other_fields(
+        spec,
+        "myASN peerAddress peerASN routerID ebgpMultiHop password passwordSecret bfdProfile",
+    ) {
+        if field != "peerPort" || spec[field] != 179 {
+            report.warn(
+                peer.line,
+                format!("`{field}` is not translated; set it in the daemon's configuration"),
+            );
+        }
+    }
+}

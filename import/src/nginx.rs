@@ -1,0 +1,105 @@
+//! The `stream` servers of an nginx configuration.
+
+mod access;
+mod map;
+mod server;
+mod syntax;
+mod tls;
+mod upstream;
+
+use crate::report::{Problem, Report, Source, is_one_of};
+use crate::service::Config;
+use crate::tree::{self, Node};
+
+/// Directives of `stream` and `server` that are translated, or only define something for other directives.
+const TRANSLATED: &str = "allow deny geo limit_conn limit_conn_dry_run limit_conn_zone listen map preread_timeout proxy_bind \
+                          proxy_connect_timeout proxy_pass proxy_protocol proxy_requests proxy_responses proxy_socket_keepalive \
+                          proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key proxy_ssl_crl proxy_ssl_name \
+                          proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout server \
+                          set_real_ip_from split_clients ssl_alpn ssl_certificate ssl_certificate_key ssl_client_certificate \
+                          ssl_crl ssl_handshake_timeout ssl_preread ssl_verify_client upstream";
+/// Logging and tuning.
+const DROPPED: &str = "access_log error_log limit_conn_log_level log_format map_hash_bucket_size map_hash_max_size \
+                       open_log_file_cache preread_buffer_size proxy_buffer_size proxy_download_rate proxy_half_close \
+                       proxy_next_upstream proxy_next_upstream_timeout proxy_next_upstream_tries proxy_protocol_timeout \
+                       proxy_ssl_ciphers proxy_ssl_protocols proxy_ssl_session_reuse proxy_ssl_verify_depth proxy_upload_rate \
+                       resolver resolver_timeout ssl_ciphers ssl_dhparam ssl_ecdh_curve ssl_prefer_server_ciphers ssl_protocols \
+                       ssl_session_cache ssl_session_ticket_key ssl_session_tickets ssl_session_timeout ssl_verify_depth \
+                       status_zone tcp_nodelay variables_hash_bucket_size variables_hash_max_size";
+
+/// A `server` block, and the `stream` block that it inherits from.
+struct Scope<'a> {
+    report: &'a Report<'a>,
+    stream: &'a Node,
+    server: &'a Node,
+}
+
+pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Config) -> Result<(), Problem> {
+    let mut root = syntax::parse(source)?;
+    tree::expand(report, &mut root, syntax::parse, "http mail", 0)?;
+    for block in root.all("http mail") {
+        report.warn(
+            block.line,
+            format!("the `{}` block is not translated: only `stream` is", block.name()),
+        );
+    }
+    let mut streams = root.all("stream");
+    // A file that is meant to be included by a `stream` block.
+    if streams.is_empty()
+        && root
+            .all("server")
+            .iter()
+            .any(|server| server.last("proxy_pass").is_some())
+    {
+        streams.push(&root);
+    }
+    for stream in streams {
+        for server in stream.all("server") {
+            let title = format!("server {}", server.last("listen").map_or("without listen", Node::value));
+            let known = [stream, server]
+                .iter()
+                .try_for_each(|block| block.check_children(report, TRANSLATED, DROPPED));
+            match known.and_then(|()| server::translate(&Scope { report, stream, server }, &title)) {
+                Ok(service) => config.services.push(service),
+                Err(problem) => report.leave_out(&title, &problem),
+            }
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Scope<'a> {
+    /// The server's directives with these names. It inherits them only if it has none.
+    fn all(&self, names: &str) -> Vec<&'a Node> {
+        let own = self.server.all(names);
+        if own.is_empty() { self.stream.all(names) } else { own }
+    }
+
+    fn last(&self, name: &str) -> Option<&'a Node> {
+        self.all(name).pop()
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        self.last(name)
+            .is_some_and(|flag| flag.value().eq_ignore_ascii_case("on"))
+    }
+
+    /// The time that a directive sets, as a duration of at most `max_ms`.
+    fn duration(&self, name: &str, default: &str, max_ms: u64) -> Result<String, Problem> {
+        let (line, text) = self
+            .last(name)
+            .map_or((self.server.line, default), |found| (found.line, found.value()));
+        let ms = syntax::time_ms(line, text)?;
+        let bounded = crate::units::duration(ms.clamp(1, max_ms));
+        if !(1..=max_ms).contains(&ms) {
+            self.report
+                .warn(line, format!("{text} is out of range; {bounded} is used"));
+        }
+        Ok(bounded)
+    }
+}
+
+/// Whether a parameter such as `backlog=64` has one of these names.
+fn is_parameter(word: &str, names: &str) -> bool {
+    is_one_of(word.split('=').next().unwrap_or(word), names)
+}

@@ -1,0 +1,81 @@
+//! TLS termination and re-encryption.
+
+use serde_json::json;
+
+use super::Scope;
+use crate::pem;
+use crate::report::Problem;
+use crate::service::{Backend, Listener, Protocol};
+use crate::tree::Node;
+use crate::units::HOUR_MS;
+
+pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener) -> Result<(), Problem> {
+    let (certificates, keys) = (scope.all("ssl_certificate"), scope.all("ssl_certificate_key"));
+    if certificates.is_empty() || certificates.len() != keys.len() {
+        return Err(Problem::new(
+            line,
+            "`ssl` needs `ssl_certificate` and `ssl_certificate_key` in pairs",
+        ));
+    }
+    let mut references = Vec::new();
+    for (certificate, key) in certificates.into_iter().zip(keys) {
+        let name = pem::secret(
+            scope.report,
+            certificate.line,
+            certificate.value(),
+            &[key.value()],
+            &mut listener.objects,
+        )?;
+        references.push(json!({ "name": name }));
+    }
+    listener.protocol = Protocol::Terminate(references);
+    listener.policy["timeout"]["tls"]["handshakeTimeout"] =
+        json!(scope.duration("ssl_handshake_timeout", "60s", HOUR_MS)?);
+    if let Some(alpn) = scope.last("ssl_alpn") {
+        listener.policy["tls"]["alpnProtocols"] = json!(alpn.args());
+    }
+    let Some(verify) = scope.last("ssl_verify_client").filter(|verify| verify.value() != "off") else {
+        return Ok(());
+    };
+    let ("on" | "optional", Some(authority)) = (verify.value(), scope.last("ssl_client_certificate")) else {
+        return Err(Problem::access(verify.line, "this `ssl_verify_client`"));
+    };
+    let mut reference =
+        |file: &Node, key: &str| pem::config_map(scope.report, file.line, file.value(), key, &mut listener.objects);
+    let mut client =
+        json!({ "caCertificateRefs": [reference(authority, "ca.crt")?], "optional": verify.value() == "optional" });
+    if let Some(list) = scope.last("ssl_crl") {
+        client["crlRefs"] = json!([reference(list, "ca.crl")?]);
+    }
+    listener.policy["clientCertificate"] = client;
+    Ok(())
+}
+
+pub(super) fn reencrypt(scope: &Scope<'_>, target: &str, backend: &mut Backend) -> Result<(), Problem> {
+    let Some(ssl) = scope.last("proxy_ssl").filter(|_| scope.is_on("proxy_ssl")) else {
+        return Ok(());
+    };
+    if let Some(file) = scope.last("proxy_ssl_certificate").or(scope.last("proxy_ssl_crl")) {
+        return Err(Problem::access(file.line, &format!("`{}`", file.name())));
+    }
+    let Some(authority) = scope
+        .last("proxy_ssl_trusted_certificate")
+        .filter(|_| scope.is_on("proxy_ssl_verify"))
+    else {
+        let message =
+            "Guideway always verifies a TLS endpoint; set `proxy_ssl_verify on` and `proxy_ssl_trusted_certificate`";
+        return Err(Problem::new(ssl.line, message));
+    };
+    let hostname = scope
+        .last("proxy_ssl_name")
+        .map_or(target.split(':').next().unwrap_or(target), Node::value);
+    let reference = pem::config_map(
+        scope.report,
+        authority.line,
+        authority.value(),
+        "ca.crt",
+        &mut backend.objects,
+    )?;
+    backend.tls = Some(json!({ "hostname": hostname.to_ascii_lowercase(), "caCertificateRefs": [reference] }));
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Secrets and ConfigMaps from the PEM files that a configuration names.
+
+use serde_json::{Value, json};
+
+use crate::report::{Problem, Report};
+
+/// Adds the Secret for a certificate chain, and returns its name. The private key is in the first of `key_paths` that has one.
+pub(crate) fn secret(
+    report: &Report<'_>,
+    line: usize,
+    path: &str,
+    key_paths: &[&str],
+    objects: &mut Vec<Value>,
+) -> Result<String, Problem> {
+    let chain = read(report, line, path, "CERTIFICATE")?;
+    let keys = key_paths.iter().map(|path| read(report, line, path, "PRIVATE KEY"));
+    let key = keys.reduce(|first, next| first.or_else(|missing| next.map_err(|_| missing)));
+    let key = key.unwrap_or_else(|| Err(Problem::new(line, format!("{path} needs a private key"))))?;
+    let name = report.name("Secret", path, stem(path));
+    objects.push(json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name },
+        "type": "kubernetes.io/tls", "stringData": { "tls.crt": chain, "tls.key": key },
+    }));
+    report.warn(
+        line,
+        format!("the Secret {name} has the private key of {path}; protect the output"),
+    );
+    Ok(name)
+}
+
+/// Adds the ConfigMap for CA certificates (key `ca.crt`) or revocation lists (`ca.crl`), and returns a reference to it.
+pub(crate) fn config_map(
+    report: &Report<'_>,
+    line: usize,
+    path: &str,
+    key: &str,
+    objects: &mut Vec<Value>,
+) -> Result<Value, Problem> {
+    let pem = read(
+        report,
+        line,
+        path,
+        if key == "ca.crl" { "X509 CRL" } else { "CERTIFICATE" },
+    )?;
+    let name = report.name("ConfigMap", &format!("{key} {path}"), stem(path));
+    objects
+        .push(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { key: pem } }));
+    Ok(json!({ "group": "", "kind": "ConfigMap", "name": name }))
+}
+
+pub(crate) fn read(report: &Report<'_>, line: usize, path: &str, label: &str) -> Result<String, Problem> {
+    let text = report
+        .read(path)
+        .map_err(|error| format!("{error}; run the import where the file is readable"));
+    text.and_then(|text| blocks(path, &text, label))
+        .map_err(|message| Problem::new(line, message))
+}
+
+fn stem(path: &str) -> &str {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.rsplit_once('.').map_or(name, |(stem, _)| stem)
+}
+
+/// The PEM blocks whose label ends with `label`, and nothing else of the file.
+fn blocks(path: &str, text: &str, label: &str) -> Result<String, String> {
+    let (mut found, mut is_inside) = (String::new(), false);
+    let end = format!("{label}-----");
+    // Concatenated files may lack a line break between two blocks.
+    for line in text.replace("----------", "-----\n-----").lines().map(str::trim) {
+        if line.starts_with("-----BEGIN ") {
+            is_inside = line.ends_with(&end);
+        }
+        if is_inside {
+            found += line;
+            found.push('\n');
+        }
+        is_inside &= !line.starts_with("-----END ");
+    }
+    if found.is_empty() {
+        return Err(format!("{path} has no PEM block {label}"));
+    }
+    Ok(found)
+}

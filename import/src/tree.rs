@@ -1,0 +1,179 @@
+//! Directives with nested blocks, as nginx and keepalived have them, and their includes.
+
+use crate::report::{Problem, Report, Source, is_one_of};
+
+/// Deeper blocks or includes are an error, which also ends an include cycle.
+pub(crate) const MAX_DEPTH: usize = 32;
+/// More included files are an error.
+const MAX_FILES: usize = 4096;
+
+pub(crate) struct Node {
+    pub(crate) line: usize,
+    /// At least one.
+    pub(crate) words: Vec<String>,
+    pub(crate) children: Vec<Node>,
+}
+
+impl Node {
+    pub(crate) fn name(&self) -> &str {
+        &self.words[0]
+    }
+
+    pub(crate) fn args(&self) -> Vec<&str> {
+        self.words[1..].iter().map(String::as_str).collect()
+    }
+
+    /// The first argument; empty if there is none.
+    pub(crate) fn value(&self) -> &str {
+        self.words.get(1).map_or("", String::as_str)
+    }
+
+    /// The children with one of these space-separated names.
+    pub(crate) fn all(&self, names: &str) -> Vec<&Node> {
+        self.children
+            .iter()
+            .filter(|child| is_one_of(child.name(), names))
+            .collect()
+    }
+
+    pub(crate) fn last(&self, names: &str) -> Option<&Node> {
+        self.all(names).pop()
+    }
+
+    /// Warns about the children in `dropped`, and fails for those in neither list.
+    pub(crate) fn check_children(&self, report: &Report<'_>, translated: &str, dropped: &str) -> Result<(), Problem> {
+        for child in &self.children {
+            let name = child.name();
+            if is_one_of(name, dropped) {
+                report.warn(child.line, format!("`{name}` is not translated"));
+            } else if !is_one_of(name, translated) {
+                let message = format!("`{name}` cannot be translated, and may affect routing or access control");
+                return Err(Problem::new(child.line, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Builds the tree of one file.
+pub(crate) struct Builder {
+    /// The open blocks, below a root.
+    open: Vec<Node>,
+}
+
+impl Builder {
+    pub(crate) fn new() -> Builder {
+        Builder {
+            open: vec![Node {
+                line: 0,
+                words: vec![String::new()],
+                children: Vec::new(),
+            }],
+        }
+    }
+
+    pub(crate) fn push(&mut self, line: usize, words: Vec<String>) {
+        if let Some(block) = self.open.last_mut().filter(|_| !words.is_empty()) {
+            block.children.push(Node {
+                line,
+                words,
+                children: Vec::new(),
+            });
+        }
+    }
+
+    /// Makes the last directive a block.
+    pub(crate) fn open(&mut self, line: usize) -> Result<(), Problem> {
+        let Some(head) = self.open.last_mut().and_then(|block| block.children.pop()) else {
+            return Err(Problem::new(line, "a block needs a name before its `{`"));
+        };
+        if self.open.len() > MAX_DEPTH {
+            return Err(Problem::new(
+                line,
+                format!("blocks are nested more than {MAX_DEPTH} deep"),
+            ));
+        }
+        self.open.push(head);
+        Ok(())
+    }
+
+    pub(crate) fn close(&mut self, line: usize) -> Result<(), Problem> {
+        let (Some(block), Some(parent)) = (self.open.pop(), self.open.last_mut()) else {
+            return Err(Problem::new(line, "this `}` closes no block"));
+        };
+        parent.children.push(block);
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Node, Problem> {
+        let last = self.open.remove(self.open.len() - 1);
+        if self.open.is_empty() {
+            return Ok(last);
+        }
+        Err(Problem::new(
+            last.line,
+            format!("the block `{}` is not closed", last.name()),
+        ))
+    }
+}
+
+pub(crate) type Parser = fn(&Source) -> Result<Node, Problem>;
+
+/// Replaces each `include` by the directives of its files, except within the blocks named in `skipped`.
+pub(crate) fn expand(
+    report: &Report<'_>,
+    block: &mut Node,
+    parse: Parser,
+    skipped: &str,
+    depth: usize,
+) -> Result<(), Problem> {
+    for mut child in std::mem::take(&mut block.children) {
+        if depth > MAX_DEPTH || report.file_count() > MAX_FILES {
+            return Err(Problem::new(
+                child.line,
+                "too many nested blocks or included files; does a file include itself?",
+            ));
+        }
+        if !is_one_of(child.name(), "include includer includem includew includeb includea") {
+            if !is_one_of(child.name(), skipped) {
+                expand(report, &mut child, parse, skipped, depth + 1)?;
+            }
+            block.children.push(child);
+            continue;
+        }
+        for path in matching_files(report, &child)? {
+            let bytes = report.host.read(&path);
+            let bytes = bytes.map_err(|error| Problem::new(child.line, format!("cannot read {path}: {error}")))?;
+            let mut included = parse(&report.open(&path, &bytes)?)?;
+            expand(report, &mut included, parse, skipped, depth + 1)?;
+            block.children.append(&mut included.children);
+        }
+    }
+    Ok(())
+}
+
+fn matching_files(report: &Report<'_>, include: &Node) -> Result<Vec<String>, Problem> {
+    let path = include.value();
+    if !path.contains(['*', '?', '[']) {
+        return Ok(vec![path.to_owned()]);
+    }
+    let (directory, pattern) = path.split_at(path.rfind('/').map_or(0, |slash| slash + 1));
+    let regex = regex_lite::escape(pattern).replace("\\*", ".*").replace("\\?", ".");
+    let regex = regex_lite::Regex::new(&format!("^{regex}$")).ok();
+    let Some(regex) = regex.filter(|_| !directory.contains(['*', '?']) && !path.contains('[')) else {
+        return Err(Problem::new(
+            include.line,
+            "only `*` and `?` in the file name are supported; list the files",
+        ));
+    };
+    let Some(mut names) = report.host.list(if directory.is_empty() { "." } else { directory }) else {
+        report.warn(
+            include.line,
+            format!("nothing is included, because {directory} is not a readable directory"),
+        );
+        return Ok(Vec::new());
+    };
+    names.retain(|name| !name.starts_with('.') && regex.is_match(name));
+    names.sort();
+    Ok(names.iter().map(|name| format!("{directory}{name}")).collect())
+}

@@ -1,0 +1,6 @@
+//! `import haproxy`.
+
+mod access;
+mod backends;
+mod files;
+mod listeners;
