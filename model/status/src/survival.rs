@@ -10,6 +10,7 @@ use guideway_resources::settings::ForwardingMode;
 use crate::attach::Attachment;
 use crate::backend_traffic;
 use crate::condition::{Derived, SURVIVES_NODE_LOSS};
+use crate::listener::terminates;
 use crate::owner::Owner;
 use crate::view::StateView;
 
@@ -26,11 +27,11 @@ pub(crate) fn of_route(
     let mode = backend_traffic::modes(state, route)
         .into_iter()
         .find(|mode| *mode != ForwardingMode::Proxy)?;
-    if mode == ForwardingMode::Auto && listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
+    if mode == ForwardingMode::Auto && listeners.iter().any(|(listener, _)| terminates(listener)) {
         return Some(Derived::fails(
             SURVIVES_NODE_LOSS,
             "Proxy",
-            "a TLS listener needs the proxy, which reads the ClientHello",
+            "a listener that terminates TLS needs the proxy",
         ));
     }
     let mut is_probing = false;
@@ -68,9 +69,10 @@ pub(crate) fn of_route(
     } else {
         "NAT"
     };
-    Some(Derived::holds(
-        SURVIVES_NODE_LOSS,
-        reason,
-        "the kernel forwards new sessions, and any other node can continue them",
-    ))
+    let message = if listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
+        "new connections are handed over to the kernel after the ClientHello, and then any other node can continue them"
+    } else {
+        "the kernel forwards new sessions, and any other node can continue them"
+    };
+    Some(Derived::holds(SURVIVES_NODE_LOSS, reason, message))
 }

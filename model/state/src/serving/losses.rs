@@ -11,6 +11,8 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
 use guideway_resources::settings::ForwardingMode;
 use guideway_status::condition::enumerate;
+use guideway_status::listener::terminates;
+use guideway_status::owner::Owner;
 
 use super::affected::affected_routes;
 use super::route::has_mode;
@@ -140,11 +142,8 @@ fn unforwardable_listener(state: &State, route: &ObjectKey) -> Option<Problem> {
         return None;
     }
     let reason = Cause::ForwardingNotSupported.reason();
-    if route.kind == Kind::TlsRoute {
-        return Some(Problem::down(
-            reason,
-            "a TLS listener needs the proxy; set forwarding.mode to Proxy",
-        ));
+    if let Some(message) = tls_obstacle(state, route) {
+        return Some(Problem::down(reason, message));
     }
     let has_address = |frontend: &Frontend| match frontend.socket.address {
         BindAddress::Exactly(address) => !address.is_loopback() && !address.is_unspecified(),
@@ -156,6 +155,26 @@ fn unforwardable_listener(state: &State, route: &ObjectKey) -> Option<Problem> {
         is_down: !frontends.iter().any(has_address),
         ..Problem::degraded(reason, message)
     })
+}
+
+/// Only NAT takes over a connection that began in the proxy, and only if its TLS is passed through.
+fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
+    if route.kind != Kind::TlsRoute {
+        return None;
+    }
+    if state.level() < State::AUTO_FORWARDING {
+        return Some("a TLS listener needs the proxy; set forwarding.mode to Proxy");
+    }
+    let points = state.index().attachments_of(route);
+    let is_terminated = points.iter().all(|(point, _)| {
+        let listeners = Owner::of(state, &point.owner).map_or(&[][..], |owner| owner.listeners);
+        (listeners.iter()).any(|listener| listener.name == point.listener && terminates(listener))
+    });
+    if is_terminated {
+        return Some("a listener that terminates TLS needs the proxy; set forwarding.mode to Proxy");
+    }
+    has_mode(state, route, ForwardingMode::DirectReturn)
+        .then_some("DirectReturn cannot serve a TLS listener; set forwarding.mode to NAT or Proxy")
 }
 
 fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem> {

@@ -30,17 +30,21 @@ fn effect(world: &mut World, command: Command) -> ChangeEffect {
 #[test]
 fn losses_name_the_route_and_the_cause() {
     let shadowing = serving().creation(gateway("other", json!([tls("shop", 443, "shop.example.com")])));
-    let nat = |kind: &str, name: &str| {
+    let forward = |kind: &str, name: &str, mode: &str| {
         let target = json!({"group": "gateway.networking.k8s.io", "kind": kind, "name": name});
         serving().creation(json!({
             "apiVersion": "guideway.dev/v1alpha1", "kind": "BackendTrafficPolicy",
             "metadata": {"name": "nat", "namespace": "default"},
-            "spec": {"targetRefs": [target], "forwarding": {"mode": "NAT"}},
+            "spec": {"targetRefs": [target], "forwarding": {"mode": mode}},
         }))
     };
     for (command, expected) in [
-        (nat("TCPRoute", "r"), "a Gateway with its own address"),
-        (nat("TLSRoute", "shop"), "a TLS listener needs the proxy"),
+        (forward("TCPRoute", "r", "NAT"), "a Gateway with its own address"),
+        (forward("TLSRoute", "shop", "NAT"), "a Gateway with its own address"),
+        (
+            forward("TLSRoute", "shop", "DirectReturn"),
+            "cannot serve a TLS listener",
+        ),
         (
             replacement(gateway("g", json!([tcp("pg", 5433)]))),
             "default/r stops serving TCP port 5432",
