@@ -29,6 +29,7 @@ mod floating_addresses;
 mod floating_bgp;
 mod floating_failover;
 mod flood;
+mod forwarding_affinity;
 mod forwarding_auto;
 mod forwarding_bans;
 mod forwarding_combined;

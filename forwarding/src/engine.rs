@@ -1,5 +1,6 @@
 //! The forwarder's state: what the node has told it, and the program that it runs accordingly.
 
+mod affinity;
 mod auto;
 mod bypass;
 mod endpoint_probes;
@@ -35,6 +36,7 @@ use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
 
+use self::affinity::AffinityPins;
 use self::bypass::BypassProbes;
 use self::endpoint_probes::EndpointProbes;
 use self::findings::Shortages;
@@ -143,6 +145,7 @@ pub(crate) struct Running {
     peer_probes: PeerProbes,
     endpoint_probes: EndpointProbes,
     shortages: Shortages,
+    pub(crate) affinity_pins: AffinityPins,
     floods: Floods,
     pub(crate) handovers: Handovers,
     pub(crate) reports: Vec<Report>,
@@ -308,6 +311,7 @@ impl Engine {
             peer_probes: PeerProbes::default(),
             endpoint_probes: EndpointProbes::default(),
             shortages: Shortages::default(),
+            affinity_pins: AffinityPins::default(),
             floods: Floods::default(),
             handovers: Handovers::default(),
             reports: Vec::new(),

@@ -494,6 +494,7 @@ impl Shared {
             .running
             .as_mut()
             .map(|running| std::mem::take(&mut running.reports));
+        let pin_moves = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.affinity_pins.moves));
         self.sessions.store(
             engine.running.as_ref().map_or(0, |running| running.carried),
             Ordering::Relaxed,
@@ -502,6 +503,7 @@ impl Shared {
         if let Some(reports) = reports.filter(|reports| !reports.is_empty()) {
             observer.report(&reports);
         }
+        observer.move_pins(&pin_moves.unwrap_or_default());
         result
     }
 

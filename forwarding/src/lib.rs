@@ -28,5 +28,5 @@ pub use self::forwarder::{Forwarder, Pull};
 pub use self::host::interfaces_with_lro;
 pub use self::kernel::{LoadError, Privileges, TestRun, missing_prerequisite, probe};
 pub use self::problem::{HostProblem, ProbeResults};
-pub use self::session::{Event, Failure, Observer, Reason, Report};
+pub use self::session::{Event, Failure, Observer, PinMove, Reason, Report};
 pub use self::settings::{Cluster, Config, FloatingAddress, Member};

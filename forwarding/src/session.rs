@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use guideway_accounting::handover::SessionLabels;
 use guideway_plan::node::SocketKey;
+use guideway_plan::pin::PinKey;
 use guideway_plan::plan::Pool;
 use guideway_plan::session::SessionRow;
 
@@ -13,6 +14,18 @@ use guideway_plan::session::SessionRow;
 pub trait Observer: Send + Sync {
     /// Reports about one session are in order.
     fn report(&self, reports: &[Report]);
+
+    /// Receives changes to the pins that the node needs for affinity entries. Each hold is released once.
+    fn move_pins(&self, _moves: &[PinMove]) {}
+}
+
+/// A change to the references to a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinMove {
+    /// An affinity entry needs its key pinned to this endpoint.
+    Hold(PinKey, SocketAddr),
+    /// It no longer does.
+    Release(PinKey, SocketAddr),
 }
 
 /// An event with its session.
@@ -100,5 +113,10 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     fn report(&self, reports: &[Report]) {
         self.0.report(reports);
         self.1.report(reports);
+    }
+
+    fn move_pins(&self, moves: &[PinMove]) {
+        self.0.move_pins(moves);
+        self.1.move_pins(moves);
     }
 }

@@ -93,8 +93,8 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     if pool.entries.len() > MAX_ENDPOINTS {
         return Some(format!("the route has more than {MAX_ENDPOINTS} endpoints; split it"));
     }
-    if mode == ForwardingMode::Auto && !starts_in_proxy && pool.affinity.kind != AffinityKind::FiveTuple {
-        return Some("client-IP affinity would be lost at each change of mode; set forwarding.mode to NAT".to_owned());
+    if mode == ForwardingMode::Auto && !starts_in_proxy && has_dual_stack_affinity(pool) {
+        return Some("client-IP affinity with IPv4 and IPv6 endpoints would be lost at a change of mode; set forwarding.mode to NAT".to_owned());
     }
     let is_tcp = listener.socket.protocol == Protocol::Tcp;
     let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))
@@ -109,6 +109,12 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     Some(format!(
         "DirectReturn cannot change the port, and endpoint {endpoint} is not on the listener's port {port}; use that port, or NAT"
     ))
+}
+
+/// The proxy may keep a client on an endpoint of the other address family, where NAT cannot follow.
+fn has_dual_stack_affinity(pool: &Pool) -> bool {
+    let has_family = |is_ipv4: bool| endpoints(pool).any(|(endpoint, _)| endpoint.is_ipv4() == is_ipv4);
+    pool.affinity.kind != AffinityKind::FiveTuple && has_family(true) && has_family(false)
 }
 
 fn client_setting(settings: &ClientSettings, is_tcp: bool) -> Option<&'static str> {

@@ -18,6 +18,7 @@ use guideway_plan::resource::{ForwardingMode, PortRange};
 use siphasher::sip::SipHasher24;
 
 use super::Inputs;
+use super::affinity::AffinityPools;
 use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
 use crate::kernel::MAX_PORTS;
 use crate::lifetime::{SECOND, Terms, nanoseconds};
@@ -61,8 +62,9 @@ pub(crate) struct Services {
     pub(super) proxied: BTreeMap<Subject, String>,
     /// The ports of all listeners.
     pub(super) ports: BTreeMap<BindAddress, Vec<RangeInclusive<u16>>>,
-    /// For each affinity scope, the servers that keep their clients.
+    /// For each affinity scope, the servers that keep their clients. Entries outlive a change of mode, for the sake of their pins.
     sticky: BTreeMap<u32, BTreeSet<IpAddr>>,
+    pub(super) affinity_pools: AffinityPools,
 }
 
 /// Identifies a service in mode Auto: by its socket, and by its pool too if it starts in the proxy.
@@ -173,6 +175,7 @@ impl Services {
             proxied: BTreeMap::new(),
             ports: BTreeMap::new(),
             sticky: BTreeMap::new(),
+            affinity_pools: AffinityPools::default(),
         };
         let mut used = (0, 0);
         for listener in &plan.listeners {
@@ -256,8 +259,9 @@ impl Services {
         let by_address = range.map(|_| servers(|_, _| true).collect()).unwrap_or_default();
         if let Some(pool) = pool
             .as_ref()
-            .filter(|pool| mode != ForwardingMode::Proxy && pool.affinity.kind != AffinityKind::FiveTuple)
+            .filter(|pool| pool.affinity.kind != AffinityKind::FiveTuple)
         {
+            self.affinity_pools.add(pool, range.is_some());
             let kept = self.sticky.entry(scope(pool)).or_default();
             kept.extend(servers(Pool::keeps_clients).map(|(server, _)| server));
         }

@@ -204,7 +204,9 @@ impl Running {
             .filter(|_| !flow.is_affinity_entry());
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
-        if !flow.is_affinity_entry() {
+        if flow.is_affinity_entry() {
+            self.affinity_pins.update(inputs, slot, &flow);
+        } else {
             self.account(slot, &flow, service, is_carrier, operations);
         }
         if flow.is_handed_over() {

@@ -231,6 +231,9 @@ impl Parts for ListenerFilter {
         });
         let state = self.applied.borrow().state.clone();
         super::forwarding::allow_listener_sources(&self.forwarding, &state);
+        // A plan must not overtake the pins, or after a restart the first clients would go by the table.
+        let pins = Arc::new(state.pins().clone());
+        self.forwarding.forwarder.set_pins(pins);
         self.forwarding.apply(self.next.serve(plan), &self.data_plane)
     }
 }

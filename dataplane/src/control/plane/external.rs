@@ -8,12 +8,14 @@ use guideway_accounting::handover::{KernelForwarding, Permits, SessionLabels};
 use guideway_accounting::{Accounting, ExternalEvent, ExternalSession, ExternalSessions};
 use guideway_plan::health::Watched;
 use guideway_plan::node::Protocol;
+use guideway_plan::pin::PinKey;
 use guideway_plan::plan::{Algorithm, ClientSettings, Entry, Pool};
 use guideway_plan::session::SessionRow;
 
 use super::DataPlane;
 use crate::admission::ListenerGuard;
 use crate::core::close_reason::CloseReason;
+use crate::core::desired_pins::Move;
 use crate::core::ejection;
 use crate::state::Shared;
 use crate::state::limits::endpoint_slots::EndpointSlot;
@@ -68,6 +70,11 @@ impl ExternalReporter {
     /// Sends watchers a close event if there is a `reason`, and otherwise an open event.
     pub fn tell_watchers(&self, row: &SessionRow, reason: Option<CloseReason>) {
         self.shared.accounting.publish(reason, || Some(row.clone()));
+    }
+
+    /// Moves one reference to a pin between endpoints. The node needs a pin while it has references, the proxy's included.
+    pub fn move_pin(&self, key: PinKey, from: Option<SocketAddr>, to: Option<SocketAddr>) {
+        self.shared.update_pin(Move { key, from, to });
     }
 
     /// Feeds the outcome of a connection attempt to the endpoint's health checks.

@@ -1,10 +1,10 @@
-//! Feeds the forwarder's reports to passive health checks and to the diagnosis.
+//! Feeds the forwarder's reports to passive health checks, the diagnosis and the desired pins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_dataplane::ExternalReporter;
-use guideway_forwarding::{Event, Failure, Observer, Reason, Report};
+use guideway_forwarding::{Event, Failure, Observer, PinMove, Reason, Report};
 use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use guideway_model::plan::ListenerName;
@@ -73,6 +73,15 @@ impl Reports {
 }
 
 impl Observer for Reports {
+    fn move_pins(&self, moves: &[PinMove]) {
+        for change in moves {
+            match *change {
+                PinMove::Hold(key, endpoint) => self.reporter.move_pin(key, None, Some(endpoint)),
+                PinMove::Release(key, endpoint) => self.reporter.move_pin(key, Some(endpoint), None),
+            }
+        }
+    }
+
     fn report(&self, reports: &[Report]) {
         let mut symptoms = self.symptoms();
         let is_same_route = |one: &Report, other: &Report| {
