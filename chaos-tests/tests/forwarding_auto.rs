@@ -107,6 +107,22 @@ fn auto_falls_back_to_the_proxy_and_says_why() {
     tcp.policy = json!({"tcpKeepalive": {"probes": 3}});
     tcp.apply(&site);
     wait_for_mode(&site, &tcp, Mode::Proxy, "tcpKeepalive");
+    let status = site.wait_for_status("survive the loss of a node: 1 of 2.", true);
+    for part in [
+        format!("needs the proxy; remove it\n    TCPRoute default/{}\n", tcp.name),
+        format!("yes (NAT)\n    UDPRoute default/{}\n", udp.name),
+    ] {
+        assert!(status.contains(&part), "no {part:?} in {status}");
+    }
+    let routes = site.lab.guideway(1, "get tcproutes -o wide").expect("routes");
+    assert!(routes.contains("tcpKeepalive"), "{routes}");
+    // Each session has the answer of its own mode, whatever the route's is by now.
+    for (client, answer) in [(proxied.client, " no:Proxy"), (forwarded.client, " yes")] {
+        tcp.session(&site, client);
+        let sessions = site.lab.guideway(1, "sessions list -o wide").expect("sessions");
+        let line = sessions.lines().find(|line| line.contains(&format!("{client} ")));
+        assert!(line.is_some_and(|line| line.ends_with(answer)), "{sessions}");
+    }
     forwarded.assert_echoes(64);
     tcp.policy = json!({});
     tcp.apply(&site);

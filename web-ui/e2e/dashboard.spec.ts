@@ -199,6 +199,24 @@ test("sessions that cannot be read are not taken for none", async () => {
   await expect(page.locator(".sessions .session").first()).toBeVisible();
 });
 
+test("a route says whether its sessions would survive their node, and why not", async () => {
+  await open("routes");
+  const route = page.getByRole("article", { name: /^TCPRoute / }).first();
+  const badge = route.getByText("does not survive node loss: Proxy");
+  await expect(badge).toHaveAttribute("title", /Set its forwarding mode to Auto/);
+
+  // The demo's Gateways have no address of their own, so Auto falls back without loading the BPF program.
+  const [namespace = "", name = ""] = ((await route.getAttribute("aria-label")) ?? "").replace("TCPRoute ", "").split("/");
+  const targetRefs = [{ group: "gateway.networking.k8s.io", kind: "TCPRoute", name }];
+  const policy = stringify({ apiVersion: "guideway.dev/v1alpha1", kind: "BackendTrafficPolicy", metadata: { namespace, name: "auto" }, spec: { targetRefs, forwarding: { mode: "Auto" } } });
+  demo.kubectl(["apply", "-f", "-"], policy);
+  await expect(route.getByText("the Gateway has no address of its own")).toBeVisible();
+  await shot("routes-survival");
+  expect(await violationsInBothThemes(page)).toEqual([]);
+  demo.kubectl(["delete", "-f", "-"], policy);
+  await expect(badge).toHaveAttribute("title", /Set its forwarding mode to Auto/);
+});
+
 test("a session is found by its client's address, explained and killed", async () => {
   const visit = await demo.connect("127.20.9.7");
   await open("sessions");
@@ -206,7 +224,9 @@ test("a session is found by its client's address, explained and killed", async (
   await expect(page.getByTestId("total")).toHaveText(/^1 active session$/);
   await expect.poll(async () => (await names()).length).toBe(1);
   const [place] = await names();
+  await expect(page.locator(".sessions .session").getByTitle("ends with its node")).toHaveText("no");
   await page.locator(".sessions .session").first().click();
+  await expect(page.getByTestId("survival")).toHaveText("no: the connection is proxied, so it ends with its node");
   await expect(page.getByRole("heading", { name: /127\.20\.9\.7:\d+ →/ })).toBeVisible();
   await expect(page.getByTestId("steps")).toContainText(/row/);
   await expect(page.getByText("RTT", { exact: true })).toBeVisible();

@@ -4,6 +4,7 @@ mod choice;
 mod encode;
 pub(crate) mod groups;
 mod query;
+mod survival;
 mod token;
 mod watch;
 

@@ -22,9 +22,10 @@ async fn sessions_are_listed_shown_and_closed() {
     let lines: Vec<String> = table.lines().map(words).collect();
     assert_eq!(
         lines[0],
-        "NAME NODE PROTO CLIENT LISTENER ROUTE ENDPOINT STATE AGE IN OUT"
+        "NAME NODE PROTO CLIENT LISTENER ROUTE ENDPOINT STATE AGE IN OUT SURVIVES"
     );
-    let row = "one TCP 10.1.0.1:1001 edge/postgres default/postgres 10.0.0.1:80 Established 90s 1.5Ki 19Mi";
+    let row =
+        "one TCP 10.1.0.1:1001 edge/postgres default/postgres 10.0.0.1:80 Established 90s 1.5Ki 19Mi False:NoOtherNode";
     assert_eq!(lines[1], format!("{first} {row}"));
     let wide = kubectl
         .ok(&[
@@ -40,7 +41,7 @@ async fn sessions_are_listed_shown_and_closed() {
     let lines: Vec<String> = wide.lines().map(words).collect();
     assert_eq!(lines.len(), 2, "{wide}");
     assert!(
-        lines[0].starts_with("NAMESPACE NAME NODE") && lines[0].ends_with("SNI ALPN WHY IDLE MODE"),
+        lines[0].starts_with("NAMESPACE NAME NODE") && lines[0].ends_with("SNI ALPN WHY IDLE MODE SURVIVES"),
         "{wide}"
     );
     assert!(lines[1].starts_with(&format!("default {first}")), "{wide}");

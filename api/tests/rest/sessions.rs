@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_api::Limits;
-use guideway_model::NodeId;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{ListenerName, Why};
-use guideway_model::session::SessionState;
+use guideway_model::session::{Handover, HandoverFailure, SessionState};
+use guideway_model::{Incarnation, NodeId};
 use hyper::Method;
 use serde_json::Value;
 
@@ -360,6 +360,34 @@ async fn delete_collection_closes_selected_sessions() {
 }
 
 #[tokio::test]
+async fn status_says_whether_a_session_survives_its_node() {
+    let (server, client) = start().await;
+    let add = |handover: Option<Handover>| {
+        let live = &server.cluster.live;
+        let name = live.add_with(1, "10.1.0.1:1001", "10.0.0.1:443", |_, row| row.handover = handover);
+        format!("/apis/guideway.dev/v1alpha1/namespaces/default/sessions/{name}")
+    };
+    let alone = client.get(&add(Some(Handover::Done))).await.expect(200);
+    assert_eq!(alone["status"]["survival"]["reason"], "NoOtherNode");
+    server.cluster.join("two");
+    server.cluster.start_node(NodeId(2), Incarnation(1));
+    let failed = Handover::Failed(HandoverFailure::MssDiffers);
+    for (handover, reason, detail) in [
+        (None, "Proxy", "ends with its node"),
+        (Some(Handover::Pending), "HandoverPending", "yet"),
+        (Some(failed), "HandoverFailed", "MSS is below"),
+        (Some(Handover::Done), "NAT", "another node can continue"),
+    ] {
+        let session = client.get(&add(handover)).await.expect(200);
+        let survival = &session["status"]["survival"];
+        assert_eq!(survival["reason"], reason);
+        assert_eq!(survival["survives"], reason == "NAT");
+        assert_eq!(session["spec"]["forwarding"] == "NAT", reason == "NAT");
+        assert!(survival["message"].to_string().contains(detail), "{survival}");
+    }
+}
+
+#[tokio::test]
 async fn table_has_expected_columns_and_cells() {
     let (_server, client, [first, _, third, _]) = with_four().await;
     let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
@@ -370,7 +398,7 @@ async fn table_has_expected_columns_and_cells() {
         columns,
         [
             "Name", "Node", "Proto", "Client", "Listener", "Route", "Endpoint", "State", "Age", "In", "Out", "SNI",
-            "ALPN", "Why", "Idle", "Mode"
+            "ALPN", "Why", "Idle", "Mode", "Survives"
         ]
     );
     let cells = |row: usize| -> Vec<String> {
@@ -395,7 +423,8 @@ async fn table_has_expected_columns_and_cells() {
             "",
             "table",
             "2s",
-            "Proxy"
+            "Proxy",
+            "False:NoOtherNode"
         ]
     );
     assert_eq!(cells(1)[0], third);

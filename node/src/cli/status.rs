@@ -4,17 +4,19 @@
 use std::time::Duration;
 
 use guideway_dataplane::Driver;
+use guideway_model::State;
 use guideway_model::resource::FloatingAddress;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::cli::survival::{self, RouteSurvival};
 use crate::cli::{address, problems};
 use crate::client::addresses::GROUP;
 use crate::client::nodes::{NodeRow, items, nodes};
 use crate::client::{Access, Client, RequestError};
 use crate::text::{columns, terminal};
 
-const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/gateways";
+const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io/v1";
 
 /// Longer than the API waits for a quorum.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +45,8 @@ pub(crate) struct Report {
     traffic_problems: Vec<problems::Problem>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unconfirmed_revisions: Vec<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    survival: Vec<RouteSurvival>,
 }
 
 /// A condition of a listener that should not be so.
@@ -66,9 +70,21 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let unconfirmed = format!("{GROUP}/revisions?resourceVersion=0&fieldSelector=status.phase%3DAwaitingConfirmation");
     let unconfirmed = if_available(client.get(&unconfirmed).await)?;
     // Local state is enough, and it is there also without a quorum, when the status is wanted most.
-    let gateways = client.get(&format!("{GATEWAYS}?resourceVersion=0")).await?;
+    let gateways = client.get(&format!("{GATEWAY_API}/gateways?resourceVersion=0")).await?;
     let addresses = crate::client::addresses::visible(&client).await?;
+    let mut survival = Vec::new();
+    // Below that level a forwarded route looks like a proxied one.
+    if (nodes.iter()).any(|node| {
+        node.cluster_level
+            .is_some_and(|level| level >= u64::from(State::AUTO_FORWARDING))
+    }) {
+        for routes in survival::ROUTES {
+            let list = client.get(&format!("{GATEWAY_API}/{routes}?resourceVersion=0")).await;
+            survival.extend(survival::of_list(&if_available(list)?));
+        }
+    }
     Ok(Report {
+        survival,
         server: client.server().to_owned(),
         nodes,
         addresses,
@@ -130,6 +146,10 @@ impl Report {
         if !self.addresses.is_empty() {
             text += &format!("\n{}", address::table(&self.addresses));
         }
+        text += &survival::summary(
+            &self.survival,
+            self.nodes.iter().filter(|node| node.live == Some(true)).count(),
+        );
         // Of a listener's conditions, Programmed repeats the cause of the others.
         let by_listener = self
             .problems

@@ -3772,6 +3772,18 @@ export interface components {
                     /** @description The client's entry in the node's affinity table, named like a Pin. */
                     affinityEntry?: string;
                 };
+                /** @description Whether the session would survive the loss of its node; absent once it is closed. */
+                survival?: {
+                    /** @description True if another node would continue it, unnoticed by client and endpoint. */
+                    survives?: boolean;
+                    /**
+                     * @description The forwarding mode by which it survives, or why it does not.
+                     * @enum {string}
+                     */
+                    reason?: "NAT" | "DirectReturn" | "Proxy" | "HandoverPending" | "HandoverFailed" | "NoOtherNode";
+                    /** @description Human-readable description. */
+                    message?: string;
+                };
                 /** @description Why the session was closed. Only in the DELETED event of a watch. */
                 closeReason?: string;
                 /** @description Current throughput, measured between two samples. Omitted in lists and watches. */

@@ -9,6 +9,7 @@ import { EditLink } from "../parts/edit-link";
 import { EndpointDrain, drainOfEndpoint } from "../parts/endpoint-drain";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { EndpointBadges, Reasons, ServingBadges } from "../parts/serving";
+import { SurvivalBadge, SurvivalReason } from "../parts/survival";
 import { WeightsDialog } from "../parts/weights";
 import type { Look } from "../state/followed";
 import { count, counted, rate, share } from "../state/format";
@@ -22,6 +23,7 @@ import { type Serving, combined, indexStats, listenerKey, routeKey, serving } fr
 import { scope } from "../state/shell";
 import { useAllStats } from "../state/stats";
 import { throughput } from "../state/stats-table";
+import { SURVIVES_NODE_LOSS, routeSurvival } from "../state/survival";
 
 const FIRST = `kubectl apply -f - <<'EOF'
 apiVersion: gateway.networking.k8s.io/v1
@@ -215,7 +217,9 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
   const [weights, setWeights] = useState(false);
   const mayChange = useMay("patch", resource, route.metadata?.namespace);
   const name = `${route.metadata?.namespace}/${route.metadata?.name}`;
-  const conditions = routeConditions(route);
+  const all = routeConditions(route);
+  const conditions = all.filter((one) => one.type !== SURVIVES_NODE_LOSS);
+  const survival = routeSurvival(all, pool);
   const stats = around.stats.get(routeKey(name, protocolOf(resource)));
   const refs = route.spec?.rules?.[0]?.backendRefs ?? [];
   const own = groupsOf(node, around.groups?.items ?? []);
@@ -231,6 +235,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
           </Badge>
         ))}
         <ServingBadges state={serving(stats)} conditions={conditions} of={`${resource.kind} ${name}`} />
+        <SurvivalBadge survival={survival} />
         <span className="grow" />
         <a className="small" href={formatPlace(["sessions"], { filter: `route=${name} protocol=${protocolOf(resource)}` })}>
           {told(sessions, around.groups, count)} {sessions === 1 ? "session" : "sessions"}
@@ -245,6 +250,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
         <Delete resource={resource} name={route.metadata?.name} namespace={route.metadata?.namespace} />
       </header>
       <Reasons stats={stats} conditions={conditions} of={`${resource.kind} ${name}`} />
+      <SurvivalReason survival={survival} />
       {pool ? (
         <Endpoints node={node} around={around} own={own} state={serving(stats)} />
       ) : (

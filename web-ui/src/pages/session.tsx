@@ -111,6 +111,14 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             <dd className="mono">{spec?.endpoint ?? "not selected yet"}</dd>
             <dt>Forwarding</dt>
             <dd>{spec?.forwarding ?? "Proxy"}</dd>
+            {status?.survival && (
+              <>
+                <dt>Survives node loss</dt>
+                <dd data-testid="survival">
+                  {status.survival.survives ? "yes" : "no"}: {status.survival.message}
+                </dd>
+              </>
+            )}
             <dt>Route</dt>
             <dd>{spec?.route ? <a href="#/routes">{spec.route}</a> : "not matched yet"}</dd>
             {spec?.sni && (

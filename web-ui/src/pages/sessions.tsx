@@ -30,7 +30,7 @@ const GROUPINGS = [
 const TYPING = 300;
 const HEIGHT = 34;
 /** Narrowest table in pixels; a narrower place scrolls. */
-const LEAST = 1004;
+const LEAST = 1016;
 
 interface Column {
   id: string;
@@ -44,22 +44,28 @@ interface Column {
 }
 
 const COLUMNS: Column[] = [
-  { id: "client", title: "Client", width: "minmax(156px, 1.3fr)", sort: "client", cell: (row) => <a className="mono" href={formatPlace(["sessions", row.namespace, row.name])}>{row.client}</a> },
+  { id: "client", title: "Client", width: "minmax(150px, 1.3fr)", sort: "client", cell: (row) => <a className="mono" href={formatPlace(["sessions", row.namespace, row.name])}>{row.client}</a> },
   { id: "protocol", title: "Proto", width: "48px", cell: (row) => row.protocol },
-  { id: "route", title: "Route", width: "minmax(98px, 1fr)", cell: (row) => row.route || <span className="quiet">unknown</span> },
-  { id: "endpoint", title: "Endpoint", width: "minmax(158px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono">{row.endpoint || "–"}</span> },
-  { id: "node", title: "Node", width: "62px", cell: (row) => row.node },
+  { id: "route", title: "Route", width: "minmax(72px, 1fr)", cell: (row) => row.route || <span className="quiet">unknown</span> },
+  { id: "endpoint", title: "Endpoint", width: "minmax(152px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono">{row.endpoint || "–"}</span> },
+  { id: "node", title: "Node", width: "56px", cell: (row) => row.node },
   { id: "why", title: "Reason", width: "60px", cell: (row) => row.why },
   { id: "state", title: "State", width: "104px", cell: (row) => <State row={row} /> },
-  { id: "rate", title: "Rate", sorted: "Mean rate", width: "86px", sort: "rate", number: true, cell: (row) => rate(row.rate) },
+  { id: "survives", title: "Survives", width: "70px", cell: (row) => <Survives row={row} /> },
+  { id: "rate", title: "Rate", sorted: "Mean rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.rate) },
   { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => <Bytes row={row} /> },
   { id: "idle", title: "Idle", width: "50px", sort: "idle", number: true, cell: (row) => duration(row.idle) },
-  { id: "age", title: "Age", width: "90px", sort: "age", number: true, cell: (row) => duration(row.age) },
+  { id: "age", title: "Age", width: "82px", sort: "age", number: true, cell: (row) => duration(row.age) },
 ];
 
 function Bytes({ row }: { row: Row }) {
   if (row.sent !== undefined) return bytes(row.received + row.sent);
   return <span title={`${bytes(row.received)} from the client; replies bypass the node`}>unknown</span>;
+}
+
+function Survives({ row }: { row: Row }) {
+  if (!row.survival || row.closed !== undefined) return "–";
+  return <span title={row.survival.message}>{row.survival.survives ? "yes" : "no"}</span>;
 }
 
 function State({ row }: { row: Row }) {

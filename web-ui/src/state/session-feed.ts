@@ -28,6 +28,8 @@ export interface Row {
   sent: number | undefined;
   /** Absent for a proxied session. */
   forwarding?: string | undefined;
+  /** Whether it would survive the loss of its node; absent once it is closed. */
+  survival?: NonNullable<Session["status"]>["survival"];
   /** Bytes a second: between the last two looks, or on average since it was accepted. Always the latter in the order of it, since
    * the server sorts by that. */
   rate: number;
@@ -91,6 +93,7 @@ export function toRow(session: Session, at: number): Row {
     received: status?.bytesFromClient ?? 0,
     sent: status?.bytesFromEndpoint,
     forwarding: spec?.forwarding,
+    survival: status?.survival,
     rate: status?.bytesPerSecond ?? 0,
     age: status?.ageSeconds ?? 0,
     idle: status?.idleSeconds ?? 0,

@@ -307,6 +307,16 @@ const SURVIVES: Column = column(
     },
 );
 
+const SURVIVAL_REASON: Column = wide(
+    "Survives-Reason",
+    "Why new connections do not survive the loss of their node.",
+    |object| {
+        let mut conditions = items(object, "/status/parents").flat_map(|parent| items(parent, "/conditions"));
+        let failed = conditions.find(|found| found["type"] == SURVIVES_NODE_LOSS && found["status"] != "True");
+        Value::from(failed.and_then(|found| found["message"].as_str()).unwrap_or_default())
+    },
+);
+
 static ROUTE: &[Column] = &[
     NAME,
     PARENTS,
@@ -317,6 +327,7 @@ static ROUTE: &[Column] = &[
     HEALTH,
     UP,
     SURVIVES,
+    SURVIVAL_REASON,
 ];
 
 static TLS_ROUTE: &[Column] = &[
@@ -330,6 +341,7 @@ static TLS_ROUTE: &[Column] = &[
     HEALTH,
     UP,
     SURVIVES,
+    SURVIVAL_REASON,
 ];
 
 static REFERENCE_GRANT: &[Column] = &[

@@ -116,6 +116,18 @@ pub(super) static SESSION: &[Column] = &[
             .cloned()
             .unwrap_or_else(|| Value::from("Proxy"))
     }),
+    column(
+        "Survives",
+        "Whether the session would survive the loss of its node, with the reason if not.",
+        |object| {
+            let survival = &object["status"]["survival"];
+            Value::from(match survival["survives"].as_bool() {
+                Some(true) => "True".to_owned(),
+                Some(false) => format!("False:{}", plain(&survival["reason"])),
+                None => String::new(),
+            })
+        },
+    ),
 ];
 
 /// Columns of `SessionGroup`.

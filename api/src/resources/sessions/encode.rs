@@ -8,7 +8,7 @@ use guideway_model::session::{SessionDetail, SessionId, SessionRow};
 use guideway_model::{Plan, State};
 use serde_json::Value;
 
-use super::choice;
+use super::{choice, survival};
 use crate::http::clock::now;
 use crate::http::names::node_name;
 use crate::request::target::Target;
@@ -76,7 +76,8 @@ pub(super) fn parse_name(name: &str) -> Option<SessionId> {
     (id.to_string() == name).then_some(id)
 }
 
-fn object(state: &State, target: &Target, id: SessionId, row: &SessionRow, status: SessionStatus) -> Value {
+fn object(state: &State, target: &Target, id: SessionId, row: &SessionRow, mut status: SessionStatus) -> Value {
+    status.survival = (status.state != SessionPhase::Closed).then(|| survival::of(state, id, row));
     let age = i64::try_from(row.age.as_secs()).unwrap_or(i64::MAX);
     let accepted = Timestamp {
         unix_seconds: now().unix_seconds.saturating_sub(age),
@@ -120,6 +121,7 @@ fn status(row: &SessionRow) -> SessionStatus {
             pin: None,
             affinity_entry: None,
         }),
+        survival: None,
         close_reason: None,
         rates: None,
         dialled_address: None,

@@ -1,5 +1,6 @@
 //! Wire types of `Session`.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use guideway_model::resource::ForwardingMode;
@@ -77,6 +78,9 @@ pub(crate) struct SessionStatus {
     /// How the endpoint was selected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) choice: Option<EndpointChoice>,
+    /// Whether the session would survive the loss of its node; absent once it is closed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) survival: Option<SessionSurvival>,
     /// Why the session was closed. Only in the DELETED event of a watch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) close_reason: Option<String>,
@@ -95,6 +99,29 @@ pub(crate) struct SessionStatus {
     /// Kernel TCP statistics of both connections. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tcp: Option<TcpConnections>,
+}
+
+/// Whether a session would survive the loss of its node.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct SessionSurvival {
+    /// True if another node would continue it, unnoticed by client and endpoint.
+    pub(crate) survives: bool,
+    /// The forwarding mode by which it survives, or why it does not.
+    pub(crate) reason: SurvivalReason,
+    /// Human-readable description.
+    pub(crate) message: Cow<'static, str>,
+}
+
+/// Why a session would or would not survive its node.
+#[derive(Clone, Copy, Serialize, JsonSchema)]
+pub(crate) enum SurvivalReason {
+    #[serde(rename = "NAT")]
+    Nat,
+    DirectReturn,
+    Proxy,
+    HandoverPending,
+    HandoverFailed,
+    NoOtherNode,
 }
 
 /// State of a session.

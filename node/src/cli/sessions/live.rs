@@ -27,6 +27,8 @@ pub(super) struct Session {
     sni: String,
     why: String,
     state: String,
+    /// `yes`, or `no` with the reason; empty from an older node.
+    survives: String,
     pub(super) age_seconds: u64,
     idle_seconds: u64,
     /// From the client, from the endpoint.
@@ -94,6 +96,11 @@ impl Session {
             sni: text(&spec["sni"]),
             why: text(&status["choice"]["reason"]),
             state: text(&status["state"]),
+            survives: match status["survival"]["survives"].as_bool() {
+                Some(true) => "yes".to_owned(),
+                Some(false) => format!("no:{}", text(&status["survival"]["reason"])),
+                None => String::new(),
+            },
             age_seconds: number(&status["ageSeconds"]),
             idle_seconds: number(&status["idleSeconds"]),
             bytes: [&status["bytesFromClient"], &status["bytesFromEndpoint"]].map(number),
@@ -123,7 +130,7 @@ impl Session {
         ]
     }
 
-    fn wide_cells(&self) -> [String; 14] {
+    fn wide_cells(&self) -> [String; 15] {
         let [name, client, endpoint, state, age, idle, from_client, from_endpoint] = self.cells();
         [
             name,
@@ -140,6 +147,7 @@ impl Session {
             idle,
             from_client,
             from_endpoint,
+            or_dash(&self.survives),
         ]
     }
 
@@ -164,7 +172,7 @@ pub(super) fn table(sessions: &[Session], wide: bool) -> String {
     if wide {
         let head = [
             "NAME", "NODE", "PROTO", "CLIENT", "LISTENER", "ROUTE", "ENDPOINT", "WHY", "SNI", "STATE", "AGE", "IDLE",
-            "IN", "OUT",
+            "IN", "OUT", "SURVIVES",
         ];
         let mut rows = vec![head.map(str::to_owned)];
         rows.extend(sessions.iter().map(Session::wide_cells));

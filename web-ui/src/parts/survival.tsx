@@ -1,0 +1,24 @@
+// Whether a route's sessions would survive the loss of their node, with the reason if not.
+import type { RouteSurvival } from "../state/survival";
+import { Badge } from "./basics";
+
+export function SurvivalBadge({ survival }: { survival: RouteSurvival | undefined }) {
+  if (!survival) return null;
+  const { survives, reason, message, isIntended } = survival;
+  const answer = survives === undefined ? "survival unknown" : survives ? "survives node loss" : "does not survive node loss";
+  return (
+    <Badge tone={survives ? "good" : isIntended ? "plain" : "warn"} title={message}>
+      {answer}: {reason}
+    </Badge>
+  );
+}
+
+/** Why a route that asks for kernel forwarding does not have it. */
+export function SurvivalReason({ survival }: { survival: RouteSurvival | undefined }) {
+  if (!survival || survival.survives || survival.isIntended) return null;
+  return (
+    <div className="said">
+      <strong>New sessions would not survive their node:</strong> {survival.message}
+    </div>
+  );
+}

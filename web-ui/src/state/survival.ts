@@ -1,0 +1,26 @@
+// Whether a route's new sessions would survive the loss of their node.
+import type { Condition, Pool } from "../api/types";
+
+export const SURVIVES_NODE_LOSS = "guideway.dev/SurvivesNodeLoss";
+
+export interface RouteSurvival {
+  /** Undefined while Auto probes the endpoints. */
+  survives: boolean | undefined;
+  reason: string;
+  message: string;
+  /** Whether the route asks for the proxy, so that not surviving is no fault. */
+  isIntended: boolean;
+}
+
+const PROXIED = "The route is proxied. Set its forwarding mode to Auto, NAT or DirectReturn to keep sessions through the loss of a node.";
+
+/** Undefined if the route has no endpoint, or is forwarded in a cluster whose level does not have the condition. */
+export function routeSurvival(conditions: Condition[], pool: Pool | undefined): RouteSurvival | undefined {
+  const condition = conditions.find((one) => one.type === SURVIVES_NODE_LOSS);
+  if (condition) {
+    const survives = condition.status === "Unknown" ? undefined : condition.status === "True";
+    return { survives, reason: condition.reason ?? "", message: condition.message ?? "", isIntended: false };
+  }
+  if (!pool?.status?.endpoints?.length || pool.spec?.forwarding) return undefined;
+  return { survives: false, reason: "Proxy", message: PROXIED, isIntended: true };
+}
