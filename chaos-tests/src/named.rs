@@ -35,12 +35,21 @@ impl Named {
 
     /// [`Named::start`] on another address. named binds only interface addresses, so on loopback only 127.0.0.1 works.
     pub fn start_on(label: &str, address: Ipv4Addr) -> Named {
+        Named::start_with(label, address, false)
+    }
+
+    /// [`Named::start_on`] with a query log in [`Named::log`].
+    pub fn logging_queries(label: &str, address: Ipv4Addr) -> Named {
+        Named::start_with(label, address, true)
+    }
+
+    fn start_with(label: &str, address: Ipv4Addr, logs_queries: bool) -> Named {
         let address = SocketAddr::from((address, free_port(address)));
         let folder = tempfile::Builder::new()
             .prefix("guideway-named-")
             .tempdir()
             .expect("a temporary directory can be made");
-        write_configuration(folder.path(), address);
+        write_configuration(folder.path(), address, logs_queries);
         write_zone(folder.path(), label, 1, "");
         // A copy avoids the distribution's path-based confinement of /usr/sbin/named.
         let copy = folder.path().join("named");
@@ -67,6 +76,11 @@ impl Named {
     /// The listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The lines that it has logged.
+    pub fn log(&self) -> Vec<String> {
+        self.server.output()
     }
 
     /// Replaces the added records with A records for `host.example.test`, with a TTL of one second.
@@ -144,7 +158,7 @@ fn free_port(address: Ipv4Addr) -> u16 {
     })
 }
 
-fn write_configuration(folder: &Path, address: SocketAddr) {
+fn write_configuration(folder: &Path, address: SocketAddr, logs_queries: bool) {
     let path = folder.display();
     let (address, port) = (address.ip(), address.port());
     let configuration = format!(
@@ -155,6 +169,7 @@ fn write_configuration(folder: &Path, address: SocketAddr) {
   listen-on port {port} {{ {address}; }};
   listen-on-v6 {{ none; }};
   recursion no;
+  querylog {logs_queries};
   dnssec-validation no;
   allow-query {{ any; }};
   allow-transfer {{ none; }};

@@ -11,6 +11,7 @@ mod bgp_options;
 mod cables;
 mod chaos;
 mod chaos_hosts;
+mod client_address;
 mod client_certificates;
 mod contract;
 mod debugging;

@@ -13,5 +13,6 @@ pub(crate) mod send_batch;
 mod sockaddr;
 pub(crate) mod sockets;
 pub(crate) mod token;
+pub(crate) mod transparent;
 pub(crate) mod udp_socket;
 pub(crate) mod uring;

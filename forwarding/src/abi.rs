@@ -321,6 +321,7 @@ pub(crate) const WINDOW: usize = 1024;
 pub(crate) const CHUNK_BYTES: usize = 4096;
 pub(crate) const OPERATIONS: usize = 32;
 pub(crate) const MARK_LOCAL: u32 = 0x6777_0003;
+pub(crate) const MARK_TRANSPARENT: u32 = 0x6777_0020;
 pub(crate) const FIRST_PORT: u32 = 1024;
 /// [`Record::magic`]
 pub(crate) const RECORD_MAGIC: u32 = 0x314d_5747;
@@ -416,6 +417,8 @@ pub(crate) mod listener_flag {
     pub(crate) const ANY_PORT: u8 = 16;
     /// The proxy has no socket on the port, so a service of the host may have one.
     pub(crate) const UNBOUND: u8 = 32;
+    /// NAT keeps the client's address and port.
+    pub(crate) const PRESERVES_CLIENT: u8 = 64;
 }
 
 pub(crate) mod config_flag {
@@ -428,6 +431,8 @@ pub(crate) mod config_flag {
     pub(crate) const ODD_EPOCH: u8 = 8;
     /// The proxy connects from NAT source addresses too.
     pub(crate) const HAS_HANDOVERS: u8 = 64;
+    /// Some endpoints route their replies through the nodes.
+    pub(crate) const HAS_RETURN_PATHS: u8 = 16;
 }
 
 pub(crate) mod endpoint_flag {
@@ -449,6 +454,19 @@ pub(crate) mod address_flag {
     pub(crate) const EXCLUSIVE: u32 = 16;
     /// Its proxied connections may be handed over.
     pub(crate) const HANDS_OVER: u32 = 128;
+}
+
+/// The kinds and host flags of the map `return_paths`, and the ports of its probes (`bpf/transparent.h`).
+pub(crate) mod transparent {
+    pub(crate) const FOR_HOST: u8 = 0;
+    pub(crate) const FOR_PORT: u8 = 1;
+    pub(crate) const FOR_PORTS: u8 = 2;
+    pub(crate) const ENDPOINT_HOST: u32 = 1;
+    pub(crate) const OWN_HOST: u32 = 2;
+    pub(crate) const PEER_HOST: u32 = 4;
+    pub(crate) const PROBE_HOST: u32 = 8;
+    pub(crate) const FIRST_PROBE_PORT: u32 = 1024;
+    pub(crate) const PROBE_PORTS: u32 = 32_768;
 }
 
 pub(crate) mod event {
@@ -504,11 +522,12 @@ pub(crate) enum Counter {
     CookiesSent,
     CookiesAccepted,
     Stateless,
+    ClientPortConflict,
 }
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 27] = [
+    pub(crate) const ALL: [(Counter, &str); 28] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -536,6 +555,7 @@ impl Counter {
         (Counter::CookiesSent, "sent"),
         (Counter::CookiesAccepted, "accepted"),
         (Counter::Stateless, ""),
+        (Counter::ClientPortConflict, "client_port_conflict"),
     ];
 }
 

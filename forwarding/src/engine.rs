@@ -23,6 +23,7 @@ mod second_chance;
 mod services;
 mod sweep;
 mod tracked;
+mod transparent;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -52,6 +53,7 @@ pub(crate) use self::routes::Routes;
 pub(crate) use self::services::{AutoKey, Services};
 pub(crate) use self::sweep::Sweep;
 use self::tracked::Tracked;
+use self::transparent::ReturnPaths;
 use crate::host::LocalDelivery;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
@@ -144,6 +146,7 @@ pub(crate) struct Running {
     probes: Probes,
     peer_probes: PeerProbes,
     endpoint_probes: EndpointProbes,
+    return_paths: ReturnPaths,
     shortages: Shortages,
     pub(crate) affinity_pins: AffinityPins,
     floods: Floods,
@@ -248,7 +251,9 @@ impl Engine {
             || self.inherited.is_some();
         match needs_table {
             true => Some(inputs.config.max_flows),
-            false => (!inputs.cluster.addresses.is_empty()).then_some(1),
+            false => {
+                (!inputs.cluster.addresses.is_empty() || inputs.transparent_routes().next().is_some()).then_some(1)
+            }
         }
     }
 
@@ -310,6 +315,7 @@ impl Engine {
             probes: Probes::default(),
             peer_probes: PeerProbes::default(),
             endpoint_probes: EndpointProbes::default(),
+            return_paths: ReturnPaths::default(),
             shortages: Shortages::default(),
             affinity_pins: AffinityPins::default(),
             floods: Floods::default(),
@@ -364,6 +370,7 @@ impl Engine {
         if !self.is_standing_by {
             running.probe(&self.inputs);
             running.probe_from_sources(&self.inputs);
+            running.probe_return_paths(&self.inputs);
             self.metrics
                 .order_repairs
                 .increment(running.probe_interfaces(&self.inputs));
@@ -379,7 +386,7 @@ impl Engine {
             return;
         };
         let netlink = &running.routes.netlink;
-        let routing = running.local_delivery.restore(netlink);
+        let routing = running.local_delivery.restore(netlink) + running.return_paths.delivery.restore(netlink);
         let filters = running
             .attachments
             .restore(&mut running.kernel, netlink)
@@ -411,6 +418,10 @@ impl Engine {
         if let Some(mut running) = self.running.take().filter(|_| !self.is_standing_by) {
             running.attachments.detach();
             running.local_delivery.remove(&running.routes.netlink);
+            running
+                .return_paths
+                .delivery
+                .set(&running.routes.netlink, BTreeSet::new());
         }
     }
 }
@@ -434,6 +445,7 @@ impl Running {
     }
 
     fn attach(&mut self, inputs: &Inputs) -> Result<(), LoadError> {
+        self.deliver_transparently();
         let Routes { netlink, host, .. } = &self.routes;
         self.local_delivery.set_addresses(netlink, inputs.local.clone());
         self.attachments.update(&mut self.kernel, netlink, host)?;

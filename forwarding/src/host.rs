@@ -2,6 +2,7 @@
 
 mod delivery;
 mod offload;
+mod transparent;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,6 +12,7 @@ pub(crate) use guideway_netlink::LOOPBACK;
 use guideway_netlink::{Link, Netlink, Route, RouteEntry};
 
 pub(crate) use self::delivery::LocalDelivery;
+pub(crate) use self::transparent::{Selector, TransparentDelivery};
 use crate::abi::{Hop, MAX_ROUTES};
 
 /// An Ethernet interface with an IP address. The ports of a bond or bridge have none.

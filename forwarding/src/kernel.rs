@@ -136,6 +136,7 @@ pub(crate) struct Kernel {
     pub(crate) peers: Array<MapData, abi::Peer>,
     pub(crate) addresses: Mirror<abi::Address, abi::Floating>,
     pub(crate) hops: Mirror<abi::Address, Hop>,
+    pub(crate) return_paths: Mirror<abi::Key, abi::Floating>,
     pub(crate) mtus: Mirror<u32, u32>,
     pub(crate) routes: RouteTrie,
     pub(crate) bans: BanTrie,
@@ -176,7 +177,7 @@ impl Kernel {
             .map_max_entries("usages", scaled(abi::MAX_TABLES))
             .map_max_entries("rates", scaled(RECENT))
             .map_max_entries("last_segments", scaled(RECENT))
-            .map_max_entries("fragments", scaled(RECENT / 8))
+            .map_max_entries("fragments", RECENT / 8)
             .load(OBJECT)
             .map_err(Box::new)?;
         for name in PROGRAMS {
@@ -193,6 +194,7 @@ impl Kernel {
             peers: take("peers")?.try_into()?,
             addresses: Mirror::new(take("addresses")?)?,
             hops: Mirror::new(take("hops")?)?,
+            return_paths: Mirror::new(take("return_paths")?)?,
             mtus: Mirror::new(take("mtus")?)?,
             routes: RouteTrie::new(take("routes")?)?,
             bans: BanTrie::new(take("bans")?, take("ban_scopes")?)?,

@@ -106,7 +106,7 @@ impl Metrics {
                     counter!("guideway_forwarding_syn_cookies_total", "result" => label)
                 }
                 abi::Counter::Stateless => counter!("guideway_forwarding_stateless_packets_total"),
-                _ if source >= abi::Counter::RecordsSent => {
+                _ if (abi::Counter::RecordsSent..=abi::Counter::RecordsReplayed).contains(&source) => {
                     counter!("guideway_forwarding_records_total", "result" => label)
                 }
                 _ => counter!("guideway_forwarding_packets_dropped_total", "reason" => label),

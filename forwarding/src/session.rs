@@ -106,6 +106,7 @@ pub enum Reason {
     PortsExhausted,
     Overload,
     Banned,
+    ClientPortConflict,
 }
 
 /// Reports to both observers, in order.

@@ -34,6 +34,11 @@ pub fn mode(route: &Route) -> ForwardingMode {
         .unwrap_or_default()
 }
 
+/// Whether any endpoint of a route sees the client's address through NAT or the proxy.
+pub fn preserves_client_address(route: &Route) -> bool {
+    endpoints(&route.pool).any(|(_, upstream)| upstream.settings.preserves_client_address)
+}
+
 /// Why a route of this listener cannot have the mode that it asks for, with the remedy.
 pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
     let mode = mode(route);
@@ -89,6 +94,11 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
         .collect();
     if modes.len() > 1 {
         return Some("the backendRefs have different forwarding modes; target the route with the policy".to_owned());
+    }
+    if preserves_client_address(route)
+        && endpoints(pool).any(|(_, upstream)| !upstream.settings.preserves_client_address)
+    {
+        return Some("only some backendRefs have preserveClientAddress; target the route with the policy".to_owned());
     }
     if pool.entries.len() > MAX_ENDPOINTS {
         return Some(format!("the route has more than {MAX_ENDPOINTS} endpoints; split it"));

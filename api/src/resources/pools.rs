@@ -47,6 +47,9 @@ pub(crate) struct RoutePool {
     listeners: Vec<ListenerName>,
     /// The listeners' explicit bind addresses.
     addresses: BTreeSet<IpAddr>,
+    range: Option<guideway_model::resource::PortRange>,
+    /// The NAT source addresses of the cluster.
+    sources: Arc<[IpAddr]>,
 }
 
 /// Handles `GET` on one pool.
@@ -97,6 +100,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
 /// Every pool of a plan, by namespace and name.
 pub(crate) fn route_pools(state: &State, plan: &Plan) -> Vec<RoutePool> {
     let mut all: BTreeMap<(String, String), RoutePool> = BTreeMap::new();
+    let sources: Arc<[IpAddr]> = state.source_addresses().into_keys().collect();
     for listener in &plan.listeners {
         for (name, route) in routes_of(&listener.service) {
             let Some(kind) = kind_of(state, route) else {
@@ -109,6 +113,8 @@ pub(crate) fn route_pools(state: &State, plan: &Plan) -> Vec<RoutePool> {
                 route: route.name.clone(),
                 listeners: Vec::new(),
                 addresses: BTreeSet::new(),
+                range: listener.port_range(),
+                sources: Arc::clone(&sources),
             };
             let key = (entry.namespace.clone(), entry.name());
             let entry = all.entry(key).or_insert(entry);
@@ -176,6 +182,7 @@ impl RoutePool {
             rule: self.pool.id.rule,
             listeners: self.listeners.iter().map(ListenerRef::from).collect(),
             forwarding: forwarding::of(&self.pool, &self.addresses),
+            return_paths: forwarding::return_paths(&self.pool, self.range, &self.addresses, &self.sources),
         };
         let prepared = self.pool.prepared.as_ref().map(|prepared| prepared.generation);
         let status = shares(&self.pool).into_status(&self.pool, plan.generation, prepared);

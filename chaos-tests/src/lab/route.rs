@@ -88,6 +88,8 @@ pub struct Route {
     pub inherits_mode: bool,
     /// What its connections begin with.
     pub preamble: Preamble,
+    /// `forwarding.preserveClientAddress`
+    pub preserves_client_address: bool,
     addresses: [IpAddr; 2],
     clients: [IpAddr; 2],
 }
@@ -138,6 +140,7 @@ impl Route {
             servers: BTreeMap::new(),
             inherits_mode: site.is_auto,
             preamble: Preamble::None,
+            preserves_client_address: false,
             addresses: site.addresses,
             clients: site.host(OUTSIDE),
         }
@@ -189,6 +192,10 @@ impl Route {
         let (name, mut policy) = (&self.name, self.policy.clone());
         if !self.inherits_mode {
             policy["forwarding"] = json!({"mode": self.mode.name()});
+        }
+        if self.preserves_client_address {
+            let mode = if self.inherits_mode { "Auto" } else { self.mode.name() };
+            policy["forwarding"] = json!({"mode": mode, "preserveClientAddress": true});
         }
         let endpoints =
             (self.endpoints.iter()).map(|(address, weight)| (SocketAddr::new(*address, self.port), *weight));
@@ -271,6 +278,11 @@ impl Route {
 
     #[track_caller]
     fn assert_mode(&self, client: SocketAddr, greeting: Greeting) {
+        if self.preserves_client_address {
+            // Only the proxy chooses another port.
+            let is_kept = greeting.peer.ip() == client.ip() && (self.mode == Mode::Proxy || greeting.peer == client);
+            return assert!(is_kept, "{}: {client} got {greeting:?}", self.name);
+        }
         assert_eq!(
             (Mode::of(greeting.peer.ip()), greeting.peer == client),
             (self.mode, self.mode == Mode::DirectReturn),

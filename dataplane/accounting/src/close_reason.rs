@@ -87,6 +87,8 @@ pub enum CloseReason {
     Killed,
     /// A Ban covers the client.
     Banned,
+    /// With a preserved client address, the client's port already has a session to the endpoint through another listener.
+    ClientPortConflict,
 }
 
 impl CloseReason {
@@ -135,6 +137,7 @@ impl CloseReason {
         CloseReason::EndpointDown,
         CloseReason::Killed,
         CloseReason::Banned,
+        CloseReason::ClientPortConflict,
     ];
 
     /// The name in metrics and logs.
@@ -180,6 +183,7 @@ impl CloseReason {
             CloseReason::EndpointDown => "endpoint_down",
             CloseReason::Killed => "killed",
             CloseReason::Banned => "banned",
+            CloseReason::ClientPortConflict => "client_port_conflict",
         }
     }
 

@@ -52,7 +52,17 @@ pub(crate) fn listen(listen: Listen, beside_flows: bool) -> Result<OwnedFd, Errn
 /// A socket from `local` that takes datagrams from `endpoint` alone. With `share` it may have a port that other sockets
 /// of this process have toward other endpoints.
 pub(crate) fn connect(endpoint: SocketAddr, local: SocketAddr, share: bool) -> Result<OwnedFd, Errno> {
+    bind_and_connect(datagram(endpoint)?, endpoint, local, share)
+}
+
+/// [`connect`] from a client's address.
+pub(crate) fn connect_transparent(endpoint: SocketAddr, local: SocketAddr) -> Result<OwnedFd, Errno> {
     let socket = datagram(endpoint)?;
+    crate::io::transparent::enable(&socket, local.ip())?;
+    bind_and_connect(socket, endpoint, local, false)
+}
+
+fn bind_and_connect(socket: OwnedFd, endpoint: SocketAddr, local: SocketAddr, share: bool) -> Result<OwnedFd, Errno> {
     if endpoint.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }

@@ -16,6 +16,8 @@ pub(crate) struct SessionSettings {
     pub(crate) proxy: Option<ProxyOut>,
     /// Whether the route asks for NAT or Auto.
     pub(crate) may_hand_over: bool,
+    /// Whether the socket toward the endpoint has the client's address.
+    pub(crate) preserves_client_address: bool,
 }
 
 impl SessionSettings {
@@ -39,6 +41,7 @@ impl SessionSettings {
             },
             proxy: backend.proxy,
             may_hand_over: matches!(backend.forwarding, ForwardingMode::Nat | ForwardingMode::Auto),
+            preserves_client_address: backend.preserves_client_address,
         }
     }
 }

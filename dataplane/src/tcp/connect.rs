@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use crate::core::selection::{Attempt, ConnectFailure};
 use crate::core::session::{Event, Side};
 use crate::core::slab::Key;
-use crate::io::sockets;
 use crate::io::token::Token;
+use crate::io::{sockets, transparent};
 use crate::tcp::interest::Interest;
 use crate::tcp::record::{Pending, Port, Ready};
 use crate::tcp::sessions::Sessions;
@@ -48,6 +48,10 @@ impl Sessions {
         }
         record.session_settings = endpoint_state.session_settings;
         let tuning = record.session_settings.tuning;
+        let preserved = record
+            .session_settings
+            .preserves_client_address
+            .then_some(record.stats.client);
         let is_for_ring = record.client.watched == Interest::None;
         self.timers.arm_connect(&mut self.records, key);
         match self
@@ -62,8 +66,15 @@ impl Sessions {
         let token = Token::Session(key, Side::Endpoint);
         let port = self.reserve.socket(address).and_then(|socket| {
             tuning.tune(&socket)?;
-            let record = self.records.get_mut(key);
-            let is_bound = record.is_some_and(|record| record.bind_for_handover(&socket, target, &self.shared));
+            let client = preserved.map_or(Ok(None), |client| transparent::prepare(&socket, client, target))?;
+            let is_bound = self.records.get_mut(key).is_some_and(|record| match preserved {
+                Some(_) => {
+                    record.prepare_transparent_handover(&socket, &self.shared);
+                    false
+                }
+                None => record.bind_for_handover(&socket, target, &self.shared),
+            });
+            let source = if preserved.is_some() { client } else { source };
             sockets::prepare(&socket, source.filter(|_| !is_bound))?;
             let mut port = Port::endpoint(socket);
             if !is_for_ring {

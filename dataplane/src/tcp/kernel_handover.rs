@@ -104,13 +104,24 @@ impl Record {
         false
     }
 
+    /// The same for a socket that has the client's address, which any node can continue with.
+    pub(super) fn prepare_transparent_handover(&mut self, socket: &OwnedFd, shared: &Shared) {
+        let pool = self.dial.as_ref().and_then(|dial| dial.listener_state.pool());
+        let listener = self.stats.listener.names.listener_socket();
+        let is_taken = (pool.zip(shared.kernel_forwarding())).is_some_and(|(pool, kernel)| kernel.takes_route(listener, pool.number));
+        if is_taken && !matches!(self.handover.status, Some(Handover::Failed(_))) {
+            repair::prepare(&self.client.socket, socket);
+            self.handover.status = Some(Handover::Pending);
+        }
+    }
+
     /// Finds out whether the previous process had meant to hand the session over.
     pub(super) fn import_handover(&mut self, shared: &Shared) {
         let source = self.endpoint.as_ref().filter(|_| self.session_settings.may_hand_over);
         let source = source.map(|port| sockets::local_address(&port.socket).ip());
         if source
             .zip(shared.kernel_forwarding())
-            .is_some_and(|(source, kernel)| kernel.is_floating(source))
+            .is_some_and(|(source, kernel)| source == self.stats.client.ip() || kernel.is_floating(source))
         {
             self.handover.status = Some(Handover::Pending);
         }

@@ -263,7 +263,7 @@ impl Flows {
             mut affinity_ref,
             ..
         } = chosen.first;
-        let connected = match self.connect(&listener_state, chosen.hash, hash, attempt) {
+        let connected = match self.connect(&listener_state, arrival.id.client(), chosen.hash, hash, attempt) {
             Ok(connected) => connected,
             Err((tries, reason)) => {
                 self.state.stats.failed(&listener_state, arrival.id, tries, reason);
@@ -329,6 +329,7 @@ impl Flows {
     fn connect(
         &mut self,
         listener_state: &UdpListenerState,
+        client: SocketAddr,
         choice: u64,
         hash: u64,
         first: Attempt,
@@ -340,7 +341,12 @@ impl Flows {
             let endpoint = endpoint.ok_or((0, CloseReason::NoEndpoint))?.counters;
             let source = sources.choose(endpoint.address, choice, attempt.sources_tried);
             self.state.stats.attempted(listener_state, &endpoint, attempt.number);
-            let errno = match self.state.shared.udp.ports.connect(endpoint.target(), source, hash) {
+            let (ports, pool) = (&self.state.shared.udp.ports, listener_state.base.pool());
+            let opened = match pool.is_some_and(|pool| pool.preserves_client_address(attempt.entry)) {
+                true => ports.connect_transparent(endpoint.target(), client, hash),
+                false => ports.connect(endpoint.target(), source, hash),
+            };
+            let errno = match opened {
                 Ok((socket, lease)) => {
                     return Ok(Connected {
                         attempt,

@@ -38,6 +38,10 @@ fn layouts_and_constants_match_the_program() {
         cookie: HANDED_OVER HIDES_ECN;
         config_flag: HAS_HANDOVERS;
         address_flag: HANDS_OVER;
+        self: MARK_TRANSPARENT;
+        transparent: FOR_HOST FOR_PORT FOR_PORTS ENDPOINT_HOST OWN_HOST PEER_HOST PROBE_HOST FIRST_PROBE_PORT PROBE_PORTS;
+        listener_flag: PRESERVES_CLIENT;
+        config_flag: HAS_RETURN_PATHS;
         allowance_flag: UNDER_PRESSURE WAS_FLOODED;
         flag: ENDPOINT_FIRST HALF_OPEN REFUSED CLOSED ABORTED STICKY USED CHANGED UNLINKED REDISPATCHED;
         flag: UNVERIFIED_ACK INCONCLUSIVE STRAY_SYN SECOND_STRAY_SYN GAP UNREPLICATED;
@@ -50,6 +54,8 @@ fn layouts_and_constants_match_the_program() {
         "sizeof(union chunk) == {CHUNK_BYTES} && COUNTERS == {}",
         Counter::ALL.len()
     ));
+    let udp_ports = guideway_plan::plan::BackendSettings::TRANSPARENT_UDP_PORTS;
+    claims.push(format!("FIRST_TRANSPARENT_PORT == {}", udp_ports.start()));
     claims.push(format!("MAX_BANS == 2 * {}", guideway_plan::resource::Ban::MAX_ENTRIES));
     for (counter, _) in Counter::ALL {
         claims.push(format!(

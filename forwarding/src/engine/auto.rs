@@ -71,6 +71,10 @@ impl Running {
         if let Some(obstacle) = self.obstacle(inputs, service, pool) {
             return Decision::Proxy(Some(obstacle));
         }
+        // The proxy needs the same return path, so a probe of it decides nothing.
+        if service.preserves_client_address {
+            return Decision::Nat;
+        }
         let (key, address) = (service.auto_key(), service.address);
         let mut peers = inputs.connected().map(|(_, status)| status);
         if inputs.is_standby(address) {

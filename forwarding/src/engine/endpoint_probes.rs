@@ -134,7 +134,7 @@ impl Running {
         }
     }
 
-    fn send_syn(&mut self, inputs: &Inputs, source: Option<SocketAddr>, endpoint: SocketAddr) {
+    pub(super) fn send_syn(&mut self, inputs: &Inputs, source: Option<SocketAddr>, endpoint: SocketAddr) {
         let Some(path) = self.routes.path(endpoint.ip()) else {
             return;
         };
@@ -145,7 +145,7 @@ impl Running {
     }
 
     /// A keyed hash, so that nobody off the path can forge an answer.
-    fn probe_sequence(&self, from: SocketAddr, to: SocketAddr) -> u32 {
+    pub(super) fn probe_sequence(&self, from: SocketAddr, to: SocketAddr) -> u32 {
         let mut hasher = SipHasher24::new_with_keys(self.index_key[0], self.index_key[1]);
         (from, to).hash(&mut hasher);
         (hasher.finish() >> 32) as u32
@@ -244,7 +244,7 @@ fn wanted_probes(inputs: &Inputs) -> BTreeMap<ProbeKey, bool> {
     let mut wanted = BTreeMap::new();
     for (service, pool) in inputs
         .forwardable()
-        .filter(|(service, _)| service.mode != ForwardingMode::DirectReturn)
+        .filter(|(service, _)| service.mode != ForwardingMode::DirectReturn && !service.preserves_client_address)
     {
         keys(inputs, service, pool).for_each(|key| *wanted.entry(key).or_default() |= !service.is_auto);
     }

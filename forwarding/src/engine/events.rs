@@ -46,6 +46,7 @@ impl Running {
             ),
             event::PROBE => {
                 self.probe_answered(event);
+                self.return_path_answered(inputs, event);
                 self.endpoint_answered(event);
             }
             event::FLOOD => self.floods.sample(event.value, sender.ip()),
@@ -63,6 +64,7 @@ impl Running {
         let (reason, resets, shortage) = match counter {
             Counter::AclDenied => (Reason::AclDenied, true, None),
             Counter::Banned => (Reason::Banned, true, None),
+            Counter::ClientPortConflict => (Reason::ClientPortConflict, true, None),
             Counter::RateLimited => (Reason::RateLimited, true, None),
             Counter::ConnectionLimit if event.tuple.protocol == abi::UDP => (Reason::FlowLimit, false, None),
             Counter::ConnectionLimit => (Reason::ConnectionLimit, true, None),

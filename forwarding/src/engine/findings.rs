@@ -28,7 +28,7 @@ impl Shortages {
     }
 }
 
-fn finding(cause: Cause, endpoint: Option<SocketAddr>, detail: Option<String>) -> Finding {
+pub(super) fn finding(cause: Cause, endpoint: Option<SocketAddr>, detail: Option<String>) -> Finding {
     Finding {
         cause,
         seen: 1,
@@ -60,6 +60,9 @@ impl Engine {
                 subject.clone(),
                 finding(Cause::ProxyFallback, None, Some(obstacle.clone())),
             );
+        }
+        for (subject, finding) in self.transparent_findings() {
+            add(subject, finding);
         }
         for (service, decision) in self.auto_decisions() {
             match decision {
@@ -122,7 +125,7 @@ impl Engine {
 impl Running {
     /// The result of the probes from the address of a listener in mode NAT. For a source pool it is a host problem instead.
     fn source_finding(&self, inputs: &Inputs, service: &Service, pool: &Pool) -> Option<Finding> {
-        let is_explicit = service.mode == ForwardingMode::Nat && !service.is_auto;
+        let is_explicit = service.mode == ForwardingMode::Nat && !service.is_auto && !service.preserves_client_address;
         if !is_explicit || !inputs.is_listener_source(service.address) || inputs.is_standby(service.address) {
             return None;
         }

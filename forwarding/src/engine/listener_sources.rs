@@ -61,6 +61,9 @@ impl Inputs {
 
     /// Why this node has no source address for a listener's NAT flows.
     pub(super) fn source_problem(&self, service: &Service) -> Option<String> {
+        if service.preserves_client_address {
+            return None;
+        }
         let (address, is_ipv4) = (service.address, service.address.is_ipv4());
         if self.is_listener_source(address) {
             let message = || {

@@ -85,6 +85,7 @@ impl Running {
         self.program_peers(inputs)?;
         self.program_sources(inputs)?;
         self.handovers.is_used |= inputs.handed_over().next().is_some();
+        self.program_return_paths(inputs)?;
         self.renew(inputs)?;
         if self.has_table() {
             self.program_listeners(inputs)?;
@@ -116,6 +117,7 @@ impl Running {
             flags: u8::from(!self.kernel.routes.is_empty()) * config_flag::HAS_ROUTES
                 + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES
                 + u8::from(self.handovers.is_used) * config_flag::HAS_HANDOVERS
+                + u8::from(!self.return_paths.is_empty()) * config_flag::HAS_RETURN_PATHS
                 + cookie_flags,
             default_ifindex: self.kernel.routes.default_interfaces(),
             first_turn: (self.session >> 32) as u32,
@@ -437,6 +439,7 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         (follows_pins(service, pool), listener_flag::HAS_PINS),
         (!inputs.proxied.is_empty(), listener_flag::HAS_PROXIED),
         (pool.group.is_some(), listener_flag::ANY_PORT),
+        (service.preserves_client_address, listener_flag::PRESERVES_CLIENT),
     ];
     abi::Listener {
         rate: encode_rate(guard.rate),

@@ -38,11 +38,24 @@ impl Engine {
 impl Running {
     /// How many other nodes may have proxied connections on an address, and the way to the next one in the ring of node numbers.
     pub(super) fn second_chance(&mut self, inputs: &Inputs, address: IpAddr, interface: Option<u32>) -> (u32, Hop) {
+        self.ring(inputs, address.is_ipv4(), interface, |peer| {
+            peer.local.contains(&address)
+        })
+    }
+
+    /// The same among the peers that `is_candidate` selects.
+    pub(super) fn ring(
+        &mut self,
+        inputs: &Inputs,
+        is_ipv4: bool,
+        interface: Option<u32>,
+        is_candidate: impl Fn(&Status) -> bool,
+    ) -> (u32, Hop) {
         let mut ring: Vec<(NodeId, Hop, PathState)> = Vec::new();
         for (node, peer) in &inputs.peers {
             if peer.status.is_running
-                && peer.status.local.contains(&address)
-                && let Some(hop) = self.hop_to(&peer.status, address.is_ipv4(), interface)
+                && is_candidate(&peer.status)
+                && let Some(hop) = self.hop_to(&peer.status, is_ipv4, interface)
             {
                 let on = |interface| self.peer_probes.state(*node, Path::Segment(interface));
                 // A peer that has lost the clients' segment would pass packets on by a link where reverse path filters drop them.

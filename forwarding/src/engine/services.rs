@@ -19,6 +19,7 @@ use siphasher::sip::SipHasher24;
 
 use super::Inputs;
 use super::affinity::AffinityPools;
+use super::transparent::TransparentRoute;
 use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
 use crate::kernel::MAX_PORTS;
 use crate::lifetime::{SECOND, Terms, nanoseconds};
@@ -46,6 +47,8 @@ pub(crate) struct Service {
     pub(super) is_auto: bool,
     /// Whether the proxy accepts its connections, and hands them over.
     pub(super) starts_in_proxy: bool,
+    /// Whether NAT keeps the client as the source, and so needs no source address.
+    pub(super) preserves_client_address: bool,
     /// On a port range, the pool's entries by address.
     by_address: BTreeMap<IpAddr, u16>,
 }
@@ -60,6 +63,8 @@ pub(crate) struct Services {
     pub(crate) refused: BTreeMap<(SocketKey, Subject), String>,
     /// The routes in mode Auto whose settings need the proxy, with the reason.
     pub(super) proxied: BTreeMap<Subject, String>,
+    /// The routes with `preserveClientAddress`, in any mode.
+    pub(super) transparent: Vec<TransparentRoute>,
     /// The ports of all listeners.
     pub(super) ports: BTreeMap<BindAddress, Vec<RangeInclusive<u16>>>,
     /// For each affinity scope, the servers that keep their clients. Entries outlive a change of mode, for the sake of their pins.
@@ -173,6 +178,7 @@ impl Services {
             by_name: BTreeMap::new(),
             refused: BTreeMap::new(),
             proxied: BTreeMap::new(),
+            transparent: Vec::new(),
             ports: BTreeMap::new(),
             sticky: BTreeMap::new(),
             affinity_pools: AffinityPools::default(),
@@ -188,8 +194,23 @@ impl Services {
                 .entry(listener.socket.address)
                 .or_default()
                 .push(listener.ports());
+            services.add_transparent(listener);
         }
         services
+    }
+
+    fn add_transparent(&mut self, listener: &Listener) {
+        let routes = attachments(listener).filter_map(|attachment| Some((attachment.name, attachment.route?)));
+        for (name, route) in routes.filter(|(_, route)| support::preserves_client_address(route)) {
+            let subject = Subject {
+                listener: name.clone(),
+                route: route_name(route),
+            };
+            match TransparentRoute::new(listener, subject.clone(), route) {
+                Ok(route) => self.transparent.push(route),
+                Err(obstacle) => drop(self.refused.insert((listener.socket, subject), obstacle)),
+            }
+        }
     }
 
     /// The mode that a route gets. `ports` and `tables` count what the program holds so far.
@@ -283,6 +304,7 @@ impl Services {
             },
             is_auto: mode == ForwardingMode::Auto,
             starts_in_proxy,
+            preserves_client_address: attachment.route.is_some_and(support::preserves_client_address),
             by_address,
         };
         let (name, route) = (Arc::clone(&service.names.listener), Arc::clone(&service.names.route));

@@ -429,6 +429,7 @@ impl Running {
             wanted.extend(super::program::endpoints(service, pool).map(|(_, endpoint)| endpoint.ip()));
         }
         wanted.extend(inputs.cluster.addresses.keys());
+        wanted.extend(self.return_paths.hosts());
         wanted.extend(inputs.cluster.peers.values().filter_map(|member| member.address));
         wanted.extend(inputs.peers.values().flat_map(|peer| &peer.status.addresses));
         // The plan may have changed during the sweep, after flows to an endpoint that it no longer has.
@@ -468,6 +469,10 @@ fn promote(cell: &Slot, flow: &mut Flow) -> bool {
 fn verify_handshake(inputs: &Inputs, slot: u32, flow: &mut Flow, now: i64, operations: &mut Vec<Operation>) -> bool {
     let may_miss_replies = || {
         let source = flow.mapping.reply.destination().ip();
+        // With a preserved client address, replies may pass any node.
+        if source == flow.mapping.client.source().ip() {
+            return inputs.cluster.peers.keys().any(|node| inputs.is_lost(number(*node)));
+        }
         let has_holder = inputs.cluster.held.contains(&source) || inputs.holders(source).next().is_some();
         !has_holder || inputs.holders(source).any(|node| inputs.is_lost(node))
     };

@@ -23,7 +23,7 @@ const TABLE: u32 = 26_487;
 const RULE_PRIORITY: u32 = 25;
 /// Leaves distinct priorities for two more rules that are added without one, whose order matters.
 const LOWEST_PRIORITY: u32 = 3;
-const FAMILIES: [AddressFamily; 2] = [AddressFamily::Inet, AddressFamily::Inet6];
+pub(super) const FAMILIES: [AddressFamily; 2] = [AddressFamily::Inet, AddressFamily::Inet6];
 
 /// The rules and routes that this process has asked for.
 #[derive(Debug, Default)]
@@ -96,17 +96,25 @@ impl LocalDelivery {
 
 /// Puts the rule ahead of the others, and removes it from where it was. Returns whether it was missing there.
 fn restore_rule(netlink: &Netlink, family: AddressFamily) -> io::Result<bool> {
-    let (own, others): (Vec<RuleMessage>, Vec<RuleMessage>) = rules(netlink, family)?.into_iter().partition(is_own);
-    let ahead = others.iter().filter_map(|other| priority(other).checked_sub(1)).min();
-    let wanted = ahead.unwrap_or(RULE_PRIORITY).clamp(LOWEST_PRIORITY, RULE_PRIORITY);
+    let all = rules(netlink, family)?;
+    let wanted = leading_priority(&all);
     let was_missing = add(netlink, RouteNetlinkMessage::NewRule(rule(family, wanted)))?;
-    for stale in own.into_iter().filter(|own| priority(own) != wanted) {
+    for stale in all.into_iter().filter(|rule| is_own(rule) && priority(rule) != wanted) {
         delete(netlink, RouteNetlinkMessage::DelRule(stale));
     }
     Ok(was_missing)
 }
 
-fn rules(netlink: &Netlink, family: AddressFamily) -> io::Result<Vec<RuleMessage>> {
+/// A priority ahead of the rules that are not Guideway's.
+pub(super) fn leading_priority(rules: &[RuleMessage]) -> u32 {
+    let others = rules
+        .iter()
+        .filter(|rule| !is_own(rule) && !super::transparent::is_own(rule));
+    let ahead = others.filter_map(|other| priority(other).checked_sub(1)).min();
+    ahead.unwrap_or(RULE_PRIORITY).clamp(LOWEST_PRIORITY, RULE_PRIORITY)
+}
+
+pub(super) fn rules(netlink: &Netlink, family: AddressFamily) -> io::Result<Vec<RuleMessage>> {
     let (mut request, mut rules) = (RuleMessage::default(), Vec::new());
     request.header.family = family;
     netlink.request(RouteNetlinkMessage::GetRule(request), NLM_F_DUMP, |message| {
@@ -133,18 +141,18 @@ fn priority(rule: &RuleMessage) -> u32 {
 }
 
 /// Returns whether the object was missing.
-fn add(netlink: &Netlink, request: RouteNetlinkMessage) -> io::Result<bool> {
+pub(super) fn add(netlink: &Netlink, request: RouteNetlinkMessage) -> io::Result<bool> {
     match netlink.request(request, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, drop) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
         result => result.map(|()| true),
     }
 }
 
-fn delete(netlink: &Netlink, request: RouteNetlinkMessage) {
+pub(super) fn delete(netlink: &Netlink, request: RouteNetlinkMessage) {
     let _was_absent = netlink.request(request, NLM_F_ACK, drop).is_err();
 }
 
-fn default_route(family: AddressFamily) -> RouteMessage {
+pub(super) fn default_route(family: AddressFamily) -> RouteMessage {
     let mut route = RouteMessage::default();
     route.header.address_family = family;
     (route.header.kind, route.header.scope) = (RouteType::Local, RouteScope::Host);

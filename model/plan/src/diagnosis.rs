@@ -108,6 +108,8 @@ pub enum Cause {
     ProxyFallback,
     /// The endpoints have not answered the probes from the NAT source address yet. This is no failure.
     ProbePending,
+    /// An endpoint with `preserveClientAddress` does not route its replies through the nodes.
+    ReturnPathNotConfigured,
 }
 
 /// The denominator of a [`Cause`]'s failure ratio.
@@ -178,7 +180,7 @@ impl Cause {
         match self {
             Cause::ForwardingLoop => level::FORWARDING_LOOPS,
             Cause::Flooded => level::TENANT_ISOLATION,
-            Cause::ProxyFallback | Cause::ProbePending => level::AUTO_FORWARDING,
+            Cause::ProxyFallback | Cause::ProbePending | Cause::ReturnPathNotConfigured => level::AUTO_FORWARDING,
             _ if self.is_of_kernel_forwarding() => level::KERNEL_FORWARDING,
             _ => level::DIAGNOSED,
         }
@@ -191,6 +193,7 @@ impl Cause {
             Cause::ForwardingNotSupported
                 | Cause::EndpointNotForwardable
                 | Cause::DirectReturnNotConfigured
+                | Cause::ReturnPathNotConfigured
                 | Cause::NatPortsExhausted
                 | Cause::FlowTableFull
                 | Cause::Flooded
@@ -251,6 +254,7 @@ impl Cause {
             Cause::Flooded => "Flooded",
             Cause::ProxyFallback => "ProxyFallback",
             Cause::ProbePending => "ProbePending",
+            Cause::ReturnPathNotConfigured => "ReturnPathNotConfigured",
         }
     }
 
@@ -303,6 +307,7 @@ impl Cause {
             | Cause::ForwardingNotSupported
             | Cause::EndpointNotForwardable
             | Cause::DirectReturnNotConfigured
+            | Cause::ReturnPathNotConfigured
             | Cause::NatPortsExhausted
             | Cause::FlowTableFull
             | Cause::ProxyFallback
@@ -324,6 +329,7 @@ impl Cause {
             | Cause::ForwardingNotSupported
             | Cause::EndpointNotForwardable
             | Cause::DirectReturnNotConfigured
+            | Cause::ReturnPathNotConfigured
             | Cause::NatPortsExhausted
             | Cause::FlowTableFull
             | Cause::ProxyFallback
@@ -433,11 +439,12 @@ mod tests {
     use super::*;
 
     /// Reasons that the data plane does not count.
-    const WITHOUT_TRAFFIC: [&str; 14] = [
+    const WITHOUT_TRAFFIC: [&str; 15] = [
         "EndpointNotAllowed",
         "ForwardingNotSupported",
         "EndpointNotForwardable",
         "DirectReturnNotConfigured",
+        "ReturnPathNotConfigured",
         "NATPortsExhausted",
         "FlowTableFull",
         "Flooded",

@@ -79,8 +79,16 @@ pub struct BackendSettings {
     pub max_waiting: u32,
     /// Whether sessions are proxied or forwarded in the kernel.
     pub forwarding: ForwardingMode,
+    /// Whether NAT and the proxy keep the client's address as the source. False with DirectReturn, which needs no return path.
+    pub preserves_client_address: bool,
     /// UDP flows.
     pub udp: UdpSettings,
+}
+
+impl BackendSettings {
+    /// The source ports of proxied UDP flows that preserve the client's address. They are above Linux's default ephemeral range, so
+    /// that a routing rule can recognise the replies.
+    pub const TRANSPARENT_UDP_PORTS: std::ops::RangeInclusive<u16> = 61_000..=65_534;
 }
 
 /// Settings for the lifetime of UDP flows.

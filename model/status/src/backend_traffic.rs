@@ -41,6 +41,16 @@ pub fn modes(state: &dyn StateView, route: &AnyRoute<'_>) -> BTreeSet<Forwarding
         .collect()
 }
 
+/// Whether the endpoints of any valid backendRef of a route see the client's address through NAT or the proxy.
+pub fn preserves_client_address(state: &dyn StateView, route: &AnyRoute<'_>) -> bool {
+    let (key, refs) = (
+        Name::of(route.metadata).key(route.kind),
+        route.spec.backend_refs().iter(),
+    );
+    let mut referents = refs.filter_map(|backend| resolve(state, &key, backend).ok());
+    referents.any(|referent| settings(state, route, &referent).preserves_client_address)
+}
+
 /// The policy for rule-wide settings such as affinity and algorithm: the route's, or else that of the first backendRef
 /// that has one.
 pub fn of_rule<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<&'a BackendTrafficPolicy> {

@@ -170,6 +170,7 @@ fn backend_policy_fields_reach_data_plane() {
         max_connections: Some(50),
         max_waiting: 7,
         forwarding: ForwardingMode::Proxy,
+        preserves_client_address: false,
         udp: UdpSettings {
             idle_timeout: Some(Duration::from_secs(5)),
             one_way: false,

@@ -55,6 +55,9 @@ pub(super) struct ExposeArgs {
     /// Forwarding mode. Default: that of the IPAddressPool, or else Proxy
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
     forwarding: Option<Forwarding>,
+    /// Let the endpoints see the clients' addresses; they need the rule of `guideway endpoint-config`. The mode defaults to Auto
+    #[arg(long)]
+    preserve_client_address: bool,
     /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
     #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
     reset: Vec<Setting>,
@@ -83,6 +86,7 @@ enum Setting {
     Address,
     Check,
     Forwarding,
+    PreserveClientAddress,
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
@@ -222,7 +226,10 @@ impl ExposeArgs {
 
     fn objects(&self) -> Vec<Value> {
         let mut objects = vec![self.backend(), self.gateway(), self.route(self.protocol())];
-        objects.extend((self.forwarding.is_some() || self.reset.contains(&Setting::Forwarding)).then(|| self.policy()));
+        objects.extend(
+            (self.forwarding.is_some() || self.preserve_client_address || self.reset.contains(&Setting::Forwarding))
+                .then(|| self.policy()),
+        );
         objects
     }
 
@@ -281,8 +288,15 @@ impl ExposeArgs {
 
     fn policy(&self) -> Value {
         let mut policy = manifest::backend_traffic_policy(&self.metadata(), self.protocol(), &self.name);
-        if let Some(mode) = self.forwarding {
+        // `forwarding` without a mode would mean Proxy.
+        if let Some(mode) = self
+            .forwarding
+            .or(self.preserve_client_address.then_some(Forwarding::Auto))
+        {
             policy["spec"]["forwarding"] = json!({ "mode": mode });
+        }
+        if self.preserve_client_address {
+            policy["spec"]["forwarding"]["preserveClientAddress"] = json!(true);
         }
         policy
     }

@@ -3,6 +3,7 @@
 
 mod host_ports;
 mod reports;
+mod transparent;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -100,6 +101,7 @@ impl Forwarding {
                 subjects.insert((opaque.name.clone(), format!("{}/{}", route.namespace, route.name)));
             }
         }
+        pools.extend(transparent::proxied_pools(&plan));
         self.reports.retain(&subjects);
         let mut forwarded = self.forwarded();
         udp_listeners.extend(
@@ -129,6 +131,7 @@ impl Forwarding {
                 .iter_mut()
                 .for_each(|listener| restrict(listener, &refused));
         }
+        transparent::exclude_other_family(&mut plan);
         plan
     }
 

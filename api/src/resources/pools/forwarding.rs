@@ -1,12 +1,12 @@
-//! `spec.forwarding` of a Pool.
+//! `spec.forwarding` and `spec.returnPaths` of a Pool.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use guideway_model::plan::{Entry, Pool, Standing};
-use guideway_model::resource::ForwardingMode;
+use guideway_model::resource::{ForwardingMode, PortRange};
 
-use crate::resources::types::pool::PoolForwarding;
+use crate::resources::types::pool::{PoolForwarding, ReturnPath};
 
 /// `None` for a proxied pool. An endpoint that is leaving may still have the settings of an older policy, and does not
 /// count.
@@ -23,4 +23,37 @@ pub(super) fn of(pool: &Pool, addresses: &BTreeSet<IpAddr>) -> Option<PoolForwar
         mode: modes.find(|mode| *mode != ForwardingMode::Proxy)?,
         addresses: addresses.iter().copied().collect(),
     })
+}
+
+/// `listeners` are preferred to `sources`, because their owner has the proxied connections.
+pub(super) fn return_paths(
+    pool: &Pool,
+    range: Option<PortRange>,
+    listeners: &BTreeSet<IpAddr>,
+    sources: &[IpAddr],
+) -> Vec<ReturnPath> {
+    let entries = (0..).take(pool.entries.len());
+    let endpoints = entries
+        .filter(|entry| pool.preserves_client_address(*entry))
+        .filter_map(|entry| pool.address(entry));
+    let paths = endpoints.map(|endpoint| {
+        let ports = range.map_or(endpoint.port()..=endpoint.port(), PortRange::ports);
+        let gateways = listeners.iter().chain(sources).copied();
+        ReturnPath {
+            address: endpoint.ip(),
+            port: *ports.start(),
+            end_port: *ports.end(),
+            gateways: gateways
+                .filter(|gateway| gateway.is_ipv4() == endpoint.is_ipv4())
+                .collect(),
+        }
+    });
+    // No client reaches an endpoint of another address family than the listeners'.
+    paths
+        .filter(|path| {
+            listeners
+                .iter()
+                .any(|listener| listener.is_ipv4() == path.address.is_ipv4())
+        })
+        .collect()
 }

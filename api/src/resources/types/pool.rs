@@ -34,6 +34,23 @@ pub(crate) struct PoolSpec {
     /// The kernel forwarding that the route asks for; absent if it is proxied or has no endpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) forwarding: Option<PoolForwarding>,
+    /// The endpoints with preserveClientAddress, which must route their replies through the nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) return_paths: Vec<ReturnPath>,
+}
+
+/// The routing rule that an endpoint needs.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReturnPath {
+    /// IP address of the endpoint.
+    pub(crate) address: IpAddr,
+    /// First port on which it serves the route.
+    pub(crate) port: u16,
+    /// Last such port.
+    pub(crate) end_port: u16,
+    /// Floating addresses, in order of preference. The endpoint needs one on its subnet as the next hop.
+    pub(crate) gateways: Vec<IpAddr>,
 }
 
 /// Kernel forwarding of a pool.

@@ -25,6 +25,7 @@ pub(super) fn outcome(reason: CloseReason, protocol: Protocol) -> Outcome {
         CloseReason::ClientRst | CloseReason::BackendRst => Outcome::Reset,
         CloseReason::AclDenied
         | CloseReason::Banned
+        | CloseReason::ClientPortConflict
         | CloseReason::RateLimited
         | CloseReason::ConnectionLimit
         | CloseReason::FlowLimit

@@ -12,10 +12,11 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use guideway_plan::plan::BackendSettings;
 use rustix::io::Errno;
 
 use crate::core::port_set::PortSet;
-use crate::io::udp_socket;
+use crate::io::{transparent, udp_socket};
 
 /// The sysctls for the ephemeral port range and the reserved ports.
 const RANGE: &str = "/proc/sys/net/ipv4/ip_local_port_range";
@@ -107,6 +108,32 @@ impl Ports {
         outcome
     }
 
+    /// [`Ports::connect`] from a client's address. Each client has its own ports, so the kernel's refusal finds those in use.
+    pub(crate) fn connect_transparent(
+        &self,
+        endpoint: SocketAddr,
+        client: SocketAddr,
+        hash: u64,
+    ) -> Result<(OwnedFd, Lease), Errno> {
+        let Some(source) = transparent::source(client, endpoint)? else {
+            return self.connect(endpoint, None, hash);
+        };
+        let ports = BackendSettings::TRANSPARENT_UDP_PORTS;
+        let start = usize::try_from(hash >> 32).unwrap_or(0) % ports.len();
+        let candidates = ports.clone().skip(start).chain(ports);
+        for port in candidates.filter(|port| !self.is_barred(*port)).take(TRIES) {
+            match udp_socket::connect_transparent(endpoint, SocketAddr::new(source, port)) {
+                Err(Errno::ADDRINUSE) => {}
+                outcome => {
+                    let (socket, lease) = (outcome?, Lease { source, port });
+                    self.adopt(endpoint, lease);
+                    return Ok((socket, lease));
+                }
+            }
+        }
+        Err(Errno::ADDRINUSE)
+    }
+
     /// Leases the port of an inherited socket.
     pub(crate) fn adopt(&self, endpoint: SocketAddr, lease: Lease) {
         let Some(count) = self.leases(lease.port) else { return };
@@ -119,6 +146,7 @@ impl Ports {
 
     /// Releases a port. Its socket must be closed already.
     pub(crate) fn release(&self, endpoint: SocketAddr, lease: Lease) {
+        let Some(count) = self.leases(lease.port) else { return };
         let route = (lease.source, endpoint);
         let mut shard = self.shard(route);
         if let Some(set) = shard.get_mut(&route) {
@@ -128,9 +156,7 @@ impl Ports {
             }
         }
         drop(shard);
-        if let Some(count) = self.leases(lease.port) {
-            count.fetch_sub(1, Ordering::AcqRel);
-        }
+        count.fetch_sub(1, Ordering::AcqRel);
     }
 
     /// Replaces the set of ports that flows must not use; returns whether it changed.

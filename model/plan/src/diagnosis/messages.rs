@@ -106,6 +106,7 @@ fn describe_cause(cause: Cause) -> &'static str {
             "new sessions were dropped because the flow table, or its share for half-open connections, was full"
         }
         Cause::ProxyFallback => "sessions are proxied",
+        Cause::ReturnPathNotConfigured => "does not route its replies through the nodes",
         Cause::ProbePending => "the endpoints are being probed",
         Cause::Flooded => "new flows exceed the listener's share of the flow table",
         Cause::ForwardingLoop => "are listeners of this cluster that loop back to this route, and get no sessions",
@@ -261,6 +262,9 @@ pub fn advice(cause: Cause) -> &'static str {
             "raise forwarding.max_flows on every node; if guideway_forwarding_half_open_flows is high, look for a SYN flood"
         }
         Cause::ProxyFallback => "correct that if connections must survive their node",
+        Cause::ReturnPathNotConfigured => {
+            "run the output of `guideway endpoint-config` on the endpoint, and check that it is up and admits the probe"
+        }
         Cause::ProbePending => "wait a few seconds",
         Cause::Flooded => {
             "open sessions continue; if this is a flood, filter it upstream, since its source addresses may be spoofed, and \

@@ -225,6 +225,11 @@ impl Pool {
         self.standing(entry) == Some(Standing::Ready)
     }
 
+    /// Whether an entry is an endpoint that sees the client's address through NAT or the proxy.
+    pub fn preserves_client_address(&self, entry: u16) -> bool {
+        matches!(self.entries.get(usize::from(entry)), Some(Entry::Endpoint { upstream, .. }) if upstream.settings.preserves_client_address)
+    }
+
     /// Whether an entry keeps its existing sessions.
     pub fn serves(&self, entry: u16) -> bool {
         match self.standing(entry) {

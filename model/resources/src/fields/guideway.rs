@@ -164,7 +164,7 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     applies("loadBalancer", "type"),
     applies("affinity.clientIP", "group"),
     applies("affinity", "type replication"),
-    applies("forwarding", "mode"),
+    applies("forwarding", "mode preserveClientAddress"),
     applies("affinity.clientIP", "ipv4PrefixLength ipv6PrefixLength timeout"),
     applies("proxyProtocol", "version udp checksum"),
     applies("circuitBreaker", "maxPendingRequests"),

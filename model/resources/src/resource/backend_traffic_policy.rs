@@ -152,6 +152,8 @@ impl BackendTrafficPolicySpec {
             max_connections,
             max_waiting,
             forwarding: self.forwarding.mode,
+            preserves_client_address: self.forwarding.preserve_client_address
+                && self.forwarding.mode != crate::settings::ForwardingMode::DirectReturn,
             udp: UdpSettings {
                 idle_timeout: length(&self.udp.idle_timeout),
                 one_way: self.udp.mode == UdpMode::OneWay,

@@ -10,9 +10,11 @@ use guideway_resources::mirror::source_of;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
 use guideway_resources::settings::ForwardingMode;
+use guideway_status::backend_traffic;
 use guideway_status::condition::enumerate;
 use guideway_status::listener::terminates;
 use guideway_status::owner::Owner;
+use guideway_status::view::StateView;
 
 use super::affected::affected_routes;
 use super::route::has_mode;
@@ -178,7 +180,9 @@ fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
 }
 
 fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem> {
-    if !has_mode(state, route, ForwardingMode::Nat) {
+    if !has_mode(state, route, ForwardingMode::Nat)
+        || backend_traffic::preserves_client_address(state, &state.route(route)?)
+    {
         return None;
     }
     let (sources, nodes) = (state.source_addresses(), state.nodes().count());

@@ -205,6 +205,12 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
                 mode => mode,
             };
             found.insert(Exposed::Forwarding(mode), "spec.forwarding.mode");
+            // It makes the nodes forward the endpoints' packets, also with the proxy.
+            if policy.spec.settings().preserves_client_address {
+                found
+                    .entry(Exposed::Forwarding(ForwardingMode::Nat))
+                    .or_insert("spec.forwarding.preserveClientAddress");
+            }
         }
         Object::TlsRoute(route) => {
             let hostnames = route.spec.hostnames.iter();

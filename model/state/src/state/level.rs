@@ -229,6 +229,9 @@ fn object_level(object: &Object) -> u32 {
         Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
         Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
         Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
+        Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.preserve_client_address => {
+            State::AUTO_FORWARDING
+        }
         Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode == ForwardingMode::Auto => {
             State::AUTO_FORWARDING
         }

@@ -91,6 +91,7 @@ fn describe_cause(cause: Cause) -> &'static str {
         Cause::ForwardingNotSupported
         | Cause::EndpointNotForwardable
         | Cause::DirectReturnNotConfigured
+        | Cause::ReturnPathNotConfigured
         | Cause::NatPortsExhausted
         | Cause::FlowTableFull
         | Cause::Flooded
@@ -236,6 +237,7 @@ pub(super) fn advice(cause: Cause) -> &'static str {
         Cause::ForwardingNotSupported
         | Cause::EndpointNotForwardable
         | Cause::DirectReturnNotConfigured
+        | Cause::ReturnPathNotConfigured
         | Cause::NatPortsExhausted
         | Cause::FlowTableFull
         | Cause::Flooded

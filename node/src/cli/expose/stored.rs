@@ -28,6 +28,7 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
     if args.addresses.is_empty() && !args.reset.contains(&Setting::Address) {
         args.addresses = strings(items(&own_spec(&gateway)["addresses"]).map(|address| &address["value"]));
     }
+    fill_forwarding(&mut args, &policy);
     // Without a mode the policy is not applied, and so stays as it is.
     args.reset
         .retain(|setting| *setting != Setting::Forwarding || !policy.is_null());
@@ -37,6 +38,17 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
         args.check = Some(check(&args, &backend, args.forwarding.or(stored_mode), &hostnames));
     }
     Ok(args)
+}
+
+/// Keeps `--preserve-client-address`, and the stored mode wherever that flag makes the command apply the policy.
+fn fill_forwarding(args: &mut ExposeArgs, policy: &Value) {
+    let was_preserved = own_spec(policy)["forwarding"]["preserveClientAddress"] == true;
+    args.preserve_client_address |= was_preserved && !args.reset.contains(&Setting::PreserveClientAddress);
+    let stored_mode = serde_json::from_value(policy["spec"]["forwarding"]["mode"].clone()).ok();
+    let stored_mode = stored_mode.filter(|_| !args.reset.contains(&Setting::Forwarding));
+    if args.preserve_client_address || was_preserved {
+        args.forwarding = args.forwarding.or(stored_mode);
+    }
 }
 
 /// The health check if `--check` is omitted.

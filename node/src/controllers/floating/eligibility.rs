@@ -107,7 +107,7 @@ fn targets(plan: &Plan, view: &View) -> Vec<Target> {
                 address,
                 route: format!("{}/{}", route.namespace, route.name),
                 endpoints: ready.take(MAX_ENDPOINTS).collect(),
-                is_nat: support::mode(route) == ForwardingMode::Nat,
+                is_nat: support::mode(route) == ForwardingMode::Nat && !support::preserves_client_address(route),
             }
         }));
     }

@@ -1,0 +1,140 @@
+//! The routing rules of endpoints with `preserveClientAddress`: what a host sends from a service port goes to a floating address.
+//!
+//! One script serves all endpoints. Each host applies only the rules of its own addresses, with the first gateway on its subnet.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+const SCRIPT_FILE: &str = "/usr/local/sbin/guideway-return-paths";
+const UNIT: &str = "guideway-return-paths.service";
+
+/// A port's routing table is this plus its number.
+const FIRST_TABLE: u32 = 26_400_000;
+
+/// The protocol `kernel` keeps systemd-networkd from removing rule and route.
+const FUNCTION: &str = r#"# return_path FAMILY ADDRESS SOURCE PORTS TABLE GATEWAY...
+return_path() {
+  family=$1 address=$2 from=$3 ports=$4 table=$5
+  shift 5
+  [ -n "$(ip "$family" -o address show to "$address")" ] || return 0
+  for gateway; do
+    [ -z "$(ip "$family" -o address show to "$gateway")" ] || continue
+    ip "$family" route replace default via "$gateway" table "$table" protocol kernel 2>/dev/null || continue
+    rule="priority 26 from $from iif lo sport $ports table $table protocol kernel"
+    # shellcheck disable=SC2086
+    { ip "$family" rule del $rule 2>/dev/null || true; ip "$family" rule add $rule; }
+    return 0
+  done
+  echo "no floating address ($*) is on a subnet of this host; add one to an IPAddressPool with purpose Source" >&2
+  return 1
+}
+"#;
+
+/// An item of a Pool's `spec.returnPaths`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PoolPath {
+    address: IpAddr,
+    port: u16,
+    end_port: u16,
+    gateways: Vec<IpAddr>,
+}
+
+#[derive(Debug, Default)]
+struct Rule {
+    /// A UDP socket may have no source address yet when the kernel routes its datagram.
+    has_udp: bool,
+    gateways: Vec<IpAddr>,
+}
+
+/// By endpoint address, first port and last port.
+#[derive(Debug, Default)]
+pub(super) struct ReturnPaths(BTreeMap<(IpAddr, u16, u16), Rule>);
+
+impl ReturnPaths {
+    pub(super) fn of(pools: &[Value]) -> ReturnPaths {
+        let mut rules: BTreeMap<_, Rule> = BTreeMap::new();
+        for spec in pools.iter().map(|pool| &pool["spec"]) {
+            for path in Vec::<PoolPath>::deserialize(&spec["returnPaths"]).unwrap_or_default() {
+                let rule = rules.entry((path.address, path.port, path.end_port)).or_default();
+                rule.has_udp |= spec["routeKind"] == "UDPRoute";
+                for gateway in path.gateways {
+                    if !rule.gateways.contains(&gateway) {
+                        rule.gateways.push(gateway);
+                    }
+                }
+            }
+        }
+        ReturnPaths(rules)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The rules have no protocol, because the nodes probe those of UDP routes with TCP.
+    pub(super) fn sh(&self) -> String {
+        let calls = self.0.iter().map(|((address, first, last), rule)| {
+            let family = if address.is_ipv4() { "-4" } else { "-6" };
+            let from = if rule.has_udp {
+                "all".to_owned()
+            } else {
+                address.to_string()
+            };
+            // The kernel takes no range that includes port 65535.
+            let (last, table) = ((*last).min(u16::MAX - 1), FIRST_TABLE + u32::from(*first));
+            let gateways: String = rule.gateways.iter().map(|gateway| format!(" {gateway}")).collect();
+            format!("return_path {family} {address} {from} {first}-{last} {table}{gateways}\n")
+        });
+        let function = (!self.is_empty()).then(|| FUNCTION.to_owned());
+        function.into_iter().chain(calls).collect()
+    }
+
+    /// A unit and not a network file, which would replace the one that configures the interface.
+    pub(super) fn systemd(&self) -> String {
+        if self.is_empty() {
+            return String::new();
+        }
+        format!(
+            "cat >{SCRIPT_FILE} <<'END'\n#!/bin/sh\nset -eu\n{}END\nchmod 755 {SCRIPT_FILE}\n\
+             cat >/etc/systemd/system/{UNIT} <<'END'\n[Unit]\nDescription=Route replies through Guideway\n\
+             Wants=network-online.target\nAfter=network-online.target\n\n[Service]\nType=oneshot\nRemainAfterExit=yes\n\
+             ExecStart={SCRIPT_FILE}\n\n[Install]\nWantedBy=multi-user.target\nEND\n\
+             systemctl daemon-reload\nsystemctl enable {UNIT}\nsystemctl restart {UNIT}\n",
+            self.sh()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn routes_with_one_endpoint_share_its_rule() {
+        let pool = |kind: &str, port: u16, gateway: &str| {
+            let path = json!({"address": "192.0.2.21", "port": port, "endPort": port, "gateways": [gateway]});
+            json!({"spec": {"routeKind": kind, "returnPaths": [path]}})
+        };
+        let paths = ReturnPaths::of(&[
+            json!({"spec": {}}),
+            pool("TCPRoute", 53, "192.0.2.101"),
+            pool("UDPRoute", 53, "192.0.2.100"),
+            pool("TCPRoute", 5432, "192.0.2.100"),
+        ]);
+        assert_eq!(
+            paths.sh().strip_prefix(FUNCTION),
+            Some(
+                "return_path -4 192.0.2.21 all 53-53 26400053 192.0.2.101 192.0.2.100\n\
+                 return_path -4 192.0.2.21 192.0.2.21 5432-5432 26405432 192.0.2.100\n"
+            )
+        );
+        assert!(paths.systemd().contains(&paths.sh()));
+        assert_eq!(ReturnPaths::default().sh() + &ReturnPaths::default().systemd(), "");
+    }
+}
