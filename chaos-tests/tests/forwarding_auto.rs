@@ -17,7 +17,7 @@ const SURVIVES: &str = "guideway.dev/SurvivesNodeLoss";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[track_caller]
-fn wait_for_mode(site: &Site, route: &Route, mode: Mode, detail: &str) {
+pub(crate) fn wait_for_mode(site: &Site, route: &Route, mode: Mode, detail: &str) {
     let (api, status) = (
         site.lab.api(site.lab.running()[0]),
         if mode == Mode::Nat { "True" } else { "False" },
@@ -161,7 +161,7 @@ fn expose_prints_the_mode_in_force() {
             "other than Proxy",
         ),
         (ENDPOINTS[0], route.port, "--reset forwarding", Mode::Nat, "yes (NAT)"),
-        (2, route.port + 1, "", Mode::Proxy, "a node itself"),
+        (2, route.port + 1, "", Mode::Nat, "yes (NAT)"),
     ] {
         let output = expose(host, port, flags);
         assert!(output.contains(answer), "{flags}: {output}");

@@ -20,7 +20,7 @@ pub(crate) const COOKIES: &str = "guideway_forwarding_syn_cookies_total";
 pub(crate) const STATELESS: &str = "guideway_forwarding_stateless_packets_total";
 const RECORDS: &str = "guideway_forwarding_records_total";
 
-fn start(topology: Topology) -> Site {
+pub(crate) fn start(topology: Topology) -> Site {
     let mut layout = Site::layout();
     layout.settings.insert("forwarding.max_flows", "4096");
     Site::start_with(topology, &Setup::Plain, &layout)

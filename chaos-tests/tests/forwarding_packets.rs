@@ -46,7 +46,7 @@ fn bulk_and_fragments(site: &Site, mode: Mode) {
 }
 
 /// The addresses of a box in the network behind the router.
-fn remote(number: u8) -> [IpAddr; 2] {
+pub(crate) fn remote(number: u8) -> [IpAddr; 2] {
     [
         IpAddr::from([198, 51, 100, number]),
         Ipv6Addr::new(0x2001, 0xdb8, 1, 0, 0, 0, 0, number.into()).into(),
@@ -54,7 +54,7 @@ fn remote(number: u8) -> [IpAddr; 2] {
 }
 
 /// Puts [`REMOTE`] behind a router whose routes have a small MTU. All interfaces keep theirs, so the MSS does not reveal it.
-fn add_router(site: &Site) {
+pub(crate) fn add_router(site: &Site) {
     let (lab, [v4, v6]) = (&site.lab, ["198.51.100.0/24", "2001:db8:1::/64"]);
     for number in [ROUTER, REMOTE] {
         let [own_v4, own_v6] = remote(number);

@@ -37,6 +37,7 @@ mod forwarding_combined;
 mod forwarding_diagnosis;
 mod forwarding_floods;
 mod forwarding_handover;
+mod forwarding_local_endpoints;
 mod forwarding_packets;
 mod forwarding_parity;
 mod forwarding_policies;

@@ -63,7 +63,9 @@ HELPER(10, long, l3_csum_replace, struct __sk_buff *skb, u32 offset, u64 from, u
 HELPER(11, long, l4_csum_replace, struct __sk_buff *skb, u32 offset, u64 from, u64 to, u64 flags);
 HELPER(13, long, clone_redirect, struct __sk_buff *skb, u32 ifindex, u64 flags);
 HELPER(19, long, vlan_pop, struct __sk_buff *skb);
+HELPER(23, long, redirect, u32 ifindex, u64 flags);
 HELPER(26, long, load_bytes, const struct __sk_buff *skb, u32 offset, void *to, u32 length);
+HELPER(32, long, change_type, struct __sk_buff *skb, u32 type);
 HELPER(38, long, change_tail, struct __sk_buff *skb, u32 length, u64 flags);
 HELPER(50, long, adjust_room, struct __sk_buff *skb, s32 bytes, u32 mode, u64 flags);
 HELPER(85, struct bpf_sock *, sk_lookup_udp, struct __sk_buff *skb, void *tuple, u32 size, u64 netns, u64 flags);
@@ -72,6 +74,8 @@ HELPER(87, long, map_push, void *map, const void *value, u64 flags);
 HELPER(88, long, map_pop, void *map, void *value);
 HELPER(99, struct bpf_sock *, skc_lookup_tcp, struct __sk_buff *skb, void *tuple, u32 size, u64 netns, u64 flags);
 HELPER(130, long, ringbuf_output, void *ring, void *data, u64 size, u64 flags);
+HELPER(131, void *, ringbuf_reserve, void *ring, u64 size, u64 flags);
+HELPER(132, void, ringbuf_submit, void *data, u64 flags);
 HELPER(152, long, redirect_neigh, u32 ifindex, struct bpf_redir_neigh *next_hop, int size, u64 flags);
 HELPER(160, u64, coarse_now_ns, void);
 

@@ -140,7 +140,7 @@ struct hop {
 	struct bpf_redir_neigh next;
 };
 
-enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 16, HANDS_OVER = 128 };
+enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 16, HELD = 64, HANDS_OVER = 128 };
 
 struct floating {
 	u32 flags, ifindex, candidates;
@@ -262,7 +262,7 @@ struct scratch {
 	u32 cookie, cookie_flags, window, is_quiet, is_unreplicated;
 	u64 hash, index_key, best_count;
 	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero;
-	union address failed;
+	union address failed, looped;
 	be16 failed_port;
 	union {
 		u8 bytes[128];

@@ -2,9 +2,6 @@
 #pragma once
 #include "rewrite.h"
 
-/* A routing rule delivers packets with this mark locally, on a node that no longer has the address (src/host/delivery.rs). */
-enum { MARK_LOCAL = 0x67770003 };
-
 INLINE int deliver(struct __sk_buff *skb, u32 address_flags)
 {
 	if (address_flags & LOCAL && !skb->mark)

@@ -452,6 +452,8 @@ pub(crate) mod address_flag {
     pub(crate) const HOME: u32 = 8;
     /// A source address that only this node holds, so that it sees all replies.
     pub(crate) const EXCLUSIVE: u32 = 16;
+    /// It is on one of the node's interfaces.
+    pub(crate) const HELD: u32 = 64;
     /// Its proxied connections may be handed over.
     pub(crate) const HANDS_OVER: u32 = 128;
 }

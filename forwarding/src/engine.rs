@@ -11,6 +11,7 @@ mod handover;
 mod keys;
 mod listener_sources;
 mod listing;
+mod local_endpoints;
 mod merge;
 mod peer_probes;
 mod peers;

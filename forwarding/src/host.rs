@@ -4,7 +4,7 @@ mod delivery;
 mod offload;
 mod transparent;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -28,6 +28,8 @@ pub(crate) struct Interface {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
     pub(crate) interfaces: BTreeMap<u32, Interface>,
+    /// The addresses of all interfaces, without floating, loopback and link-local ones.
+    pub(crate) addresses: BTreeSet<IpAddr>,
     /// The NICs below them that have large receive offload.
     pub(crate) lro: Vec<String>,
     pub(crate) has_vrf: bool,
@@ -43,6 +45,21 @@ pub(crate) struct Path {
     pub(crate) is_on_link: bool,
     /// The node's own address toward it.
     pub(crate) own: Option<IpAddr>,
+}
+
+impl Path {
+    /// To one of the node's own addresses.
+    pub(crate) fn local(address: IpAddr) -> Path {
+        Path {
+            hop: Hop::new(LOOPBACK, None),
+            is_on_link: false,
+            own: Some(address),
+        }
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.hop.ifindex == LOOPBACK
+    }
 }
 
 /// The NICs with large receive offload through which this machine receives IP traffic. Needs no privileges.
@@ -70,7 +87,11 @@ impl Host {
                 interfaces.insert(link.index, interface);
             }
         }
+        let lasting = addresses.iter().filter(|own| !own.is_lease).map(|own| own.address);
         Ok(Host {
+            addresses: lasting
+                .filter(|own| !own.is_loopback() && !is_link_local(*own))
+                .collect(),
             lro: offload::nics_with_lro(netlink, &links, |index| interfaces.contains_key(&index)),
             routes: Netlink::open()?.into_routes(MAX_ROUTES / 2)?.unwrap_or_default(),
             has_vrf: links.iter().any(Link::is_vrf),

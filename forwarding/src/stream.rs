@@ -4,8 +4,8 @@
 //! state, so applying one twice does no harm. The stream repairs lost records, carries counters and deletions, and distributes the keys
 //! of the records. Its transport must be authenticated and confidential.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_accounting::handover::SessionLabels;
@@ -68,7 +68,13 @@ pub(crate) struct Status {
     /// The listeners in mode Auto that it forwards. [`with_auto`] encodes them.
     #[serde(skip)]
     pub(crate) auto_nat: BTreeSet<AutoKey>,
+    /// The endpoints on the node itself, and whether each answers its NAT source address. [`with_auto`] encodes them too.
+    #[serde(skip)]
+    pub(crate) local_endpoints: BTreeMap<SocketAddr, bool>,
 }
+
+/// The fields of a [`Status`] that need cluster level 8.
+type Extension = (BTreeSet<AutoKey>, BTreeMap<SocketAddr, bool>);
 
 /// A response, which flows follow.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -94,11 +100,14 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<
     (flows.remainder().is_empty()).then(|| (message, flows.map(bytemuck::pod_read_unaligned).collect()))
 }
 
-/// Prefixes a message with the `auto_nat` of each of its statuses, unless all are empty. Auto needs cluster level 8, so a binary that
-/// reads only version 1 never gets the prefix.
+/// Prefixes a message with the [`Extension`] of each of its statuses, unless all are empty. So a binary that reads
+/// only version 1 never gets the prefix.
 pub(crate) fn with_auto<'a>(message: Vec<u8>, statuses: impl IntoIterator<Item = &'a Status>) -> Vec<u8> {
-    let sets: Vec<&BTreeSet<AutoKey>> = statuses.into_iter().map(|status| &status.auto_nat).collect();
-    if sets.iter().all(|set| set.is_empty()) {
+    let sets = Vec::from_iter((statuses.into_iter()).map(|status| (&status.auto_nat, &status.local_endpoints)));
+    if sets
+        .iter()
+        .all(|(auto_nat, endpoints)| auto_nat.is_empty() && endpoints.is_empty())
+    {
         return message;
     }
     [
@@ -109,7 +118,7 @@ pub(crate) fn with_auto<'a>(message: Vec<u8>, statuses: impl IntoIterator<Item =
 }
 
 /// The inverse of [`with_auto`].
-pub(crate) fn split_auto(bytes: &[u8]) -> Option<(Vec<BTreeSet<AutoKey>>, &[u8])> {
+pub(crate) fn split_auto(bytes: &[u8]) -> Option<(Vec<Extension>, &[u8])> {
     match bytes.strip_prefix(&[AUTO_VERSION]) {
         Some(extended) => postcard::take_from_bytes(extended).ok(),
         None => Some((Vec::new(), bytes)),
@@ -139,7 +148,7 @@ pub(crate) fn split_labels(bytes: &[u8]) -> Option<(Labels, &[u8])> {
 pub(crate) fn decode_response(bytes: &[u8]) -> Option<(Header, Vec<Flow>)> {
     let (mut sets, message) = split_auto(bytes)?;
     let (mut header, flows) = decode::<Header>(message)?;
-    header.status.auto_nat = sets.pop().unwrap_or_default();
+    (header.status.auto_nat, header.status.local_endpoints) = sets.pop().unwrap_or_default();
     Some((header, flows))
 }
 

@@ -76,6 +76,8 @@ pub struct Route {
     pub protocol: &'static str,
     /// The port of the listener and of the endpoints.
     pub port: u16,
+    /// The port of the endpoints instead, if it is set.
+    pub endpoint_port: Option<u16>,
     /// Its mode.
     pub mode: Mode,
     /// Endpoints with their weights.
@@ -134,6 +136,7 @@ impl Route {
             name: format!("{protocol}-{}-{port}", mode.name()).to_lowercase(),
             protocol,
             port,
+            endpoint_port: None,
             mode,
             endpoints: Vec::new(),
             policy: json!({}),
@@ -197,8 +200,8 @@ impl Route {
             let mode = if self.inherits_mode { "Auto" } else { self.mode.name() };
             policy["forwarding"] = json!({"mode": mode, "preserveClientAddress": true});
         }
-        let endpoints =
-            (self.endpoints.iter()).map(|(address, weight)| (SocketAddr::new(*address, self.port), *weight));
+        let port = self.endpoint_port.unwrap_or(self.port);
+        let endpoints = (self.endpoints.iter()).map(|(address, weight)| (SocketAddr::new(*address, port), *weight));
         let trusted = json!({"proxyProtocol": {"trustedCIDRs": self.clients}});
         let inbound =
             (self.preamble == Preamble::ProxyHeader).then(|| manifest::client_traffic_policy(name, name, trusted));

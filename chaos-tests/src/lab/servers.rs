@@ -130,7 +130,13 @@ impl Server {
                 let mut buffer = vec![0; 65_536];
                 while !stop.load(Ordering::Relaxed) {
                     if let Ok((length, peer)) = socket.recv_from(&mut buffer) {
-                        let mut reply = Greeting { endpoint, peer, port }.encode();
+                        let canonical = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                        let mut reply = Greeting {
+                            endpoint,
+                            peer: canonical,
+                            port,
+                        }
+                        .encode();
                         reply.extend_from_slice(&buffer[..length]);
                         socket.send_to(&reply, peer).ok();
                     }

@@ -48,7 +48,7 @@ fn layouts_and_constants_match_the_program() {
         listener_flag: SAME_PORT DROP_REFUSED HAS_PINS HAS_PROXIED ANY_PORT UNBOUND;
         config_flag: HAS_ROUTES SHARES_SOURCES HAS_COOKIES ODD_EPOCH;
         endpoint_flag: READY DRAINING WAITS STANDBY AVOIDED;
-        address_flag: FORWARDED SOURCE LOCAL HOME EXCLUSIVE;
+        address_flag: FORWARDED SOURCE LOCAL HOME EXCLUSIVE HELD;
     });
     claims.push(format!(
         "sizeof(union chunk) == {CHUNK_BYTES} && COUNTERS == {}",

@@ -90,6 +90,10 @@ impl Running {
         let proxy = |reason: &str| Decision::Proxy(Some(reason.to_owned()));
         match self.endpoint_probes.evidence(inputs, service, pool) {
             _ if !has_source => proxy("the node does not hold its NAT source address"),
+            Evidence::Blocked(endpoint, source) if self.is_on_node(inputs, endpoint.ip()) => proxy(&format!(
+                "endpoint {endpoint} is on a node, and does not answer the NAT source address {source}; admit that address in the \
+                 node's firewall, and run a container in the host's network instead of publishing its port"
+            )),
             Evidence::Blocked(endpoint, source) => proxy(&format!("endpoint {endpoint}: {}", blocked(source))),
             Evidence::Answered => Decision::Nat,
             Evidence::Pending if inputs.auto_nat.contains(&key) || peers.any(|peer| peer.auto_nat.contains(&key)) => {
@@ -100,6 +104,10 @@ impl Running {
                 "no endpoint answers a TCP SYN, so NAT cannot be verified; if a firewall drops it, set forwarding.mode to NAT",
             ),
         }
+    }
+
+    fn is_on_node(&self, inputs: &Inputs, address: IpAddr) -> bool {
+        self.routes.host.addresses.contains(&address) || inputs.peer_addresses().contains(&address)
     }
 
     /// Why NAT would not serve every client that the proxy serves, whatever the probes say.
@@ -118,19 +126,6 @@ impl Running {
         if let (None, Some(endpoint)) = (same.first(), other.first()) {
             return Some(format!(
                 "endpoint {endpoint}: the kernel does not translate between IPv4 and IPv6"
-            ));
-        }
-        let mut nodes = inputs.peer_addresses();
-        nodes.extend(
-            self.routes
-                .host
-                .interfaces
-                .values()
-                .flat_map(|interface| &interface.addresses),
-        );
-        if let Some(endpoint) = same.iter().find(|endpoint| nodes.contains(&endpoint.ip())) {
-            return Some(format!(
-                "endpoint {endpoint} is on a node itself, which cannot forward to it"
             ));
         }
         let unreachable = |endpoint| {

@@ -1,6 +1,8 @@
 //! Probes endpoints with TCP SYNs, from the node's own address and from its NAT source addresses.
 //!
 //! A SYN-ACK or a reset is an answer, whatever the route's protocol. The handshake is never completed, so the server sees nothing.
+//!
+//! A node that holds the source address keeps the answers of its own endpoints, so it probes those for its peers too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -84,6 +86,17 @@ impl EndpointProbes {
         blocked.map(|((endpoint, _), probe)| (*endpoint, probe.from.ip()))
     }
 
+    /// The endpoints whose probes have a result, and whether they answer the source address.
+    pub(super) fn results(&self) -> impl Iterator<Item = (SocketAddr, bool)> {
+        self.nat
+            .iter()
+            .filter_map(|((endpoint, _), probe)| match probe.evidence {
+                Evidence::Answered => Some((*endpoint, true)),
+                Evidence::Blocked(..) => Some((*endpoint, false)),
+                Evidence::Pending | Evidence::Silent => None,
+            })
+    }
+
     pub(super) fn evidence(&self, inputs: &Inputs, service: &Service, pool: &Pool) -> Evidence {
         let each =
             keys(inputs, service, pool).map(|key| self.nat.get(&key).map_or(Evidence::Pending, |probe| probe.evidence));
@@ -94,7 +107,11 @@ impl EndpointProbes {
 impl Running {
     /// Sends a SYN to each endpoint from the node's own address.
     pub(crate) fn probe_endpoints(&mut self, inputs: &Inputs, endpoints: &BTreeSet<SocketAddr>) {
-        self.endpoint_probes.requested = endpoints.iter().map(|endpoint| (*endpoint, false)).collect();
+        let is_local = |endpoint: &SocketAddr| self.routes.host.addresses.contains(&endpoint.ip());
+        self.endpoint_probes.requested = endpoints
+            .iter()
+            .map(|endpoint| (*endpoint, is_local(endpoint)))
+            .collect();
         endpoints
             .iter()
             .for_each(|endpoint| self.send_syn(inputs, None, *endpoint));
@@ -123,9 +140,16 @@ impl Running {
             let Some(first) = sources.first() else { continue };
             let mut probe = before.remove(&key).unwrap_or_else(|| SourceProbe::new(*first, now));
             probe.is_required = is_required;
-            if probe.due <= now && sent < AT_ONCE {
+            let is_local = self
+                .routes
+                .endpoint_path(endpoint.ip())
+                .is_some_and(|path| path.is_local());
+            if let Some(host) = inputs.host_with_source(endpoint, *first).filter(|_| !is_local) {
+                probe.follow(endpoint, host.local_endpoints.get(&endpoint).copied());
+            } else if probe.due <= now && sent < AT_ONCE {
                 sent += 1;
-                if probe.advance(endpoint, sources, limit, now) {
+                probe.is_reachable |= is_local;
+                if probe.advance(endpoint, sources, if is_local { MISSES } else { limit }, now) {
                     self.send_syn(inputs, None, endpoint);
                 }
                 self.send_syn(inputs, Some(probe.from), endpoint);
@@ -135,7 +159,11 @@ impl Running {
     }
 
     pub(super) fn send_syn(&mut self, inputs: &Inputs, source: Option<SocketAddr>, endpoint: SocketAddr) {
-        let Some(path) = self.routes.path(endpoint.ip()) else {
+        let path = match source {
+            Some(_) => self.routes.endpoint_path(endpoint.ip()),
+            None => self.routes.path(endpoint.ip()),
+        };
+        let Some(path) = path else {
             return;
         };
         if let Some(from) = source.or(path.own.map(|own| SocketAddr::new(own, inputs.config.port))) {
@@ -225,6 +253,16 @@ impl SourceProbe {
         let port = if was_missed { reserved_port() } else { self.from.port() };
         self.from = SocketAddr::new(sources[self.turn % sources.len()], port);
         was_missed
+    }
+
+    /// Takes the result of the endpoint's own node, if that has one.
+    fn follow(&mut self, endpoint: SocketAddr, has_answered: Option<bool>) {
+        (self.is_pending, self.is_blocked) = (false, false);
+        self.evidence = match has_answered {
+            Some(true) => Evidence::Answered,
+            Some(false) => Evidence::Blocked(endpoint, self.from.ip()),
+            None => self.evidence,
+        };
     }
 
     fn answered(&mut self, now: i64) {

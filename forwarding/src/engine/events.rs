@@ -8,6 +8,7 @@ use guideway_plan::resource::ForwardingMode;
 
 use super::{Engine, Inputs, Running, listing, now};
 use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, event, flag, mode};
+use crate::host::Path;
 use crate::session::{Event, Reason, Report};
 use crate::{cookies, offsets, packets};
 
@@ -20,7 +21,7 @@ impl Engine {
         let Some(running) = &mut self.running else { return };
         for _ in 0..EVENTS {
             let Some(item) = running.kernel.events.next() else {
-                return;
+                break;
             };
             let read = bytemuck::try_pod_read_unaligned::<abi::Event>(&item);
             drop(item);
@@ -28,13 +29,17 @@ impl Engine {
                 running.handle(&self.inputs, &event);
             }
         }
+        running.fragment_replies();
     }
 }
 
 impl Running {
     fn handle(&mut self, inputs: &Inputs, event: &abi::Event) {
         let (sender, receiver) = (event.tuple.source(), event.tuple.destination());
-        let back = self.kernel.routes.hop_back(event.ifindex, sender.ip());
+        let back = match self.local_delivery.endpoints.contains(&sender.ip()) {
+            true => Path::local(sender.ip()).hop,
+            false => self.kernel.routes.hop_back(event.ifindex, sender.ip()),
+        };
         match event.kind {
             event::REFUSED => self.refuse(inputs, event, back),
             event::ABORTED => self

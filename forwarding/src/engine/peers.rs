@@ -71,8 +71,8 @@ impl Inputs {
     pub(crate) fn import(&mut self, bytes: &[u8]) -> Option<()> {
         let (sets, message) = stream::split_auto(bytes)?;
         let ((local, mut peers), _) = stream::decode::<(_, Vec<(NodeId, Status)>)>(message)?;
-        for ((_, status), auto_nat) in peers.iter_mut().zip(sets) {
-            status.auto_nat = auto_nat;
+        for ((_, status), extension) in peers.iter_mut().zip(sets) {
+            (status.auto_nat, status.local_endpoints) = extension;
         }
         self.local = local;
         let peer = |status| Peer {
@@ -265,6 +265,7 @@ impl Running {
             held: inputs.cluster.held.clone(),
             local: inputs.local.clone(),
             auto_nat: inputs.auto_nat.clone(),
+            local_endpoints: self.local_probe_results(inputs),
             addresses: interfaces
                 .flat_map(|interface| &interface.addresses)
                 .copied()

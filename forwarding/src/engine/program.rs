@@ -17,6 +17,7 @@ use crate::abi::{
     self, FIRST_PORT, Floating, Key, MAX_SOURCES, PROXIED_KEY, PortSpan, Tuple, address_flag, config_flag,
     listener_flag, mode,
 };
+use crate::host::Path;
 use crate::lifetime::{SECOND, nanoseconds};
 use crate::tables::{self, Reach};
 
@@ -57,9 +58,15 @@ impl Programmed {
 
 /// Why the kernel cannot forward a listener's packets to an endpoint of its address family.
 pub(super) fn path_problem(routes: &mut Routes, service: &Service, endpoint: SocketAddr) -> Option<&'static str> {
-    match routes.path(endpoint.ip()) {
+    match routes.endpoint_path(endpoint.ip()) {
+        None if endpoint.ip().is_loopback() => {
+            Some("a loopback address is another host on each node; use the node's own address on the network")
+        }
         None if routes.host.has_vrf => Some("the node has no route to it through an Ethernet interface outside a VRF"),
-        None => Some("the node has no route to it through an Ethernet interface, or it is the node itself"),
+        None => Some("the node has no route to it through an Ethernet interface"),
+        Some(path) if service.mode == ForwardingMode::DirectReturn && path.is_local() => {
+            Some("it is on a node itself, which DirectReturn cannot forward to; use NAT")
+        }
         Some(path) if service.mode == ForwardingMode::DirectReturn && !path.is_on_link => {
             Some("it is behind a router, and DirectReturn needs it on the node's segment")
         }
@@ -186,6 +193,7 @@ impl Running {
                 (is_forwarded, address_flag::FORWARDED),
                 (home.is_some(), address_flag::SOURCE),
                 (handing_over.contains(&address), address_flag::HANDS_OVER),
+                (inputs.cluster.held.contains(&address), address_flag::HELD),
                 (home == Some(inputs.config.node), address_flag::HOME),
                 (
                     (home.is_some() || nat_ports.is_some()) && inputs.is_sole_holder(address),
@@ -215,9 +223,12 @@ impl Running {
 
     /// Writes the next hop of every address that the cache of routes has.
     pub(super) fn program_hops(&mut self) -> Result<(), MapError> {
+        self.program_local_endpoints()?;
+        let local = self.routes.local_endpoints();
+        let local = local.map(|address| (abi::address(address), Path::local(address).hop));
         let paths = self.routes.paths.iter();
         let hops = paths.filter_map(|(address, path)| Some((abi::address(*address), path.as_ref()?.hop)));
-        self.kernel.hops.replace(hops.collect())
+        self.kernel.hops.replace(hops.chain(local).collect())
     }
 
     fn program_listeners(&mut self, inputs: &Inputs) -> Result<(), MapError> {

@@ -1,6 +1,6 @@
 //! A cache of the machine's interfaces and routes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
@@ -13,6 +13,8 @@ pub(crate) struct Routes {
     pub(crate) host: Host,
     /// Toward endpoints and peers.
     pub(crate) paths: BTreeMap<IpAddr, Option<Path>>,
+    /// The endpoints that were found among the node's own addresses.
+    local_endpoints: BTreeSet<IpAddr>,
     /// The interface toward the clients of each address, by the address and its pool's interface.
     client_interfaces: BTreeMap<(IpAddr, Option<String>), Option<u32>>,
 }
@@ -24,12 +26,27 @@ impl Routes {
             host: Host::scan(&netlink)?,
             netlink,
             paths: BTreeMap::new(),
+            local_endpoints: BTreeSet::new(),
             client_interfaces: BTreeMap::new(),
         })
     }
 
     pub(crate) fn path(&mut self, address: IpAddr) -> Option<Path> {
         *(self.paths.entry(address)).or_insert_with(|| self.host.path(&self.netlink, address))
+    }
+
+    /// Like [`Routes::path`], but an endpoint of NAT may also be on the node itself.
+    pub(crate) fn endpoint_path(&mut self, address: IpAddr) -> Option<Path> {
+        let path = self.path(address);
+        if path.is_some() || !self.host.addresses.contains(&address) {
+            return path;
+        }
+        self.local_endpoints.insert(address);
+        Some(Path::local(address))
+    }
+
+    pub(crate) fn local_endpoints(&self) -> impl Iterator<Item = IpAddr> {
+        self.local_endpoints.intersection(&self.host.addresses).copied()
     }
 
     pub(crate) fn client_interface(&mut self, address: IpAddr, named: Option<&str>) -> Option<u32> {
@@ -90,6 +107,7 @@ impl Routes {
     /// Forgets the addresses that are no longer `wanted`.
     pub(crate) fn retain(&mut self, wanted: impl Fn(IpAddr) -> bool) {
         self.paths.retain(|address, _| wanted(*address));
+        self.local_endpoints.retain(|address| wanted(*address));
         self.client_interfaces.retain(|(address, _), _| wanted(*address));
     }
 }

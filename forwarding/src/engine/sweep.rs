@@ -324,7 +324,8 @@ impl Running {
         }
         // The endpoint of a replica may have left the plan before this node started.
         if self.kernel.hops.get(&flow.mapping.reply.source).is_none() {
-            let hop = self.routes.path(endpoint.ip()).map(|path| path.hop);
+            let hop = self.routes.endpoint_path(endpoint.ip()).map(|path| path.hop);
+            self.programmed.has_failed |= self.program_local_endpoints().is_err();
             self.programmed.has_failed |= self.kernel.hops.set(abi::address(endpoint.ip()), hop).is_err();
         }
     }

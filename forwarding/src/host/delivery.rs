@@ -1,4 +1,5 @@
 //! Local delivery of second chances: `from all fwmark MARK lookup TABLE`, and a `local` route for each floating address in that table.
+//! Endpoints on the node itself have such a route too.
 //!
 //! Unlike an address on an interface, this never makes the node answer ARP or NDP, and no routing daemon exports it. There is no default
 //! route, because reverse path filters that honour the mark look up the client in the same table. Rule and routes have the protocol
@@ -28,13 +29,27 @@ pub(super) const FAMILIES: [AddressFamily; 2] = [AddressFamily::Inet, AddressFam
 /// The rules and routes that this process has asked for.
 #[derive(Debug, Default)]
 pub(crate) struct LocalDelivery {
+    /// The union of the next two.
     addresses: BTreeSet<IpAddr>,
+    floating: BTreeSet<IpAddr>,
+    pub(crate) endpoints: BTreeSet<IpAddr>,
     /// Why some of them are missing or have no effect, with the remedy.
     pub(crate) error: Option<String>,
 }
 
 impl LocalDelivery {
     pub(crate) fn set_addresses(&mut self, netlink: &Netlink, addresses: BTreeSet<IpAddr>) {
+        self.floating = addresses;
+        self.update(netlink);
+    }
+
+    pub(crate) fn set_endpoints(&mut self, netlink: &Netlink, endpoints: BTreeSet<IpAddr>) {
+        self.endpoints = endpoints;
+        self.update(netlink);
+    }
+
+    fn update(&mut self, netlink: &Netlink) {
+        let addresses = &self.floating | &self.endpoints;
         if addresses == self.addresses {
             return;
         }
@@ -85,6 +100,7 @@ impl LocalDelivery {
     }
 
     pub(crate) fn remove(&mut self, netlink: &Netlink) {
+        self.endpoints.clear();
         self.set_addresses(netlink, BTreeSet::new());
         for family in FAMILIES {
             for own in rules(netlink, family).into_iter().flatten().filter(is_own) {

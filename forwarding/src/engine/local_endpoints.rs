@@ -1,0 +1,84 @@
+//! NAT to endpoints on the nodes themselves (`bpf/local.h`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use aya::maps::MapError;
+
+use super::{Inputs, Running, random};
+use crate::abi::{self, MAX_SOURCES};
+use crate::packets;
+use crate::stream::Status;
+
+/// Oversized replies handled in one call; as many as the program's buffer holds.
+const REPLIES: usize = 64;
+
+impl Running {
+    /// Tells the program the node's own addresses that are endpoints, and routes its packets for them.
+    pub(super) fn program_local_endpoints(&mut self) -> Result<(), MapError> {
+        let wanted: BTreeSet<IpAddr> = self.routes.local_endpoints().collect();
+        if wanted == self.local_delivery.endpoints {
+            return Ok(());
+        }
+        for (index, is_ipv4) in [(0, true), (1, false)] {
+            let mut list = abi::Sources::default();
+            let family = wanted.iter().filter(|address| address.is_ipv4() == is_ipv4);
+            for (place, address) in family.take(MAX_SOURCES).enumerate() {
+                list.addresses[place] = abi::address(*address);
+                list.count += 1;
+            }
+            self.kernel.local_endpoints.set(index, list, 0)?;
+        }
+        self.local_delivery.set_endpoints(&self.routes.netlink, wanted);
+        Ok(())
+    }
+
+    /// Fragments the UDP replies that the host has sent with loopback's MTU, and passes them to the program as any endpoint's.
+    pub(super) fn fragment_replies(&mut self) {
+        for _ in 0..REPLIES {
+            let Some(item) = self.kernel.oversized.next() else {
+                return;
+            };
+            let frames = fragments_of(&item);
+            drop(item);
+            for frame in frames.unwrap_or_default() {
+                if let Err(error) = self.kernel.run("retransmit", &frame) {
+                    tracing::debug!(%error, "failed to pass on a fragment");
+                }
+            }
+        }
+    }
+
+    /// The results of the probes that only this node can send, for its peers. Nodes before cluster level 8 could not read them.
+    pub(super) fn local_probe_results(&self, inputs: &Inputs) -> BTreeMap<SocketAddr, bool> {
+        let mut results = BTreeMap::new();
+        for (endpoint, has_answered) in self.endpoint_probes.results() {
+            if inputs.allows_listener_sources && self.local_delivery.endpoints.contains(&endpoint.ip()) {
+                *results.entry(endpoint).or_insert(true) &= has_answered;
+            }
+        }
+        results
+    }
+}
+
+/// Takes a `struct datagram` with its payload. Each frame ends with the index of the interface that receives it.
+fn fragments_of(item: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (tuple, rest) = item.split_at_checked(size_of::<abi::Tuple>())?;
+    let tuple: abi::Tuple = bytemuck::pod_read_unaligned(tuple);
+    let (ifindex, rest) = rest.split_first_chunk::<4>()?;
+    let (length, rest) = rest.split_first_chunk::<4>()?;
+    let payload = rest.get(..u32::from_ne_bytes(*length) as usize)?;
+    let mut frames = packets::fragments(tuple.source(), tuple.destination(), payload, random())?;
+    frames.iter_mut().for_each(|frame| frame.extend(ifindex));
+    Some(frames)
+}
+
+impl Inputs {
+    /// The peer that has an endpoint and also holds a source address, as with BGP. An answer to that address never leaves it.
+    pub(super) fn host_with_source(&self, endpoint: SocketAddr, source: IpAddr) -> Option<&Status> {
+        self.connected().map(|(_, status)| status).find(|peer| {
+            peer.held.contains(&source)
+                && (peer.addresses.contains(&endpoint.ip()) || peer.local_endpoints.contains_key(&endpoint))
+        })
+    }
+}
