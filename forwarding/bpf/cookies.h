@@ -54,7 +54,9 @@ GLOBAL int send_cookie(struct __sk_buff *skb)
 	CONFIG(TC_ACT_SHOT);
 	struct packet *p = &s->packet;
 	struct options *o = &s->options;
-	if (read_options(skb))
+	if (has_plain_header(p) && ETH_HLEN + p->length - p->payload == p->l4 + TCP_HEADER)
+		*o = (struct options){ .scale = NO_SCALE };
+	else if (read_options(skb))
 		return drop(HALF_OPEN_FULL);
 	u32 mss = (o->mss >= mss_at(p, 1)) + (o->mss >= mss_at(p, 2)) + (o->mss >= mss_at(p, 3));
 	p->ack = p->sequence + 1;

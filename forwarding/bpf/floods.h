@@ -39,6 +39,22 @@ GLOBAL int apply_shares(struct __sk_buff *skb, int old)
 	return shortage & NO_SLOT ? TABLE_FULL : shortage & NO_HALF_OPEN ? HALF_OPEN_FULL : 0;
 }
 
+/* The short way for a SYN flood. Returns whether the SYN in `scratch.packet` gets a cookie because `scratch.listener` is under pressure.
+ * Otherwise `apply_shares` decides, which also refuses and reports. */
+GLOBAL int is_due_cookie(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 0);
+	const struct allowance *allowance = map_lookup(&allowances, &s->listener.id);
+	if (!allowance || !(allowance->flags & UNDER_PRESSURE))
+		return 0;
+	s->mapping.client.source = s->packet.tuple.source;
+	if (admit(0))
+		return 0;
+	if (note_attempt(s->listener.id))
+		report(skb, EVENT_FLOOD, s->listener.id);
+	return 1;
+}
+
 /* Sends a DirectReturn packet to the endpoint of its row in the Maglev table, which every node has. */
 GLOBAL int forward_stateless(struct __sk_buff *skb, u32 is_new_flow)
 {

@@ -2,7 +2,7 @@
 #pragma once
 #include "replication.h"
 
-enum { TCP_HEADER = 20, MAX_TCP_HEADER = 60, TCP_CHECKSUM = 16, TCP_OPTIONS = 16, OWN_TTL = 64, MAX_WINDOW = 0xffff };
+enum { TCP_HEADER = 20, MAX_TCP_HEADER = 60, TCP_CHECKSUM = 16, TCP_OPTIONS = 16, OWN_TTL = 64, MAX_WINDOW = 0xffff, MIN_FRAME = 60 };
 /* AE, CWR and ECE. */
 enum { TCP_ECN_FLAGS = 0x1c0 };
 
@@ -100,8 +100,8 @@ GLOBAL int read_options(struct __sk_buff *skb)
 	return 0;
 }
 
-/* Where `write_segment` builds the TCP header, in words of `scratch.buffer`. */
-enum { OWN_TCP = 10, OWN_TCP_WORDS = 10, NOPS = 0x01010101 };
+/* Where `write_segment` builds the headers, in words of `scratch.buffer`. Either IP header ends where the TCP header begins. */
+enum { OWN_IPV4 = 5, OWN_TCP = 10, OWN_TCP_WORDS = 10, NOPS = 0x01010101 };
 
 /* Returns the length of the header. */
 GLOBAL int build_tcp_header(void)
@@ -142,13 +142,14 @@ GLOBAL int store_headers(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 1);
 	const struct packet *p = &s->packet;
-	u64 rest = p->l4 - ETH_HLEN - 20;
+	u64 rest = skb->len - p->l4 - TCP_HEADER;
+	const u32 *ipv6 = s->buffer.words, *ipv4 = &s->buffer.words[OWN_IPV4];
 	opaque(rest);
-	if (store_bytes(skb, ETH_HLEN, s->buffer.words, 20 + (rest & 31), 0))
-		return 1;
-	rest = ETH_HLEN + p->length - p->l4 - TCP_HEADER;
-	opaque(rest);
-	return store_bytes(skb, p->l4, &s->buffer.words[OWN_TCP], TCP_HEADER + (rest & 31), 0) != 0;
+	opaque(ipv6);
+	opaque(ipv4);
+	if (p->is_ipv6)
+		return store_bytes(skb, ETH_HLEN, ipv6, 40 + TCP_HEADER + (rest & 31), 0) != 0;
+	return store_bytes(skb, ETH_HLEN, ipv4, 20 + TCP_HEADER + (rest & 31), 0) != 0;
 }
 
 /* Completes a checksum field of zero. With an offload the kernel applies only the pseudo-header to it. Returns 0 on success. */
@@ -178,14 +179,17 @@ GLOBAL int write_segment(struct __sk_buff *skb)
 		words[1] = swap32(tcp << 16 | TCP << 8 | OWN_TTL);
 		__builtin_memcpy(&words[2], &p->tuple, 32);
 	} else {
+		words += OWN_IPV4;
 		words[0] = swap32(0x45000000 | p->length);
 		words[1] = swap32(0x4000);
 		words[2] = swap32(OWN_TTL << 24 | TCP << 16);
 		words[3] = p->tuple.source.word[3];
 		words[4] = p->tuple.destination.word[3];
-		s->buffer.shorts[5] = p->ipv4_checksum = ~fold(sum_words(words, 5));
+		s->buffer.shorts[2 * OWN_IPV4 + 5] = p->ipv4_checksum = ~fold(sum_words(words, 5));
 	}
-	if (skb->len != ETH_HLEN + p->length && change_tail(skb, ETH_HLEN + p->length, 0))
+	/* The answer to a padded SYN without options fits its frame, and `store_headers` zeroes the rest. */
+	u32 frame = ETH_HLEN + p->length;
+	if (skb->len != frame && (skb->len != MIN_FRAME || frame > MIN_FRAME) && change_tail(skb, frame, 0))
 		return 1;
 	return store_headers(skb) ?: store_checksum(skb);
 }

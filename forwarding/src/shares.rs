@@ -8,7 +8,7 @@
 //!     ▲──────────────── HOLD passes ──────────────┴────────────┘
 //! ```
 //!
-//! A TCP listener that has room only because its handshakes expire early counts as having none.
+//! A listener that has room only because its half-open flows expire early counts as having none.
 
 use std::collections::BTreeMap;
 

@@ -254,6 +254,15 @@ fn either_side_may_lack_options() {
 }
 
 #[test]
+fn a_padded_syn_gets_a_valid_cookie() {
+    let node = flooded(true);
+    let syn = segment((client(true, REAL), vip(true)), "S", (100, None), 8192, &[]);
+    let answer = node.forward(&[syn.frame(), vec![0xaa; 6]].concat());
+    assert_eq!(answer[58..], [0, 0]);
+    assert_eq!(Segment::of(&answer), Some(syn.through(&node)));
+}
+
+#[test]
 fn only_the_client_that_got_the_cookie_opens_a_flow() {
     let node = flooded(true);
     assert_eq!(node.run(&syn(client(true, DENIED), vip(true))).action, DROP);
@@ -331,8 +340,13 @@ fn offsets_reach_the_peer_by_record_and_by_stream() {
         };
         let (_, ack) = get_cookie(&node, true);
         let syn = ack.through(&node);
-        deliver_record();
-        assert_eq!(peer.run(&ack.frame()).action, DROP);
+        if !by_record {
+            // Without the flow the peer would pass the segment on.
+            until("the flow without offsets", || {
+                peer.pull_from(&node);
+                (peer.run(&ack.frame()).action == DROP).then_some(())
+            });
+        }
         segment(
             syn.back(),
             "S",
@@ -347,7 +361,7 @@ fn offsets_reach_the_peer_by_record_and_by_stream() {
             } else {
                 peer.pull_from(&node);
             }
-            (peer.run(&ack.frame()).action == REDIRECT).then_some(())
+            (ends(&peer.run(&ack.frame()).frame) == Some(syn.path)).then_some(())
         });
         let reply = segment(syn.back(), "", (ISN + 1, Some(101)), 300, &[Timestamp(CLOCK, 5001)]);
         for sent in [&ack, &reply] {

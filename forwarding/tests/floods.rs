@@ -202,3 +202,21 @@ fn syn_flood_that_stays_within_the_budget_gets_cookies() {
         gets_cookie(770 + step.min(240)).then_some(())
     });
 }
+
+#[test]
+fn udp_flood_that_stays_within_the_budget_causes_pressure() {
+    let (node, vips) = shared_node(4096, Protocol::Udp, &["a"]);
+    let opens = |number| node.run(&udp((client(true, number), vips[0], IN), b"x")).action == REDIRECT;
+    assert!((0..770).all(opens));
+    // Fewer flows in all than the budget of 1 024, at most 25 a second.
+    let (start, mut sent) = (Instant::now(), 0_u32);
+    until("the listener is under pressure", || {
+        if sent < 240 && u128::from(sent) <= start.elapsed().as_millis() / 40 {
+            assert!(opens(770 + sent));
+            sent += 1;
+        }
+        let findings = node.forwarder.findings();
+        let mut causes = findings.values().flatten().map(|finding| finding.cause);
+        causes.any(|cause| cause == Cause::Flooded).then_some(())
+    });
+}

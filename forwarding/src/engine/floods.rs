@@ -63,8 +63,7 @@ struct Share {
     next_usage: Usage,
     pressure: Pressure,
     is_crowded: bool,
-    is_tcp: bool,
-    /// Whether this sweep has freed a handshake that timed out while the listener was crowded.
+    /// Whether this sweep has freed a half-open flow that timed out while the listener was crowded.
     has_expired_early: bool,
     flooded_until: i64,
     samples: Samples,
@@ -94,7 +93,7 @@ impl Floods {
             && let Some(share) = self.listeners.get_mut(&tracked.listener)
         {
             share.short_lived += i64::from(age < SHORT_LIFE);
-            share.has_expired_early |= age >= SHORT_LIFE && share.is_crowded && share.is_tcp;
+            share.has_expired_early |= age >= SHORT_LIFE && share.is_crowded;
         }
     }
 
@@ -135,8 +134,8 @@ impl Share {
         let before = std::mem::replace(&mut self.usage, self.next_usage);
         let attempts = self.usage.attempts - before.attempts;
         let threshold = (self.most_half_open.min(capacity) / 4).max(1);
-        // Early expiry can keep a steady flood just within the budget, so that every SYN finds room and is replicated. A peer frees
-        // the replicas too, but creates no flows.
+        // Early expiry can keep a steady flood just within the budget, so that every packet finds room and is replicated. A peer
+        // frees the replicas too, but creates no flows.
         let is_creating = self.usage.taken[FOR_HALF_OPEN] > before.taken[FOR_HALF_OPEN];
         let is_sustained = std::mem::take(&mut self.has_expired_early) && is_creating;
         let successes = self.usage.successes - before.successes;
@@ -181,7 +180,6 @@ impl Running {
             if let Some(share) = id.and_then(|id| self.floods.listeners.get_mut(id)) {
                 share.most_half_open = share.most_half_open.min(most_half_open(inputs, service, pool));
                 share.memory = memory(inputs, service, pool);
-                share.is_tcp = service.names.socket.protocol == Protocol::Tcp;
             }
         }
         let wanted = ids.values().chain([&SPARE]).map(|id| (*id, Usage::default()));
