@@ -25,6 +25,7 @@ fn secret(name: &str, secret_type: &str, value: &str) -> Value {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn https_and_grpc_checks() {
     let cluster = Cluster::start();
     let [server, client] = ["db.test", "probe.test"].map(|name| Certificate::make(cluster.directory(), name));
