@@ -64,6 +64,9 @@ pub(super) fn path_problem(routes: &mut Routes, service: &Service, endpoint: Soc
         }
         None if routes.host.has_vrf => Some("the node has no route to it through an Ethernet interface outside a VRF"),
         None => Some("the node has no route to it through an Ethernet interface"),
+        Some(path) if service.preserves_client_address && path.is_local() => {
+            Some("it is on a node itself, where preserveClientAddress does not work; use the PROXY protocol")
+        }
         Some(path) if service.mode == ForwardingMode::DirectReturn && path.is_local() => {
             Some("it is on a node itself, which DirectReturn cannot forward to; use NAT")
         }
@@ -91,7 +94,7 @@ impl Running {
         self.kernel.routes.replace(&self.routes.host.routes)?;
         self.program_peers(inputs)?;
         self.program_sources(inputs)?;
-        self.handovers.is_used |= inputs.handed_over().next().is_some();
+        self.handovers.is_used |= inputs.forwardable().any(|(service, _)| service.starts_in_proxy);
         self.program_return_paths(inputs)?;
         self.renew(inputs)?;
         if self.has_table() {
