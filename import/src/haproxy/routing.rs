@@ -158,7 +158,7 @@ impl<'a> Router<'a> {
                 "a use of `nbsrv` other than failing over from that backend",
             ));
         }
-        if let Some(line) = reached.values().min().filter(|_| reached.len() > 1) {
+        if let Some(line) = reached.values().max().filter(|_| reached.len() > 1) {
             return Err(Problem::access(*line, "selecting a backend by source address"));
         }
         Ok(reached
