@@ -108,7 +108,8 @@ impl Record {
     pub(super) fn prepare_transparent_handover(&mut self, socket: &OwnedFd, shared: &Shared) {
         let pool = self.dial.as_ref().and_then(|dial| dial.listener_state.pool());
         let listener = self.stats.listener.names.listener_socket();
-        let is_taken = (pool.zip(shared.kernel_forwarding())).is_some_and(|(pool, kernel)| kernel.takes_route(listener, pool.number));
+        let is_taken = (pool.zip(shared.kernel_forwarding()))
+            .is_some_and(|(pool, kernel)| kernel.takes_route(listener, pool.number));
         if is_taken && !matches!(self.handover.status, Some(Handover::Failed(_))) {
             repair::prepare(&self.client.socket, socket);
             self.handover.status = Some(Handover::Pending);

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{
-    ExposurePolicySpec, GatewayAddress, HealthCheck, Listener, ServiceType, port_range,
+    BackendTrafficPolicy, ExposurePolicySpec, GatewayAddress, HealthCheck, Listener, ServiceType, port_range,
 };
 use guideway_resources::settings::ForwardingMode;
 use guideway_status::addresses::usable_value;
@@ -161,6 +161,21 @@ fn refusal(spec: &ExposurePolicySpec, what: &Exposed) -> Option<String> {
     }
 }
 
+fn forwarding_modes(policy: &BackendTrafficPolicy) -> BTreeMap<Exposed, &'static str> {
+    let mode = match policy.spec.forwarding.mode {
+        ForwardingMode::Auto => ForwardingMode::Nat,
+        mode => mode,
+    };
+    let mut found = BTreeMap::from([(Exposed::Forwarding(mode), "spec.forwarding.mode")]);
+    // It makes the nodes forward the endpoints' packets, also with the proxy.
+    if policy.spec.settings().preserves_client_address {
+        found
+            .entry(Exposed::Forwarding(ForwardingMode::Nat))
+            .or_insert("spec.forwarding.preserveClientAddress");
+    }
+    found
+}
+
 /// Everything that an object exposes, with the responsible field.
 fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
     let mut found = BTreeMap::new();
@@ -199,19 +214,7 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
             let ports = policy.spec.port_range.iter().flat_map(|range| range.ports());
             found.extend(ports.map(|port| (Exposed::Port(port), "spec.portRange")));
         }
-        Object::BackendTrafficPolicy(policy) => {
-            let mode = match policy.spec.forwarding.mode {
-                ForwardingMode::Auto => ForwardingMode::Nat,
-                mode => mode,
-            };
-            found.insert(Exposed::Forwarding(mode), "spec.forwarding.mode");
-            // It makes the nodes forward the endpoints' packets, also with the proxy.
-            if policy.spec.settings().preserves_client_address {
-                found
-                    .entry(Exposed::Forwarding(ForwardingMode::Nat))
-                    .or_insert("spec.forwarding.preserveClientAddress");
-            }
-        }
+        Object::BackendTrafficPolicy(policy) => found = forwarding_modes(policy),
         Object::TlsRoute(route) => {
             let hostnames = route.spec.hostnames.iter();
             found.extend(hostnames.map(|name| (Exposed::Hostname(HostKey::of(Some(name))), "spec.hostnames")));
