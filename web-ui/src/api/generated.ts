@@ -2932,6 +2932,11 @@ export interface components {
              * @default Proxy
              */
             mode: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
+            /**
+             * @description Whether endpoints see the client's address as the source, as they always do with DirectReturn. They must route their replies
+             *     through the nodes; `guideway endpoint-config` prints the rule. Needs cluster level 8.
+             */
+            preserveClientAddress?: boolean;
         };
         /**
          * @description How the packets of a session reach its endpoint.
@@ -4035,6 +4040,23 @@ export interface components {
                     /** @description Addresses of the route's listeners, which a DirectReturn endpoint needs on loopback. */
                     addresses?: string[];
                 };
+                /** @description The endpoints with preserveClientAddress, which must route their replies through the nodes. */
+                returnPaths?: {
+                    /** @description IP address of the endpoint. */
+                    address?: string;
+                    /**
+                     * Format: int64
+                     * @description First port on which it serves the route.
+                     */
+                    port?: number;
+                    /**
+                     * Format: int64
+                     * @description Last such port.
+                     */
+                    endPort?: number;
+                    /** @description Floating addresses, in order of preference. The endpoint needs one on its subnet as the next hop. */
+                    gateways?: string[];
+                }[];
             };
             /** @description The pool's Maglev table. */
             status?: {
