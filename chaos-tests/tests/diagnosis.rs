@@ -247,6 +247,7 @@ fn every_documented_cause_has_a_test() {
         "diagnosis/policies",
         "diagnosis/proxy",
         "diagnosis/tls",
+        "client_address",
         "forwarding_diagnosis",
         "gateway_tls",
         "tenant_create",

@@ -12,8 +12,8 @@ use std::time::Duration;
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::preamble::Preamble;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
 
 use self::applications::Applications;
 
@@ -81,15 +81,38 @@ fn with_bgp_source_addresses_replies_may_pass_any_node() {
     load.finish();
 }
 
+#[test]
+fn a_preserved_client_address_is_handed_over() {
+    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let mut route = Route::with_preamble(&site, Preamble::ClientHello).with_servers(&site);
+    route.preserves_client_address = true;
+    route.apply(&site);
+    site.wait_for_members();
+    site.configure(&ENDPOINTS, "");
+    site.gather_on(1);
+    (site.lab.api(1)).wait_parent_condition(&route.object(), "guideway.dev/SurvivesNodeLoss", "True", "NAT");
+    let mut connections = FAMILIES.map(|family| {
+        let client = site.host(OUTSIDE)[family];
+        route.wait_for_all(family, "the client's address", |greeting| greeting.peer.ip() == client);
+        route.try_connect(family).expect("a connection")
+    });
+    site.wait_for_handovers();
+    site.lab.cut_power(1);
+    site.wait_for_takeover(&[2, 3]);
+    for connection in &mut connections {
+        connection.assert_echoes(40_000);
+    }
+}
+
 /// The negative control.
 #[test]
 fn without_handover_a_power_cut_loses_connections() {
     let mut site = Site::start(Topology::Layer2);
-    site.gather_on(1);
     let mut connections = Preamble::HANDED_OVER.map(|preamble| {
         let mut route = Route::with_preamble(&site, preamble).with_servers(&site);
         route.mode = Mode::Proxy;
         route.serve(&site);
+        site.gather_on(1);
         route.connect(IPV4)
     });
     site.lab.cut_power(1);

@@ -75,12 +75,15 @@ fn corpora_contain_accepted_inputs() {
             .expect("a known target");
         assert!(corpus(target).iter().any(|input| accepts(input)), "corpus/{name}");
     }
-    let target = TARGETS[0];
+    let target = TARGETS
+        .iter()
+        .find(|target| target.name == "client_hello")
+        .expect("a known target");
     let is_hello = |input: &Vec<u8>| {
         let mut reader = guideway_dataplane::core::client_hello::HelloReader::default();
         reader.read(input).is_ok_and(|preread| preread.is_some())
     };
-    assert!(corpus(&target).iter().any(is_hello), "corpus/{}", target.name);
+    assert!(corpus(target).iter().any(is_hello), "corpus/{}", target.name);
 }
 
 /// Runs a target, and prints the input if it panics.

@@ -47,6 +47,7 @@ impl Connection {
     pub fn open_with(preamble: Preamble, server: SocketAddr, from: IpAddr) -> io::Result<Connection> {
         let mut stream = traffic::connect_from(server, SocketAddr::new(from, 0))?;
         stream.write_all(&preamble.encode(stream.local_addr()?))?;
+        stream.read_exact(&mut preamble.response().to_vec())?;
         Connection::greeted(stream)
     }
 

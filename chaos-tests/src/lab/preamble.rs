@@ -37,6 +37,14 @@ impl Preamble {
         }
     }
 
+    /// What a server sends before its greeting. Without the start of a ServerHello, the nodes would diagnose a plaintext endpoint.
+    pub fn response(self) -> &'static [u8] {
+        match self {
+            Preamble::ClientHello => &[0x16, 3, 3, 0, 1, 2],
+            Preamble::None | Preamble::ProxyHeader => &[],
+        }
+    }
+
     /// Reads it at a server.
     pub fn skip(self, stream: &mut impl Read) -> io::Result<()> {
         // Both headers end with the length of the rest.

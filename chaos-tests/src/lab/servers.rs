@@ -168,7 +168,7 @@ fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
 fn serve(mut stream: TcpStream, preamble: Preamble, greeting: Greeting) -> io::Result<()> {
     preamble.skip(&mut stream)?;
     stream.set_nodelay(true)?;
-    stream.write_all(&greeting.encode())?;
+    stream.write_all(&[preamble.response(), &greeting.encode()].concat())?;
     let mut buffer = vec![0; 16_384];
     let mut length = stream.read(&mut buffer)?;
     if let Some(pace) = [SMALL, BULK].into_iter().find(|pace| pace.command == buffer[0]) {

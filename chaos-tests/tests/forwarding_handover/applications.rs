@@ -10,7 +10,7 @@ use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::preamble::{Preamble, tls_config};
 use guideway_chaos_tests::lab::route::{Route, TLS_NAME};
 use guideway_chaos_tests::lab::servers::block;
-use guideway_chaos_tests::lab::site::{IPV4, Site, UNCONFIGURED};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
 use guideway_chaos_tests::nginx::Nginx;
 use guideway_chaos_tests::postgres::{Postgres, PsqlSession};
 use guideway_chaos_tests::process::Process;
@@ -29,6 +29,8 @@ const PYTHON: &str = "/usr/bin/python3";
 /// Longer than any run at nginx's `limit_rate`.
 const DOWNLOAD_BLOCKS: usize = 600;
 const BLOCK_BYTES: usize = 32_000;
+
+const HOST: u8 = ENDPOINTS[2];
 
 trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}
@@ -69,8 +71,8 @@ impl Applications {
             folder.path().display()
         );
         let by_header = format!("{keepalive} location / {{ return 200 'port $proxy_protocol_port\\n'; }}");
-        let (servers, postgres) = site.lab.inside(UNCONFIGURED, || {
-            let at = |route: &Route| SocketAddr::new(site.backend_host(UNCONFIGURED)[IPV4], route.port);
+        let (servers, postgres) = site.lab.inside(HOST, || {
+            let at = |route: &Route| SocketAddr::new(site.backend_host(HOST)[IPV4], route.port);
             let nginx = [
                 Nginx::serving(at(&routes[0]), "ssl http2", &by_name),
                 Nginx::serving(at(&routes[1]), "proxy_protocol", &by_header),
@@ -85,7 +87,7 @@ impl Applications {
             servers.1.output().pop().ok_or_else(|| servers.1.tail())
         });
         let objects = routes.each_mut().map(|route| {
-            route.endpoints = vec![(site.backend_host(UNCONFIGURED)[IPV4], 1)];
+            route.endpoints = vec![(site.backend_host(HOST)[IPV4], 1)];
             let mut objects = route.objects();
             objects[1]["spec"]["addresses"] = json!([{"value": site.addresses[IPV4]}]);
             objects

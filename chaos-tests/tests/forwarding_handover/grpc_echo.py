@@ -1,4 +1,7 @@
-"""A gRPC stream over TLS. `serve PORT CERTIFICATE KEY` echoes; `call TARGET CERTIFICATE NAME` prints each echo's number."""
+"""A gRPC stream over TLS.
+
+`serve PORT CERTIFICATE KEY` echoes, and `call TARGET CERTIFICATE NAME` prints the number of each echo.
+"""
 
 import sys
 import time

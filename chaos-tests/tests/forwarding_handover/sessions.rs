@@ -95,7 +95,12 @@ fn one_session(site: &Site, route: &Route, family: usize) {
             line["sni"],
             line["peer"]
         ]),
-        json!([preamble + 43_000, GREETING_BYTES + 43_000, name, peer]),
+        json!([
+            preamble + 43_000,
+            route.preamble.response().len() + GREETING_BYTES + 43_000,
+            name,
+            peer
+        ]),
         "{line}"
     );
     let mut lines = site.access_log();

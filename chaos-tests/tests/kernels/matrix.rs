@@ -199,9 +199,11 @@ fn auto_survives_on_linux_6_12() {
 }
 
 fn auto_survives(kernel: &'static str) {
+    // It may download the kernel, which the lab cannot.
+    let machine = Machine::new(kernel);
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
     let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
-    site.lab.join_guest(Machine::new(kernel), "virtio_net", Wiring::Plain);
+    site.lab.join_guest(machine, "virtio_net", Wiring::Plain);
     site.wait_for_members();
     site.gather_on(GUEST);
     let mut lab = GuestSite {
@@ -224,10 +226,12 @@ fn handover_survives_on_linux_6_12() {
 }
 
 fn handover_survives(kernel: &'static str) {
+    // It may download the kernel, which the lab cannot.
+    let machine = Machine::new(kernel);
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
     let routes = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(&site, preamble).with_servers(&site));
     routes.iter().for_each(|route| route.serve(&site));
-    site.lab.join_guest(Machine::new(kernel), "virtio_net", Wiring::Plain);
+    site.lab.join_guest(machine, "virtio_net", Wiring::Plain);
     site.wait_for_members();
     site.gather_on(GUEST);
     routes.iter().for_each(|route| route.serve(&site));

@@ -6,11 +6,12 @@ use serde_json::Value;
 
 use crate::api::Api;
 
-const LISTS: [&str; 5] = [
+const LISTS: [&str; 6] = [
     "guideway.dev/v1alpha1/nodes",
     "guideway.dev/v1alpha1/floatingaddresses",
     "gateway.networking.k8s.io/v1/gateways",
     "gateway.networking.k8s.io/v1/tcproutes",
+    "gateway.networking.k8s.io/v1/tlsroutes",
     "gateway.networking.k8s.io/v1/udproutes",
 ];
 
