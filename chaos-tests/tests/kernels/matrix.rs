@@ -238,7 +238,9 @@ fn handover_survives(kernel: &'static str) {
     let mut load = Load::new(STALL_TIMEOUT);
     load.add(&routes, 4);
     site.wait_sample(&[GUEST], "guideway_dataplane_kernel_handovers_total", &[], 4.0);
-    site.wait_for_handovers();
+    for node in [1, 2] {
+        site.wait_sample(&[node], "guideway_forwarding_flows", &[("state", "replica")], 4.0);
+    }
     load.assert_progress("after the handover");
     site.lab.cut_power(GUEST);
     site.wait_for_takeover(&[1, 2]);
