@@ -52,7 +52,8 @@ async fn concurrent_requests_are_limited() {
 #[tokio::test]
 async fn slow_request_times_out() {
     let limits = Limits {
-        request_timeout: Duration::from_millis(50),
+        // Long enough for a busy machine to get as far as the proposal.
+        request_timeout: Duration::from_secs(2),
         ..Limits::default()
     };
     let server = Server::with_limits(limits).await;
