@@ -72,7 +72,7 @@ fn import(directory: &Path, text: &str, code: i32) -> Printed {
 }
 
 /// The label of the endpoint that answers, or `none`.
-fn landing(listener: SocketAddr, client: Ipv4Addr) -> String {
+fn backend_for(listener: SocketAddr, client: Ipv4Addr) -> String {
     match traffic::ask(listener, client) {
         Ok(Answer::Label(label)) => label,
         Ok(Answer::Rejected) => "none".to_owned(),
@@ -81,7 +81,7 @@ fn landing(listener: SocketAddr, client: Ipv4Addr) -> String {
 }
 
 /// How often each label occurs, such as `blue=1 red=3`.
-fn tally(labels: impl Iterator<Item = String>) -> String {
+fn count_by_label(labels: impl Iterator<Item = String>) -> String {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for label in labels {
         *counts.entry(label).or_default() += 1;
@@ -109,7 +109,7 @@ fn weights_and_backups_agree() {
     let pair = Pair::start(&cluster, port, &sections);
     let expect = |counts: &str| {
         pair.agree(port, &counts.to_owned(), |listener| {
-            tally((0..40).map(|_| landing(listener, client)))
+            count_by_label((0..40).map(|_| backend_for(listener, client)))
         });
     };
     expect("blue=10 red=30");
@@ -135,7 +135,7 @@ fn single_writer_idioms_agree() {
     let pair = Pair::start(&cluster, first, &sections);
     let expect = |port: u16, label: &str| {
         pair.agree(port, &format!("{label}=6"), |listener| {
-            tally((0..6).map(|_| landing(listener, client)))
+            count_by_label((0..6).map(|_| backend_for(listener, client)))
         });
     };
     expect(first, "red");
@@ -173,13 +173,13 @@ fn least_connections_and_stickiness_agree() {
     });
     let both = BTreeSet::from(["blue", "red"].map(str::to_owned));
     pair.agree(sticky, &both, |listener| {
-        let landings = (1..=6).map(|number| {
-            let first = landing(listener, client(number));
+        let backends = (1..=6).map(|number| {
+            let first = backend_for(listener, client(number));
             let mut later = [shared, sticky, shared, sticky].into_iter();
-            let stays = later.all(|port| landing(SocketAddr::new(listener.ip(), port), client(number)) == first);
+            let stays = later.all(|port| backend_for(SocketAddr::new(listener.ip(), port), client(number)) == first);
             if stays { first } else { "moved".to_owned() }
         });
-        landings.collect::<BTreeSet<String>>()
+        backends.collect::<BTreeSet<String>>()
     });
 }
 
@@ -202,7 +202,7 @@ fn source_acls_and_the_proxy_protocol_agree() {
     let pair = Pair::start(&cluster, direct, &sections);
     let expected = ["red", "none", "red", "none"].map(str::to_owned);
     pair.agree(direct, &expected, |listener| {
-        clients.map(|client| landing(listener, client))
+        clients.map(|client| backend_for(listener, client))
     });
 
     pair.agree(proxied, &[true, false, false], |listener| {

@@ -11,7 +11,7 @@ use super::route::TLS_NAME;
 /// The client that [`Preamble::ProxyHeader`] names.
 pub const ORIGINAL_CLIENT: &str = "203.0.113.7";
 
-/// What a route's clients send first, and its servers skip. The rest of the connection is plain.
+/// The ClientHello or PROXY header that a route's clients send and its servers skip. The rest of the connection is plain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Preamble {
     /// Nothing.
@@ -23,7 +23,7 @@ pub enum Preamble {
 }
 
 impl Preamble {
-    /// Those with which a connection begins in the proxy.
+    /// The preambles that the proxy reads before a handover.
     pub const HANDED_OVER: [Preamble; 2] = [Preamble::ClientHello, Preamble::ProxyHeader];
 
     /// The bytes of a client.
@@ -37,7 +37,7 @@ impl Preamble {
         }
     }
 
-    /// What a server sends before its greeting. Without the start of a ServerHello, the nodes would diagnose a plaintext endpoint.
+    /// The server's reply to the preamble. Without the start of a ServerHello, the nodes would diagnose a plaintext endpoint.
     pub fn response(self) -> &'static [u8] {
         match self {
             Preamble::ClientHello => &[0x16, 3, 3, 0, 1, 2],

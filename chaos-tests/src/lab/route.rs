@@ -88,7 +88,7 @@ pub struct Route {
     pub servers: BTreeMap<u8, Server>,
     /// Whether its policy leaves the mode to the pool.
     pub inherits_mode: bool,
-    /// What its connections begin with.
+    /// The preamble of its connections.
     pub preamble: Preamble,
     /// `forwarding.preserveClientAddress`
     pub preserves_client_address: bool,

@@ -61,7 +61,7 @@ pub type Permits = Box<dyn Any + Send>;
 pub struct Connection {
     /// Its ID, which it keeps on this node.
     pub id: LocalSessionId,
-    /// What its packets do not tell.
+    /// The session labels, which cannot be read from packets.
     pub labels: SessionLabels,
     /// Toward the client and toward the endpoint.
     pub sockets: [SocketState; 2],
@@ -69,7 +69,7 @@ pub struct Connection {
     pub age: Duration,
     /// Bytes received from the client and from the endpoint.
     pub bytes: [u64; 2],
-    /// Which of them has sent its FIN.
+    /// Whether the client and the endpoint have each sent a FIN.
     pub has_ended: [bool; 2],
 }
 

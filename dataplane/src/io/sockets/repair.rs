@@ -27,7 +27,7 @@ const TIMESTAMP_OPTION_BYTES: u32 = 12;
 /// Unsent bytes that a socket takes before its handover. A pause lasts until they are delivered.
 const UNSENT_BYTES: libc::c_int = 64 << 10;
 
-/// What a connection's handshake has negotiated.
+/// The TCP options negotiated in the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Negotiated {
     /// Timestamps and SACK.
