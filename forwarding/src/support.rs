@@ -70,6 +70,9 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     if matches!(tls, Some(TlsHandling::Terminate { .. })) {
         return Some("TLS termination needs the proxy; use tls.mode Passthrough".to_owned());
     }
+    if listener.socket.protocol == Protocol::Udp && (tls.is_some() || route.pool.quic.is_some()) {
+        return Some("QUIC routing needs the proxy; set forwarding.mode to Proxy or Auto".to_owned());
+    }
     if starts_in_proxy && mode == ForwardingMode::DirectReturn {
         let setting = if tls.is_some() {
             "a TLS listener"

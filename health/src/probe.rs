@@ -5,6 +5,7 @@ mod grpc;
 mod http;
 mod mysql;
 mod proxy_header;
+mod quic;
 mod send_expect;
 mod sockets;
 mod steps;
@@ -63,6 +64,8 @@ enum Failure {
     Status { target: SocketAddr, status: u16 },
     #[error("DNS server {target} returned RCODE {code}")]
     Dns { target: SocketAddr, code: u8 },
+    #[error("{target} offers neither QUIC version 1 nor 2")]
+    QuicVersion { target: SocketAddr },
     #[error("{target} sent an invalid HTTP/1.1 response")]
     NotHttp { target: SocketAddr },
     #[error("TLS handshake with {target} failed: {source}")]
@@ -100,6 +103,7 @@ impl Failure {
             | Failure::NotExpected { .. }
             | Failure::Status { .. }
             | Failure::Dns { .. }
+            | Failure::QuicVersion { .. }
             | Failure::NotHttp { .. }
             | Failure::Tls { .. }
             | Failure::NotMySql { .. }
@@ -172,9 +176,13 @@ pub(crate) async fn poll_agent(poll: &Watched, request: &[u8], sockets: &Sockets
         .ok()
 }
 
-/// Runs the parsers of HTTP, gRPC and agent responses on `bytes`, for fuzzing.
+/// Runs the parsers of HTTP, gRPC, QUIC and agent responses on `bytes`, for fuzzing.
 pub fn parse_responses(bytes: &[u8]) {
-    std::hint::black_box((http::response::parse(bytes, &[200]), grpc::outcome(bytes)));
+    std::hint::black_box((
+        http::response::parse(bytes, &[200]),
+        grpc::outcome(bytes),
+        quic::offers_version(bytes),
+    ));
     crate::core::agent::AgentState::default().apply(bytes);
 }
 
@@ -187,6 +195,7 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
         (Probe::Sessions | Probe::Agent, _) => Ok(()),
         (Probe::Udp(exchange), _) => datagram::exchange(target, sockets.sources, check.proxy, exchange).await,
         (Probe::Dns(dns), _) => datagram::query_dns(target, sockets.sources, check.proxy, dns).await,
+        (Probe::Quic, _) => Box::pin(quic::negotiate_version(target, sockets.sources, check.proxy)).await,
         (Probe::Steps(steps), _) => Box::pin(steps::run(cx, steps)).await,
         (Probe::Tls(tls), _) => Box::pin(run_over_tls(cx, tls)).await,
         (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), Some(tls)) => {
@@ -227,6 +236,7 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
         | Probe::MySql
         | Probe::Udp(_)
         | Probe::Dns(_)
+        | Probe::Quic
         | Probe::Steps(_)
         | Probe::Sessions
         | Probe::Agent => Ok(()),

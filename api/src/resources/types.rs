@@ -185,6 +185,8 @@ pub(crate) enum ChoiceReason {
     RoundRobin,
     LeastConnections,
     Datagram,
+    Replica,
+    ConnectionId,
 }
 
 impl From<Why> for ChoiceReason {
@@ -200,6 +202,8 @@ impl From<Why> for ChoiceReason {
             Why::RoundRobin => Self::RoundRobin,
             Why::LeastConnections => Self::LeastConnections,
             Why::Datagram => Self::Datagram,
+            Why::Replica => Self::Replica,
+            Why::ConnectionId => Self::ConnectionId,
         }
     }
 }

@@ -21,9 +21,10 @@ pub(crate) struct Closing(BTreeMap<(String, Vec<Kind>, NodeId), u64>);
 
 impl Closing {
     pub(crate) fn add(&mut self, id: SessionId, row: &SessionRow) {
-        // Sessions record only the route's name. For TCP, SNI suggests which kind to try first.
+        // Sessions record only the route's name. SNI suggests which kind to try first.
         let kinds = match (row.id.protocol, &row.sni) {
-            (Protocol::Udp, _) => vec![Kind::UdpRoute],
+            (Protocol::Udp, Some(_)) => vec![Kind::TlsRoute, Kind::UdpRoute],
+            (Protocol::Udp, None) => vec![Kind::UdpRoute, Kind::TlsRoute],
             (Protocol::Tcp, Some(_)) => vec![Kind::TlsRoute, Kind::TcpRoute],
             (Protocol::Tcp, None) => vec![Kind::TcpRoute, Kind::TlsRoute],
         };

@@ -254,6 +254,7 @@ impl Services {
         match (mode, attachment.tls) {
             // The status says so without a report, of which a shared port would need thousands.
             (ForwardingMode::Auto, Some(TlsHandling::Terminate { .. })) => None,
+            (ForwardingMode::Auto, Some(_)) if listener.socket.protocol == Protocol::Udp => None,
             (ForwardingMode::Auto, _) => self.proxied.insert(subject, obstacle),
             _ => self.refused.insert((listener.socket, subject), obstacle),
         };
@@ -266,6 +267,10 @@ impl Services {
         else {
             return;
         };
+        // The kernel has no flows of a QUIC listener.
+        if attachment.tls.is_some() && listener.socket.protocol == Protocol::Udp {
+            return;
+        }
         let pool = attachment.route.map(|route| Arc::clone(&route.pool));
         let front = (&**attachment.settings, attachment.tls);
         let starts_in_proxy = (attachment.route).is_some_and(|route| support::starts_in_proxy(listener, front, route));

@@ -59,7 +59,7 @@ pub(super) async fn query_dns(
 }
 
 /// A connected socket, and the PROXY header of its datagrams.
-async fn connect(
+pub(super) async fn connect(
     target: SocketAddr,
     sources: Sources,
     proxy: Option<ProxyVersion>,

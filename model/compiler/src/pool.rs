@@ -77,6 +77,7 @@ impl PoolBuilder<'_> {
         } else {
             affinity(self.state, route)
         };
+        pool.quic = backend_traffic::of_rule(self.state, route).and_then(|policy| policy.spec.affinity.quic_settings());
         pool.balancing = balancing;
         pool.standby = standby;
         pool.group = group;

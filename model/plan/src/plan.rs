@@ -23,8 +23,8 @@ pub use self::pool::{AffinityGroup, Balancing, Entry, Pool, PoolId, Standby, Sta
 pub use self::tls::{BackendTls, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
 pub use guideway_resources::settings::{
     Affinity, AffinityKind, Algorithm, Amplification, BackendSettings, Certificate, ClientPrefix, ClientSettings,
-    ClientTrust, DatagramBounds, GuardSettings, Keepalive, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication,
-    SourceFilter, UdpSettings,
+    ClientTrust, DatagramBounds, GuardSettings, Keepalive, ProxyIn, ProxyOut, ProxyVersion, QuicSettings, Rate,
+    Refusal, Replication, SourceFilter, UdpSettings,
 };
 
 /// The data plane's complete, immutable configuration. Unchanged tables and listeners are shared with the previous
@@ -57,7 +57,7 @@ pub struct Listener {
 pub enum ListenerService {
     /// TCP and UDP: one listener owns the port, and one route gets all its traffic.
     Opaque(OpaqueListener),
-    /// TLS: the SNI selects the listener and the route.
+    /// TLS, and on a UDP socket QUIC: the SNI selects the listener and the route.
     Tls(Arc<TlsPort>),
 }
 

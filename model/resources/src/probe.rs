@@ -78,6 +78,7 @@ impl Check {
             Probe::Tcp(_)
             | Probe::Udp(_)
             | Probe::Dns(_)
+            | Probe::Quic
             | Probe::Tls(_)
             | Probe::MySql
             | Probe::Sessions
@@ -110,6 +111,8 @@ pub enum Probe {
     Grpc(GrpcProbe),
     /// No probe: only the agent decides (see [`AgentProbe`]).
     Agent,
+    /// Elicits a QUIC Version Negotiation packet (RFC 9000, 6).
+    Quic,
 }
 
 impl Probe {
@@ -122,6 +125,7 @@ impl Probe {
             Probe::Http(_) => "HTTP",
             Probe::Udp(_) => "UDP",
             Probe::Dns(_) => "DNS",
+            Probe::Quic => "QUIC",
             Probe::Tls(_) => "TLS",
             Probe::MySql => "MySQL",
             Probe::Sessions => "Passive",
@@ -234,7 +238,7 @@ impl Watched {
     pub fn tcp_targets(&self) -> Vec<SocketAddr> {
         let target = self.target();
         let mut targets = match &self.check.probe {
-            Probe::Udp(_) | Probe::Dns(_) | Probe::Sessions | Probe::Agent => Vec::new(),
+            Probe::Udp(_) | Probe::Dns(_) | Probe::Quic | Probe::Sessions | Probe::Agent => Vec::new(),
             Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql | Probe::Grpc(_) => vec![target],
             Probe::Steps(steps) => {
                 let ports = steps.iter().filter_map(|step| match step {

@@ -57,7 +57,7 @@ pub use self::backend_traffic_policy::{
     AffinityReplication, AffinityType, BackendAffinity, BackendForwarding, BackendLoadBalancer, BackendProxyProtocol,
     BackendProxyUdp, BackendProxyVersion, BackendTcpTimeout, BackendTimeout, BackendTrafficPolicy,
     BackendTrafficPolicySpec, BackendUdp, CircuitBreaker, ClientIpAffinity, LoadBalancerType,
-    PerEndpointCircuitBreaker, UdpBalancing, UdpMode,
+    PerEndpointCircuitBreaker, QuicAffinity, UdpBalancing, UdpMode,
 };
 pub use self::ban::{Ban, BanGateway, BanSpec};
 pub use self::blob::Blob;

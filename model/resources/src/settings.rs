@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::network::Network;
 
-pub use self::balancing::{Affinity, AffinityKind, Algorithm, Replication};
+pub use self::balancing::{Affinity, AffinityKind, Algorithm, QuicSettings, Replication};
 pub use self::guard::{Amplification, ClientPrefix, DatagramBounds, GuardSettings, Rate, Refusal};
 pub use self::port_range::PortRange;
 pub use self::sources::SourceFilter;

@@ -74,9 +74,13 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
                 _ => Availability::Up,
             };
             items.insert(Key::Listener(name.clone()), Item::of(availability));
+            // A TLSRoute has one name, for TLS and QUIC together.
+            let protocol = match listener.service {
+                ListenerService::Opaque(_) => listener.socket.protocol,
+                ListenerService::Tls(_) => Protocol::Tcp,
+            };
             for route in served {
-                let Some(facts) = routes.get_mut(&route_name(&route.namespace, &route.name, listener.socket.protocol))
-                else {
+                let Some(facts) = routes.get_mut(&route_name(&route.namespace, &route.name, protocol)) else {
                     continue;
                 };
                 facts.listeners.insert(name.clone());

@@ -168,6 +168,12 @@ impl<'a> Reviewer<'a> {
             }
             ListenerService::Tls(port) => self.by_name(socket, port),
         }?;
+        let is_by_name = matches!(listener.service, ListenerService::Tls(_));
+        if socket.protocol == Protocol::Udp && (is_by_name || route.pool.quic.is_some()) {
+            self.add_step(
+                "a known QUIC connection ID selects its endpoint; the following steps are for a new connection",
+            );
+        }
         self.review.route = Some(format!("{}/{}", route.namespace, route.name));
         Some((route.pool.key_socket(socket, range), route))
     }
@@ -204,7 +210,8 @@ impl<'a> Reviewer<'a> {
     /// The route of a TLS port for the server name.
     fn by_name(&mut self, socket: SocketKey, port: &'a TlsPort) -> Option<&'a Route> {
         let settings = port.listeners.iter().map(|listener| &*listener.settings);
-        self.explain_proxy_policy(ProxyIn::strictest(settings).map(|proxy| &**proxy));
+        let proxy = ProxyIn::strictest(settings).filter(|_| socket.protocol == Protocol::Tcp);
+        self.explain_proxy_policy(proxy.map(|proxy| &**proxy));
         let sni = self.request.sni.as_deref();
         let server_name = match sni {
             Some(name) => format!("server name {name:?}"),

@@ -94,10 +94,11 @@ pub fn unenforceable(state: &dyn StateView, owner: &Owner<'_>, listener: &Listen
 ///
 /// A Gateway-wide setting does not apply to TCP and UDP listeners if another listener terminates TLS.
 fn requirement(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Option<(String, String)> {
-    if terminates(listener) || !matches!(listener.protocol.as_str(), "TCP" | "UDP" | "TLS") {
+    let is_tls = listener.protocol == "TLS" || crate::listener::serves_quic(state, listener);
+    if terminates(listener) || !(is_tls || matches!(listener.protocol.as_str(), "TCP" | "UDP")) {
         return None;
     }
-    let covers = |is_named: bool| is_named || listener.protocol == "TLS" || !owner.listeners.iter().any(terminates);
+    let covers = |is_named: bool| is_named || is_tls || !owner.listeners.iter().any(terminates);
     if let Some((validation, is_named)) = owner.gateway.frontend_validation(listener.port)
         && !is_fallback(validation)
         && covers(is_named)

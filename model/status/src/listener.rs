@@ -2,8 +2,11 @@
 
 use guideway_plan::node::Protocol;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
+use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::{Listener, RouteGroupKind, TlsMode};
 
+use crate::owner::Owner;
 use crate::view::StateView;
 
 /// The maximum number of listeners of a Gateway, including those of its ListenerSets.
@@ -41,6 +44,7 @@ impl Shape<'_> {
     pub(crate) fn transport(&self) -> Option<Protocol> {
         self.carries.map(|kind| match kind {
             Kind::UdpRoute => Protocol::Udp,
+            _ if self.listener.is_quic() => Protocol::Udp,
             _ => Protocol::Tcp,
         })
     }
@@ -62,6 +66,21 @@ pub fn terminates(listener: &Listener) -> bool {
     listener.protocol == "TLS" && mode == TlsMode::Terminate
 }
 
+/// Whether a listener serves QUIC. Older levels store the protocol like any unsupported one.
+pub fn serves_quic(state: &dyn StateView, listener: &Listener) -> bool {
+    listener.is_quic() && state.level() >= level::QUIC
+}
+
+/// For each listener that a route is attached to, whether it serves QUIC.
+pub fn quic_attachments(state: &dyn StateView, route: &ObjectKey) -> Vec<bool> {
+    let points = state.index().attachments_of(route);
+    let is_quic = points.iter().map(|(point, _)| {
+        let listeners = Owner::of(state, &point.owner).map_or(&[][..], |owner| owner.listeners);
+        (listeners.iter()).any(|listener| listener.name == point.listener && listener.is_quic())
+    });
+    is_quic.collect()
+}
+
 /// A kind of route as `supportedKinds` has it.
 fn route_kind(kind: Kind) -> RouteGroupKind {
     let info = kind.info();
@@ -77,6 +96,7 @@ pub(crate) fn shape<'a>(state: &dyn StateView, listener: &'a Listener) -> Shape<
         "TCP" => Some(Kind::TcpRoute),
         "UDP" => Some(Kind::UdpRoute),
         "TLS" => Some(Kind::TlsRoute),
+        Listener::QUIC if serves_quic(state, listener) => Some(Kind::TlsRoute),
         _ => None,
     };
     let carries_tcp = state.enforces_settings() && terminates(listener);

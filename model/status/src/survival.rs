@@ -34,6 +34,13 @@ pub(crate) fn of_route(
             "a listener that terminates TLS needs the proxy",
         ));
     }
+    if mode == ForwardingMode::Auto && listeners.iter().all(|(listener, _)| listener.is_quic()) {
+        return Some(Derived::fails(
+            SURVIVES_NODE_LOSS,
+            "Proxy",
+            "a QUIC listener needs the proxy",
+        ));
+    }
     let mut is_probing = false;
     for (listener, _) in listeners {
         let subject = Subject {
@@ -69,7 +76,9 @@ pub(crate) fn of_route(
     } else {
         "NAT"
     };
-    let message = if listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
+    let message = if listeners.iter().any(|(listener, _)| listener.is_quic()) {
+        "new TLS connections are handed over to the kernel after the ClientHello; QUIC connections are proxied"
+    } else if listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
         "new connections are handed over to the kernel after the ClientHello, and then any other node can continue them"
     } else {
         "the kernel forwards new sessions, and any other node can continue them"

@@ -159,9 +159,9 @@ impl Reader {
             .filter(|_| found.is_string())
         {
             Some(ListenerProtocol::Tcp | ListenerProtocol::Tls) => Some(Protocol::Tcp),
-            Some(ListenerProtocol::Udp) => Some(Protocol::Udp),
+            Some(ListenerProtocol::Udp | ListenerProtocol::Quic) => Some(Protocol::Udp),
             None => {
-                self.invalid("protocol", &found, "must be TCP, TLS or UDP");
+                self.invalid("protocol", &found, "must be TCP, TLS, UDP or QUIC");
                 None
             }
         }

@@ -49,7 +49,13 @@ pub(super) fn add_details(
                 choice.affinity_entry = name;
             }
         }
-        Why::Grace | Why::Standby | Why::RoundRobin | Why::LeastConnections | Why::Datagram => {}
+        Why::Grace
+        | Why::Standby
+        | Why::RoundRobin
+        | Why::LeastConnections
+        | Why::Datagram
+        | Why::Replica
+        | Why::ConnectionId => {}
     }
 }
 

@@ -148,6 +148,8 @@ pub(crate) fn describe_choice(reason: Why) -> &'static str {
         Why::RoundRobin => "round robin: it was this endpoint's turn on the session's node",
         Why::LeastConnections => "least connections: the session's node had the fewest sessions per weight here",
         Why::Datagram => "per-datagram balancing: this flow carries the endpoint's share of the sender's datagrams",
+        Why::Replica => "another node had this flow, and replicated its endpoint",
+        Why::ConnectionId => "the QUIC connection ID belongs to this endpoint",
         Why::Redispatch => {
             "the selected endpoint was unreachable, so the session was redispatched to the next one in the table"
         }

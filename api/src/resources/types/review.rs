@@ -27,7 +27,7 @@ pub(crate) struct RouteReviewSpec {
     /// address:port of the client.
     #[schemars(with = "String")]
     pub(crate) client: Option<Value>,
-    /// SNI server name in the ClientHello, for TLS listeners.
+    /// SNI server name in the ClientHello, for TLS and QUIC listeners.
     #[schemars(with = "String")]
     pub(crate) sni: Option<Value>,
     /// Endpoints to treat as removed, as address:port.
@@ -45,6 +45,8 @@ pub(crate) enum ListenerProtocol {
     Tcp,
     Tls,
     Udp,
+    #[serde(alias = "guideway.dev/QUIC")]
+    Quic,
 }
 
 /// The result of the review.

@@ -69,6 +69,10 @@ pub enum Why {
     LeastConnections,
     /// The flow carries this endpoint's share of a sender's datagrams.
     Datagram,
+    /// Another node had this UDP flow there.
+    Replica,
+    /// The QUIC connection ID belongs to this endpoint.
+    ConnectionId,
 }
 
 /// Why no endpoint was selected.

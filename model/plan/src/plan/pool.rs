@@ -9,7 +9,7 @@ use std::sync::Arc;
 use guideway_maglev::Table;
 use guideway_resources::meta::Uid;
 use guideway_resources::probe::{Check, Passive};
-use guideway_resources::settings::{Affinity, BackendSettings};
+use guideway_resources::settings::{Affinity, BackendSettings, QuicSettings};
 use serde::{Deserialize, Serialize};
 
 use super::{BackendTls, Phase};
@@ -35,6 +35,8 @@ pub struct Pool {
     pub number: PoolNumber,
     /// The session affinity.
     pub affinity: Affinity,
+    /// Its settings for affinity by QUIC connection ID, if its policy has that type.
+    pub quic: Option<QuicSettings>,
     /// The active generation's table. Its targets are a prefix of `entries`.
     pub table: Arc<Table>,
     /// One entry for each of `table.targets()`, in order, followed by the targets of other tables and by draining and
@@ -113,6 +115,7 @@ impl Pool {
             id,
             number: PoolNumber::default(),
             affinity: Affinity::default(),
+            quic: None,
             table,
             entries,
             prepared: None,

@@ -65,8 +65,12 @@ pub(super) const LISTENER: &[Row] = &[
     warns(
         "",
         "protocol",
-        |found| !["TCP", "UDP", "TLS"].iter().any(|served| found.value == served),
-        "only TCP, UDP and TLS listeners are served; use TCP for HTTP, and TLS for HTTPS",
+        |found| {
+            !["TCP", "UDP", "TLS", crate::resource::Listener::QUIC]
+                .iter()
+                .any(|served| found.value == served)
+        },
+        "only TCP, UDP, TLS and guideway.dev/QUIC listeners are served; use TCP for HTTP, and TLS for HTTPS",
     ),
     applies("tls", "mode"),
     warns(

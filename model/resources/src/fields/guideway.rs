@@ -151,8 +151,8 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     warns(
         "",
         "udp",
-        |found| targets_only(found, &["TCPRoute", "TLSRoute"]),
-        "has no effect on a TCPRoute or TLSRoute",
+        |found| targets_only(found, &["TCPRoute"]),
+        "has no effect on a TCPRoute",
     ),
     applies(
         "timeout.tcp",
@@ -163,7 +163,14 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     applies("udp", "balancing"),
     applies("loadBalancer", "type"),
     applies("affinity.clientIP", "group"),
-    applies("affinity", "type replication"),
+    warns(
+        "affinity",
+        "type",
+        |found| found.value == "QUIC" && targets_only(found, &["TCPRoute"]),
+        "QUIC has no effect on a TCPRoute",
+    ),
+    applies("affinity", "replication"),
+    applies("affinity.quic", "serverIDLength"),
     applies("forwarding", "mode preserveClientAddress"),
     applies("affinity.clientIP", "ipv4PrefixLength ipv6PrefixLength timeout"),
     applies("proxyProtocol", "version udp checksum"),

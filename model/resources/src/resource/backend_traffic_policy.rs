@@ -18,7 +18,7 @@ use crate::meta::{ObjectMeta, is_default};
 use crate::settings::{BackendSettings, UdpSettings};
 use crate::validation::FieldErrors;
 
-pub use self::affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity};
+pub use self::affinity::{AffinityReplication, AffinityType, BackendAffinity, ClientIpAffinity, QuicAffinity};
 pub use self::circuit_breaker::{CircuitBreaker, PerEndpointCircuitBreaker};
 pub use self::forwarding::BackendForwarding;
 pub use self::load_balancer::{BackendLoadBalancer, LoadBalancerType, UdpBalancing};
@@ -217,6 +217,7 @@ impl Rules for BackendTrafficPolicy {
         }
         spec.affinity.check("spec.affinity", errors);
         spec.check_balancing(errors);
+        spec.check_quic(errors);
         if let Some(health) = &spec.health_check {
             health.check("spec.healthCheck", errors);
         }

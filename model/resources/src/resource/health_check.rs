@@ -303,8 +303,10 @@ impl ActiveHealthCheck {
     }
 
     fn is_extended(&self) -> bool {
-        self.check_type == ActiveHealthCheckType::GRPC
-            || self.proxy_protocol.is_some()
+        matches!(
+            self.check_type,
+            ActiveHealthCheckType::GRPC | ActiveHealthCheckType::QUIC
+        ) || self.proxy_protocol.is_some()
             || self.http.as_ref().is_some_and(HttpActiveHealthCheck::is_extended)
             || self.tcp.as_ref().is_some_and(|tcp| !tcp.steps.is_empty())
             || !is_default(&self.settings().options)

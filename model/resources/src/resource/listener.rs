@@ -29,7 +29,7 @@ pub struct Listener {
     /// Port.
     #[schemars(range(min = 1))]
     pub port: u16,
-    /// `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP` or `domain/name`.
+    /// `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP`, `guideway.dev/QUIC` or another `domain/name`.
     #[schemars(length(min = 1, max = 255), regex(pattern = format::LISTENER_PROTOCOL))]
     pub protocol: String,
     /// TLS toward clients.
@@ -38,6 +38,16 @@ pub struct Listener {
     /// Which routes may attach.
     #[serde(default)]
     pub allowed_routes: AllowedRoutes,
+}
+
+impl Listener {
+    /// The protocol of a listener that routes QUIC connections by server name.
+    pub const QUIC: &str = "guideway.dev/QUIC";
+
+    /// Whether its protocol is [`Listener::QUIC`].
+    pub fn is_quic(&self) -> bool {
+        self.protocol == Listener::QUIC
+    }
 }
 
 /// TLS toward the clients of a listener.

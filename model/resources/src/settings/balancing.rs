@@ -61,3 +61,10 @@ pub enum Replication {
     /// Every entry.
     Always,
 }
+
+/// The settings of affinity by QUIC connection ID.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QuicSettings {
+    /// The length of the QUIC-LB server ID in the endpoints' connection IDs, if they have one.
+    pub server_id_length: Option<u8>,
+}

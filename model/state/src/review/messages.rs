@@ -99,6 +99,8 @@ pub(super) fn why(why: Why) -> &'static str {
         Why::Pin => "the session is pinned to it",
         Why::Affinity => "the client has an affinity entry",
         Why::Grace => "the failed node's table selects it, until the failover grace period ends",
+        Why::Replica => "another node had the flow there",
+        Why::ConnectionId => "the QUIC connection ID belongs to it",
         Why::Redispatch => "the chosen endpoint could not be reached",
         Why::Standby => "it is a standby endpoint, and no primary endpoint takes sessions",
         Why::RoundRobin | Why::LeastConnections | Why::Datagram => "it is the only endpoint that takes new sessions",

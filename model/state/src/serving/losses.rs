@@ -167,6 +167,10 @@ fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
     if state.level() < State::AUTO_FORWARDING {
         return Some("a TLS listener needs the proxy; set forwarding.mode to Proxy");
     }
+    let quic = guideway_status::listener::quic_attachments(state, route);
+    if !quic.is_empty() && !quic.contains(&false) {
+        return Some("a QUIC listener needs the proxy; set forwarding.mode to Proxy or Auto");
+    }
     let points = state.index().attachments_of(route);
     let is_terminated = points.iter().all(|(point, _)| {
         let listeners = Owner::of(state, &point.owner).map_or(&[][..], |owner| owner.listeners);

@@ -234,7 +234,7 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
     }
     for listener in listeners {
         found.insert(Exposed::Port(listener.port), "spec.listeners[].port");
-        if listener.protocol == "TLS" {
+        if listener.protocol == "TLS" || listener.is_quic() {
             let name = HostKey::of(listener.hostname.as_deref());
             found.insert(Exposed::Hostname(name), "spec.listeners[].hostname");
         }

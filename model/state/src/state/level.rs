@@ -77,6 +77,9 @@ impl State {
     /// `disconnect` in a KubernetesSource.
     pub const METALLB_MIGRATION: u32 = level::METALLB_MIGRATION;
 
+    /// The level that introduced QUIC listeners, QUIC affinity, and replication of proxied UDP flows.
+    pub const QUIC: u32 = level::QUIC;
+
     /// An object as the current level stores it. Binaries below level 8 do not keep an explicit `mode: Proxy`.
     pub fn at_level(&self, mut object: Object) -> Object {
         if let Object::BackendTrafficPolicy(policy) = &mut object
@@ -185,6 +188,7 @@ impl Command {
                     .fold(State::OLDEST_LEVEL, u32::max)
             }
             Command::Mirror(mirror) if mirror.put.iter().any(has_extended_check) => State::EXTENDED_CHECKS,
+            Command::Mirror(mirror) if mirror.put.iter().any(has_quic_affinity) => State::QUIC,
             Command::Mirror(_) => State::KUBERNETES_SOURCES,
             Command::ReportAddresses { reports, .. }
                 if reports
@@ -226,6 +230,7 @@ impl Command {
 fn object_level(object: &Object) -> u32 {
     match object {
         _ if has_extended_check(object) => State::EXTENDED_CHECKS,
+        _ if has_quic(object) => State::QUIC,
         Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
         Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
         Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
@@ -258,6 +263,18 @@ fn object_level(object: &Object) -> u32 {
         }
         _ => object.kind().level(),
     }
+}
+
+fn has_quic(object: &Object) -> bool {
+    match object {
+        Object::Gateway(gateway) => gateway.spec.listeners.iter().any(|listener| listener.is_quic()),
+        Object::ListenerSet(set) => set.spec.listeners.iter().any(|listener| listener.is_quic()),
+        _ => has_quic_affinity(object),
+    }
+}
+
+fn has_quic_affinity(object: &Object) -> bool {
+    matches!(object, Object::BackendTrafficPolicy(policy) if policy.spec.affinity.quic_settings().is_some())
 }
 
 fn has_extended_check(object: &Object) -> bool {

@@ -5,7 +5,7 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::quota::RuntimeMeasure;
 use guideway_resources::resource::{
-    AnyPolicy, AnyRoute, ClientTrafficPolicy, Gateway, IpProtocol, Listener, SessionAffinity,
+    AnyPolicy, AnyRoute, BackendTrafficPolicy, ClientTrafficPolicy, Gateway, IpProtocol, Listener, SessionAffinity,
 };
 use guideway_status::index::{backend_key, parent_key, parent_of_set, target_key};
 use guideway_status::listener::terminates;
@@ -70,6 +70,9 @@ impl State {
         }
         if let Some(route) = object.as_route() {
             context.route(&route, &mut warnings);
+        }
+        if let Object::BackendTrafficPolicy(policy) = object {
+            warnings.extend(context.unused_without_quic(policy));
         }
         if let Some(policy) = object.as_policy() {
             context.policy(&policy, &mut warnings);
@@ -192,7 +195,7 @@ impl Context<'_> {
                 let key = parent_key(parent, &route.metadata.namespace);
                 let listeners = key.map(|key| self.listeners(&key, parent.section_name.as_deref()));
                 let mut listeners = listeners.unwrap_or_default().into_iter();
-                listeners.any(|listener| listener.protocol == "TLS" && !terminates(listener))
+                listeners.any(|listener| listener.is_quic() || listener.protocol == "TLS" && !terminates(listener))
             })
     }
 
@@ -229,6 +232,33 @@ impl Context<'_> {
         }
     }
 
+    /// Fields that need datagrams, in a policy for TLSRoutes of which none names a QUIC listener.
+    fn unused_without_quic(&self, policy: &BackendTrafficPolicy) -> Vec<String> {
+        let (spec, namespace) = (&policy.spec, &policy.metadata.namespace);
+        let has_quic = |route: AnyRoute<'_>| {
+            route.spec.parent_refs.iter().any(|parent| {
+                let key = parent_key(parent, namespace);
+                let listeners = key.map(|key| self.listeners(&key, parent.section_name.as_deref()));
+                listeners.into_iter().flatten().any(Listener::is_quic)
+            })
+        };
+        let targets = spec.target_refs.iter();
+        let keys: Vec<ObjectKey> = targets.filter_map(|target| target_key(target, namespace)).collect();
+        let is_stream = |key: &ObjectKey| match key.kind {
+            Kind::TlsRoute => !self.get(key).and_then(Object::as_route).is_some_and(has_quic),
+            kind => kind == Kind::TcpRoute,
+        };
+        let is_unused = keys.iter().all(is_stream) && keys.iter().any(|key| key.kind == Kind::TlsRoute);
+        let fields = [
+            ("udp", spec.udp != Default::default()),
+            ("affinity.type QUIC", spec.affinity.quic_settings().is_some()),
+        ];
+        let unused = fields.into_iter().filter(|(_, is_set)| *is_set && is_unused);
+        unused
+            .map(|(field, _)| format!("spec.{field} has no effect on a TLSRoute without a QUIC listener"))
+            .collect()
+    }
+
     /// The listeners of a Gateway or ListenerSet, or the one with a name.
     fn listeners(&self, owner: &ObjectKey, section: Option<&str>) -> Vec<&Listener> {
         let listeners: &[Listener] = match self.get(owner) {
@@ -257,8 +287,10 @@ impl Context<'_> {
             }
         }
         type Needs = (&'static str, fn(&Listener) -> bool);
-        let stream: Needs = ("TCP or TLS", |listener| listener.protocol != "UDP");
-        let udp: Needs = ("UDP", |listener| listener.protocol == "UDP");
+        let stream: Needs = ("TCP or TLS", |listener| {
+            listener.protocol != "UDP" && !listener.is_quic()
+        });
+        let udp: Needs = ("UDP", |listener| listener.protocol == "UDP" || listener.is_quic());
         let tls: Needs = ("TLS", |listener| listener.protocol == "TLS");
         let terminating: Needs = ("TLS Terminate", terminates);
         let fields = [

@@ -141,9 +141,11 @@ fn why(value: &str) -> Result<Why, &'static str> {
         ("roundrobin", Why::RoundRobin),
         ("leastconnections", Why::LeastConnections),
         ("datagram", Why::Datagram),
+        ("replica", Why::Replica),
+        ("connectionid", Why::ConnectionId),
     ];
     let found = all.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(value));
-    let rule = "must be one of table, leaving, pin, affinity, grace, redispatch, standby, roundrobin, leastconnections, datagram";
+    let rule = "must be one of table, leaving, pin, affinity, grace, redispatch, standby, roundrobin, leastconnections, datagram, replica, connectionid";
     found.map(|(_, why)| why).ok_or(rule)
 }
 

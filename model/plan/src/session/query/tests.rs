@@ -125,7 +125,7 @@ fn parse_errors_name_the_field() {
         ("why>pin", "why: \"pin\": must be compared with = or !="),
         (
             "why=luck",
-            "must be one of table, leaving, pin, affinity, grace, redispatch, standby, roundrobin, leastconnections, datagram",
+            "must be one of table, leaving, pin, affinity, grace, redispatch, standby, roundrobin, leastconnections, datagram, replica, connectionid",
         ),
         (
             "state=Open",

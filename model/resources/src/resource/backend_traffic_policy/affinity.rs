@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::format::is_label_value;
 use crate::meta::is_default;
-use crate::resource::TimeSpan;
 use crate::resource::time_span::DurationBounds;
-use crate::settings::{Affinity, AffinityKind, Replication};
+use crate::resource::{BackendTrafficPolicySpec, TimeSpan, UdpMode};
+use crate::settings::{Affinity, AffinityKind, ForwardingMode, QuicSettings, Replication};
 use crate::validation::FieldErrors;
 
 /// The default affinity timeout: three hours, as for a Kubernetes Service.
@@ -27,6 +27,9 @@ pub struct BackendAffinity {
     pub client_ip: Option<ClientIpAffinity>,
     /// Which affinity entries are replicated to all nodes; Always only with type ClientIP.
     pub replication: AffinityReplication,
+    /// The format of the endpoints' connection IDs; only with type QUIC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quic: Option<QuicAffinity>,
 }
 
 /// The affinity key.
@@ -37,6 +40,19 @@ pub enum AffinityType {
     FiveTuple,
     /// All sessions of one client address or prefix.
     ClientIP,
+    /// One QUIC connection, by its connection IDs, at any client address. QUIC listeners always do this.
+    QUIC,
+}
+
+/// The format of the endpoints' QUIC connection IDs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct QuicAffinity {
+    /// Bytes of the unencrypted QUIC-LB server ID that follows the first byte of each connection ID. With it, connections
+    /// survive deliberate migration. Default: connection IDs are opaque.
+    #[serde(rename = "serverIDLength", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 15))]
+    pub server_id_length: Option<u8>,
 }
 
 /// Prefix lengths and timeout of client-IP affinity.
@@ -85,7 +101,7 @@ impl BackendAffinity {
     /// Converts to the data plane's settings.
     pub fn settings(&self) -> Affinity {
         let kind = match self.affinity_type {
-            AffinityType::FiveTuple => AffinityKind::FiveTuple,
+            AffinityType::FiveTuple | AffinityType::QUIC => AffinityKind::FiveTuple,
             AffinityType::ClientIP => {
                 let client = self.client_ip.clone().unwrap_or_default();
                 AffinityKind::ClientIp {
@@ -104,7 +120,17 @@ impl BackendAffinity {
         }
     }
 
+    /// The data plane's settings, if the type is QUIC.
+    pub fn quic_settings(&self) -> Option<QuicSettings> {
+        (self.affinity_type == AffinityType::QUIC).then(|| QuicSettings {
+            server_id_length: self.quic.as_ref().and_then(|quic| quic.server_id_length),
+        })
+    }
+
     pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
+        if self.quic.is_some() && self.affinity_type != AffinityType::QUIC {
+            errors.forbidden(format!("{path}.quic"), "must only be set when type is QUIC");
+        }
         if let Some(client) = &self.client_ip {
             DurationBounds::LAST.check(client.timeout.as_ref(), &format!("{path}.clientIP.timeout"), errors);
             if let Some(group) = &client.group
@@ -131,6 +157,36 @@ impl BackendAffinity {
                 format!("{path}.replication"),
                 "must only be Always when type is ClientIP: a single connection or flow has no affinity entry to replicate",
             );
+        }
+    }
+}
+
+impl BackendTrafficPolicySpec {
+    /// Rejects the settings that cannot work with QUIC affinity.
+    pub(super) fn check_quic(&self, errors: &mut FieldErrors) {
+        if self.affinity.affinity_type != AffinityType::QUIC {
+            return;
+        }
+        for (is_broken, path, rule) in [
+            (
+                matches!(self.forwarding.mode, ForwardingMode::Nat | ForwardingMode::DirectReturn),
+                "spec.forwarding.mode",
+                "must be Proxy or Auto with QUIC affinity, because only the proxy reads connection IDs",
+            ),
+            (
+                self.udp.mode == UdpMode::OneWay,
+                "spec.udp.mode",
+                "must not be OneWay with QUIC affinity, because QUIC servers reply",
+            ),
+            (
+                self.udp.expected_replies.is_some(),
+                "spec.udp.expectedReplies",
+                "must not be set with QUIC affinity, because it would cut connections short",
+            ),
+        ] {
+            if is_broken {
+                errors.forbidden(path, rule);
+            }
         }
     }
 }

@@ -39,6 +39,8 @@ pub enum ActiveHealthCheckType {
     MySQL,
     /// The gRPC health checking protocol, configured in `grpc`.
     GRPC,
+    /// A QUIC packet of a reserved version. A Version Negotiation packet that offers version 1 or 2 passes.
+    QUIC,
 }
 
 /// A call of `grpc.health.v1.Health/Check`, which must return `SERVING`.
@@ -187,6 +189,7 @@ impl ActiveHealthCheck {
             ActiveHealthCheckType::SMTP => Probe::Tcp(preset::smtp()),
             ActiveHealthCheckType::TLS => Probe::Tls(self.tls.clone().unwrap_or_default().probe()),
             ActiveHealthCheckType::MySQL => Probe::MySql,
+            ActiveHealthCheckType::QUIC => Probe::Quic,
         }
     }
 
@@ -249,9 +252,9 @@ impl ActiveHealthCheck {
 
     /// Rejects TLS and PROXY settings that the probe's protocol cannot use.
     fn check_transport(&self, path: &str, errors: &mut FieldErrors) {
-        use ActiveHealthCheckType::{DNS, MySQL, PostgreSQL, UDP};
+        use ActiveHealthCheckType::{DNS, MySQL, PostgreSQL, QUIC, UDP};
         let shown = ShownVariant(self.check_type);
-        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | PostgreSQL | MySQL) {
+        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | QUIC | PostgreSQL | MySQL) {
             errors.forbidden(
                 format!("{path}.tls"),
                 format_args!(
@@ -259,7 +262,7 @@ impl ActiveHealthCheck {
                 ),
             );
         }
-        if self.proxy_protocol == Some(HealthCheckProxyProtocol::V1) && matches!(self.check_type, UDP | DNS) {
+        if self.proxy_protocol == Some(HealthCheckProxyProtocol::V1) && matches!(self.check_type, UDP | DNS | QUIC) {
             errors.forbidden(
                 format!("{path}.proxyProtocol"),
                 format_args!("must not be V1 with type {shown}, because only V2 supports datagrams"),

@@ -48,6 +48,13 @@ pub(in crate::resource) fn check_listeners(listeners: &[Listener], errors: &mut 
 }
 
 fn check_listener(listener: &Listener, path: &str, errors: &mut FieldErrors) {
+    if listener.is_quic() && listener.tls.as_ref().is_some_and(|tls| tls.mode == TlsMode::Terminate) {
+        errors.forbidden(
+            format!("{path}.tls.mode"),
+            "must be Passthrough for protocol guideway.dev/QUIC, which the endpoints terminate: set it, or remove tls",
+        );
+        return;
+    }
     if let Some(tls) = &listener.tls
         && tls.mode == TlsMode::Terminate
         && tls.certificate_refs.is_empty()
