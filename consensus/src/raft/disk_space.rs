@@ -228,6 +228,7 @@ impl WriteClass {
             | Command::Confirm { .. }
             | Command::RollBack { .. }
             | Command::ReportAddresses { .. }
+            | Command::PlaceAddresses { .. }
             | Command::ReportFindings { .. }
             | Command::Prepared { .. }
             | Command::PassOver { .. }

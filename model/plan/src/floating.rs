@@ -13,7 +13,7 @@ pub use guideway_resources::resource::MoveReason;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AddressReport {
-    /// Layer2: the owner according to heartbeats, which may be a node that cannot reach the leader. BGP: the reporting node, if it
+    /// Layer2 and Hook: the owner according to heartbeats, which may be a node that cannot reach the leader. BGP: the reporting node, if it
     /// holds the address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<Ownership>,
@@ -26,6 +26,32 @@ pub struct AddressReport {
     /// What the node knows of its BGP daemon; `None` if it has seen none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bgp: Option<BgpState>,
+    /// Hook: the calls of the reporting node, if it is the owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hook: Option<HookReport>,
+    /// Hook: the reporting node is a previous owner, and still serves the address because the provider may still route it there.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub retained: bool,
+}
+
+impl AddressReport {
+    /// Whether the reporting node, which is `node`, serves the address.
+    pub fn is_held_by(&self, node: NodeId) -> bool {
+        self.retained || self.owner.is_some_and(|owner| owner.node == node)
+    }
+}
+
+/// An owner's hook calls since it took an address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HookReport {
+    /// Whether one has succeeded.
+    pub routed: bool,
+    /// Failures since the last success.
+    pub failures: u32,
+    /// The cause of the last failure, also after a success.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
 }
 
 /// Whether a node's BGP daemon advertises an address. The variants are ordered from best to worst.
@@ -84,6 +110,8 @@ pub enum ProblemKind {
     NotListening,
     /// A system call failed.
     SystemError,
+    /// The node lacks the pool's hook, or the hook kept failing there.
+    HookFailed,
 }
 
 impl ProblemKind {
@@ -96,6 +124,7 @@ impl ProblemKind {
             ProblemKind::NoCarrier => "NoCarrier",
             ProblemKind::NotListening => "NotListening",
             ProblemKind::SystemError => "SystemError",
+            ProblemKind::HookFailed => "HookFailed",
         }
     }
 }
@@ -105,7 +134,7 @@ impl ProblemKind {
 pub struct Assignment {
     /// The address.
     pub address: IpAddr,
-    /// Layer2 or BGP.
+    /// Layer2, BGP or Hook.
     pub announce: Announce,
     /// The pool's interface, if it names one.
     pub interface: Option<String>,
@@ -117,6 +146,23 @@ pub struct Assignment {
     pub owner: Option<NodeId>,
     /// The highest recorded epoch.
     pub epoch: u32,
-    /// The target of a requested move, or the home node of a source address.
+    /// The target of a requested or planned move, or the home node of a source address.
     pub move_to: Option<NodeId>,
+    /// The leader's order of succession; empty without `placement`. Nodes learn of a change at different times, so `order` still
+    /// decides between two claims.
+    pub placement: Vec<NodeId>,
+    /// The name of the pool's hook.
+    pub hook: Option<String>,
+}
+
+impl Assignment {
+    /// Every member, in the order of succession.
+    pub fn succession(&self) -> Vec<NodeId> {
+        let mut nodes = self.order.clone();
+        nodes.sort_by_key(|node| {
+            let position = self.placement.iter().position(|placed| placed == node);
+            position.unwrap_or(usize::MAX)
+        });
+        nodes
+    }
 }

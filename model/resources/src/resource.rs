@@ -3,6 +3,7 @@
 //! The serde attributes define the API's JSON, and the schemars attributes the constraints on single fields. Both the
 //! published schemas and decoding use them. Cross-field validation is in each kind's `Rules` implementation.
 
+mod address_placement;
 mod address_range;
 mod api_token;
 mod backend;
@@ -44,6 +45,7 @@ mod time_span;
 mod tls_route;
 mod udp_route;
 
+pub use self::address_placement::{AddressPlacement, PlacementStatus};
 pub use self::address_range::{AddressRange, InvalidAddressRange};
 pub use self::api_token::{ApiToken, ApiTokenSpec};
 pub use self::backend::{
@@ -79,7 +81,8 @@ pub use self::endpoint_slice::{
 pub use self::endpoints::{EndpointAddress, EndpointSubset, Endpoints};
 pub use self::exposure_policy::{ExposurePolicy, ExposurePolicySpec, port_range};
 pub use self::floating_address::{
-    AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus, MoveReason,
+    AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus, HookState,
+    HookStatus, MoveReason,
 };
 pub use self::gateway::address::{GatewayAddress, GatewayStatusAddress};
 pub use self::gateway::tls::{

@@ -12,7 +12,7 @@ use guideway_plan::pin::PinBatch;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::probe::Watched;
-use guideway_resources::resource::Blob;
+use guideway_resources::resource::{Blob, PlacementStatus};
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Author, Safeguards};
@@ -283,6 +283,11 @@ pub enum Command {
         incarnation: Incarnation,
         /// `None` withdraws the report.
         reports: Vec<(IpAddr, Option<AddressReport>)>,
+    },
+    /// The leader's placement of floating addresses; ignored for those whose pool has no `placement`. Needs cluster level 8.
+    PlaceAddresses {
+        /// The new `status.placement` of each address.
+        placements: Vec<(IpAddr, PlacementStatus)>,
     },
     /// Like `Authored`, for a write that awaits confirmation. Needs cluster level 8.
     Provisional {

@@ -87,7 +87,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 36] = [
+const COMMANDS: [&str; 37] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -121,6 +121,7 @@ const COMMANDS: [&str; 36] = [
     "Finalize",
     "ReportNonlocal",
     "ReportAddresses",
+    "PlaceAddresses",
     "Provisional",
     "Confirm",
     "RollBack",
@@ -412,6 +413,16 @@ mod tests {
                     ([192, 0, 2, 101].into(), None),
                 ],
             },
+            Command::PlaceAddresses {
+                placements: vec![(
+                    [192, 0, 2, 100].into(),
+                    guideway_resources::resource::PlacementStatus {
+                        nodes: vec!["a".to_owned(), "b".to_owned()],
+                        unstable: vec!["b".to_owned()],
+                        move_to: Some("a".to_owned()),
+                    },
+                )],
+            },
             Command::Provisional {
                 author: crate::history::Author {
                     user: "jane".to_owned(),
@@ -437,7 +448,7 @@ mod tests {
                 message: "m".to_owned(),
             }),
             unheard: vec![node],
-            bgp: None,
+            ..AddressReport::default()
         }
     }
 

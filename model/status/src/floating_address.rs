@@ -1,5 +1,7 @@
 //! Status of a FloatingAddress and of an IPAddressPool.
 
+mod hook;
+
 use std::net::IpAddr;
 
 use guideway_plan::floating::{Assignment, BgpState, ProblemKind, WITHDRAWN};
@@ -30,16 +32,12 @@ pub fn derive(state: &dyn StateView, stored: &FloatingAddress, mut stamp: Stamp)
     let assignment = state.assignment(address);
     let holders = holders(state, address);
     status.nodes = holders.iter().map(|node| name(state, *node)).collect();
-    let owner = state
-        .address_owner(address)
-        .filter(|_| status.announce == Announce::Layer2);
+    let owner = state.address_owner(address).filter(|_| status.announce.has_owner());
     status.owner = owner.map(|owner| name(state, owner.node));
     let standbys = assignment
         .as_ref()
         .map(|assignment| standbys(state, assignment, &holders));
-    let standbys = standbys
-        .filter(|_| status.announce == Announce::Layer2)
-        .unwrap_or_default();
+    let standbys = standbys.filter(|_| status.announce.has_owner()).unwrap_or_default();
     status.successors = standbys.iter().map(|node| name(state, *node)).collect();
     let mut has_moved = false;
     if let Some((owner, to)) = owner.zip(status.owner.clone()) {
@@ -57,8 +55,17 @@ pub fn derive(state: &dyn StateView, stored: &FloatingAddress, mut stamp: Stamp)
             status.last_move = Some(AddressMove { time, from, to, reason });
         }
     }
+    status.hook =
+        (pool.spec.hook.as_ref()).map(|name| hook::status(state, address, name, status.hook.take(), stamp.now));
     let is_over = |to: &String| has_moved || !status.successors.contains(to);
-    if derived.spec.move_to.take_if(|to| is_over(to)).is_some() {
+    status.placement.take_if(|_| pool.spec.placement.is_none());
+    if let Some(placement) = &mut status.placement {
+        placement.move_to.take_if(|to| is_over(to));
+    }
+    if (derived.spec.move_to)
+        .take_if(|to| is_over(to) || pool.spec.placement.is_some())
+        .is_some()
+    {
         derived.metadata.generation = derived.metadata.generation.saturating_add(1);
         stamp.generation = derived.metadata.generation;
     }
@@ -117,6 +124,9 @@ pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
     if is_bgp && reported.any(|problem| problem.message == WITHDRAWN) {
         return Derived::fails(ANNOUNCED, "EndpointsDown", WITHDRAWN);
     }
+    if let Some(unrouted) = hook::unrouted(state, address) {
+        return unrouted;
+    }
     if !holders.is_empty() {
         let names: Vec<String> = holders.iter().map(|node| format!("{:?}", name(state, *node))).collect();
         return Derived::holds(
@@ -130,7 +140,11 @@ pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
         .nodes()
         .filter(|(node, record)| record.live && !drained.contains(node));
     if candidates.any(|(node, _)| problems.iter().all(|(other, ..)| *other != node)) {
-        return Derived::fails(ANNOUNCED, PENDING, "waiting for a node to announce it");
+        let message = match has_hook(state, address) {
+            true => "waiting for a majority of the voters to elect an owner",
+            false => "waiting for a node to announce it",
+        };
+        return Derived::fails(ANNOUNCED, PENDING, message);
     }
     failure(ANNOUNCED, &problems)
         .unwrap_or_else(|| Derived::fails(ANNOUNCED, "NoEligibleNode", "every node is down or drained"))
@@ -194,8 +208,12 @@ fn advertised(state: &dyn StateView, address: IpAddr) -> Derived {
 fn failover_ready(state: &dyn StateView, address: IpAddr, has_spare: bool) -> Derived {
     let mut blocked = Vec::new();
     // A node without a usable interface sends no heartbeats, and its own problem says why.
-    let sends =
-        |kind: Option<ProblemKind>| matches!(kind, None | Some(ProblemKind::AddressInUse | ProblemKind::NotListening));
+    let sends = |kind: Option<ProblemKind>| {
+        matches!(
+            kind,
+            None | Some(ProblemKind::AddressInUse | ProblemKind::NotListening | ProblemKind::HookFailed)
+        )
+    };
     let senders = || {
         let reports = state.address_reports(address);
         reports.filter(|(_, report)| sends(report.problem.as_ref().map(|problem| problem.kind)))
@@ -212,12 +230,20 @@ fn failover_ready(state: &dyn StateView, address: IpAddr, has_spare: bool) -> De
     blocked.sort();
     blocked.dedup();
     if !blocked.is_empty() {
+        let remedy = if has_hook(state, address) {
+            "allow UDP to failover.port between their peer.listen addresses"
+        } else {
+            "allow UDP broadcast (IPv6: multicast) to failover.port on the pool's interface, and check that the nodes share \
+             a segment"
+        };
         let message = format!(
-            "no heartbeats pass between nodes {}; allow UDP broadcast (IPv6: multicast) to failover.port on the pool's \
-             interface, and check that the nodes share a segment",
+            "no heartbeats pass between nodes {}; {remedy}",
             enumerate(&blocked, "; ")
         );
         return Derived::fails(FAILOVER_READY, "HeartbeatsBlocked", message);
+    }
+    if let Some(failing) = hook::failing(state, address, FAILOVER_READY) {
+        return failing;
     }
     failure(FAILOVER_READY, &problems(state, address)).unwrap_or_else(|| match has_spare {
         true => Derived::holds(FAILOVER_READY, "Ready", "another node can take over"),
@@ -229,9 +255,13 @@ fn failover_ready(state: &dyn StateView, address: IpAddr, has_spare: bool) -> De
     })
 }
 
+fn has_hook(state: &dyn StateView, address: IpAddr) -> bool {
+    (state.address_pool_of(address)).is_some_and(|pool| pool.spec.announce == Announce::Hook)
+}
+
 fn holders(state: &dyn StateView, address: IpAddr) -> Vec<NodeId> {
     match state.address_pool_of(address).map(|pool| pool.spec.announce) {
-        Some(Announce::Layer2) => state
+        Some(Announce::Layer2 | Announce::Hook) => state
             .address_owner(address)
             .map(|owner| owner.node)
             .into_iter()
@@ -248,7 +278,7 @@ fn holders(state: &dyn StateView, address: IpAddr) -> Vec<NodeId> {
 
 /// The eligible nodes that do not hold the address, in the order in which they would take it.
 fn standbys(state: &dyn StateView, assignment: &Assignment, holders: &[NodeId]) -> Vec<NodeId> {
-    let mut nodes = assignment.order.clone();
+    let mut nodes = assignment.succession();
     nodes.retain(|node| !holders.contains(node) && state.ineligibility(*node, assignment.address).is_none());
     nodes.sort_by_key(|node| assignment.impaired.contains(node));
     nodes

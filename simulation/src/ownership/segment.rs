@@ -96,6 +96,8 @@ impl Network {
                 owner: None,
                 epoch: 0,
                 move_to: None,
+                placement: Vec::new(),
+                hook: None,
             };
             (assignment, true)
         }));

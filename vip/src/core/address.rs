@@ -237,7 +237,7 @@ impl Address {
             owner: recent.map(|(owner, _)| owner),
             problem,
             unheard,
-            bgp: None,
+            ..AddressReport::default()
         }
     }
 

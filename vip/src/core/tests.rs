@@ -29,6 +29,8 @@ fn start(node: u64, addresses: u8) -> Segment {
         owner: None,
         epoch: 0,
         move_to: None,
+        placement: Vec::new(),
+        hook: None,
     };
     segment.set_addresses((0..addresses).map(|last| (assignment(last), true)));
     segment.set_installed(|_| true);

@@ -212,7 +212,8 @@ pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expir
 
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[
     applies("", "addresses announce autoAssign sharing interface apiAddress"),
-    applies("", "defaultForwardingMode withdrawWhenDown"),
+    applies("", "defaultForwardingMode withdrawWhenDown hook"),
+    applies("placement", "spread preferredNodes failbackAfter"),
     noted(
         "",
         "purpose",

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Announce;
 use super::rules::Rules;
+use super::{Announce, PlacementStatus};
 use crate::meta::rules::NameRule;
 use crate::meta::{Condition, ObjectMeta, Timestamp, is_default};
 use crate::validation::FieldErrors;
@@ -32,7 +32,7 @@ pub struct FloatingAddress {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct FloatingAddressSpec {
-    /// Moves a Layer2 address to the node of this name, once. The cluster clears the field when the address has moved, or when
+    /// Moves a Layer2 or Hook address to the node of this name, once. The cluster clears the field when the address has moved, or when
     /// that node is down or drained.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
@@ -53,25 +53,62 @@ pub struct FloatingAddressStatus {
     /// For a NAT source address, the only node that allocates its ports. The address returns there whenever it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,
-    /// Layer2: the node that answers for it.
+    /// Layer2 and Hook: the node that the others have elected to serve it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// Layer2: rises with each change of owner. In a conflict the higher epoch wins.
+    /// Layer2 and Hook: rises with each change of owner. In a conflict the higher epoch wins.
     #[serde(skip_serializing_if = "is_default")]
     pub epoch: u32,
-    /// Layer2: the nodes that can take over, in order.
+    /// Layer2 and Hook: the nodes that can take over, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub successors: Vec<String>,
     /// The nodes that have it on an interface: the owner, or with BGP every eligible node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// Layer2: the last change of owner.
+    /// Layer2 and Hook: the last change of owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_move: Option<AddressMove>,
+    /// If the pool has `placement`: the order of the nodes, and a planned move.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<PlacementStatus>,
+    /// Hook: the state of the owner's calls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hook: Option<HookStatus>,
     /// `Announced` and `FailoverReady`; none if the pool's `announce` is None.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+/// The hook that routes an address to its owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HookStatus {
+    /// `spec.hook` of the pool.
+    pub name: String,
+    /// The result of the owner's last call.
+    pub state: HookState,
+    /// The owner's consecutive failed calls.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failures: u32,
+    /// The last failure on any owner, with the end of the hook's standard error. It stays after a success.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
+    /// When the cluster recorded that failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error_time: Option<Timestamp>,
+}
+
+/// The result of the last call of a hook.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum HookState {
+    /// The address has no owner, or the owner's first call has not ended.
+    #[default]
+    Pending,
+    /// It exited with status 0.
+    Succeeded,
+    /// It failed or timed out, and is retried.
+    Failed,
 }
 
 /// An object that uses a floating address.
@@ -152,6 +189,8 @@ pub enum MoveReason {
     OwnerBehind,
     /// A NAT source address went back to its home node.
     ReturnedHome,
+    /// The pool's `placement` moved it.
+    Placement,
 }
 
 impl fmt::Display for MoveReason {
@@ -164,6 +203,7 @@ impl fmt::Display for MoveReason {
             MoveReason::Requested => "Requested",
             MoveReason::OwnerBehind => "OwnerBehind",
             MoveReason::ReturnedHome => "ReturnedHome",
+            MoveReason::Placement => "Placement",
         })
     }
 }

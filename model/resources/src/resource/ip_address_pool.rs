@@ -5,8 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::AddressRange;
 use super::rules::Rules;
+use super::{AddressPlacement, AddressRange};
+use crate::format;
 use crate::meta::{LabelSelector, ObjectMeta, is_default};
 use crate::settings::ForwardingMode;
 use crate::validation::FieldErrors;
@@ -49,7 +50,8 @@ pub struct IpAddressPoolSpec {
     /// Who may listen on an address that is already in use. Default AllNamespaces.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sharing: AddressSharing,
-    /// The network interface, for Layer2. Default: on each node, the interface whose subnet contains the address.
+    /// The network interface. Default for Layer2: on each node, the interface whose subnet contains the address. With Hook, a node
+    /// gives up the addresses while this interface has no carrier.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 15))]
     pub interface: Option<String>,
@@ -63,6 +65,13 @@ pub struct IpAddressPoolSpec {
     /// For BGP: withdraw an address while none of its routes has a healthy endpoint, so that another site takes over.
     #[serde(default, skip_serializing_if = "is_default")]
     pub withdraw_when_down: bool,
+    /// For Layer2 and Hook: which nodes should own the addresses. Without it, an address stays wherever a failover leaves it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement: Option<AddressPlacement>,
+    /// For Hook: a name in `failover.hooks` of the nodes' configuration files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub hook: Option<String>,
 }
 
 /// How traffic for an address reaches the nodes.
@@ -76,6 +85,15 @@ pub enum Announce {
     Bgp,
     /// Something else assigns or routes the address to the nodes.
     None,
+    /// One node owns the address, and runs an executable that asks the hosting provider to route the address to it.
+    Hook,
+}
+
+impl Announce {
+    /// Whether the nodes elect one owner for each address.
+    pub fn has_owner(self) -> bool {
+        matches!(self, Announce::Layer2 | Announce::Hook)
+    }
 }
 
 /// What the addresses of a pool are for.
@@ -117,6 +135,11 @@ impl IpAddressPool {
     /// Maximum addresses in a pool with purpose Source, all of which are in use.
     pub const MAX_SOURCES: usize = 128;
 
+    /// Whether a hook may have this name.
+    pub fn is_hook_name(name: &str) -> bool {
+        format::matches(format::DNS_LABEL, name) && name.len() <= 63
+    }
+
     /// Whether the pool has this address.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.spec.addresses.iter().any(|range| range.contains(address))
@@ -150,6 +173,27 @@ fn reserved() -> [(IpAddr, IpAddr, &'static str); 6] {
 }
 
 impl IpAddressPoolSpec {
+    fn check_hook(&self, errors: &mut FieldErrors) {
+        match (&self.hook, self.announce == Announce::Hook) {
+            (None, false) => {}
+            (None, true) => errors.required(
+                "spec.hook",
+                "announce: Hook needs a name from failover.hooks in the nodes' configuration files",
+            ),
+            (Some(_), false) => errors.forbidden("spec.hook", "must only be set when announce is Hook"),
+            (Some(name), true) if IpAddressPool::is_hook_name(name) => {}
+            (Some(name), true) => errors.invalid_text(
+                "spec.hook",
+                name,
+                "must be a name of lower-case letters, digits and '-'; the path belongs in failover.hooks of each node's \
+                 configuration file",
+            ),
+        }
+        if self.announce == Announce::Hook && self.purpose == PoolPurpose::Source {
+            errors.forbidden("spec.announce", "must not be Hook when purpose is Source");
+        }
+    }
+
     fn check_ranges(&self, errors: &mut FieldErrors) {
         for (index, range) in self.addresses.iter().enumerate() {
             let mut invalid = |rule: String| {
@@ -172,6 +216,17 @@ impl Rules for IpAddressPool {
     fn check(&self, _version: &str, errors: &mut FieldErrors) {
         let spec = &self.spec;
         spec.check_ranges(errors);
+        spec.check_hook(errors);
+        match &spec.placement {
+            Some(placement) if spec.announce.has_owner() && spec.purpose == PoolPurpose::Listener => {
+                placement.check(errors);
+            }
+            Some(_) => errors.forbidden(
+                "spec.placement",
+                "must only be set when announce is Layer2 or Hook, and purpose is Listener",
+            ),
+            None => {}
+        }
         let size = spec
             .addresses
             .iter()
@@ -210,8 +265,8 @@ impl Rules for IpAddressPool {
             );
         }
         if let Some(interface) = &spec.interface {
-            if spec.announce != Announce::Layer2 {
-                errors.forbidden("spec.interface", "must only be set when announce is Layer2");
+            if !spec.announce.has_owner() {
+                errors.forbidden("spec.interface", "must only be set when announce is Layer2 or Hook");
             } else if !interface
                 .bytes()
                 .all(|byte| byte.is_ascii_graphic() && !b"/:".contains(&byte))

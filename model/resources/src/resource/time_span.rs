@@ -75,6 +75,13 @@ impl DurationBounds {
         whole_seconds: false,
         rule: "must be between 1s and 1h; omit slowStart to disable it",
     };
+    /// For the failback of addresses: the cluster needs about a second to notice a fault.
+    pub(in crate::resource) const FAILBACK: DurationBounds = DurationBounds {
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(168 * 3600),
+        whole_seconds: false,
+        rule: "must be between 1s and 168h; leave it out for 60s",
+    };
     /// For `TCP_USER_TIMEOUT`, which the kernel keeps as a signed number of milliseconds.
     pub(in crate::resource) const USER_TIMEOUT: DurationBounds = DurationBounds {
         min: Duration::from_millis(1),

@@ -60,7 +60,7 @@ impl State {
         }
     }
 
-    /// Whether the nodes themselves announce this address, by Layer 2 or BGP.
+    /// Whether the nodes themselves announce this address, by Layer 2, BGP or a hook.
     pub fn is_announced(&self, address: IpAddr) -> bool {
         self.index.allocations.all.contains(&address)
             && (self.address_pool_of(address)).is_some_and(|pool| pool.spec.announce != Announce::None)

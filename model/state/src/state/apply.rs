@@ -274,6 +274,10 @@ impl State {
             } => self
                 .report_addresses(node, incarnation, reports, events)
                 .map(|()| Effect::Nothing),
+            Command::PlaceAddresses { placements } => {
+                self.place_addresses(batch, placements, events);
+                Ok(Effect::Nothing)
+            }
             Command::Finalize { level } => {
                 self.finalize(level, batch, events);
                 Ok(Effect::Nothing)

@@ -80,6 +80,9 @@ impl State {
     /// The level that introduced QUIC listeners, QUIC affinity, and replication of proxied UDP flows.
     pub const QUIC: u32 = level::QUIC;
 
+    /// The level that introduced `placement` and `announce: Hook` in an IPAddressPool.
+    pub const ADDRESS_PLACEMENT: u32 = level::ADDRESS_PLACEMENT;
+
     /// An object as the current level stores it. Binaries below level 8 do not keep an explicit `mode: Proxy`.
     pub fn at_level(&self, mut object: Object) -> Object {
         if let Object::BackendTrafficPolicy(policy) = &mut object
@@ -198,6 +201,7 @@ impl Command {
             {
                 State::BGP_STATE
             }
+            Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object_level(object),
             Command::Delete { key, .. } => key.kind.level(),
@@ -239,6 +243,12 @@ fn object_level(object: &Object) -> u32 {
         }
         Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode == ForwardingMode::Auto => {
             State::AUTO_FORWARDING
+        }
+        Object::IpAddressPool(pool) if pool.spec.placement.is_some() || pool.spec.hook.is_some() => {
+            State::ADDRESS_PLACEMENT
+        }
+        Object::FloatingAddress(address) if address.status.placement.is_some() || address.status.hook.is_some() => {
+            State::ADDRESS_PLACEMENT
         }
         Object::IpAddressPool(pool) if pool.spec.withdraw_when_down => State::BGP_STATE,
         Object::KubernetesSource(source) if source.spec.services_without_class || source.spec.disconnect => {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use guideway_resources::generated;
 use guideway_resources::kind::Kind;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
-use guideway_resources::resource::{Announce, FloatingAddress, IpAddressPool};
+use guideway_resources::resource::{FloatingAddress, IpAddressPool};
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_status::condition::enumerate;
 
@@ -80,6 +80,7 @@ impl State {
         }
         self.check_current_listeners(pool, &is_new)?;
         self.check_api_address(pool)?;
+        self.check_preferred_nodes(pool, old)?;
         if let Some(problem) = self.forbidden_sharing(pool) {
             return Err(forbidden("spec.sharing", problem));
         }
@@ -129,6 +130,19 @@ impl State {
         Err(forbidden("spec.apiAddress", message))
     }
 
+    /// A name may stay after its node has been removed, so that the pool can still be edited.
+    fn check_preferred_nodes(&self, pool: &IpAddressPool, old: Option<&IpAddressPool>) -> Result<(), Cause> {
+        let known = old.and_then(|old| old.spec.placement.as_ref());
+        let names = pool.spec.placement.iter().flat_map(|new| &new.preferred_nodes);
+        for (index, name) in names.enumerate() {
+            if self.node_named(name).is_none() && known.is_none_or(|old| !old.preferred_nodes.contains(name)) {
+                let message = format!("there is no node {name:?}; `guideway status` lists the nodes");
+                return Err(forbidden(&format!("spec.placement.preferredNodes[{index}]"), message));
+            }
+        }
+        Ok(())
+    }
+
     fn check_pool_change(&self, pool: &IpAddressPool, old: &IpAddressPool) -> Result<(), Cause> {
         let refuse = |field, change: &str, affected: &dyn Fn(IpAddr) -> bool| {
             self.uses_of(|address| old.contains(address) && affected(address))
@@ -170,8 +184,14 @@ impl State {
         if status.owner.as_ref() == Some(name) {
             return Ok(());
         }
+        let pool = old.address().and_then(|address| self.address_pool_of(address));
+        let is_placed = pool.is_some_and(|pool| pool.spec.placement.is_some());
         let message = match self.node_named(name).zip(old.address()) {
-            _ if status.announce != Announce::Layer2 => "only a Layer2 address has an owner and can move".to_owned(),
+            _ if !status.announce.has_owner() => "only a Layer2 address has an owner and can move".to_owned(),
+            _ if is_placed => format!(
+                "spec.placement of IPAddressPool {:?} decides the owner; change its preferredNodes, or drain the owner",
+                status.pool
+            ),
             _ if status.home.is_some() => {
                 "a NAT source address stays with its home node; drain that node instead".to_owned()
             }

@@ -3,14 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use guideway_plan::floating::{AddressReport, Assignment, Ownership};
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindAddress, BindResult, Incarnation, NodeId, Protocol, SocketKey};
-use guideway_resources::resource::Announce;
+use guideway_resources::object::Object;
+use guideway_resources::resource::{Announce, PlacementStatus};
 
 use crate::outcome::Refusal;
 use crate::state::State;
+use crate::state::batch::Batch;
 use crate::state::reconcile::Events;
 
 impl State {
@@ -24,7 +27,7 @@ impl State {
     /// The announced addresses that a node has on an interface, as far as the cluster knows.
     pub fn addresses_held_by(&self, node: NodeId) -> BTreeSet<IpAddr> {
         let reports = self.node(node).into_iter().flat_map(|record| record.addresses.iter());
-        let held = reports.filter(|(_, report)| report.owner.is_some_and(|owner| owner.node == node));
+        let held = reports.filter(|(_, report)| report.is_held_by(node));
         held.map(|(address, _)| *address).collect()
     }
 
@@ -61,6 +64,10 @@ impl State {
         order.sort_by_key(|node| Some(*node) != home);
         let impaired = self.nodes().filter(|(_, record)| has_failed_bind(record, address));
         let last_owner = floating.status.last_move.as_ref().map(|last| &last.to);
+        let (placement, requested) = match floating.status.placement.as_ref() {
+            Some(placement) => (placement.nodes.as_slice(), placement.move_to.as_ref()),
+            None => (&[][..], floating.spec.move_to.as_ref()),
+        };
         Some(Assignment {
             address,
             announce: pool.spec.announce,
@@ -69,7 +76,9 @@ impl State {
             impaired: impaired.map(|(node, _)| node).collect(),
             owner: last_owner.and_then(|name| self.node_named(name)),
             epoch: floating.status.epoch,
-            move_to: home.or_else(|| self.node_named(floating.spec.move_to.as_ref()?)),
+            move_to: home.or_else(|| self.node_named(requested?)),
+            placement: placement.iter().filter_map(|name| self.node_named(name)).collect(),
+            hook: pool.spec.hook.clone(),
         })
     }
 
@@ -79,7 +88,7 @@ impl State {
         live.filter_map(move |(node, record)| Some((node, record.addresses.get(&address)?)))
     }
 
-    /// The owner of a Layer 2 address: the member with the highest epoch that a live node sees.
+    /// The owner of a Layer 2 or Hook address: the member with the highest epoch that a live node sees.
     pub(crate) fn address_owner(&self, address: IpAddr) -> Option<Ownership> {
         let seen = self
             .address_reports(address)
@@ -123,6 +132,23 @@ impl State {
             events.locality.insert(address);
         }
         Ok(())
+    }
+
+    /// Stores the leader's placements.
+    pub(in crate::state) fn place_addresses(
+        &mut self,
+        batch: &mut Batch,
+        placements: Vec<(IpAddr, PlacementStatus)>,
+        events: &mut Events,
+    ) {
+        for (address, placement) in placements {
+            let is_placed = (self.address_pool_of(address)).is_some_and(|pool| pool.spec.placement.is_some());
+            if let Some(mut floating) = self.floating_address(address).filter(|_| is_placed).cloned() {
+                Arc::make_mut(&mut floating).status.placement = Some(placement);
+                self.put(batch, Object::FloatingAddress(floating));
+                events.floating.insert(address);
+            }
+        }
     }
 
     pub(super) fn forget_address_reports(&mut self, address: IpAddr) {

@@ -1,10 +1,10 @@
 //! Allocation of floating addresses, and the objects that are generated for Services.
 
-use guideway_plan::floating::{AddressReport, Ownership};
+use guideway_plan::floating::{AddressReport, HookReport, Ownership};
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
-use guideway_resources::resource::MoveReason;
+use guideway_resources::resource::{HookState, MoveReason, PlacementStatus};
 use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
@@ -235,6 +235,91 @@ fn highest_epoch_wins_and_move_is_one_shot() {
     assert_eq!(now(&world), (Some(NodeId(1)), 1, Some(NodeId(2))));
     world.apply(seen_owner(2, "203.0.113.1", Some((2, 2))));
     assert_eq!(now(&world), (Some(NodeId(2)), 2, None));
+}
+
+/// Two nodes, of which the first owns the only address of a pool with these fields.
+fn owned_address(mut spec: Value) -> World {
+    let mut world = World::new();
+    world.add_node("b");
+    (spec["addresses"], spec["apiAddress"]) = (json!(["203.0.113.1"]), json!("203.0.113.1"));
+    world.create(pool("p", spec));
+    world.apply(seen_owner(1, "203.0.113.1", Some((1, 1))));
+    world.apply(seen_owner(2, "203.0.113.1", Some((1, 1))));
+    world
+}
+
+#[test]
+fn placement_orders_nodes_and_moves_once() {
+    let mut world = owned_address(json!({"placement": {"preferredNodes": ["b"]}}));
+    let placement = PlacementStatus {
+        nodes: vec!["b".to_owned()],
+        unstable: Vec::new(),
+        move_to: Some("b".to_owned()),
+    };
+    let place = Command::PlaceAddresses {
+        placements: vec![([203, 0, 113, 1].into(), placement)],
+    };
+    let now = |world: &World| {
+        let assignment = world.state.address_assignments().remove(0);
+        (assignment.placement, assignment.move_to)
+    };
+    world.apply(place.clone());
+    assert_eq!(now(&world), (vec![NodeId(2)], Some(NodeId(2))));
+    let by_hand = json!({"kind": "FloatingAddress", "metadata": {"name": "203.0.113.1"}, "spec": {"moveTo": "b"}});
+    let refusal = refused(world.apply(replacement(by_hand))).to_string();
+    assert!(refusal.contains("decides the owner"), "{refusal}");
+    world.apply(seen_owner(2, "203.0.113.1", Some((2, 2))));
+    assert_eq!(now(&world), (vec![NodeId(2)], None));
+
+    let mut spec = json!({"addresses": ["203.0.113.1"], "apiAddress": "203.0.113.1"});
+    world.replace(pool("p", spec.clone()));
+    world.apply(place);
+    assert_eq!(now(&world), (Vec::new(), None));
+    spec["placement"] = json!({"preferredNodes": ["b", "typo"]});
+    let refusal = refused(world.apply(replacement(pool("p", spec)))).to_string();
+    assert!(refusal.contains("preferredNodes[1]"), "{refusal}");
+}
+
+#[test]
+fn hook_status_follows_the_owner() {
+    let mut world = owned_address(json!({"announce": "Hook", "hook": "provider"}));
+    let address = [203, 0, 113, 1].into();
+    for (routed, failures, state, announced) in [
+        (false, 0, HookState::Pending, "Pending"),
+        (false, 2, HookState::Failed, "HookFailed"),
+        (true, 0, HookState::Succeeded, "Announced"),
+        (true, 1, HookState::Failed, "Announced"),
+    ] {
+        let mut command = seen_owner(1, "203.0.113.1", Some((1, 1)));
+        if let Command::ReportAddresses { reports, .. } = &mut command
+            && let Some(report) = &mut reports[0].1
+        {
+            report.hook = Some(HookReport {
+                routed,
+                failures,
+                last_error: (failures > 0).then(|| "exit status 7".to_owned()),
+            });
+        }
+        world.apply(command);
+        let status = &world.state.floating_address(address).expect("it is in use").status;
+        let hook = status.hook.as_ref().expect("the pool has a hook");
+        assert_eq!((hook.state, hook.failures), (state, failures));
+        assert_eq!(hook.last_error.is_some(), state != HookState::Pending);
+        assert_eq!(condition(&status.conditions, "Announced").reason, announced);
+    }
+}
+
+#[test]
+fn placement_and_hooks_need_level_8() {
+    let mut world = World::at_level(7);
+    for spec in [
+        json!({"addresses": ["203.0.113.1"], "placement": {"spread": true}}),
+        json!({"addresses": ["203.0.113.1"], "announce": "Hook", "hook": "provider"}),
+    ] {
+        let command = world.creation(pool("p", spec));
+        let refusal = Refusal::LevelTooLow { needed: 8, level: 7 };
+        assert_eq!(world.state.check_level(&command), Err(refusal));
+    }
 }
 
 #[derive(Clone, Debug)]
