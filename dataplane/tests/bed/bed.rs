@@ -12,7 +12,7 @@ pub(crate) mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::num::NonZeroUsize;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Condvar, Mutex};
@@ -163,7 +163,11 @@ impl TestBed {
                 return found;
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            assert!(!left.is_zero(), "timed out waiting for {what}");
+            assert!(
+                !left.is_zero(),
+                "timed out waiting for {what}; binds: {:?}",
+                heard.binds
+            );
             heard = self.told.changed.wait_timeout(heard, left).expect("state").0;
         }
     }
@@ -193,7 +197,8 @@ pub(crate) fn eventually<T, E: std::fmt::Display>(what: &str, mut look: impl FnM
     }
 }
 
-/// A port reserved by a bound socket that allows reuse and does not listen.
+/// A port reserved by a bound socket that allows reuse and does not listen. The reservation covers every address, because a
+/// wildcard listener conflicts with another test's socket on any of them.
 pub(crate) struct Port {
     port: u16,
     _holder: OwnedFd,
@@ -214,10 +219,11 @@ impl Port {
     }
 
     fn any() -> Port {
-        let holder = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).expect("socket");
+        let holder = rustix::net::socket(AddressFamily::INET6, SocketType::STREAM, None).expect("socket");
+        sockopt::set_ipv6_v6only(&holder, false).expect("IPV6_V6ONLY");
         sockopt::set_socket_reuseaddr(&holder, true).expect("SO_REUSEADDR");
         sockopt::set_socket_reuseport(&holder, true).expect("SO_REUSEPORT");
-        rustix::net::bind(&holder, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).expect("bind");
+        rustix::net::bind(&holder, &SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0))).expect("bind");
         let address = rustix::net::getsockname(&holder).expect("name");
         let address = SocketAddr::try_from(address).expect("address");
         Port {
