@@ -11,6 +11,7 @@ mod kinds;
 mod kubernetes;
 mod live;
 mod revisions;
+mod survival;
 mod traffic;
 
 use serde_json::{Value, json};

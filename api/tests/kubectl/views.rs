@@ -114,6 +114,7 @@ async fn tables_have_standard_columns() {
     }
     let wide = kubectl.ok(&["get", "tcproute", "-o", "wide"]).await;
     assert!(wide.contains("BACKENDS") && wide.contains("postgres:5432"), "{wide}");
+    assert!(wide.contains("the forwarding mode is Proxy"), "{wide}");
     let sorted = kubectl
         .ok(&["get", "svc", "--sort-by=.metadata.name", "--show-labels", "-A"])
         .await;

@@ -1,12 +1,12 @@
 //! The columns of each kind: those of Kubernetes and the Gateway API, plus Guideway's additions.
 
-use guideway_model::status::condition::SURVIVES_NODE_LOSS;
 use serde_json::Value;
 
 use super::cells::{
     age, aggregate_condition, all, condition, items, name, plain, port, reference, short_list, socket, text, until,
 };
 use super::health::{HEALTH, UP};
+use super::survival::{SURVIVAL_REASON, SURVIVES};
 use super::{CellType, Column, addresses, live};
 use crate::catalog::Resource;
 
@@ -294,28 +294,6 @@ static LISTENER_SET: &[Column] = &[
     HEALTH,
     UP,
 ];
-
-const SURVIVES: Column = column(
-    "Survives",
-    "Whether new connections survive the loss of their node; empty for mode Proxy.",
-    |object| {
-        let mut conditions = items(object, "/status/parents").flat_map(|parent| items(parent, "/conditions"));
-        match conditions.any(|condition| condition["type"] == SURVIVES_NODE_LOSS) {
-            true => aggregate_condition(object, "/status/parents", SURVIVES_NODE_LOSS),
-            false => Value::from(""),
-        }
-    },
-);
-
-const SURVIVAL_REASON: Column = wide(
-    "Survives-Reason",
-    "Why new connections do not survive the loss of their node.",
-    |object| {
-        let mut conditions = items(object, "/status/parents").flat_map(|parent| items(parent, "/conditions"));
-        let failed = conditions.find(|found| found["type"] == SURVIVES_NODE_LOSS && found["status"] != "True");
-        Value::from(failed.and_then(|found| found["message"].as_str()).unwrap_or_default())
-    },
-);
 
 static ROUTE: &[Column] = &[
     NAME,
