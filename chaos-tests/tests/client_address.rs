@@ -133,7 +133,7 @@ fn endpoints_see_clients_with_ecmp() {
 
 #[test]
 fn real_servers_see_clients() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
     let (host, address, port) = (ENDPOINTS[0], site.addresses[IPV4], site.ports());
     let IpAddr::V4(endpoint) = site.lab.v4(host) else {
         unreachable!("it is IPv4")
@@ -157,8 +157,21 @@ fn real_servers_see_clients() {
         ("dns", port + 2, dns.address().port(), "--udp"),
     ];
     // The flag stays when a later command omits it.
-    for (flags, mode) in [("--preserve-client-address", "NAT"), ("--forwarding Proxy", "Proxy")] {
-        for (name, port, to, protocol) in services {
+    let rounds = [
+        ("--preserve-client-address", "NAT"),
+        ("", "NAT after a power cut"),
+        ("--forwarding Proxy", "Proxy"),
+    ];
+    for (flags, mode) in rounds {
+        if flags.is_empty() {
+            // The site's waits expect its IPv6 address to be in use too.
+            Route::new(&site, "TCP", Mode::Nat).apply(&site);
+            site.wait_for_members();
+            site.gather_on(3);
+            site.lab.cut_power(3);
+            site.wait_for_takeover(&[1, 2]);
+        }
+        for (name, port, to, protocol) in services.into_iter().filter(|_| !flags.is_empty()) {
             let line =
                 format!("expose {name} --address {address} --port {port} --to {endpoint}:{to} {protocol} {flags}");
             site.lab.guideway(1, &line).expect("exposed");
@@ -245,4 +258,10 @@ fn bad_combinations_are_named() {
     mixed.apply(&site);
     assert_diagnosed(&site, &mixed, "EndpointNotForwardable", "address family");
     assert!(mixed.try_connect(IPV4).is_err());
+
+    let mut on_node = Route::without_servers(&site, "TCP", Mode::Nat);
+    (on_node.preserves_client_address, on_node.inherits_mode) = (true, false);
+    on_node.set_weights(&site, &[(2, 1)]);
+    on_node.apply(&site);
+    assert_diagnosed(&site, &on_node, "EndpointNotForwardable", "needs it on another host");
 }
