@@ -451,6 +451,9 @@ impl Running {
         self.local_delivery.set_addresses(netlink, inputs.local.clone());
         self.attachments.update(&mut self.kernel, netlink, host)?;
         let mut used = self.routes.used_interfaces().into_keys();
-        used.try_for_each(|index| self.attachments.mark_used(&mut self.kernel, netlink, index))
+        used.try_for_each(|index| self.attachments.mark_used(&mut self.kernel, netlink, index))?;
+        self.attachments
+            .set_egress(&mut self.kernel, inputs.handed_over().next().is_some());
+        Ok(())
     }
 }

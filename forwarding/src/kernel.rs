@@ -31,7 +31,15 @@ use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Ope
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));
 
-const PROGRAMS: [&str; 6] = ["forward", "transmit", "inject", "probe", "retransmit", "control"];
+const PROGRAMS: [&str; 7] = [
+    "forward",
+    "transmit",
+    "egress",
+    "inject",
+    "probe",
+    "retransmit",
+    "control",
+];
 
 const ETHERNET_HEADER: usize = 14;
 const MAX_TCP_OPTIONS: usize = 40;

@@ -1,10 +1,11 @@
 //! No byte is lost, repeated or reordered, whatever a handover meets.
 
 use std::io::{self, Write};
-use std::net::Shutdown;
+use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use guideway_chaos_tests::lab::clients::{self, Connection};
 use guideway_chaos_tests::lab::route::Route;
@@ -92,7 +93,7 @@ fn hand_over_a_stream(site: &Site, route: &Route, family: usize, what: &str) {
 }
 
 #[test]
-fn streams_meet_loss_a_zero_window_a_half_close_and_an_upgrade() {
+fn streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade() {
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
     let routes = routes(&site);
     let [by_name, by_header] = &routes;
@@ -109,6 +110,7 @@ fn streams_meet_loss_a_zero_window_a_half_close_and_an_upgrade() {
     stalled.finish("after a zero window");
 
     half_close(&site, by_name);
+    reset_during_a_pause(&site, by_name);
 
     for number in [OUTSIDE].into_iter().chain(ENDPOINTS) {
         let rules = routes.iter().flat_map(|route| {
@@ -129,8 +131,8 @@ fn streams_meet_loss_a_zero_window_a_half_close_and_an_upgrade() {
     }
 }
 
-/// The client has sent its FIN before the handover, and the server answers after it.
-fn half_close(site: &Site, route: &Route) {
+/// Connects through a new route like `route`, and returns it with the client's and the server's socket.
+fn connect_to_own_server(site: &Site, route: &Route, is_half_closed: bool) -> (Route, TcpStream, TcpStream) {
     let mut late = Route::with_preamble(site, route.preamble);
     late.inherits_mode = false;
     late.set_weights(site, &[(ENDPOINTS[0], 1)]);
@@ -143,8 +145,45 @@ fn half_close(site: &Site, route: &Route) {
     let mut client = guideway_chaos_tests::traffic::connect_from(late.target(IPV4), from).expect("a connection");
     let address = client.local_addr().expect("an address");
     client.write_all(&late.preamble.encode(address)).expect("room");
-    client.shutdown(Shutdown::Write).expect("a FIN");
-    let (mut server, _) = listener.accept().expect("the node connects");
+    if is_half_closed {
+        client.shutdown(Shutdown::Write).expect("a FIN");
+    }
+    let (server, _) = listener.accept().expect("the node connects");
+    (late, client, server)
+}
+
+/// The server reads nothing, so the node pauses the client and cannot finish. The client's reset must still arrive.
+fn reset_during_a_pause(site: &Site, route: &Route) {
+    // A pause lasts half a second, and comes again. On a slow machine the handover may come before the client's data.
+    let (late, client, mut server) = wait::until("a connection is paused", || {
+        let (late, mut client, server) = connect_to_own_server(site, route, false);
+        client.set_nonblocking(true).expect("a socket");
+        let address = client.local_addr().expect("an address");
+        let list = format!("ss -Htnm 'sport = :{} and dport = :{}'", late.port, address.port());
+        let is_paused = wait::until("a pause or the handover", || {
+            while client.write(block(0, BULK.bytes)).is_ok() {}
+            let socket = site.lab.must(1, &list);
+            // The socket filter of a pause shows as option memory.
+            match socket.contains(",o0,") {
+                true => Err(socket),
+                false => Ok(socket.contains("skmem")),
+            }
+        });
+        is_paused.then_some((late, client, server)).ok_or_else(String::new)
+    });
+    let address = client.local_addr().expect("an address");
+    (socket2::SockRef::from(&client).set_linger(Some(Duration::ZERO))).expect("a socket");
+    drop(client);
+    late.logged(site, address, "client_rst");
+    server.set_read_timeout(Some(TIMEOUT)).expect("it is not zero");
+    let end = io::copy(&mut server, &mut io::sink()).map_err(|error| error.kind());
+    assert_eq!(end, Err(io::ErrorKind::ConnectionReset));
+}
+
+/// The client has sent its FIN before the handover, and the server answers after it.
+fn half_close(site: &Site, route: &Route) {
+    let (late, mut client, mut server) = connect_to_own_server(site, route, true);
+    let address = client.local_addr().expect("an address");
     late.handed_over(site, address);
     late.preamble.skip(&mut server).expect("the ClientHello");
     assert_eq!(server.peek(&mut [0]).ok(), Some(0), "the client's FIN");
@@ -169,6 +208,7 @@ fn peers_may_differ_in_their_options() {
         &[OUTSIDE, ENDPOINTS[0], ENDPOINTS[1]][..],
     );
     let switch = |name, on, off| [sysctl(name, on), sysctl(name, off)];
+    let neither = |value| format!("{}; {}", sysctl("timestamps", value), sysctl("sack", value));
     let cases = [
         (client, switch("window_scaling", 0, 1), None),
         (endpoints, switch("window_scaling", 0, 1), None),
@@ -177,7 +217,9 @@ fn peers_may_differ_in_their_options() {
         (both, switch("timestamps", 0, 1), None),
         (both, switch("sack", 0, 1), None),
         (endpoints, [mtu(1300), mtu(1500)], Some("mss_differs")),
-        (client, switch("timestamps", 0, 1), Some("options_differ")),
+        (client, switch("timestamps", 0, 1), None),
+        (client, switch("sack", 0, 1), None),
+        (client, [neither(0), neither(1)], None),
         (endpoints, switch("sack", 0, 1), Some("options_differ")),
     ];
     for ((boxes, [change, undo], failure), family) in cases.into_iter().zip(FAMILIES.into_iter().cycle()) {

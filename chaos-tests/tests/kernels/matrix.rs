@@ -237,9 +237,11 @@ fn handover_survives(kernel: &'static str) {
     routes.iter().for_each(|route| route.serve(&site));
     let mut load = Load::new(STALL_TIMEOUT);
     load.add(&routes, 4);
-    site.wait_sample(&[GUEST], "guideway_dataplane_kernel_handovers_total", &[], 4.0);
+    site.lab.must(OUTSIDE, "echo 0 >/proc/sys/net/ipv4/tcp_timestamps");
+    load.add(&routes, 4);
+    site.wait_sample(&[GUEST], "guideway_dataplane_kernel_handovers_total", &[], 8.0);
     for node in [1, 2] {
-        site.wait_sample(&[node], "guideway_forwarding_flows", &[("state", "replica")], 4.0);
+        site.wait_sample(&[node], "guideway_forwarding_flows", &[("state", "replica")], 8.0);
     }
     load.assert_progress("after the handover");
     site.lab.cut_power(GUEST);

@@ -14,6 +14,13 @@ use guideway_plan::plan::{ListenerName, Why};
 use guideway_plan::session::{HandoverFailure, LocalSessionId};
 use serde::{Deserialize, Serialize};
 
+/// The socket priority that has the egress program remove options from a SYN: this, with the bits of the options.
+pub const OMIT_OPTIONS: i32 = 0x6777_0000;
+/// The bit for TCP timestamps in [`OMIT_OPTIONS`].
+pub const OMIT_TIMESTAMPS: i32 = 0x10;
+/// The bit for SACK in [`OMIT_OPTIONS`].
+pub const OMIT_SACK: i32 = 0x20;
+
 /// Kernel forwarding as the proxy's workers see it. No call blocks.
 pub trait KernelForwarding: Send + Sync {
     /// Whether a route's new connections are handed over. `socket` is its listener's, with the first port of a range.

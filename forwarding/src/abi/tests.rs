@@ -3,6 +3,8 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use guideway_accounting::handover;
+
 use super::*;
 
 pub(super) struct Layout {
@@ -38,6 +40,7 @@ fn layouts_and_constants_match_the_program() {
         cookie: HANDED_OVER HIDES_ECN;
         config_flag: HAS_HANDOVERS;
         address_flag: HANDS_OVER;
+        handover: OMIT_OPTIONS OMIT_TIMESTAMPS OMIT_SACK;
         self: MARK_TRANSPARENT;
         transparent: FOR_HOST FOR_PORT FOR_PORTS ENDPOINT_HOST OWN_HOST PEER_HOST PROBE_HOST FIRST_PROBE_PORT PROBE_PORTS;
         listener_flag: PRESERVES_CLIENT;

@@ -32,7 +32,14 @@ struct Attachment {
     /// The program's ID, if it is attached by TCX.
     tcx: Option<u32>,
     is_used: bool,
+    /// Whether it has the egress program. That is unknown at first, since the previous process may have left its own.
+    has_egress: Option<bool>,
 }
+
+/// A program, and the direction of its filter.
+type Hook = (&'static str, TcAttachType);
+
+const EGRESS: Hook = ("egress", TcAttachType::Egress);
 
 impl Attachments {
     /// Attaches to the interfaces of `host` that lack the program.
@@ -51,16 +58,17 @@ impl Attachments {
                 name: name.to_owned(),
                 tcx: None,
                 is_used: false,
+                has_egress: None,
             };
             // The filter tells which of the TCX programs is that of the previous process.
-            let previous = own_filter(netlink, index)?.and_then(|filter| filter.program);
+            let previous = own_filter(netlink, index, hook(index))?.and_then(|filter| filter.program);
             if let Some(previous) = previous.filter(|previous| tcx::is_attached(index, *previous)) {
                 attachment.move_first(kernel);
                 if attachment.tcx != Some(previous) {
                     tcx::detach(index, previous);
                 }
             }
-            attach(kernel, index, name)?;
+            attach(kernel, name, hook(index))?;
             self.0.insert(index, attachment);
         }
         self.0.retain(|index, attachment| {
@@ -86,13 +94,34 @@ impl Attachments {
         Ok(())
     }
 
+    /// Attaches the egress program, which only handovers need, to the interfaces in use, or detaches it.
+    pub(crate) fn set_egress(&mut self, kernel: &mut Kernel, is_wanted: bool) {
+        let used = (self.0.values_mut()).filter(|attachment| attachment.is_used && attachment.index != LOOPBACK);
+        for attachment in used.filter(|attachment| attachment.has_egress != Some(is_wanted)) {
+            attachment.has_egress = Some(is_wanted);
+            if !is_wanted {
+                detach(&attachment.name, EGRESS);
+            } else if let Err(error) = attach(kernel, &attachment.name, EGRESS) {
+                // For example, another program has made an `ingress` qdisc, which has no egress hook.
+                attachment.has_egress = None;
+                tracing::warn!(
+                    interface = attachment.name,
+                    "{error}; clients without TCP timestamps or SACK are not handed over"
+                );
+            }
+        }
+    }
+
     /// Puts back the filters and TCX attachments that something has removed, and returns their number.
     pub(crate) fn restore(&mut self, kernel: &mut Kernel, netlink: &Netlink) -> Result<u64, LoadError> {
         let mut restored = 0;
         for (index, attachment) in &mut self.0 {
-            if own_filter(netlink, *index)?.is_none() {
-                attach(kernel, *index, &attachment.name)?;
-                restored += 1;
+            let egress = (attachment.has_egress == Some(true)).then_some(EGRESS);
+            for hook in [hook(*index)].into_iter().chain(egress) {
+                if own_filter(netlink, *index, hook)?.is_none() {
+                    attach(kernel, &attachment.name, hook)?;
+                    restored += 1;
+                }
             }
             if attachment.tcx.is_some_and(|id| !tcx::is_attached(*index, id)) {
                 restored += u64::from(attachment.move_first(kernel));
@@ -126,8 +155,10 @@ impl Attachment {
     /// The filter of an interface that no longer exists has gone with it.
     fn detach(&self) {
         self.tcx.into_iter().for_each(|id| tcx::detach(self.index, id));
-        let link = SchedClassifierLink::attached(&self.name, hook(self.index).1, PRIORITY, HANDLE, None);
-        let _detached = link.is_ok_and(|link| link.detach().is_ok());
+        detach(&self.name, hook(self.index));
+        if self.has_egress == Some(true) {
+            detach(&self.name, EGRESS);
+        }
     }
 }
 
@@ -141,20 +172,24 @@ fn attach_tcx(kernel: &mut Kernel, index: u32) -> Option<u32> {
     Some(id)
 }
 
-fn own_filter(netlink: &Netlink, index: u32) -> Result<Option<Filter>, LoadError> {
-    let mut filters = netlink.filters(index, index == LOOPBACK)?.into_iter();
+fn own_filter(netlink: &Netlink, index: u32, (_, direction): Hook) -> Result<Option<Filter>, LoadError> {
+    let mut filters = netlink.filters(index, direction == TcAttachType::Egress)?.into_iter();
     Ok(filters.find(|filter| (filter.priority, filter.handle) == (PRIORITY, HANDLE_MINOR)))
 }
 
-fn hook(index: u32) -> (&'static str, TcAttachType) {
+fn hook(index: u32) -> Hook {
     match index {
         LOOPBACK => ("transmit", TcAttachType::Egress),
         _ => ("forward", TcAttachType::Ingress),
     }
 }
 
-fn attach(kernel: &mut Kernel, index: u32, name: &str) -> Result<(), LoadError> {
-    let (program_name, direction) = hook(index);
+fn detach(name: &str, (_, direction): Hook) {
+    let link = SchedClassifierLink::attached(name, direction, PRIORITY, HANDLE, None);
+    let _detached = link.is_ok_and(|link| link.detach().is_ok());
+}
+
+fn attach(kernel: &mut Kernel, name: &str, (program_name, direction): Hook) -> Result<(), LoadError> {
     let program = program(&mut kernel.object, program_name)?;
     // If this fails for another reason than that the qdisc exists, so does the next step.
     let _exists = qdisc_add_clsact(name).is_err();

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use guideway_accounting::handover::SocketState;
+use guideway_accounting::handover::{OMIT_OPTIONS, OMIT_SACK, OMIT_TIMESTAMPS, SocketState};
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use socket2::{SockFilter, SockRef};
@@ -53,12 +53,18 @@ pub(crate) fn bind(socket: &OwnedFd, source: SocketAddr) -> Result<(), Errno> {
     rustix::net::bind(socket, &source)
 }
 
-/// Prepares both sockets before the connect. The endpoint's segments will reach the client whole, so it gets the client's MSS.
+/// Prepares both sockets before the connect. The endpoint's segments will reach the client whole, so it is offered the client's MSS,
+/// and only the options that the client has.
 pub(crate) fn prepare(client: &OwnedFd, endpoint: &OwnedFd) {
     if let Some(Negotiated { options, mss }) = negotiated(client) {
         let mss = mss + u32::from(options & TCPI_OPT_TIMESTAMPS) * TIMESTAMP_OPTION_BYTES;
         // Only loopback's MSS is out of range, and its clients are never handed over.
         set_option(endpoint, libc::IPPROTO_TCP, libc::TCP_MAXSEG, mss.cast_signed()).ok();
+        let lacks = |option: u8, bit: i32| if options & option == 0 { bit } else { 0 };
+        let omitted = lacks(TCPI_OPT_TIMESTAMPS, OMIT_TIMESTAMPS) | lacks(TCPI_OPT_SACK, OMIT_SACK);
+        if omitted != 0 {
+            set_option(endpoint, libc::SOL_SOCKET, libc::SO_PRIORITY, OMIT_OPTIONS | omitted).ok();
+        }
     }
     for socket in [client, endpoint] {
         set_option(socket, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, UNSENT_BYTES).ok();
