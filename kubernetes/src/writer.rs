@@ -81,6 +81,7 @@ impl Writer {
             return Ok(());
         }
         let objects: Vec<Object> = self.refused.values().map(|(object, _)| object.clone()).collect();
+        let objects = self.within_level(objects);
         let command = self.put_command(&objects)?;
         let mut state = State::clone(&self.state());
         let time = state.time();
@@ -115,12 +116,29 @@ impl Writer {
     /// Returns whether every object was accepted.
     pub(crate) async fn put(&mut self, objects: Vec<Object>) -> Result<bool, String> {
         let before = self.refused.len();
-        for batch in batches(objects) {
+        for batch in batches(self.within_level(objects)) {
             let command = self.put_command(&batch)?;
             let outcomes = self.propose(command).await?;
             self.record(batch, outcomes);
         }
         Ok(self.refused.len() == before)
+    }
+
+    /// Refuses the objects that need a higher cluster level, and returns the others. The leader would refuse their whole batch.
+    fn within_level(&mut self, mut objects: Vec<Object>) -> Vec<Object> {
+        let state = self.state();
+        objects.retain(|object| {
+            let mirror = Mirror {
+                put: vec![object.clone()],
+                ..Mirror::default()
+            };
+            let Err(refusal) = state.check_level(&Command::Mirror(Box::new(mirror))) else {
+                return true;
+            };
+            self.refused.insert(object.key(), (object.clone(), problem(refusal)));
+            false
+        });
+        objects
     }
 
     /// Deletes listeners before their policies.
@@ -265,6 +283,12 @@ fn problem(refusal: Refusal) -> Problem {
         Refusal::Invalid { causes, .. } => ("Invalid", describe(&causes)),
         Refusal::Forbidden { message, .. } => ("Forbidden", message),
         Refusal::TooMany { what, limit } => ("Forbidden", format!("Guideway stores at most {limit} {what}")),
+        Refusal::LevelTooLow { needed, level } => (
+            "Forbidden",
+            format!(
+                "it needs cluster level {needed} and Guideway is at level {level}; upgrade every node, then run `guideway cluster finalize`"
+            ),
+        ),
         _ => ("Forbidden", "the KubernetesSource was deleted or replaced".to_owned()),
     };
     Problem { reason, message }

@@ -190,9 +190,9 @@ impl Command {
                     .map(|finding| finding.cause.level())
                     .fold(State::OLDEST_LEVEL, u32::max)
             }
-            Command::Mirror(mirror) if mirror.put.iter().any(has_extended_check) => State::EXTENDED_CHECKS,
-            Command::Mirror(mirror) if mirror.put.iter().any(has_quic_affinity) => State::QUIC,
-            Command::Mirror(_) => State::KUBERNETES_SOURCES,
+            Command::Mirror(mirror) => {
+                (mirror.put.iter().map(mirrored_level)).fold(State::KUBERNETES_SOURCES, u32::max)
+            }
             Command::ReportAddresses { reports, .. }
                 if reports
                     .iter()
@@ -272,6 +272,15 @@ fn object_level(object: &Object) -> u32 {
             State::TENANT_ISOLATION
         }
         _ => object.kind().level(),
+    }
+}
+
+/// Kubernetes has accepted the object already, so it is held back only if older binaries would lose a part of it. They store a listener
+/// of any protocol, and report that they do not support it.
+fn mirrored_level(object: &Object) -> u32 {
+    match object {
+        Object::Gateway(_) | Object::ListenerSet(_) => object.kind().level(),
+        _ => object_level(object),
     }
 }
 
