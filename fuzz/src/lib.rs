@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod api_body;
+mod bgp_reply;
 mod client_hello;
 mod import;
 mod neighbour;
@@ -24,7 +25,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 15] = [
     Target {
         name: "health_response",
         check: guideway_health::parse_responses,
@@ -72,6 +73,14 @@ pub const TARGETS: [Target; 13] = [
     Target {
         name: "metallb_config",
         check: import::metallb,
+    },
+    Target {
+        name: "bird_reply",
+        check: bgp_reply::bird,
+    },
+    Target {
+        name: "frr_reply",
+        check: bgp_reply::frr,
     },
     Target {
         name: "ssl_request",

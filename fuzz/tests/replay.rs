@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use guideway_dataplane::core::proxy_protocol::{HeaderReader, Reading};
 use guideway_fuzz::{TARGETS, Target};
+use guideway_vip::bgp;
 
 /// Whether a parser accepts an input.
 type Accepts = fn(&[u8]) -> bool;
@@ -49,7 +50,14 @@ fn targets_survive_corpus_and_mutations() {
 #[test]
 fn corpora_contain_accepted_inputs() {
     // A parser that rejects everything would pass the other test.
-    let parsers: [(&str, Accepts); 5] = [
+    let parsers: [(&str, Accepts); 7] = [
+        ("bird_reply", |input| {
+            let mut lines = input.split(|byte| *byte == b'\n').map(bgp::BirdLine::parse);
+            lines.any(|line| matches!(line, bgp::BirdLine::Text(text) if bgp::bird_session(&text) == Some("router")))
+        }),
+        ("frr_reply", |input| {
+            bgp::frr_sessions(input).is_some_and(|sessions| sessions.len() == 2)
+        }),
         ("neighbour", |input| {
             guideway_vip::wire::parse_arp(input, [2; 6]).is_some()
         }),

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod announcer;
+pub mod bgp;
 pub mod core;
 pub mod host;
 pub mod metrics;

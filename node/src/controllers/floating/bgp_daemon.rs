@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use guideway_model::resource::AddressRange;
-use serde_json::Value;
+use guideway_vip::bgp::{self, BirdLine};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 use tokio::net::UnixStream;
 
@@ -51,10 +51,6 @@ async fn send(connection: &mut Connection, command: &str) -> io::Result<()> {
     connection.get_mut().get_mut().write_all(command.as_bytes()).await
 }
 
-fn prefix(text: &str) -> Option<AddressRange> {
-    text.contains('/').then(|| serde_json::from_value(text.into()).ok())?
-}
-
 async fn bird(path: &Path) -> io::Result<Advertisements> {
     let mut connection = connect(path).await?;
     // The greeting.
@@ -62,25 +58,19 @@ async fn bird(path: &Path) -> io::Result<Advertisements> {
     send(&mut connection, "show protocols\n").await?;
     let mut found = Advertisements::default();
     for line in bird_reply(&mut connection).await? {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        if let [name, "BGP", rest @ ..] = columns.as_slice()
-            && rest.contains(&"Established")
-        {
+        if let Some(name) = bgp::bird_session(&line) {
             found.sessions += 1;
             send(&mut connection, &format!("show route export '{name}'\n")).await?;
             let routes = bird_reply(&mut connection).await?;
-            found.prefixes.extend(
-                routes
-                    .iter()
-                    .filter_map(|route| prefix(route.split_whitespace().next()?)),
-            );
+            found
+                .prefixes
+                .extend(routes.iter().filter_map(|route| bgp::bird_prefix(route)));
         }
     }
     Ok(found)
 }
 
-/// The lines of one reply. Each starts with a four-digit code and `-`, or with a space; the last has a space after its code.
-/// Codes from 8000 on are errors.
+/// The lines of one reply.
 async fn bird_reply(connection: &mut Connection) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
     loop {
@@ -88,18 +78,10 @@ async fn bird_reply(connection: &mut Connection) -> io::Result<Vec<String>> {
         if connection.read_until(b'\n', &mut line).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let line = String::from_utf8_lossy(&line);
-        let code = line
-            .get(..4)
-            .filter(|code| code.bytes().all(|byte| byte.is_ascii_digit()));
-        let text = line
-            .get(if code.is_some() { 5 } else { 1 }..)
-            .unwrap_or_default()
-            .trim_end();
-        match code {
-            Some(code) if code >= "8000" => return Err(io::Error::other(format!("BIRD replies {code}"))),
-            Some(_) if line.get(4..5) != Some("-") => return Ok(lines),
-            _ => lines.push(text.to_owned()),
+        match BirdLine::parse(&line) {
+            BirdLine::Error(code) => return Err(io::Error::other(format!("BIRD replies {code}"))),
+            BirdLine::End => return Ok(lines),
+            BirdLine::Text(text) => lines.push(text),
         }
     }
 }
@@ -107,30 +89,22 @@ async fn bird_reply(connection: &mut Connection) -> io::Result<Vec<String>> {
 async fn frr(path: &Path) -> io::Result<Advertisements> {
     let mut connection = connect(path).await?;
     let mut found = Advertisements::default();
-    let summary = frr_command(&mut connection, "show bgp summary json").await?;
-    for family in ["ipv4", "ipv6"] {
-        let peers = summary[format!("{family}Unicast")]["peers"].as_object();
-        for (peer, _) in peers
-            .into_iter()
-            .flatten()
-            .filter(|(_, peer)| peer["state"] == "Established")
-        {
-            found.sessions += 1;
-            let command = format!("show bgp {family} unicast neighbors {peer} advertised-routes json");
-            let reply = frr_command(&mut connection, &command).await?;
-            let routes = reply["advertisedRoutes"].as_object().into_iter().flatten();
-            found.prefixes.extend(routes.filter_map(|(network, _)| prefix(network)));
-        }
+    for (family, peer) in frr_command(&mut connection, "show bgp summary json", bgp::frr_sessions).await? {
+        found.sessions += 1;
+        let command = format!("show bgp {family} unicast neighbors {peer} advertised-routes json");
+        found
+            .prefixes
+            .extend(frr_command(&mut connection, &command, bgp::frr_prefixes).await?);
     }
     Ok(found)
 }
 
 /// A command ends with a zero byte, and its output with three zero bytes and a status.
-async fn frr_command(connection: &mut Connection, command: &str) -> io::Result<Value> {
+async fn frr_command<T>(connection: &mut Connection, command: &str, parse: fn(&[u8]) -> Option<T>) -> io::Result<T> {
     send(connection, &format!("{command}\0")).await?;
     let (mut output, mut trailer) = (Vec::new(), [0; 3]);
     connection.read_until(0, &mut output).await?;
     connection.read_exact(&mut trailer).await?;
     output.pop();
-    serde_json::from_slice(&output).map_err(|_| io::Error::other(format!("FRR's reply to `{command}` is not JSON")))
+    parse(&output).ok_or_else(|| io::Error::other(format!("FRR's reply to `{command}` is not JSON")))
 }
