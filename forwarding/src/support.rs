@@ -111,6 +111,7 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     }
     let is_tcp = listener.socket.protocol == Protocol::Tcp;
     let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))
+        .or_else(|| (is_tcp && pool.overflows()).then_some("standby.overflow"))
         .or_else(|| client_setting(settings, is_tcp))
         .or_else(|| endpoints(pool).find_map(|(_, upstream)| backend_setting(upstream, mode, is_tcp)));
     if let Some(setting) = setting {

@@ -41,7 +41,7 @@ impl ProxyPolicy {
     }
 
     pub(crate) fn verdict(&self, source: IpAddr) -> ProxyVerdict {
-        if self.settings.trusts(source) {
+        if self.settings.ignores_untrusted || self.settings.trusts(source) {
             ProxyVerdict::Header
         } else if self.settings.optional {
             ProxyVerdict::Plain

@@ -215,6 +215,16 @@ impl SniRouter {
         }
     }
 
+    /// The route for clients without a ClientHello. A listener's `plaintextHostname` selects only among its own routes.
+    pub(crate) fn plaintext_route(&self) -> Option<Rc<SniRoute>> {
+        let name = self.port.listeners.iter().find_map(|listener| {
+            let name = listener.settings.plaintext_hostname.as_deref()?;
+            let (found, _) = self.port.find(Some(name)).ok()?;
+            (std::ptr::eq(found, listener) && matches!(listener.handling, TlsHandling::Passthrough)).then_some(name)
+        })?;
+        self.find_route(Some(name)).ok()
+    }
+
     fn cached_route(
         &self,
         indexes: RouteIndex,

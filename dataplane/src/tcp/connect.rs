@@ -59,6 +59,7 @@ impl Sessions {
             .acquire(&mut self.records, key, endpoint_state.limit.as_ref(), &self.shared)
         {
             SlotState::Acquired => {}
+            SlotState::Waiting if self.can_overflow(key) => return self.fail_for_limit(key),
             SlotState::Waiting => return None,
             SlotState::Refused => return self.fail_for_limit(key),
         }
@@ -272,6 +273,24 @@ impl Sessions {
                 None => {}
             }
         }
+    }
+
+    /// Whether a session whose endpoint is full has another to go to, in a pool that prefers that to the queue.
+    fn can_overflow(&self, key: Key) -> bool {
+        let dial = self.records.get(key).and_then(|record| record.dial.as_ref());
+        dial.is_some_and(|dial| {
+            let (state, limits) = (&dial.listener_state, self.shared.config.try_limits());
+            let next = || {
+                state.next(
+                    dial.hash,
+                    dial.attempt,
+                    (ConnectFailure::Full, false),
+                    &self.shared,
+                    limits,
+                )
+            };
+            state.pool().is_some_and(|pool| pool.overflows()) && next().is_some()
+        })
     }
 
     /// Whether a session is waiting for an endpoint slot.

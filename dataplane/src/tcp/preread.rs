@@ -68,6 +68,9 @@ impl Preread<'_> {
         if self.record.is_reading_header() {
             return self.header_expired();
         }
+        if let Some(event) = self.pass_plaintext(None) {
+            return Some(event);
+        }
         self.count_failed_handshake(Outcome::Timeout);
         Some(refused(CloseReason::HelloTimeout, false))
     }
@@ -89,7 +92,11 @@ impl Preread<'_> {
                 RecvResult::Bytes(bytes) => bytes,
                 RecvResult::Nothing => return None,
                 RecvResult::End if reader.taken() == 0 => return Some(Event::Ended { side: Side::Client }),
-                RecvResult::End => return Some(refused(CloseReason::BadHello, false)),
+                RecvResult::End => {
+                    return self
+                        .pass_plaintext(None)
+                        .or(Some(refused(CloseReason::BadHello, false)));
+                }
                 RecvResult::Lost => return Some(Event::Reset { side: Side::Client }),
             };
             match tls.client_start.read(&mut record.client, &scratch[..bytes]) {
@@ -143,15 +150,32 @@ impl Preread<'_> {
         let Stage::Hello(router, reader) = &tls.stage else {
             return None;
         };
-        let passed = Hello::parse_leniently(&bytes).and_then(|hello| {
-            let sni_route = router.newest().find_route(hello.name.as_deref()).ok()?;
-            matches!(sni_route.termination, Termination::Endpoint).then_some((hello, sni_route))
-        });
-        let Some((hello, sni_route)) = passed else {
+        let Some(hello) = Hello::parse_leniently(&bytes) else {
+            return self
+                .pass_plaintext(Some(bytes))
+                .or_else(|| self.refuse(bad.reason, &bad.alert));
+        };
+        let sni_route = router.newest().find_route(hello.name.as_deref()).ok();
+        let Some(sni_route) = sni_route.filter(|found| matches!(found.termination, Termination::Endpoint)) else {
             return self.refuse(bad.reason, &bad.alert);
         };
         self.transfer.shared.buffers.release(reader.taken());
         tls.hello = Some(Arc::new(hello));
+        match self.route(&sni_route)? {
+            Ok(()) => self.pass_through(bytes),
+            Err(reason) => Some(refused(reason, false)),
+        }
+    }
+
+    /// Routes a client without a ClientHello; `None` if the port has no route for those. `bytes` is all that it has sent, if
+    /// the reader does not have all.
+    fn pass_plaintext(&mut self, bytes: Option<Vec<u8>>) -> Option<Event> {
+        let Stage::Hello(router, reader) = &self.record.tls.as_ref()?.stage else {
+            return None;
+        };
+        let sni_route = router.newest().plaintext_route()?;
+        let bytes = bytes.unwrap_or_else(|| reader.with(&[]));
+        self.transfer.shared.buffers.release(reader.taken());
         match self.route(&sni_route)? {
             Ok(()) => self.pass_through(bytes),
             Err(reason) => Some(refused(reason, false)),

@@ -2,13 +2,15 @@
 //!
 //! If a header is required, connections without one are closed, and untrusted sources are closed at once. If it is
 //! optional, an untrusted source's bytes are relayed unparsed. A trusted source that sends nothing before the timeout
-//! then also proceeds without a header, since it may be waiting for the server to send first.
+//! then also proceeds without a header, since it may be waiting for the server to send first. With
+//! `ignoreUntrusted`, an untrusted source's header is read like any other, and then discarded.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_accounting::HeaderKind;
+use guideway_plan::plan::ProxyIn;
 
 use crate::core::close_reason::CloseReason;
 use crate::core::proxy_protocol::{Header, HeaderReader, Instead, Reading, Tlvs, Version};
@@ -34,7 +36,7 @@ pub(super) struct ProxyInbound {
 #[derive(Debug)]
 struct HeaderRead {
     reader: HeaderReader,
-    optional: bool,
+    settings: Arc<ProxyIn>,
     /// Handles the connection after the header.
     service: Service,
 }
@@ -73,7 +75,7 @@ impl ProxyInbound {
         ProxyInbound {
             reading: Some(HeaderRead {
                 reader: HeaderReader::new(proxy_policy.settings.max_header_bytes),
-                optional: proxy_policy.settings.optional,
+                settings: Arc::clone(&proxy_policy.settings),
                 service: service.clone(),
             }),
             proxy_header: None,
@@ -99,7 +101,7 @@ impl Record {
 
     pub(super) fn lacks_required_header(&self) -> bool {
         let reading = self.proxy_inbound.as_ref().and_then(|inbound| inbound.reading.as_ref());
-        reading.is_some_and(|reading| !reading.optional)
+        reading.is_some_and(|reading| !reading.settings.optional)
     }
 
     /// Whether the PROXY header is still being read.
@@ -137,7 +139,7 @@ impl Preread<'_> {
                     let rest = taken[used..].to_vec();
                     return self.finish_header(Some(header), rest);
                 }
-                Ok(Reading::Absent(_)) if reading.optional => {
+                Ok(Reading::Absent(_)) if reading.settings.optional => {
                     let first = [reading.reader.held(), taken].concat();
                     return self.finish_header(None, first);
                 }
@@ -154,7 +156,7 @@ impl Preread<'_> {
     /// The header took too long. Where it is optional, a silent client continues without one.
     pub(super) fn header_expired(&mut self) -> Option<Event> {
         let reading = self.record.proxy_inbound.as_ref()?.reading.as_ref()?;
-        if reading.optional && reading.reader.held().is_empty() {
+        if reading.settings.optional && reading.reader.held().is_empty() {
             return self.finish_header(None, Vec::new());
         }
         Some(refused(CloseReason::ProxyTimeout, false))
@@ -164,10 +166,11 @@ impl Preread<'_> {
     fn finish_header(&mut self, header: Option<Header>, first: Vec<u8>) -> Option<Event> {
         let record = &mut *self.record;
         let proxy_inbound = record.proxy_inbound.as_mut()?;
-        let HeaderRead { service, .. } = proxy_inbound.reading.take()?;
+        let HeaderRead { service, settings, .. } = proxy_inbound.reading.take()?;
         self.stats.header_read(&record.stats, header_kind(header.as_ref()));
         if let Some(header) = header
             && let Some(addresses) = header.addresses
+            && (!settings.ignores_untrusted || settings.trusts(record.stats.client.ip()))
         {
             let peer = std::mem::replace(&mut record.stats.client, addresses.source());
             proxy_inbound.proxy_header = Some(Arc::new(ProxyHeader {

@@ -39,6 +39,7 @@ pub(crate) fn waiting(trusted: &str, optional: bool, timeout: Duration) -> Clien
     ClientSettings {
         proxy: Some(Arc::new(ProxyIn {
             optional,
+            ignores_untrusted: false,
             trusted: vec![trusted.parse().expect("a network")],
             timeout,
             max_header_bytes: 1024,

@@ -66,6 +66,30 @@ fn local_header_keeps_peer_address() {
 }
 
 #[test]
+fn untrusted_header_is_discarded() {
+    for driver in DRIVERS {
+        for (trusted, is_believed) in [("192.0.2.0/24", false), ("127.0.0.0/8", true)] {
+            let endpoint = Endpoint::echo();
+            let mut settings = incoming(trusted, false);
+            std::sync::Arc::make_mut(settings.proxy.as_mut().expect("a policy")).ignores_untrusted = true;
+            let (bed, address) = bed(driver, &[endpoint.share()], &settings, &BackendSettings::default());
+            let mut client = dial(address);
+            client
+                .write_all(&[header(Version::V1), b"x".to_vec()].concat())
+                .expect("sent");
+            assert_eq!(read_exactly(&client, 1), b"x");
+            let own = client.local_addr().expect("an address");
+            let expected = if is_believed {
+                SOURCE.parse().expect("an address")
+            } else {
+                own
+            };
+            assert_eq!(only_session(&bed).client, expected, "{driver:?}");
+        }
+    }
+}
+
+#[test]
 fn required_header_is_enforced() {
     recorded();
     let long = [&b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x04\x00"[..], &[0; 64]].concat();

@@ -192,3 +192,46 @@ fn port_uses_longest_handshake_timeout() {
         assert!(began.elapsed() >= Duration::from_millis(300), "{:?}", began.elapsed());
     }
 }
+
+/// A port whose listener for `a.test` sends plaintext clients to the route of `name`.
+fn with_plaintext_route(driver: Driver, endpoint: &Endpoint, name: &str) -> TlsTestBed {
+    let mut listeners = ["a.test", "b.test"]
+        .map(|own| listener(own, TlsHandling::Passthrough, &[route(own, &[endpoint.share()], None)]));
+    listeners[0].settings = Arc::new(ClientSettings {
+        plaintext_hostname: Some(name.to_owned()),
+        ..ClientSettings::default()
+    });
+    for listener in &mut listeners {
+        Arc::make_mut(&mut listener.settings).handshake_timeout = Some(Duration::from_millis(100));
+    }
+    TlsTestBed::start(config(driver), &listeners)
+}
+
+#[test]
+fn plaintext_clients_get_their_route() {
+    for driver in DRIVERS {
+        let endpoint = Endpoint::echo();
+        let bed = with_plaintext_route(driver, &endpoint, "a.test");
+        // The second is the start of a TLS record, which the timeout ends.
+        for first in [&b"SSH-2.0-client\r\n"[..], &[22, 3]] {
+            let mut client = bed.dial();
+            client.write_all(first).expect("write");
+            assert_eq!(read_exactly(&client, first.len()), first, "{driver:?}");
+            client.write_all(b"more").expect("write");
+            assert_eq!(read_exactly(&client, 4), b"more", "{driver:?}");
+        }
+        let mut client = bed.dial();
+        client.write_all(&[22]).expect("write");
+        client.shutdown(Shutdown::Write).expect("shutdown");
+        assert_eq!(read_to_end(&client), (vec![22], End::Fin), "{driver:?}");
+    }
+}
+
+#[test]
+fn plaintext_route_of_another_listener_is_not_used() {
+    for driver in DRIVERS {
+        let endpoint = Endpoint::echo();
+        let bed = with_plaintext_route(driver, &endpoint, "b.test");
+        assert_eq!(said(bed.dial(), &[22]), (Vec::new(), End::Reset));
+    }
+}

@@ -25,6 +25,8 @@ pub struct DesiredPool {
     pub draining: Arc<[SocketAddr]>,
     /// The idle timeout of pinned flows and affinity entries, in milliseconds.
     pub idle_ms: u64,
+    /// Whether an endpoint has a quorum, so that this depends on the health state.
+    pub has_quorum: bool,
 }
 
 /// The desired state of one backendRef.
@@ -256,6 +258,7 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
     }
     let draining: BTreeSet<SocketAddr> = shares.iter().flat_map(|share| share.draining.iter().copied()).collect();
     let idle = idle(affinity(state, route), &shares).as_millis();
+    let has_quorum = shares.iter().any(|share| share.has_quorum);
     let refs = shares.into_iter().map(|share| DesiredShare {
         weight: share.weight,
         targets: share.targets,
@@ -268,6 +271,7 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
         refs: refs.collect(),
         draining: draining.into_iter().collect(),
         idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),
+        has_quorum,
     }
 }
 

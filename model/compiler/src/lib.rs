@@ -11,6 +11,7 @@ mod draft;
 mod flow_quota;
 mod group;
 mod pool;
+mod quorum;
 pub mod record;
 mod share;
 mod tables;

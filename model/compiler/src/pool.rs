@@ -162,6 +162,7 @@ impl PoolBuilder<'_> {
             table,
             entries: indices,
             failback,
+            overflows: shares.iter().any(|share| share.standby.settings.overflow),
         })
     }
 }

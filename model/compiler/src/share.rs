@@ -1,5 +1,6 @@
 //! Resolves a route's backendRefs to targets.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use guideway_status::backend_ref::{Referent, resolve};
 use guideway_status::endpoints::endpoints;
 use guideway_status::{backend_tls, backend_traffic};
 
+use crate::quorum;
 use crate::view::CompilerView;
 
 /// One backendRef's contribution to a pool.
@@ -37,6 +39,8 @@ pub(crate) struct Share {
     pub(crate) health: Option<Exclusion>,
     /// The slow-start window in milliseconds, if any.
     pub(crate) window_ms: Option<u64>,
+    /// Whether an endpoint has a quorum.
+    pub(crate) has_quorum: bool,
 }
 
 /// The standby endpoints of a backendRef.
@@ -137,6 +141,7 @@ impl Share {
             upstream: Arc::default(),
             health: None,
             window_ms: None,
+            has_quorum: false,
         }
     }
 }
@@ -158,16 +163,9 @@ fn share(
     };
     let (found, origin) = endpoints(state, route, &referent);
     let found = found.drained(state, route.kind == Kind::UdpRoute);
-    let (health, owner) = backend_traffic::health(state, route, &referent).unzip();
-    let node_port_check = match referent {
-        Referent::Service(service, _) => guideway_resources::mirror::node_port_check(service, health),
-        Referent::Backend(..) => None,
-    };
-    let health = node_port_check.as_ref().or(health);
     let settings = backend_traffic::settings(state, route, &referent);
-    let proxy = settings.proxy.map(|proxy| proxy.version);
-    let owner = owner.unwrap_or(route.metadata);
-    let exclusion = health.and_then(|health| exclusion(state, &referent, health, owner, proxy));
+    let (exclusion, health) = checks(state, route, &referent, settings.proxy.map(|proxy| proxy.version)).unzip();
+    let (exclusion, health) = (exclusion.flatten(), health.as_deref());
     let mut share = Share {
         weight: u64::from(backend.weight),
         targets: found.targets(),
@@ -182,11 +180,20 @@ fn share(
         }),
         health: exclusion,
         window_ms: health.and_then(HealthCheck::slow_start_ms),
+        has_quorum: false,
     };
+    let mut elected = None;
+    if let Referent::Backend(backend, _) = referent {
+        share.has_quorum = backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some());
+        elected = quorum::elect(state, route, backend, &mut share);
+    }
     share.apply_agent_drains(state);
     share.drain_zero_weight();
     if let Referent::Backend(backend, _) = referent {
-        share.separate_standby(&state.standby_endpoints_of(backend), backend.spec.standby);
+        let mut settings = backend.spec.standby;
+        settings.overflow &= elected.is_none();
+        let standby = elected.unwrap_or_else(|| state.standby_endpoints_of(backend));
+        share.separate_standby(&standby, settings);
     }
     if share.standby.endpoints.is_empty() && share.targets.iter().all(|(_, weight)| *weight == 0) {
         // Draining endpoints keep their sessions; only new sessions are refused.
@@ -194,6 +201,23 @@ fn share(
         share.origin.push_str(": it has no ready endpoint with weight");
     }
     Ok(share)
+}
+
+/// The checks of a backendRef whose endpoints expect this PROXY version, and the settings that they come from.
+pub(crate) fn checks<'a>(
+    state: &'a dyn CompilerView,
+    route: &AnyRoute<'a>,
+    referent: &Referent<'a>,
+    proxy: Option<ProxyVersion>,
+) -> Option<(Option<Exclusion>, Cow<'a, HealthCheck>)> {
+    let (health, owner) = backend_traffic::health(state, route, referent).unzip();
+    let node_port_check = match referent {
+        Referent::Service(service, _) => guideway_resources::mirror::node_port_check(service, health),
+        Referent::Backend(..) => None,
+    };
+    let health = node_port_check.map(Cow::Owned).or(health.map(Cow::Borrowed))?;
+    let owner = owner.unwrap_or(route.metadata);
+    Some((exclusion(state, referent, &health, owner, proxy), health))
 }
 
 /// The health settings of a backendRef, with those of its single endpoints. `owner` is the object that has `health`.

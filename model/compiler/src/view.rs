@@ -25,6 +25,9 @@ pub trait CompilerView: StateView + Sync {
     /// The agreed addresses of every DNS name.
     fn all_resolved(&self) -> &OrdMap<String, Arc<[IpAddr]>>;
 
+    /// Whether the cluster marks a health-check target down.
+    fn is_down(&self, watched: &Watched) -> bool;
+
     /// The percentage of its weight that the cluster gives an endpoint with an agent; `None` for the whole weight.
     fn agent_weight(&self, watched: &Watched) -> Option<u16>;
 

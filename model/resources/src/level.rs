@@ -21,6 +21,9 @@ pub const EXTENDED_CHECKS: u32 = 8;
 pub const FLOATING_ADDRESSES: u32 = 7;
 /// Introduced reports of forwarding loops.
 pub const FORWARDING_LOOPS: u32 = 7;
+/// Introduced settings that imported configurations need: an endpoint's `quorum`, `standby.overflow`, affinity with a prefix length of 0,
+/// `tls.plaintextHostname`, `proxyProtocol.ignoreUntrusted`, and the `priority` of an IPAddressPool.
+pub const IMPORTED_SETTINGS: u32 = 8;
 /// Introduced kernel forwarding.
 pub const KERNEL_FORWARDING: u32 = 7;
 /// Introduced KubernetesSources.

@@ -48,6 +48,8 @@ pub struct ClientSettings {
     pub alpn_protocols: Vec<String>,
     /// The protocol whose clients may ask for TLS in plaintext on a TLS listener. Default: none.
     pub start_tls: Option<StartTls>,
+    /// The server name whose route takes the clients of a Passthrough listener that send no ClientHello. Default: none.
+    pub plaintext_hostname: Option<String>,
     /// The port range of a TCP or UDP listener, if one is in force. It starts at the listener's port.
     pub port_range: Option<PortRange>,
     /// The client certificate toward endpoints under a BackendTLSPolicy. Default: none.
@@ -118,6 +120,8 @@ pub struct ClientTrust {
 pub struct ProxyIn {
     /// Accept connections without a header, or from untrusted sources, as direct connections instead of refusing them.
     pub optional: bool,
+    /// Read and discard the header of an untrusted source, instead of refusing the source or relaying the header.
+    pub ignores_untrusted: bool,
     /// The CIDRs that may send a PROXY header.
     pub trusted: Vec<Network>,
     /// Timeout for the complete header, from accept.
@@ -128,14 +132,10 @@ pub struct ProxyIn {
 
 impl ProxyIn {
     /// The strictest setting among listeners that share a port, since the header is read before a listener is known.
-    /// Required beats optional, and the first wins ties.
+    /// Required beats optional, refusing untrusted sources beats ignoring their headers, and the first wins ties.
     pub fn strictest<'a>(settings: impl Iterator<Item = &'a ClientSettings>) -> Option<&'a Arc<ProxyIn>> {
-        let mut found = settings.filter_map(|settings| settings.proxy.as_ref());
-        let first = found.next()?;
-        if !first.optional {
-            return Some(first);
-        }
-        Some(found.find(|other| !other.optional).unwrap_or(first))
+        let found = settings.filter_map(|settings| settings.proxy.as_ref());
+        found.min_by_key(|proxy| (proxy.optional, proxy.ignores_untrusted))
     }
 
     /// Whether `source` may send a PROXY header. A linear search of at most 64 CIDRs.

@@ -184,6 +184,9 @@ impl<'a> Reviewer<'a> {
         let trusted: Vec<String> = proxy.trusted.iter().map(ToString::to_string).collect();
         let trusted = enumerate(&trusted);
         self.add_step(match proxy.optional {
+            false if proxy.ignores_untrusted => {
+                format!("it requires a PROXY header, which gives the client address only if it comes from {trusted}")
+            }
             false => {
                 format!("it requires a PROXY header, and accepts one only from {trusted}; the header gives the client address")
             }

@@ -53,14 +53,10 @@ fn client_policy_fields_reach_data_plane() {
         }),
         user_timeout: Some(Duration::from_secs(30)),
         max_flows: Some(1000),
-        alpn_protocols: Vec::new(),
-        start_tls: None,
-        port_range: None,
-        backend_certificate: None,
-        gateway_clients: None,
         max_flows_per_client: Some(10),
         proxy: Some(Arc::new(ProxyIn {
             optional: true,
+            ignores_untrusted: false,
             trusted: ["10.0.0.7/32", "2001:db8::/32"]
                 .map(|one| one.parse().expect("a network"))
                 .into(),
@@ -86,6 +82,7 @@ fn client_policy_fields_reach_data_plane() {
                 }),
             },
         },
+        ..ClientSettings::default()
     };
     assert_eq!(policy.spec.settings(), expected);
     let sources = expected.guard.sources.expect("a filter");
@@ -444,9 +441,9 @@ fn invalid_backend_policies_are_rejected() {
             "must only be Always when type is ClientIP",
         ),
         (
-            "affinity: {type: ClientIP, clientIP: {ipv4PrefixLength: 0}}",
+            "affinity: {type: ClientIP, clientIP: {ipv4PrefixLength: 33}}",
             "spec.affinity.clientIP.ipv4PrefixLength",
-            "0: must be between 1 and 32",
+            "33: must be between 0 and 32",
         ),
         (
             "affinity: {type: ClientIP, clientIP: {ipv6PrefixLength: 129}}",

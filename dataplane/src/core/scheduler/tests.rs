@@ -55,6 +55,7 @@ fn with_standby(mut pool: Pool) -> Pool {
         table: table(&[(first, 1)]),
         failback: entries.iter().map(|entry| (*entry, Failback::Keep)).collect(),
         entries,
+        overflows: false,
     }));
     pool.indexed()
 }

@@ -8,7 +8,7 @@ use super::{Attempt, ConnectFailure, TryLimits, along_to};
 ///
 /// Standby endpoints come when the tables or the limits are exhausted, and may use the limits once more. An endpoint
 /// that is merely full, or that this node lacks a port for, has answered: its sessions do not overflow to a standby
-/// endpoint.
+/// endpoint, unless the pool asks for that.
 pub(super) fn next(
     pool: &Pool,
     hash: u64,
@@ -20,7 +20,9 @@ pub(super) fn next(
         failed.number < limits.tries.saturating_mul(times) && failed.slow < limits.slow_tries.saturating_mul(times)
     };
     let on_standby = has_reached_standby(pool, failed);
-    let has_failed = failure.is_of_endpoint() || failure == ConnectFailure::HandshakeFailed;
+    let has_failed = failure.is_of_endpoint()
+        || failure == ConnectFailure::HandshakeFailed
+        || (failure == ConnectFailure::Full && pool.overflows());
     let mut entry = None;
     if !on_standby && is_within(1) {
         entry = along_to(pool, hash, failed, |_| true);

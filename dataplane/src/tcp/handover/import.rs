@@ -240,13 +240,15 @@ impl Route {
             listener: Arc::new(profile.listener.clone()),
             route: profile.route.as_str().into(),
         };
-        let server_name = first.hello.as_ref().and_then(|hello| hello.name.as_deref());
         let listener_state = match service {
             Some(Service::Opaque(listener_state)) => Some(Rc::clone(listener_state)),
-            Some(Service::Tls(router)) => router
-                .find_route(server_name)
-                .ok()
-                .map(|sni_route| Rc::clone(&sni_route.listener_state)),
+            Some(Service::Tls(router)) => {
+                let sni_route = match &first.hello {
+                    Some(hello) => router.find_route(hello.name.as_deref()).ok(),
+                    None => router.plaintext_route(),
+                };
+                sni_route.map(|sni_route| Rc::clone(&sni_route.listener_state))
+            }
             None => None,
         };
         let listener_state = listener_state.filter(|listener_state| *listener_state.counters.names == names);

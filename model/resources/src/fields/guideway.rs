@@ -15,11 +15,17 @@ pub(super) const BACKEND: &[Row] = &[
                 .any(|backup| backup == true)
                 && !select(found.object, "spec.endpoints[].srv")
                     .into_iter()
-                    .any(|srv| srv.is_object())
+                    .chain(select(found.object, "spec.endpoints[].quorum"))
+                    .any(|field| field.is_object())
         },
         "has no effect without an endpoint that has backup: true",
     ),
     applies("standby", "mode"),
+    noted(
+        "standby",
+        "overflow",
+        "Applies to proxied TCP and TLS connections under a circuitBreaker, and not while a quorum elects an endpoint.",
+    ),
     warns(
         "standby",
         "failback",
@@ -28,6 +34,11 @@ pub(super) const BACKEND: &[Row] = &[
     ),
     applies("endpoints[]", "ip hostname port weight"),
     applies("endpoints[].srv", "name priority"),
+    noted(
+        "endpoints[].quorum",
+        "backend minUp",
+        "A route gets a warning if it lacks the voters' backendRef, or if they have no active health check.",
+    ),
     warns(
         "endpoints[].healthCheck",
         "port ip disabled",
@@ -123,7 +134,7 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
     noted("udp.amplification", "ratio provedAfterExchanges", BY_PROTOCOL),
     noted(
         "proxyProtocol",
-        "optional trustedCIDRs timeout maxHeaderBytes",
+        "optional trustedCIDRs ignoreUntrusted timeout maxHeaderBytes",
         BY_PROTOCOL,
     ),
     noted(
@@ -133,7 +144,7 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
     ),
     applies("clientCertificate.caCertificateRefs[]", "group kind name namespace"),
     applies("clientCertificate.crlRefs[]", "group kind name namespace"),
-    noted("tls", "alpnProtocols startTLS", BY_PROTOCOL),
+    noted("tls", "alpnProtocols startTLS plaintextHostname", BY_PROTOCOL),
     noted(
         "portRange",
         "start end",
@@ -211,7 +222,10 @@ pub(super) const DRAIN: &[Row] = &[
 pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expirationTimestamp")];
 
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[
-    applies("", "addresses announce autoAssign sharing interface apiAddress"),
+    applies(
+        "",
+        "addresses announce autoAssign priority sharing interface apiAddress",
+    ),
     applies("", "defaultForwardingMode withdrawWhenDown hook"),
     applies("placement", "spread preferredNodes failbackAfter"),
     noted(

@@ -50,6 +50,10 @@ pub struct BackendStandby {
     pub mode: StandbyMode,
     /// What happens to their sessions when a primary endpoint is back.
     pub failback: Failback,
+    /// Whether a connection goes on to the next endpoint, standby ones included, when its own is at
+    /// `circuitBreaker.perEndpoint.maxConnections`. It queues only at the last. Default false.
+    #[serde(skip_serializing_if = "is_default")]
+    pub overflow: bool,
 }
 
 /// Which standby endpoints take traffic.
@@ -105,6 +109,22 @@ pub struct BackendEndpoint {
     /// Health check settings that differ for this endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<EndpointHealthCheck>,
+    /// While this quorum holds and the endpoint is up, it takes all new sessions, and the others are standby endpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<EndpointQuorum>,
+}
+
+/// Elects an endpoint by the health of another Backend, such as Redis Sentinels whose check expects this endpoint's address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct EndpointQuorum {
+    /// The Backend of the voters, in the same namespace. It needs an active health check, and must be a backendRef of the same
+    /// route, usually with weight 0.
+    #[schemars(length(min = 1, max = 253))]
+    pub backend: String,
+    /// How many of its endpoints must be up.
+    #[schemars(range(min = 1))]
+    pub min_up: u16,
 }
 
 /// Endpoints from DNS SRV records.

@@ -145,6 +145,11 @@ impl ClientTrafficPolicySpec {
             backend_certificate: None,
             alpn_protocols: self.tls.alpn_protocols.clone(),
             start_tls: self.tls.start_tls,
+            plaintext_hostname: self
+                .tls
+                .plaintext_hostname
+                .as_ref()
+                .map(|name| name.trim().trim_end_matches('.').to_owned()),
             // Whether it is in force depends on the other listeners.
             port_range: None,
             guard: self.guard(sources),

@@ -44,6 +44,10 @@ pub struct IpAddressPoolSpec {
     /// Whether Gateways and Services that name neither an address nor a pool get an address from this one.
     #[serde(default = "enabled")]
     pub auto_assign: bool,
+    /// Among pools with `autoAssign`, the lowest priority with a free address gives it. Pools without one come last, and equal
+    /// ones go by name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u32>,
     /// The namespaces that may take addresses; default all. An object keeps an address that it already has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_selector: Option<LabelSelector>,

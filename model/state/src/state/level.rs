@@ -83,6 +83,10 @@ impl State {
     /// The level that introduced `placement` and `announce: Hook` in an IPAddressPool.
     pub const ADDRESS_PLACEMENT: u32 = level::ADDRESS_PLACEMENT;
 
+    /// The level that introduced an endpoint's `quorum`, `standby.overflow`, affinity with a prefix length of 0,
+    /// `tls.plaintextHostname`, `proxyProtocol.ignoreUntrusted`, and the `priority` of an IPAddressPool.
+    pub const IMPORTED_SETTINGS: u32 = level::IMPORTED_SETTINGS;
+
     /// An object as the current level stores it. Binaries below level 8 do not keep an explicit `mode: Proxy`.
     pub fn at_level(&self, mut object: Object) -> Object {
         if let Object::BackendTrafficPolicy(policy) = &mut object
@@ -235,6 +239,7 @@ fn object_level(object: &Object) -> u32 {
     match object {
         _ if has_extended_check(object) => State::EXTENDED_CHECKS,
         _ if has_quic(object) => State::QUIC,
+        _ if has_imported_setting(object) => State::IMPORTED_SETTINGS,
         Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
         Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
         Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
@@ -300,6 +305,24 @@ fn has_extended_check(object: &Object) -> bool {
     match object {
         Object::Backend(backend) => backend.spec.is_extended(),
         Object::BackendTrafficPolicy(policy) => policy.spec.health_check.iter().any(|health| health.is_extended()),
+        _ => false,
+    }
+}
+
+fn has_imported_setting(object: &Object) -> bool {
+    match object {
+        Object::Backend(backend) => {
+            backend.spec.standby.overflow || backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some())
+        }
+        Object::BackendTrafficPolicy(policy) => {
+            let mut affinity = policy.spec.affinity.client_ip.iter();
+            affinity.any(|client| client.ipv4_prefix_length == 0 || client.ipv6_prefix_length == 0)
+        }
+        Object::ClientTrafficPolicy(policy) => {
+            policy.spec.tls.plaintext_hostname.is_some()
+                || policy.spec.proxy_protocol.iter().any(|proxy| proxy.ignore_untrusted)
+        }
+        Object::IpAddressPool(pool) => pool.spec.priority.is_some(),
         _ => false,
     }
 }

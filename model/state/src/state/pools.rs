@@ -147,10 +147,15 @@ impl Pools {
         }
     }
 
-    pub(super) fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
+    /// Sets a pool's health-check targets.
+    pub(super) fn watch(&self, cx: &mut Context<'_>, route: &ObjectKey, desired: &DesiredPool) {
         let known = self.get(route);
         let is_new = |endpoint| known.is_none_or(|record| !record.knows(endpoint));
         cx.health.watch_new(route, desired.watched(), cx.now, is_new);
+    }
+
+    pub(super) fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
+        self.watch(cx, route, &desired);
         let Some(before) = self.records.get(route) else {
             return self.add_pool(cx, route, desired);
         };

@@ -176,6 +176,10 @@ impl CompilerView for State {
         State::all_resolved(self)
     }
 
+    fn is_down(&self, watched: &Watched) -> bool {
+        self.health.is_down(watched)
+    }
+
     fn agent_weight(&self, watched: &Watched) -> Option<u16> {
         self.health.agent_weight(watched)
     }

@@ -57,6 +57,19 @@ impl State {
                     }
                 }
             }
+            Object::Backend(backend) if backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some()) => {
+                let mut written = vec![object];
+                written.extend(together);
+                let context = Context {
+                    state: self,
+                    together: &written,
+                };
+                let key = object.key();
+                let routes = self.index.routes_of_backend.iter_of(&key);
+                for route in routes.filter_map(|route| context.get(route)?.as_route()) {
+                    warnings.extend(context.missing_voters(&route));
+                }
+            }
             Object::ClientTrafficPolicy(policy) => warnings.extend(context.unused_by_listeners(policy)),
             Object::ResourceQuota(quota)
                 if self.level < State::TENANT_ISOLATION && quota.runtime_limit(RuntimeMeasure::Flows).is_some() =>
@@ -70,6 +83,7 @@ impl State {
         }
         if let Some(route) = object.as_route() {
             context.route(&route, &mut warnings);
+            warnings.extend(context.missing_voters(&route));
         }
         if let Object::BackendTrafficPolicy(policy) = object {
             warnings.extend(context.unused_without_quic(policy));
@@ -188,6 +202,42 @@ impl Context<'_> {
         }
     }
 
+    /// The quorums among a route's endpoints that can never hold.
+    fn missing_voters(&self, route: &AnyRoute<'_>) -> Vec<String> {
+        let namespace = &route.metadata.namespace;
+        let keys = route.spec.backend_refs().iter();
+        let keys: Vec<ObjectKey> = keys.filter_map(|backend| backend_key(backend, namespace)).collect();
+        let mut warnings = Vec::new();
+        for key in keys.iter().filter(|key| key.namespace == *namespace) {
+            let Some(Object::Backend(backend)) = self.get(key) else {
+                continue;
+            };
+            for quorum in backend
+                .spec
+                .endpoints
+                .iter()
+                .filter_map(|endpoint| endpoint.quorum.as_ref())
+            {
+                let voters = Name::new(namespace, &quorum.backend).key(Kind::Backend);
+                let remedy = match self.get(&voters) {
+                    _ if !keys.contains(&voters) => {
+                        format!("add it to the backendRefs of {}, with weight 0", route.metadata.name)
+                    }
+                    Some(Object::Backend(found))
+                        if found.spec.health_check.iter().all(|check| check.active.is_none()) =>
+                    {
+                        "give it an active health check, unless a BackendTrafficPolicy has one".to_owned()
+                    }
+                    _ => continue,
+                };
+                warnings.push(format!(
+                    "a quorum of {key} never holds, because {voters} is not checked; {remedy}"
+                ));
+            }
+        }
+        warnings
+    }
+
     /// Whether a TLSRoute names a Passthrough listener.
     fn is_passed_through(&self, route: &AnyRoute<'_>) -> bool {
         route.kind == Kind::TlsRoute
@@ -292,6 +342,9 @@ impl Context<'_> {
         });
         let udp: Needs = ("UDP", |listener| listener.protocol == "UDP" || listener.is_quic());
         let tls: Needs = ("TLS", |listener| listener.protocol == "TLS");
+        let passthrough: Needs = ("TLS Passthrough", |listener| {
+            listener.protocol == "TLS" && !terminates(listener)
+        });
         let terminating: Needs = ("TLS Terminate", terminates);
         let fields = [
             ("timeout.tcp", spec.timeout.tcp != Default::default(), stream),
@@ -301,6 +354,11 @@ impl Context<'_> {
             ("udp", spec.udp != Default::default(), udp),
             ("tls", !spec.tls.alpn_protocols.is_empty(), terminating),
             ("tls.startTLS", spec.tls.start_tls.is_some(), tls),
+            (
+                "tls.plaintextHostname",
+                spec.tls.plaintext_hostname.is_some(),
+                passthrough,
+            ),
             (
                 "clientCertificate",
                 spec.client_certificate

@@ -36,6 +36,8 @@ pub struct Standby {
     pub entries: Vec<u16>,
     /// The setting of each of `entries`.
     pub failback: BTreeMap<u16, Failback>,
+    /// Whether connections go on to them from an endpoint that is at its connection limit.
+    pub overflows: bool,
 }
 
 /// Routes that keep a client on one server, which is an IP address, across their ports and protocols.
@@ -63,6 +65,11 @@ impl Balancing {
 }
 
 impl Pool {
+    /// Whether a connection leaves an endpoint that is at its connection limit, instead of queueing there.
+    pub fn overflows(&self) -> bool {
+        self.standby.as_ref().is_some_and(|standby| standby.overflows)
+    }
+
     /// Whether selection uses only the pool's own pins and tables.
     pub fn is_plain(&self) -> bool {
         self.balancing.algorithm == Algorithm::Maglev && self.standby.is_none() && self.group.is_none()

@@ -59,11 +59,11 @@ pub struct QuicAffinity {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientIpAffinity {
-    /// Prefix length that identifies an IPv4 client.
-    #[schemars(range(min = 1, max = 32))]
+    /// Prefix length that identifies an IPv4 client. With 0, all IPv4 clients stay on one endpoint.
+    #[schemars(range(min = 0, max = 32))]
     pub ipv4_prefix_length: u8,
     /// Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
-    #[schemars(range(min = 1, max = 128))]
+    #[schemars(range(min = 0, max = 128))]
     pub ipv6_prefix_length: u8,
     /// How long a client keeps its endpoint after its last session has ended. Default 3h.
     #[serde(skip_serializing_if = "Option::is_none")]

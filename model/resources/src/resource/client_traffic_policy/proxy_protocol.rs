@@ -33,6 +33,10 @@ pub struct ClientProxyProtocol {
     #[serde(rename = "trustedCIDRs")]
     #[schemars(length(min = 1, max = 64))]
     pub trusted_cidrs: Vec<String>,
+    /// Whether other sources are served too. Their header is read and discarded, so they keep their own address, as with nginx's
+    /// `set_real_ip_from`. Default false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ignore_untrusted: bool,
     /// Timeout for the complete header, counted from accept. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<TimeSpan>,
@@ -49,6 +53,7 @@ impl ClientProxyProtocol {
         let limit = self.max_header_bytes.unwrap_or(MAX_HEADER_BYTES);
         Arc::new(ProxyIn {
             optional: self.optional,
+            ignores_untrusted: self.ignore_untrusted,
             trusted: trusted.filter_map(|network| network.parse().ok()).collect(),
             timeout: self.timeout.as_ref().map_or(TIMEOUT, TimeSpan::length),
             max_header_bytes: usize::try_from(limit).unwrap_or(usize::MAX),

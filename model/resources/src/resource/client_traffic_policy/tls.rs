@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::format;
 use crate::resource::rules::repeated;
 use crate::settings::StartTls;
 use crate::validation::FieldErrors;
@@ -22,10 +23,21 @@ pub struct ClientTls {
     /// The protocol whose clients may ask for TLS in plaintext before their ClientHello. Default: none.
     #[serde(rename = "startTLS", skip_serializing_if = "Option::is_none")]
     pub start_tls: Option<StartTls>,
+    /// In mode Passthrough, clients that send something other than a ClientHello, or no whole one within the handshake timeout,
+    /// take the route of this server name. Default: they are refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_NAME_INPUT))]
+    pub plaintext_hostname: Option<String>,
 }
 
 impl ClientTls {
     pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
+        if self.plaintext_hostname.is_some() && self.start_tls.is_some() {
+            errors.forbidden(
+                format!("{path}.plaintextHostname"),
+                "must not be set together with startTLS, which answers plaintext clients itself",
+            );
+        }
         for (index, name) in self.alpn_protocols.iter().enumerate() {
             if !(1..=NAME_BYTES).contains(&name.len())
                 || !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')

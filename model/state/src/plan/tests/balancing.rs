@@ -110,6 +110,65 @@ fn standby_endpoints_take_over_in_order() {
 }
 
 #[test]
+fn quorum_elects_one_endpoint() {
+    use Standing::{Down, Ready, Standby};
+    let mut main = with_standby(json!({}));
+    let quorum = json!({"backend": "voters", "minUp": 2});
+    main["spec"]["endpoints"] = json!([{"ip": "10.0.0.1", "port": 80}, {"ip": "10.0.0.2", "port": 80, "quorum": quorum}, {"ip": "10.0.0.3", "port": 80}]);
+    let mut voters = backend(
+        "voters",
+        json!([7, 8, 9].map(|last| json!({"ip": server(last).ip(), "port": 80}))),
+    );
+    voters["spec"]["healthCheck"] = json!({"active": {"initialState": "Down"}});
+    let mut world = world_with(main);
+    world.create(voters);
+    assert_eq!(standings(&world), [Ready; 3]);
+    let route = world.state.get(&crate::fixture::key(Kind::UdpRoute, "default", "u"));
+    let warnings = world.state.warnings_for(route.expect("the route"), &[]);
+    assert!(warnings.concat().contains("with weight 0"), "{warnings:?}");
+
+    let reference = json!({"group": "guideway.dev", "kind": "Backend", "name": "voters", "weight": 0});
+    world.replace(udp_route("u", "g", json!([refs(80)[0], reference])));
+    assert_eq!(standings(&world), [Ready; 3], "new voters are down");
+    vote(&mut world, 7, true);
+    assert_eq!(standings(&world), [Ready; 3]);
+    vote(&mut world, 9, true);
+    assert_eq!(standings(&world), [Standby, Ready, Standby]);
+    vote(&mut world, 2, false);
+    assert_eq!(standings(&world), [Ready, Down, Ready]);
+    vote(&mut world, 2, true);
+    assert_eq!(standings(&world), [Standby, Ready, Standby]);
+    vote(&mut world, 7, false);
+    assert_eq!(standings(&world), [Ready; 3]);
+}
+
+#[test]
+fn imported_settings_need_level_8() {
+    let mut world = World::at_level(7);
+    let client = |spec: (&str, Value)| {
+        let target = json!({"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "g"});
+        json!({"kind": "ClientTrafficPolicy", "metadata": {"name": "c"}, "spec": {"targetRefs": [target], spec.0: spec.1}})
+    };
+    for json in [
+        backend(
+            "b",
+            json!([{"ip": "10.0.0.1", "port": 80, "quorum": {"backend": "v", "minUp": 1}}]),
+        ),
+        with_standby(json!({"overflow": true})),
+        policy(json!({"affinity": {"type": "ClientIP", "clientIP": {"ipv4PrefixLength": 0}}})),
+        client(("tls", json!({"plaintextHostname": "ssh.invalid"}))),
+        client((
+            "proxyProtocol",
+            json!({"trustedCIDRs": ["10.0.0.1"], "ignoreUntrusted": true}),
+        )),
+    ] {
+        let command = world.creation(json.clone());
+        let refusal = world.state.check_level(&command);
+        assert_eq!(refusal, Err(Refusal::LevelTooLow { needed: 8, level: 7 }), "{json}");
+    }
+}
+
+#[test]
 fn failback_controls_standby_sessions() {
     for (failback, stays) in [("Keep", true), ("Close", false)] {
         let mut world = world_with(with_standby(json!({"failback": failback})));

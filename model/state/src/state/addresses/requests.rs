@@ -207,7 +207,7 @@ impl State {
         check_sharing(pool, address, &user.namespace, &self.namespaces_of_address(address))
     }
 
-    /// The named pool, or those with `autoAssign` that admit the user.
+    /// The named pool, or those with `autoAssign` that admit the user, by priority.
     pub(super) fn candidate_pools(
         &self,
         user: &ObjectKey,
@@ -220,7 +220,8 @@ impl State {
             return self.check_pool_assigns(pool, user).map(|()| vec![pool]);
         }
         let pools = pools.filter(|pool| pool.spec.auto_assign && self.check_pool_assigns(pool, user).is_ok());
-        let pools: Vec<_> = pools.collect();
+        let mut pools: Vec<_> = pools.collect();
+        pools.sort_by_key(|pool| (pool.spec.priority.is_none(), pool.spec.priority));
         if pools.is_empty() {
             return Err(format!(
                 "no IPAddressPool with autoAssign admits namespace {:?}; create one, or ask for a specific pool or address",

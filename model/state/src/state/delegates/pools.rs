@@ -56,7 +56,13 @@ impl State {
     /// sessions to move changes at once.
     pub(in crate::state) fn reconcile_pools<'a>(&mut self, routes: impl IntoIterator<Item = &'a ObjectKey>) {
         for route in routes {
-            match self.desired_pool_of(route) {
+            let mut desired = self.desired_pool_of(route);
+            // Quorums depend on the initial state of new health-check targets.
+            if let Some(first) = desired.take_if(|desired| desired.has_quorum) {
+                self.update_pools(|pools, cx| pools.watch(cx, route, &first));
+                desired = self.desired_pool_of(route);
+            }
+            match desired {
                 Some(desired) => self.update_pools(|pools, cx| pools.reconcile_pool(cx, route, desired)),
                 None => {
                     self.update_pools(|pools, cx| pools.forget_pool(cx, route));

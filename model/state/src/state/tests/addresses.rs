@@ -81,6 +81,21 @@ fn new_pool_adopts_only_named_addresses() {
     }
 }
 
+#[test]
+fn pools_assign_by_priority() {
+    let mut world = World::new();
+    world.create(pool("a", json!({"addresses": ["203.0.113.1"]})));
+    world.create(pool("b", json!({"addresses": ["203.0.113.2"], "priority": 20})));
+    world.create(pool("c", json!({"addresses": ["203.0.113.3"], "priority": 10})));
+    for (name, expected) in [("x", "203.0.113.3"), ("y", "203.0.113.2"), ("z", "203.0.113.1")] {
+        world.create(balanced(name, json!({})));
+        assert_eq!(held(&world, Kind::Service, name), [expected]);
+    }
+    let mut old = World::at_level(7);
+    let command = old.creation(pool("b", json!({"addresses": ["203.0.113.2"], "priority": 20})));
+    assert!(old.state.check_level(&command).is_err());
+}
+
 fn annotated(name: &str, port: u16, annotations: Value) -> Value {
     let mut service = balanced(name, json!({"ports": [{"port": port}]}));
     service["metadata"]["annotations"] = annotations;
