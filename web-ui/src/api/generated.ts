@@ -1269,7 +1269,7 @@ export interface components {
              * @description Port.
              */
             port: number;
-            /** @description `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP` or `domain/name`. */
+            /** @description `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP`, `guideway.dev/QUIC` or another `domain/name`. */
             protocol: string;
             /** @description TLS toward clients. */
             tls?: components["schemas"]["io.k8s.networking.gateway.v1.ListenerTls"];
@@ -1976,6 +1976,8 @@ export interface components {
             backup?: boolean;
             /** @description Health check settings that differ for this endpoint. */
             healthCheck?: components["schemas"]["dev.guideway.v1alpha1.EndpointHealthCheck"];
+            /** @description While this quorum holds and the endpoint is up, it takes all new sessions, and the others are standby endpoints. */
+            quorum?: components["schemas"]["dev.guideway.v1alpha1.EndpointQuorum"];
         };
         /** @description Endpoints from DNS SRV records. */
         "dev.guideway.v1alpha1.SrvEndpoint": {
@@ -2010,6 +2012,19 @@ export interface components {
             agentPort?: number;
             /** @description Exempts the endpoint from the active check. Agent and passive checks still apply. */
             disabled?: boolean;
+        };
+        /** @description Elects an endpoint by the health of another Backend, such as Redis Sentinels whose check expects this endpoint's address. */
+        "dev.guideway.v1alpha1.EndpointQuorum": {
+            /**
+             * @description The Backend of the voters, in the same namespace. It needs an active health check, and must be a backendRef of the same
+             *     route, usually with weight 0.
+             */
+            backend: string;
+            /**
+             * Format: int32
+             * @description How many of its endpoints must be up.
+             */
+            minUp: number;
         };
         /** @description Health checks of endpoints, and how unhealthy endpoints are handled. */
         "dev.guideway.v1alpha1.HealthCheck": {
@@ -2084,7 +2099,7 @@ export interface components {
          * @description Type of a probe.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC";
+        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC";
         "dev.guideway.v1alpha1.Duration": string;
         /**
          * @description The state of a new endpoint.
@@ -2342,6 +2357,11 @@ export interface components {
              * @default Keep
              */
             failback: components["schemas"]["dev.guideway.v1alpha1.Failback"];
+            /**
+             * @description Whether a connection goes on to the next endpoint, standby ones included, when its own is at
+             *     `circuitBreaker.perEndpoint.maxConnections`. It queues only at the last. Default false.
+             */
+            overflow?: boolean;
         };
         /**
          * @description Which standby endpoints take traffic.
@@ -2644,6 +2664,11 @@ export interface components {
             optional?: boolean;
             /** @description Sources that may send a PROXY header: addresses such as 10.0.0.7 and CIDRs such as 10.0.0.0/8. */
             trustedCIDRs: string[];
+            /**
+             * @description Whether other sources are served too. Their header is read and discarded, so they keep their own address, as with nginx's
+             *     `set_real_ip_from`. Default false.
+             */
+            ignoreUntrusted?: boolean;
             /** @description Timeout for the complete header, counted from accept. Default 5s. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /**
@@ -2689,6 +2714,11 @@ export interface components {
             alpnProtocols?: string[];
             /** @description The protocol whose clients may ask for TLS in plaintext before their ClientHello. Default: none. */
             startTLS?: components["schemas"]["dev.guideway.v1alpha1.StartTls"];
+            /**
+             * @description In mode Passthrough, clients that send something other than a ClientHello, or no whole one within the handshake timeout,
+             *     take the route of this server name. Default: they are refused.
+             */
+            plaintextHostname?: string;
         };
         /**
          * @description A protocol that asks for TLS in plaintext.
@@ -2854,17 +2884,19 @@ export interface components {
              * @default OnChange
              */
             replication: components["schemas"]["dev.guideway.v1alpha1.AffinityReplication"];
+            /** @description The format of the endpoints' connection IDs; only with type QUIC. */
+            quic?: components["schemas"]["dev.guideway.v1alpha1.QuicAffinity"];
         };
         /**
          * @description The affinity key.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.AffinityType": "FiveTuple" | "ClientIP";
+        "dev.guideway.v1alpha1.AffinityType": "FiveTuple" | "ClientIP" | "QUIC";
         /** @description Prefix lengths and timeout of client-IP affinity. */
         "dev.guideway.v1alpha1.ClientIpAffinity": {
             /**
              * Format: int32
-             * @description Prefix length that identifies an IPv4 client.
+             * @description Prefix length that identifies an IPv4 client. With 0, all IPv4 clients stay on one endpoint.
              * @default 32
              */
             ipv4PrefixLength: number;
@@ -2887,6 +2919,15 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AffinityReplication": "OnChange" | "Always";
+        /** @description The format of the endpoints' QUIC connection IDs. */
+        "dev.guideway.v1alpha1.QuicAffinity": {
+            /**
+             * Format: int32
+             * @description Bytes of the unencrypted QUIC-LB server ID that follows the first byte of each connection ID. With it, connections
+             *     survive deliberate migration. Default: connection IDs are opaque.
+             */
+            serverIDLength?: number;
+        };
         /** @description PROXY protocol toward endpoints: a header with the client's address, at the start of a connection or in a datagram. */
         "dev.guideway.v1alpha1.BackendProxyProtocol": {
             /** @description Protocol version. UDP supports only V2; with V1, datagrams have no header. */
@@ -3148,11 +3189,20 @@ export interface components {
              * @default true
              */
             autoAssign: boolean;
+            /**
+             * Format: int32
+             * @description Among pools with `autoAssign`, the lowest priority with a free address gives it. Pools without one come last, and equal
+             *     ones go by name.
+             */
+            priority?: number;
             /** @description The namespaces that may take addresses; default all. An object keeps an address that it already has. */
             namespaceSelector?: components["schemas"]["dev.guideway.v1alpha1.LabelSelector"];
             /** @description Who may listen on an address that is already in use. Default AllNamespaces. */
             sharing?: components["schemas"]["dev.guideway.v1alpha1.AddressSharing"];
-            /** @description The network interface, for Layer2. Default: on each node, the interface whose subnet contains the address. */
+            /**
+             * @description The network interface. Default for Layer2: on each node, the interface whose subnet contains the address. With Hook, a node
+             *     gives up the addresses while this interface has no carrier.
+             */
             interface?: string;
             /**
              * Format: ip
@@ -3163,13 +3213,17 @@ export interface components {
             defaultForwardingMode?: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
             /** @description For BGP: withdraw an address while none of its routes has a healthy endpoint, so that another site takes over. */
             withdrawWhenDown?: boolean;
+            /** @description For Layer2 and Hook: which nodes should own the addresses. Without it, an address stays wherever a failover leaves it. */
+            placement?: components["schemas"]["dev.guideway.v1alpha1.AddressPlacement"];
+            /** @description For Hook: a name in `failover.hooks` of the nodes' configuration files. */
+            hook?: string;
         };
         "dev.guideway.v1alpha1.AddressRange": string;
         /**
          * @description How traffic for an address reaches the nodes.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.Announce": "Layer2" | "BGP" | "None";
+        "dev.guideway.v1alpha1.Announce": "Layer2" | "BGP" | "None" | "Hook";
         /**
          * @description What the addresses of a pool are for.
          * @enum {string}
@@ -3198,6 +3252,15 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AddressSharing": "AllNamespaces" | "SameNamespace";
+        /** @description Which nodes should own the addresses of a pool. */
+        "dev.guideway.v1alpha1.AddressPlacement": {
+            /** @description Put the addresses of one Gateway or Service on different nodes, and give each node about the same number. */
+            spread?: boolean;
+            /** @description Names of nodes, best first. With `spread`, the addresses are spread over these nodes while one of them is available. */
+            preferredNodes?: string[];
+            /** @description How long a node must be free of faults before addresses move to it. Default 60s. */
+            failbackAfter?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+        };
         /** @description `status` of an IPAddressPool. */
         "dev.guideway.v1alpha1.IPAddressPoolStatus": {
             /**
@@ -3238,7 +3301,7 @@ export interface components {
         /** @description `spec` of a FloatingAddress. */
         "dev.guideway.v1alpha1.FloatingAddressSpec": {
             /**
-             * @description Moves a Layer2 address to the node of this name, once. The cluster clears the field when the address has moved, or when
+             * @description Moves a Layer2 or Hook address to the node of this name, once. The cluster clears the field when the address has moved, or when
              *     that node is down or drained.
              */
             moveTo?: string;
@@ -3259,19 +3322,23 @@ export interface components {
             users?: components["schemas"]["dev.guideway.v1alpha1.AddressUser"][];
             /** @description For a NAT source address, the only node that allocates its ports. The address returns there whenever it can. */
             home?: string;
-            /** @description Layer2: the node that answers for it. */
+            /** @description Layer2 and Hook: the node that the others have elected to serve it. */
             owner?: string;
             /**
              * Format: int32
-             * @description Layer2: rises with each change of owner. In a conflict the higher epoch wins.
+             * @description Layer2 and Hook: rises with each change of owner. In a conflict the higher epoch wins.
              */
             epoch?: number;
-            /** @description Layer2: the nodes that can take over, in order. */
+            /** @description Layer2 and Hook: the nodes that can take over, in order. */
             successors?: string[];
             /** @description The nodes that have it on an interface: the owner, or with BGP every eligible node. */
             nodes?: string[];
-            /** @description Layer2: the last change of owner. */
+            /** @description Layer2 and Hook: the last change of owner. */
             lastMove?: components["schemas"]["dev.guideway.v1alpha1.AddressMove"];
+            /** @description If the pool has `placement`: the order of the nodes, and a planned move. */
+            placement?: components["schemas"]["dev.guideway.v1alpha1.PlacementStatus"];
+            /** @description Hook: the state of the owner's calls. */
+            hook?: components["schemas"]["dev.guideway.v1alpha1.HookStatus"];
             /** @description `Announced` and `FailoverReady`; none if the pool's `announce` is None. */
             conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
         };
@@ -3304,7 +3371,46 @@ export interface components {
          * @description Why an address changed its owner.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind" | "ReturnedHome";
+        "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind" | "ReturnedHome" | "Placement";
+        /** @description The leader's placement of one address. */
+        "dev.guideway.v1alpha1.PlacementStatus": {
+            /**
+             * @description Every node, in the order in which they take the address.
+             * @default []
+             */
+            nodes: string[];
+            /** @description The nodes that have a fault, or had one within `failbackAfter`. They take the address only if no other can. */
+            unstable?: string[];
+            /** @description The target of a planned move that is in progress. */
+            moveTo?: string;
+        };
+        /** @description The hook that routes an address to its owner. */
+        "dev.guideway.v1alpha1.HookStatus": {
+            /**
+             * @description `spec.hook` of the pool.
+             * @default
+             */
+            name: string;
+            /**
+             * @description The result of the owner's last call.
+             * @default Pending
+             */
+            state: components["schemas"]["dev.guideway.v1alpha1.HookState"];
+            /**
+             * Format: int32
+             * @description The owner's consecutive failed calls.
+             */
+            failures?: number;
+            /** @description The last failure on any owner, with the end of the hook's standard error. It stays after a success. */
+            lastError?: string;
+            /** @description When the cluster recorded that failure. */
+            lastErrorTime?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+        };
+        /**
+         * @description The result of the last call of a hook.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.HookState": "Pending" | "Succeeded" | "Failed";
         /**
          * @description guideway.dev/v1alpha1 ExposurePolicy. A write must satisfy every one in its namespace. What is stored keeps working,
          *     except endpoints outside `endpointAddresses`.
@@ -3757,7 +3863,7 @@ export interface components {
                      * @description The mechanism that selected the endpoint.
                      * @enum {string}
                      */
-                    reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram";
+                    reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram" | "replica" | "connectionid";
                     /** @description Human-readable description. */
                     message?: string;
                     /**
@@ -4650,10 +4756,10 @@ export interface components {
                  * @description Protocol of the listener.
                  * @enum {string}
                  */
-                protocol?: "TCP" | "TLS" | "UDP";
+                protocol?: "TCP" | "TLS" | "UDP" | "QUIC";
                 /** @description address:port of the client. */
                 client?: string;
-                /** @description SNI server name in the ClientHello, for TLS listeners. */
+                /** @description SNI server name in the ClientHello, for TLS and QUIC listeners. */
                 sni?: string;
                 /** @description Endpoints to treat as removed, as address:port. */
                 without?: string[];
@@ -4686,7 +4792,7 @@ export interface components {
                  * @description How the endpoint was selected.
                  * @enum {string}
                  */
-                reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram";
+                reason?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram" | "replica" | "connectionid";
                 /**
                  * Format: int64
                  * @description Row of the active table; absent if no table lookup took place.
