@@ -72,10 +72,11 @@ pub mod plan {
     pub use guideway_compiler::compile::Means;
     pub use guideway_plan::plan::{
         Affinity, AffinityGroup, AffinityKind, Algorithm, Amplification, BackendSettings, BackendTls, Balancing,
-        Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, DatagramBounds, Entry, GuardSettings,
-        HostPattern, Keepalive, KeyKind, Listener, ListenerName, ListenerService, NoChoice, OpaqueListener, Phase,
-        Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, Roots, Route, SourceFilter,
-        Specificity, Standby, Standing, TlsHandling, TlsListener, TlsPort, UdpSettings, Unmatched, Upstream, Why,
+        Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, ClusterGuard, DatagramBounds, Entry,
+        GuardSettings, HostPattern, Keepalive, KeyKind, LimitScope, Listener, ListenerName, ListenerService, NoChoice,
+        OpaqueListener, Phase, Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, Roots,
+        Route, SourceFilter, Specificity, Standby, Standing, TlsHandling, TlsListener, TlsPort, UdpSettings, Unmatched,
+        Upstream, Why,
     };
     pub use guideway_state::plan::{compile, compile_on, compile_opened, compile_with};
 }

@@ -131,6 +131,7 @@ impl PoolBuilder<'_> {
             algorithm,
             per_datagram,
             weights: weights.collect(),
+            scope: policy.spec.load_balancer.scope,
         }
     }
 

@@ -23,8 +23,8 @@ pub use self::pool::{AffinityGroup, Balancing, Entry, Pool, PoolId, Standby, Sta
 pub use self::tls::{BackendTls, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
 pub use guideway_resources::settings::{
     Affinity, AffinityKind, Algorithm, Amplification, BackendSettings, Certificate, ClientPrefix, ClientSettings,
-    ClientTrust, DatagramBounds, GuardSettings, Keepalive, ProxyIn, ProxyOut, ProxyVersion, QuicSettings, Rate,
-    Refusal, Replication, SourceFilter, UdpSettings,
+    ClientTrust, ClusterGuard, DatagramBounds, GuardSettings, Keepalive, LimitScope, ProxyIn, ProxyOut, ProxyVersion,
+    QuicSettings, Rate, Refusal, Replication, SourceFilter, UdpSettings,
 };
 
 /// The data plane's complete, immutable configuration. Unchanged tables and listeners are shared with the previous

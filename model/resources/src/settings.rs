@@ -16,7 +16,9 @@ use serde::{Deserialize, Serialize};
 use crate::network::Network;
 
 pub use self::balancing::{Affinity, AffinityKind, Algorithm, QuicSettings, Replication};
-pub use self::guard::{Amplification, ClientPrefix, DatagramBounds, GuardSettings, Rate, Refusal};
+pub use self::guard::{
+    Amplification, ClientPrefix, ClusterGuard, DatagramBounds, GuardSettings, LimitScope, Rate, Refusal,
+};
 pub use self::port_range::PortRange;
 pub use self::sources::SourceFilter;
 
@@ -75,8 +77,10 @@ pub struct BackendSettings {
     pub user_timeout: Option<Duration>,
     /// PROXY protocol. Default: off.
     pub proxy: Option<ProxyOut>,
-    /// Maximum TCP and TLS sessions per endpoint, route and node. Default: unlimited.
+    /// Maximum TCP and TLS sessions per endpoint and route. Default: unlimited.
     pub max_connections: Option<u32>,
+    /// Whether `max_connections` applies to each node or to their sum.
+    pub max_connections_scope: LimitScope,
     /// Maximum sessions queued for an endpoint that is at its limit.
     pub max_waiting: u32,
     /// Whether sessions are proxied or forwarded in the kernel.

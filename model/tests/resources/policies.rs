@@ -6,8 +6,8 @@ use std::time::Duration;
 use guideway_model::Kind;
 use guideway_model::object::Object;
 use guideway_model::plan::{
-    Affinity, AffinityKind, Amplification, BackendSettings, ClientPrefix, ClientSettings, DatagramBounds,
-    GuardSettings, Keepalive, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, UdpSettings,
+    Affinity, AffinityKind, Amplification, BackendSettings, ClientPrefix, ClientSettings, ClusterGuard, DatagramBounds,
+    GuardSettings, Keepalive, LimitScope, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, UdpSettings,
 };
 use guideway_model::resource::ForwardingMode;
 
@@ -29,7 +29,7 @@ fn client_policy_fields_reach_data_plane() {
     let body = client(
         "timeout: {tls: {handshakeTimeout: 2s}, tcp: {idleTimeout: 1h30m, userTimeout: 30s}},
          proxyProtocol: {optional: true, trustedCIDRs: [10.0.0.7, '2001:db8::/32'], timeout: 2s, maxHeaderBytes: 232},
-         connection: {connectionLimit: {maxConnectionDuration: 24h, value: 500, perClient: 20, perRoute: 300},
+         connection: {connectionLimit: {maxConnectionDuration: 24h, value: 500, perClient: 20, perRoute: 300, scope: Cluster},
                       rateLimit: {listener: {connections: 1000}, client: {connections: 30, unit: Minute, burst: 5}}},
          client: {ipv4PrefixLength: 24}, refusalAction: Drop,
          authorization: {defaultAction: Allow, rules: [
@@ -80,6 +80,12 @@ fn client_policy_fields_reach_data_plane() {
                     ratio: 5,
                     proved_after: 0,
                 }),
+            },
+            cluster: ClusterGuard {
+                connections: Some(500),
+                connections_per_client: Some(20),
+                connections_per_route: Some(300),
+                ..ClusterGuard::default()
             },
         },
         ..ClientSettings::default()
@@ -147,7 +153,7 @@ fn backend_policy_fields_reach_data_plane() {
                          userTimeout: 10s}},
          tcpKeepalive: {}, udp: {idleTimeout: 5s, mode: TwoWay, expectedReplies: 1},
          proxyProtocol: {version: V1, udp: EachDatagram, checksum: true},
-         circuitBreaker: {perEndpoint: {maxConnections: 50}, maxPendingRequests: 7}",
+         circuitBreaker: {perEndpoint: {maxConnections: 50}, maxPendingRequests: 7, scope: Cluster}",
     );
     let Object::BackendTrafficPolicy(policy) = accept(Kind::BackendTrafficPolicy, &body) else {
         panic!("a BackendTrafficPolicy")
@@ -165,6 +171,7 @@ fn backend_policy_fields_reach_data_plane() {
             checksum: true,
         }),
         max_connections: Some(50),
+        max_connections_scope: LimitScope::Cluster,
         max_waiting: 7,
         forwarding: ForwardingMode::Proxy,
         preserves_client_address: false,
@@ -321,6 +328,16 @@ fn invalid_client_policies_are_rejected() {
             "0: must be between 1 and",
         ),
         (
+            "connection: {connectionLimit: {scope: Cluster, maxConnectionDuration: 1h}}",
+            "spec.connection.connectionLimit.scope",
+            "set value, perClient or perRoute",
+        ),
+        (
+            "connection: {rateLimit: {scope: Cluster}}",
+            "spec.connection.rateLimit.scope",
+            "set listener or client",
+        ),
+        (
             "connection: {connectionLimit: {value: 5, perClient: 6}}",
             "spec.connection.connectionLimit.perClient",
             "6: must be at most value, 5",
@@ -424,6 +441,16 @@ fn invalid_backend_policies_are_rejected() {
             "circuitBreaker: {maxPendingRequests: 5}",
             "spec.circuitBreaker.maxPendingRequests",
             "must only be set together with perEndpoint.maxConnections",
+        ),
+        (
+            "circuitBreaker: {scope: Cluster}",
+            "spec.circuitBreaker.scope",
+            "must only be Cluster together with a limit",
+        ),
+        (
+            "loadBalancer: {type: RoundRobin, scope: Cluster}",
+            "spec.loadBalancer.scope",
+            "set spec.loadBalancer.type to LeastConnections",
         ),
         (
             "affinity: {type: Cookie}",

@@ -2528,7 +2528,7 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.RefusalAction": "Reset" | "Drop";
-        /** @description Connection and rate limits. Each node enforces them separately. */
+        /** @description Connection and rate limits. */
         "dev.guideway.v1alpha1.ClientConnection": {
             /** @description Limits on concurrent connections. */
             connectionLimit?: components["schemas"]["dev.guideway.v1alpha1.ClientConnectionLimit"];
@@ -2542,28 +2542,37 @@ export interface components {
         "dev.guideway.v1alpha1.ClientConnectionLimit": {
             /**
              * Format: int32
-             * @description Maximum connections per listener, on each node. Default: unlimited.
+             * @description Maximum connections per listener. Default: unlimited.
              */
             value?: number;
             /**
              * Format: int32
-             * @description Maximum connections per client and listener, on each node. Default: unlimited.
+             * @description Maximum connections per client and listener. Default: unlimited.
              */
             perClient?: number;
             /**
              * Format: int32
-             * @description Maximum connections per route, across all listeners, on each node. Default: unlimited.
+             * @description Maximum connections per route, across all listeners. Default: unlimited.
              */
             perRoute?: number;
+            /** @description Whether `value`, `perClient` and `perRoute` apply to each node or to the whole cluster. Default: Node. */
+            scope?: components["schemas"]["dev.guideway.v1alpha1.LimitScope"];
             /** @description Closes a session this long after it was accepted, even if it is active. Default: never. */
             maxConnectionDuration?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
+        /**
+         * @description Where sessions are counted.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.LimitScope": "Node" | "Cluster";
         /** @description Rate limits on new connections and flows; one over a limit is refused with `rate_limited`. */
         "dev.guideway.v1alpha1.ClientRateLimit": {
-            /** @description Rate limit per listener, on each node. Default: unlimited. */
+            /** @description Rate limit per listener. Default: unlimited. */
             listener?: components["schemas"]["dev.guideway.v1alpha1.ConnectionRate"];
-            /** @description Rate limit per client and listener, on each node. Default: unlimited. */
+            /** @description Rate limit per client and listener. Default: unlimited. */
             client?: components["schemas"]["dev.guideway.v1alpha1.ConnectionRate"];
+            /** @description Whether `listener` and `client` apply to each node or to the whole cluster. Default: Node. */
+            scope?: components["schemas"]["dev.guideway.v1alpha1.LimitScope"];
         };
         /** @description A token bucket of size `burst` that refills at `connections` per `unit`. */
         "dev.guideway.v1alpha1.ConnectionRate": {
@@ -2864,6 +2873,8 @@ export interface components {
              * @default Maglev
              */
             type: components["schemas"]["dev.guideway.v1alpha1.LoadBalancerType"];
+            /** @description Whether LeastConnections counts the sessions of the accepting node or of the whole cluster. Default: Node. */
+            scope?: components["schemas"]["dev.guideway.v1alpha1.LimitScope"];
         };
         /**
          * @description A load-balancing algorithm.
@@ -2947,7 +2958,7 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.BackendProxyUdp": "FirstDatagram" | "EachDatagram";
-        /** @description Connection limits of an endpoint, counted per route and per node. */
+        /** @description Connection limits of an endpoint, counted per route. */
         "dev.guideway.v1alpha1.CircuitBreaker": {
             /** @description Limits that apply to each endpoint separately. */
             perEndpoint?: components["schemas"]["dev.guideway.v1alpha1.PerEndpointCircuitBreaker"];
@@ -2957,6 +2968,8 @@ export interface components {
              *     session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
              */
             maxPendingRequests?: number;
+            /** @description Whether `perEndpoint.maxConnections` applies to each node or to the whole cluster. Each node has its own queue. Default: Node. */
+            scope?: components["schemas"]["dev.guideway.v1alpha1.LimitScope"];
         };
         /** @description Limits of one endpoint. */
         "dev.guideway.v1alpha1.PerEndpointCircuitBreaker": {

@@ -124,8 +124,9 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
     applies("", "refusalAction"),
     applies(
         "connection.connectionLimit",
-        "value perClient perRoute maxConnectionDuration",
+        "value perClient perRoute scope maxConnectionDuration",
     ),
+    applies("connection.rateLimit", "scope"),
     applies("connection.rateLimit.listener", "connections unit burst"),
     applies("connection.rateLimit.client", "connections unit burst"),
     noted("tcpKeepalive", "probes idleTime interval", BY_PROTOCOL),
@@ -172,7 +173,7 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     applies("tcpKeepalive", "probes idleTime interval"),
     applies("udp", "idleTimeout mode expectedReplies"),
     applies("udp", "balancing"),
-    applies("loadBalancer", "type"),
+    applies("loadBalancer", "type scope"),
     applies("affinity.clientIP", "group"),
     warns(
         "affinity",
@@ -185,7 +186,7 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     applies("forwarding", "mode preserveClientAddress"),
     applies("affinity.clientIP", "ipv4PrefixLength ipv6PrefixLength timeout"),
     applies("proxyProtocol", "version udp checksum"),
-    applies("circuitBreaker", "maxPendingRequests"),
+    applies("circuitBreaker", "maxPendingRequests scope"),
     applies("circuitBreaker.perEndpoint", "maxConnections"),
 ];
 

@@ -150,6 +150,11 @@ impl BackendTrafficPolicySpec {
             user_timeout: length(&tcp.user_timeout),
             proxy: self.proxy_protocol.as_ref().map(BackendProxyProtocol::settings),
             max_connections,
+            max_connections_scope: self
+                .circuit_breaker
+                .as_ref()
+                .map(|breaker| breaker.scope)
+                .unwrap_or_default(),
             max_waiting,
             forwarding: self.forwarding.mode,
             preserves_client_address: self.forwarding.preserve_client_address

@@ -172,6 +172,7 @@ impl ClientTrafficPolicySpec {
             rate: rate.listener.as_ref().map(ConnectionRate::settings),
             rate_per_client: rate.client.as_ref().map(ConnectionRate::settings),
             datagrams: self.udp.bounds(),
+            cluster: self.connection.cluster_guard(),
         }
     }
 }

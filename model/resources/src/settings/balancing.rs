@@ -8,7 +8,7 @@ pub enum Algorithm {
     /// Consistent hashing with the pool's Maglev tables.
     #[default]
     Maglev,
-    /// By the fewest sessions on this node, relative to the weight.
+    /// By the fewest sessions, relative to the weight.
     LeastConnections,
     /// Weighted round robin.
     RoundRobin,

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use super::SourceFilter;
 
-/// A listener's ACL, connection limits and rate limits. All limits are per node.
+/// A listener's ACL, connection limits and rate limits. Except for `cluster`, all limits are per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuardSettings {
     /// The source address ACL; `None` allows all.
@@ -26,6 +29,33 @@ pub struct GuardSettings {
     pub rate_per_client: Option<Rate>,
     /// Limits on UDP traffic.
     pub datagrams: DatagramBounds,
+    /// Those of the limits above that also apply to the sum over all nodes.
+    pub cluster: ClusterGuard,
+}
+
+/// A listener's limits with `scope: Cluster`. They cover all of its addresses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterGuard {
+    /// Maximum TCP and TLS sessions on the listener.
+    pub connections: Option<u32>,
+    /// Maximum sessions per client on the listener.
+    pub connections_per_client: Option<u32>,
+    /// Maximum sessions per route, across all listeners.
+    pub connections_per_route: Option<u32>,
+    /// The listener's rate limit for new sessions, including UDP flows.
+    pub rate: Option<Rate>,
+    /// The per-client rate limit for new sessions, including UDP flows.
+    pub rate_per_client: Option<Rate>,
+}
+
+/// Where sessions are counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub enum LimitScope {
+    /// Each node counts its own sessions.
+    #[default]
+    Node,
+    /// The sessions of all nodes count together.
+    Cluster,
 }
 
 /// How a connection is rejected.

@@ -56,6 +56,9 @@ impl State {
     /// The level that introduced standby endpoints, `loadBalancer`, affinity groups and per-datagram balancing.
     pub const BALANCING: u32 = 7;
 
+    /// The level that introduced `scope: Cluster` for limits and least connections.
+    pub const CLUSTER_LIMITS: u32 = 8;
+
     /// The level that introduced `tls.startTLS` in a ClientTrafficPolicy.
     pub const START_TLS: u32 = 7;
 
@@ -240,6 +243,8 @@ fn object_level(object: &Object) -> u32 {
         _ if has_extended_check(object) => State::EXTENDED_CHECKS,
         _ if has_quic(object) => State::QUIC,
         _ if has_imported_setting(object) => State::IMPORTED_SETTINGS,
+        Object::ClientTrafficPolicy(policy) if policy.spec.connection.has_cluster_scope() => State::CLUSTER_LIMITS,
+        Object::BackendTrafficPolicy(policy) if policy.spec.has_cluster_scope() => State::CLUSTER_LIMITS,
         Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
         Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
         Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,

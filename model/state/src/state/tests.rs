@@ -2,6 +2,7 @@
 
 mod addresses;
 mod bans;
+mod cluster_limits;
 mod drains;
 mod extended_checks;
 mod findings;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use guideway_maglev::Table;
 use guideway_resources::resource::Failback;
-use guideway_resources::settings::Algorithm;
+use guideway_resources::settings::{Algorithm, LimitScope};
 
 use crate::flow::FlowKey;
 use crate::pin::{PinKey, PoolNumber};
@@ -21,6 +21,8 @@ pub struct Balancing {
     pub per_datagram: bool,
     /// Entries with their weights, which are never 0; empty for Maglev.
     pub weights: Vec<(u16, u64)>,
+    /// Whose sessions least connections counts.
+    pub scope: LimitScope,
 }
 
 /// The endpoints of a pool that have `backup: true`.

@@ -3,12 +3,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::meta::is_default;
+use crate::settings::LimitScope;
 use crate::validation::FieldErrors;
 
 /// The default queue length per endpoint, as in Envoy Gateway.
 const PENDING: u32 = 1024;
 
-/// Connection limits of an endpoint, counted per route and per node.
+/// Connection limits of an endpoint, counted per route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CircuitBreaker {
@@ -19,6 +21,9 @@ pub struct CircuitBreaker {
     /// session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pending_requests: Option<u32>,
+    /// Whether `perEndpoint.maxConnections` applies to each node or to the whole cluster. Each node has its own queue. Default: Node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scope: LimitScope,
 }
 
 /// Limits of one endpoint.
@@ -39,6 +44,12 @@ impl CircuitBreaker {
     }
 
     pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
+        if self.settings().0.is_none() && self.scope == LimitScope::Cluster {
+            errors.forbidden(
+                format!("{path}.scope"),
+                "must only be Cluster together with a limit: set perEndpoint.maxConnections",
+            );
+        }
         if self.settings().0.is_none() && self.max_pending_requests.is_some() {
             errors.forbidden(
                 format!("{path}.maxPendingRequests"),

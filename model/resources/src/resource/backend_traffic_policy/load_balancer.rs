@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::meta::is_default;
 use crate::resource::{AffinityType, BackendTrafficPolicySpec, UdpMode};
-use crate::settings::Algorithm;
+use crate::settings::{Algorithm, LimitScope};
 use crate::validation::FieldErrors;
 
 /// How the endpoint of a new session is selected.
@@ -15,6 +15,9 @@ pub struct BackendLoadBalancer {
     /// The algorithm; all of them are weighted.
     #[serde(rename = "type")]
     pub load_balancer_type: LoadBalancerType,
+    /// Whether LeastConnections counts the sessions of the accepting node or of the whole cluster. Default: Node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scope: LimitScope,
 }
 
 /// A load-balancing algorithm.
@@ -23,7 +26,7 @@ pub enum LoadBalancerType {
     /// Consistent hashing: every node selects the same endpoint for a client, without replication.
     #[default]
     Maglev,
-    /// The endpoint with the fewest sessions of the route on the accepting node, relative to its weight. Every UDP flow and
+    /// The endpoint with the fewest sessions of the route, relative to its weight. Every UDP flow and
     /// affinity entry is replicated as a pin.
     LeastConnections,
     /// The endpoints in turn, on each node. Every UDP flow and affinity entry is replicated as a pin.
@@ -63,7 +66,20 @@ impl BackendTrafficPolicySpec {
         !is_default(&self.load_balancer) || !is_default(&self.udp.balancing) || self.affinity_group().is_some()
     }
 
+    /// Whether it has a field of `State::CLUSTER_LIMITS`.
+    #[doc(hidden)]
+    pub fn has_cluster_scope(&self) -> bool {
+        let of_breaker = self.circuit_breaker.as_ref().map(|breaker| breaker.scope);
+        self.load_balancer.scope == LimitScope::Cluster || of_breaker == Some(LimitScope::Cluster)
+    }
+
     pub(super) fn check_balancing(&self, errors: &mut FieldErrors) {
+        if self.load_balancer.scope == LimitScope::Cluster && self.algorithm() != Algorithm::LeastConnections {
+            errors.forbidden(
+                "spec.loadBalancer.scope",
+                "must only be Cluster with an algorithm that counts sessions: set spec.loadBalancer.type to LeastConnections",
+            );
+        }
         if self.udp.balancing == UdpBalancing::PerFlow {
             return;
         }

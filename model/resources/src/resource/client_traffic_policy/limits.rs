@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::meta::is_default;
 use crate::resource::TimeSpan;
 use crate::resource::time_span::DurationBounds;
-use crate::settings::{ClientPrefix, Rate};
+use crate::settings::{ClientPrefix, ClusterGuard, LimitScope, Rate};
 use crate::validation::FieldErrors;
 
-/// Connection and rate limits. Each node enforces them separately.
+/// Connection and rate limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientConnection {
@@ -28,18 +28,21 @@ pub struct ClientConnection {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientConnectionLimit {
-    /// Maximum connections per listener, on each node. Default: unlimited.
+    /// Maximum connections per listener. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub value: Option<u32>,
-    /// Maximum connections per client and listener, on each node. Default: unlimited.
+    /// Maximum connections per client and listener. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub per_client: Option<u32>,
-    /// Maximum connections per route, across all listeners, on each node. Default: unlimited.
+    /// Maximum connections per route, across all listeners. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub per_route: Option<u32>,
+    /// Whether `value`, `perClient` and `perRoute` apply to each node or to the whole cluster. Default: Node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scope: LimitScope,
     /// Closes a session this long after it was accepted, even if it is active. Default: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_connection_duration: Option<TimeSpan>,
@@ -49,12 +52,15 @@ pub struct ClientConnectionLimit {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientRateLimit {
-    /// Rate limit per listener, on each node. Default: unlimited.
+    /// Rate limit per listener. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listener: Option<ConnectionRate>,
-    /// Rate limit per client and listener, on each node. Default: unlimited.
+    /// Rate limit per client and listener. Default: unlimited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<ConnectionRate>,
+    /// Whether `listener` and `client` apply to each node or to the whole cluster. Default: Node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub scope: LimitScope,
 }
 
 /// A token bucket of size `burst` that refills at `connections` per `unit`.
@@ -149,6 +155,24 @@ impl ConnectionRate {
 }
 
 impl ClientConnection {
+    /// Whether it has a field of `State::CLUSTER_LIMITS`.
+    #[doc(hidden)]
+    pub fn has_cluster_scope(&self) -> bool {
+        [self.connection_limit.scope, self.rate_limit.scope].contains(&LimitScope::Cluster)
+    }
+
+    pub(super) fn cluster_guard(&self) -> ClusterGuard {
+        let limit = Some(&self.connection_limit).filter(|limit| limit.scope == LimitScope::Cluster);
+        let rate = Some(&self.rate_limit).filter(|rate| rate.scope == LimitScope::Cluster);
+        ClusterGuard {
+            connections: limit.and_then(|limit| limit.value),
+            connections_per_client: limit.and_then(|limit| limit.per_client),
+            connections_per_route: limit.and_then(|limit| limit.per_route),
+            rate: rate.and_then(|rate| rate.listener.as_ref().map(ConnectionRate::settings)),
+            rate_per_client: rate.and_then(|rate| rate.client.as_ref().map(ConnectionRate::settings)),
+        }
+    }
+
     pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         let limit = &self.connection_limit;
         DurationBounds::LAST.check(
@@ -156,6 +180,19 @@ impl ClientConnection {
             &format!("{path}.connectionLimit.maxConnectionDuration"),
             errors,
         );
+        if limit.scope == LimitScope::Cluster && limit.value.or(limit.per_client).or(limit.per_route).is_none() {
+            errors.forbidden(
+                format!("{path}.connectionLimit.scope"),
+                "must only be Cluster together with a limit: set value, perClient or perRoute",
+            );
+        }
+        let rate = &self.rate_limit;
+        if rate.scope == LimitScope::Cluster && rate.listener.is_none() && rate.client.is_none() {
+            errors.forbidden(
+                format!("{path}.rateLimit.scope"),
+                "must only be Cluster together with a rate: set listener or client",
+            );
+        }
         if let (Some(all), Some(one)) = (limit.value, limit.per_client)
             && one > all
         {
