@@ -13,6 +13,8 @@ mod chaos;
 mod chaos_hosts;
 mod client_address;
 mod client_certificates;
+mod cluster_limits;
+mod cluster_limits_partition;
 mod contract;
 mod debugging;
 mod demo_lab;

@@ -6,6 +6,9 @@
 //!
 //! Counters are shared by the workers: atomics for listeners and routes, and a sharded table for clients. They are
 //! touched only when a session opens or closes. A client's datagram [`Meter`] is atomic too.
+//!
+//! Limits with `scope: Cluster` come last. Their [`ClusterPermit`] may have to wait for a share, which the session does
+//! before it connects.
 
 pub(crate) mod fair_share;
 pub(crate) mod flow;
@@ -14,14 +17,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use guideway_plan::node::Protocol;
-use guideway_plan::plan::{ClientPrefix, GuardSettings, PoolId, Refusal, SourceFilter, TlsListener};
+use guideway_plan::plan::{ClientPrefix, GuardSettings, ListenerName, PoolId, Refusal, SourceFilter, TlsListener};
 
 use crate::core::bucket::{Bucket, Full, lesser, together};
 use crate::core::client_limits::{Allowance, Booker, Denied};
 use crate::core::close_reason::CloseReason;
+use crate::core::cluster_limits::LimitKey;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
+use crate::state::limits::cluster::{ClusterPermit, LimitChain};
 use crate::state::limits::masked;
 use crate::state::limits::meter::Meter;
 use crate::state::limits::scope::{Scope, ScopeKey};
@@ -46,6 +51,8 @@ pub(crate) struct ListenerGuard {
     listener: Arc<Scope>,
     route: Option<Arc<Scope>>,
     flows: flow::Bounds,
+    protocol: Protocol,
+    cluster: Option<Arc<LimitChain>>,
 }
 
 /// Admission control for a TLS port's sessions before routing.
@@ -73,6 +80,7 @@ pub(crate) struct Permit {
     port: Option<Arc<Scope>>,
     listener: Option<Arc<Scope>>,
     route: Option<Arc<Scope>>,
+    cluster: Option<ClusterPermit>,
 }
 
 /// A session's reference to its client's entry in the limit table.
@@ -128,7 +136,7 @@ impl ListenerGuard {
     /// Builds a listener's admission control; `None` if `settings` has no limits.
     pub(crate) fn of(
         settings: &GuardSettings,
-        protocol: Protocol,
+        (name, protocol): (&ListenerName, Protocol),
         scope: impl FnOnce() -> Arc<Scope>,
         route: Option<&PoolId>,
         shared: &Shared,
@@ -156,6 +164,8 @@ impl ListenerGuard {
             listener: scope(),
             route: route.map(|route| scopes.scope(ScopeKey::Route(route.clone()))),
             flows: flow::Bounds::of(&settings.datagrams),
+            protocol,
+            cluster: shared.guards.cluster.chain(cluster_keys(settings, name, route)),
         })
     }
 
@@ -199,6 +209,13 @@ impl ListenerGuard {
         if self.rate.is_some_and(|rate| !self.listener.take(&rate, now)) {
             return Err(CloseReason::RateLimited);
         }
+        if let Some(chain) = &self.cluster {
+            let client = self.clients.client(client);
+            match self.protocol {
+                Protocol::Tcp => permit.cluster = Some(ClusterPermit::enter(chain, client, 0, shared, now)?),
+                Protocol::Udp => chain.admit_flow(client, shared, now)?,
+            }
+        }
         Ok(())
     }
 
@@ -228,6 +245,8 @@ impl ListenerGuard {
         }
         permit.listener = self.sessions.and_then(|_| Scope::enter(&self.listener, u32::MAX));
         permit.route = self.route.as_ref().and_then(|route| Scope::enter(route, u32::MAX));
+        let readmit = |chain| ClusterPermit::readmit(chain, self.clients.client(client), shared);
+        permit.cluster = self.cluster.as_ref().map(readmit);
         permit.counts().then(|| Box::new(permit))
     }
 
@@ -349,7 +368,19 @@ impl Permit {
             port: None,
             listener: None,
             route: None,
+            cluster: None,
         }
+    }
+
+    /// Whether the session must wait for a share of a cluster-wide limit.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.cluster.as_ref().is_some_and(ClusterPermit::is_waiting)
+    }
+
+    /// Decides again on a waiting session, and returns whether it is admitted.
+    pub(crate) fn retry(&mut self, now: Micros) -> Result<bool, CloseReason> {
+        self.cluster.as_mut().map_or(Ok(()), |permit| permit.advance(now))?;
+        Ok(!self.is_waiting())
     }
 
     /// The client's datagram rate meter, if any.
@@ -358,7 +389,11 @@ impl Permit {
     }
 
     fn counts(&self) -> bool {
-        self.client.is_some() || self.port.is_some() || self.listener.is_some() || self.route.is_some()
+        self.client.is_some()
+            || self.port.is_some()
+            || self.listener.is_some()
+            || self.route.is_some()
+            || self.cluster.is_some()
     }
 
     /// Releases the port's count, which covers only unrouted sessions.
@@ -386,6 +421,23 @@ impl Drop for Permit {
         }
         self.leave_client();
     }
+}
+
+/// A listener's cluster-wide limits. The client's come first, so that its excess does not consume the others.
+fn cluster_keys(
+    settings: &GuardSettings,
+    name: &ListenerName,
+    route: Option<&PoolId>,
+) -> impl Iterator<Item = LimitKey> {
+    let cluster = &settings.cluster;
+    let keys = [
+        cluster.connections_per_client.map(|_| LimitKey::Client(name.clone())),
+        cluster.rate_per_client.map(|_| LimitKey::ClientRate(name.clone())),
+        cluster.connections.map(|_| LimitKey::Listener(name.clone())),
+        cluster.connections_per_route.and(route).cloned().map(LimitKey::Route),
+        cluster.rate.map(|_| LimitKey::ListenerRate(name.clone())),
+    ];
+    keys.into_iter().flatten()
 }
 
 /// Sums limits; `None` if any is unlimited.

@@ -7,6 +7,7 @@ pub mod bucket;
 pub mod client_hello;
 pub mod client_limits;
 pub mod close_reason;
+pub mod cluster_limits;
 mod compat;
 pub mod desired_pins;
 pub mod drops;

@@ -30,8 +30,8 @@ pub use crate::io::host;
 
 pub use crate::config::error::StartError;
 pub use crate::config::{AccessLogConfig, AccessLogTarget, Config, Driver};
-pub use crate::control::plane::ExternalReporter;
 pub use crate::control::plane::{Answer, DataPlane, Figures, Observer, ShutdownReport};
+pub use crate::control::plane::{ClusterLimits, ExternalReporter};
 pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
 pub use crate::state::descriptors::open_descriptors;

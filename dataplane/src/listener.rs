@@ -220,7 +220,8 @@ impl ListenerState {
                 Arc::clone(self.scope.get_or_init(scope))
             };
             let settings = &self.settings.guard;
-            ListenerGuard::of(settings, self.socket.protocol, scope, self.route_id(), shared).map(Rc::new)
+            let listener = (&*self.counters.names.listener, self.socket.protocol);
+            ListenerGuard::of(settings, listener, scope, self.route_id(), shared).map(Rc::new)
         };
         self.guard.get_or_init(make).as_ref()
     }
@@ -428,10 +429,9 @@ impl ListenerState {
             return None;
         };
         let session_settings = SessionSettings::new(&self.settings, &upstream.settings, &shared.timeouts);
-        let endpoints_of_node = &shared.guards.endpoints;
         let limit = self
             .route_id()
-            .and_then(|pool| endpoints_of_node.limit(pool, *address, &upstream.settings));
+            .and_then(|pool| shared.guards.endpoint_limit(pool, *address, &upstream.settings));
         let passive_check = upstream
             .passive
             .as_ref()

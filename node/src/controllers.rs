@@ -3,6 +3,7 @@
 pub(crate) mod bans;
 pub(crate) mod binds;
 pub(crate) mod change_log;
+pub(crate) mod cluster_limits;
 pub(crate) mod confirmations;
 pub(crate) mod diagnosis;
 pub(crate) mod drains;

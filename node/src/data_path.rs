@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::DataPlane;
+use guideway_dataplane::{ClusterLimits, DataPlane};
 use guideway_forwarding::Forwarder;
 use guideway_model::ban::BanTable;
 use guideway_model::node::{DriverFacts, NodeFigures, NodeId};
@@ -33,6 +33,7 @@ pub(crate) struct DataPath {
     /// `None` after [`DataPath::release_data_plane`].
     data_plane: Arc<Mutex<Option<Arc<DataPlane>>>>,
     forwarding: Arc<Forwarding>,
+    cluster_limits: ClusterLimits,
     address_faults: watch::Sender<AddressFaults>,
     /// The log index up to which this node serves the state, and has reported the results.
     served: watch::Sender<u64>,
@@ -69,6 +70,7 @@ impl DataPath {
             node: consensus.node_id(),
             applied: consensus.watch(),
             plan,
+            cluster_limits: data_plane.cluster_limits(),
             data_plane: Arc::new(Mutex::new(Some(data_plane))),
             forwarding,
             address_faults: watch::Sender::default(),
@@ -106,6 +108,11 @@ impl DataPath {
     /// Kernel forwarding, which outlives the data plane.
     pub(crate) fn forwarding(&self) -> &Arc<Forwarding> {
         &self.forwarding
+    }
+
+    /// The limits with `scope: Cluster`, which outlive the data plane too.
+    pub(crate) fn cluster_limits(&self) -> &ClusterLimits {
+        &self.cluster_limits
     }
 
     pub(crate) fn address_faults(&self) -> AddressFaults {

@@ -12,6 +12,7 @@
 pub mod action;
 pub mod cluster;
 pub mod hooks;
+pub mod limits;
 pub mod mutants;
 pub mod node;
 pub mod oracle;

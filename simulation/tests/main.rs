@@ -1,5 +1,6 @@
 //! Simulated clusters, through the public interface.
 
+mod limits;
 mod ownership;
 mod simulation;
 mod sticky;

@@ -1,5 +1,6 @@
 //! The running data plane, as the node sees it.
 
+mod cluster_limits;
 mod external;
 pub mod handover;
 mod sessions;
@@ -42,6 +43,7 @@ use crate::worker;
 
 pub use crate::config::error::StartError;
 
+pub use self::cluster_limits::ClusterLimits;
 pub use self::external::ExternalReporter;
 pub use self::sessions::Answer;
 
@@ -342,7 +344,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         external: std::sync::OnceLock::new(),
         kernel: std::sync::OnceLock::new(),
         affinity: Affinity::new(config.max_affinity_entries),
-        guards: SharedLimits::new(config.max_sources),
+        guards: SharedLimits::new(config.max_sources, config.identity.0),
         binds: Mutex::default(),
         inbox: Inbox::default(),
         idle_warnings: Default::default(),

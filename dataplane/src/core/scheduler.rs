@@ -30,6 +30,8 @@ struct Load {
     weight: u64,
     credit: i128,
     sessions: u64,
+    /// The other nodes' sessions, with `scope: Cluster`.
+    remote_sessions: u64,
 }
 
 /// Per-datagram balancing of one listener on one thread, under one plan.
@@ -63,7 +65,7 @@ impl Scheduler {
         let mut best: Option<(i128, u16, SocketAddr)> = None;
         for (entry, endpoint, weight) in candidates {
             let load = self.loads.entry(endpoint).or_default();
-            if least.is_some_and(|least| by_load((load.sessions, weight), least).is_gt()) {
+            if least.is_some_and(|least| by_load((load.total(), weight), least).is_gt()) {
                 continue;
             }
             if load.weight != weight {
@@ -92,8 +94,31 @@ impl Scheduler {
         }
     }
 
+    /// This node's sessions at each endpoint that has any.
+    pub fn local_sessions(&self) -> BTreeMap<SocketAddr, u64> {
+        let used = self.loads.iter().filter(|(_, load)| load.sessions > 0);
+        used.map(|(endpoint, load)| (*endpoint, load.sessions)).collect()
+    }
+
+    /// Replaces the other nodes' sessions, which least connections adds to this node's.
+    pub fn set_remote_sessions(&mut self, sessions: &BTreeMap<SocketAddr, u64>) {
+        self.loads.retain(|_, load| {
+            load.remote_sessions = 0;
+            load.sessions > 0 || load.weight > 0
+        });
+        for (endpoint, sessions) in sessions {
+            self.loads.entry(*endpoint).or_default().remote_sessions = *sessions;
+        }
+    }
+
     fn sessions(&self, endpoint: SocketAddr) -> u64 {
-        self.loads.get(&endpoint).map_or(0, |load| load.sessions)
+        self.loads.get(&endpoint).map_or(0, Load::total)
+    }
+}
+
+impl Load {
+    fn total(&self) -> u64 {
+        self.sessions.saturating_add(self.remote_sessions)
     }
 }
 

@@ -7,11 +7,13 @@ use guideway_plan::session::{Handover, HandoverFailure};
 use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
 
+use crate::core::close_reason::CloseReason;
 use crate::core::selection::{Attempt, ConnectFailure};
 use crate::core::session::{Event, Side};
 use crate::core::slab::Key;
 use crate::io::token::Token;
 use crate::io::{sockets, transparent};
+use crate::state::limits::endpoint_slots::EndpointLimit;
 use crate::tcp::interest::Interest;
 use crate::tcp::record::{Pending, Port, Ready};
 use crate::tcp::sessions::Sessions;
@@ -19,14 +21,26 @@ use crate::tcp::start_tls::SslRequest;
 use crate::tcp::stats::Sockets;
 use crate::tcp::tls_state::Stage;
 use crate::tcp::upstream::{Handshake, Upstream};
-use crate::tcp::wait_queue::SlotState;
+use crate::tcp::wait_queue::{SlotState, WaitOutcome};
 
 /// An attempt that fails within this time does not count as slow.
 const FAST_FAILURE: Duration = Duration::from_millis(50);
 
 impl Sessions {
-    /// Begins an attempt.
+    /// Begins an attempt, once the session is admitted.
     pub(super) fn connect(&mut self, key: Key, attempt: Attempt) -> Option<Event> {
+        let record = self.records.get_mut(key)?;
+        if !record.waits_for_share() {
+            return self.begin_attempt(key, attempt);
+        }
+        record.dial.as_mut()?.attempt = attempt;
+        record.stats.dialed = self.clock.now();
+        self.timers.arm_connect(&mut self.records, key);
+        self.wait_queue.queue(&self.records, key);
+        None
+    }
+
+    fn begin_attempt(&mut self, key: Key, attempt: Attempt) -> Option<Event> {
         let record = self.records.get_mut(key)?;
         let dial = record.dial.as_mut()?;
         dial.attempt = attempt;
@@ -54,12 +68,8 @@ impl Sessions {
             .then_some(record.stats.client);
         let is_for_ring = record.client.watched == Interest::None;
         self.timers.arm_connect(&mut self.records, key);
-        match self
-            .wait_queue
-            .acquire(&mut self.records, key, endpoint_state.limit.as_ref(), &self.shared)
-        {
+        match self.acquire_slot(key, endpoint_state.limit) {
             SlotState::Acquired => {}
-            SlotState::Waiting if self.can_overflow(key) => return self.fail_for_limit(key),
             SlotState::Waiting => return None,
             SlotState::Refused => return self.fail_for_limit(key),
         }
@@ -188,6 +198,9 @@ impl Sessions {
             return self.fail_for_limit(key);
         }
         let record = self.records.get_mut(key)?;
+        if record.waits_for_share() {
+            return self.refuse_waiting(key, CloseReason::ConnectionLimit);
+        }
         if record.terminates_tls(Side::Endpoint) {
             let since = record.tls.as_ref()?.since;
             self.stats
@@ -253,25 +266,55 @@ impl Sessions {
         })
     }
 
-    /// Assigns freed endpoint slots to waiting sessions.
+    /// Assigns freed endpoint slots and new shares of cluster-wide limits to waiting sessions.
     pub(crate) fn assign_free_slots(&mut self) {
         for _ in 0..self.wait_queue.len() {
-            let Some(key) = self.wait_queue.try_next(&mut self.records) else {
+            let Some((key, outcome)) = self.wait_queue.try_next(&mut self.records, self.clock.now()) else {
                 continue;
             };
-            // The endpoint may have stopped taking new sessions.
-            match self
-                .records
-                .get_mut(key)
-                .and_then(|record| record.first_attempt(&self.shared, self.clock.now()))
-            {
-                Some(Ok(attempt)) => {
-                    let event = self.connect(key, attempt);
-                    self.handle_event_if_any(key, event);
-                }
-                Some(Err(reason)) => self.handle_event(key, Event::Killed(reason)),
-                None => {}
-            }
+            let event = match outcome {
+                WaitOutcome::Admitted => self.connect_after_wait(key),
+                WaitOutcome::EndpointFull => self.fail_for_limit(key),
+                WaitOutcome::Refused(reason) => self.refuse_waiting(key, reason),
+            };
+            self.handle_event_if_any(key, event);
+        }
+    }
+
+    fn connect_after_wait(&mut self, key: Key) -> Option<Event> {
+        // The endpoint may have stopped taking new sessions.
+        match self
+            .records
+            .get_mut(key)?
+            .first_attempt(&self.shared, self.clock.now())?
+        {
+            Ok(attempt) => self.connect(key, attempt),
+            Err(reason) => Some(Event::Killed(reason)),
+        }
+    }
+
+    /// Refuses a session that has waited for a share of a cluster-wide limit in vain.
+    fn refuse_waiting(&mut self, key: Key, reason: CloseReason) -> Option<Event> {
+        let record = self.records.get(key)?;
+        let refusal = record.dial.as_ref()?.listener_state.refusal(reason, &self.shared);
+        sockets::refuse(&record.client.socket, refusal);
+        Some(Event::Killed(reason))
+    }
+
+    /// A session that can overflow does not queue. It does wait for a share of a cluster-wide limit, which is not yet
+    /// known to be reached.
+    fn acquire_slot(&mut self, key: Key, mut limit: Option<EndpointLimit>) -> SlotState {
+        let of_cluster = limit.as_mut().filter(|limit| limit.cluster.is_some());
+        let is_for_cluster = of_cluster.is_some();
+        if let Some(limit) = of_cluster.filter(|_| self.can_overflow(key)) {
+            limit.max_waiting = 0;
+        }
+        match self
+            .wait_queue
+            .acquire(&mut self.records, key, limit.as_ref(), &self.shared)
+        {
+            SlotState::Waiting if !is_for_cluster && self.can_overflow(key) => SlotState::Refused,
+            state => state,
         }
     }
 

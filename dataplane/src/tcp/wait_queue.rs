@@ -1,12 +1,15 @@
-//! The queue of sessions that wait for a slot at an endpoint with a connection limit.
+//! The queue of sessions that wait for a slot at an endpoint with a connection limit, or for a share of a
+//! cluster-wide limit.
 //!
 //! Each worker has its own FIFO queue. Freeing a slot wakes all workers, and one of them wins it. A session that waits
-//! for the whole connect timeout tries the next endpoint.
+//! for a slot for the whole connect timeout tries the next endpoint.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::core::close_reason::CloseReason;
 use crate::core::slab::{Key, Slab};
+use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::state::limits::endpoint_slots::{EndpointLimit, EndpointSlot, Full};
 use crate::tcp::record::Record;
@@ -26,6 +29,17 @@ pub(super) enum SlotState {
     Waiting,
     /// The wait queue is full.
     Refused,
+}
+
+/// How a wait has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WaitOutcome {
+    /// The session may connect.
+    Admitted,
+    /// The endpoint and its queue are full.
+    EndpointFull,
+    /// The cluster is at a limit of the listener.
+    Refused(CloseReason),
 }
 
 impl WaitQueue {
@@ -64,26 +78,43 @@ impl WaitQueue {
         self.keys.len()
     }
 
-    /// Looks at the first session of the queue; returns it if it has got a slot, and otherwise moves it to the end.
-    pub(super) fn try_next(&mut self, records: &mut Slab<Record>) -> Option<Key> {
+    /// Looks at the first session of the queue; returns it if its wait has ended, and otherwise moves it to the end.
+    pub(super) fn try_next(&mut self, records: &mut Slab<Record>, now: Micros) -> Option<(Key, WaitOutcome)> {
         let key = self.keys.pop_front()?;
-        let slot = records.get_mut(key)?.slot.as_mut().filter(|slot| slot.is_waiting())?;
-        if slot.try_acquire() {
-            return Some(key);
+        let record = records.get_mut(key)?;
+        let verdict = if let Some(permit) = record.permit.as_mut().filter(|permit| permit.is_waiting()) {
+            permit.retry(now).map_err(WaitOutcome::Refused)
+        } else {
+            let slot = record.slot.as_mut().filter(|slot| slot.is_waiting())?;
+            slot.retry(now).map_err(|Full| WaitOutcome::EndpointFull)
+        };
+        match verdict {
+            Ok(true) => Some((key, WaitOutcome::Admitted)),
+            Ok(false) => {
+                self.keys.push_back(key);
+                None
+            }
+            Err(outcome) => Some((key, outcome)),
         }
-        self.keys.push_back(key);
-        None
     }
 
-    fn queue(&mut self, records: &Slab<Record>, key: Key) {
+    pub(super) fn queue(&mut self, records: &Slab<Record>, key: Key) {
         if self.keys.len() >= self.pruned_at {
             let is_waiting = |key: &Key| {
-                let slot = records.get(*key).and_then(|record| record.slot.as_ref());
-                slot.is_some_and(|slot| slot.is_waiting())
+                records.get(*key).is_some_and(|record| {
+                    record.waits_for_share() || record.slot.as_ref().is_some_and(|slot| slot.is_waiting())
+                })
             };
             self.keys.retain(is_waiting);
             self.pruned_at = 64 + 2 * self.keys.len();
         }
         self.keys.push_back(key);
+    }
+}
+
+impl Record {
+    /// Whether the session waits for a share of a cluster-wide limit of its listener.
+    pub(super) fn waits_for_share(&self) -> bool {
+        self.permit.as_ref().is_some_and(|permit| permit.is_waiting())
     }
 }

@@ -181,6 +181,54 @@ metric!(
     "Client-IP affinity entries evicted early or not created because the table was full."
 );
 metric!(
+    CLUSTER_LIMIT_ROUNDS,
+    "cluster_limit_rounds_total",
+    Counter,
+    Count,
+    &[],
+    "Rounds in which this node exchanged the counts of `scope: Cluster` with its peers."
+);
+metric!(
+    CLUSTER_LIMIT_WAITS,
+    "cluster_limit_waits_total",
+    Counter,
+    Count,
+    &[],
+    "Connections that had to wait because this node's share of a cluster-wide limit was used up."
+);
+metric!(
+    CLUSTER_LIMIT_PEERS_LOST,
+    "cluster_limit_peers_lost",
+    Gauge,
+    Count,
+    &[],
+    "Members that have been silent for so long that their proxied connections no longer count toward cluster-wide limits."
+);
+metric!(
+    CLUSTER_LIMIT_CUT_OFF,
+    "cluster_limit_cut_off",
+    Gauge,
+    Count,
+    &[],
+    "1 while this node hears no majority, and so admits only its share of each cluster-wide limit."
+);
+metric!(
+    CLUSTER_LIMIT_CLIENTS,
+    "cluster_limit_clients",
+    Gauge,
+    Count,
+    &[],
+    "Clients whose share of a cluster-wide limit is negotiated between the nodes."
+);
+metric!(
+    CLUSTER_LIMIT_OVERFLOWS,
+    "cluster_limit_overflows_total",
+    Counter,
+    Count,
+    &[],
+    "Sessions that were checked only against this node's own count, because the table of negotiated clients was full."
+);
+metric!(
     SESSIONS_WAITING,
     "sessions_waiting",
     Gauge,
@@ -345,6 +393,12 @@ pub const ALL: &[Metric] = &[
     AFFINITY_ENTRIES_CAPACITY,
     AFFINITY_ENTRIES_SHED,
     SESSIONS_WAITING,
+    CLUSTER_LIMIT_ROUNDS,
+    CLUSTER_LIMIT_WAITS,
+    CLUSTER_LIMIT_PEERS_LOST,
+    CLUSTER_LIMIT_CUT_OFF,
+    CLUSTER_LIMIT_CLIENTS,
+    CLUSTER_LIMIT_OVERFLOWS,
     SOURCES_USED,
     SOURCES_CAPACITY,
     SOURCES_SHED,

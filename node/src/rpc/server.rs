@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{AuditQuery, RolloutQuery};
-use guideway_dataplane::{CloseReason, DataPlane};
+use guideway_dataplane::{CloseReason, ClusterLimits, DataPlane};
 use guideway_forwarding::Forwarder;
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
@@ -50,6 +50,9 @@ impl RpcServer {
     pub(crate) fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
         let server = self.clone();
         async move {
+            if ClusterLimits::is_request(&request) {
+                return server.cluster_limits(&request).map(Bytes::from).unwrap_or_default();
+            }
             if Forwarder::is_request(&request) {
                 let Some(data_path) = server.data_path() else {
                     return Bytes::new();
@@ -88,6 +91,15 @@ impl RpcServer {
         let handle = data_path.clone();
         let work = move |data_plane: &DataPlane| Some(encode(&self.dispatch(&handle, data_plane, request)?));
         data_path.block_on_sessions(work).await.flatten()
+    }
+
+    /// Responds only once the controllers run. Before that, the sessions of an in-place upgrade are not counted yet.
+    fn cluster_limits(&self, request: &[u8]) -> Option<Vec<u8>> {
+        let limits = match &*self.phase.borrow() {
+            Phase::Controllers(_, data_path, _) => data_path.cluster_limits().clone(),
+            Phase::Telemetry | Phase::Consensus(_) | Phase::DataPath(..) => return None,
+        };
+        limits.answer(request)
     }
 
     /// Reads the audit log, on a blocking thread.

@@ -110,14 +110,15 @@ impl ExternalReporter {
     ) -> Permits {
         let shared = &self.shared;
         let scope = || (shared.guards.scopes).scope(ScopeKey::Listener(labels.socket, (*labels.listener).clone()));
-        let guard = ListenerGuard::of(&settings.guard, Protocol::Tcp, scope, Some(&pool.id), shared);
+        let listener = (&*labels.listener, Protocol::Tcp);
+        let guard = ListenerGuard::of(&settings.guard, listener, scope, Some(&pool.id), shared);
         let permit = (guard.as_ref()).and_then(|guard| guard.readmit(labels.client.ip(), shared, shared.clock.now()));
         let slot = match pool
             .entry(endpoint)
             .and_then(|entry| pool.entries.get(usize::from(entry)))
         {
             Some(Entry::Endpoint { upstream, .. }) => {
-                shared.guards.endpoints.limit(&pool.id, endpoint, &upstream.settings)
+                shared.guards.endpoint_limit(&pool.id, endpoint, &upstream.settings)
             }
             Some(Entry::Reject { .. }) | None => None,
         };

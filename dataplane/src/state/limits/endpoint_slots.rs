@@ -8,9 +8,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use guideway_plan::plan::{BackendSettings, PoolId};
+use guideway_plan::plan::PoolId;
 
+use crate::core::cluster_limits::ALL_CLIENTS;
+use crate::core::time::Micros;
 use crate::state::Shared;
+use crate::state::limits::cluster::{ClusterPermit, LimitChain};
 
 /// The sessions of one endpoint through one route, over all workers of this node.
 #[derive(Debug, Default)]
@@ -24,26 +27,14 @@ pub(crate) struct SlotCounts {
 pub(crate) struct Endpoints(Mutex<BTreeMap<(PoolId, SocketAddr), Weak<SlotCounts>>>);
 
 impl Endpoints {
-    /// An endpoint's connection limit, if it has one. Its counts are shared by all workers.
-    pub(crate) fn limit(
-        &self,
-        pool: &PoolId,
-        endpoint: SocketAddr,
-        settings: &BackendSettings,
-    ) -> Option<EndpointLimit> {
-        let max = settings.max_connections?;
+    pub(super) fn slots(&self, pool: &PoolId, endpoint: SocketAddr) -> Arc<SlotCounts> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (pool.clone(), endpoint);
-        let slots = known.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+        known.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             known.retain(|_, slots| slots.strong_count() > 0);
             let slots = Arc::new(SlotCounts::default());
             known.insert(key, Arc::downgrade(&slots));
             slots
-        });
-        Some(EndpointLimit {
-            slots,
-            max,
-            max_waiting: settings.max_waiting,
         })
     }
 }
@@ -56,6 +47,8 @@ pub(crate) struct EndpointLimit {
     pub(crate) max: u32,
     /// Maximum waiting sessions.
     pub(crate) max_waiting: u32,
+    /// With `scope: Cluster`, this counts the sessions in place of `slots`.
+    pub(crate) cluster: Option<Arc<LimitChain>>,
 }
 
 /// A session's slot at an endpoint, or its position in the wait queue.
@@ -64,6 +57,7 @@ pub(crate) struct EndpointSlot {
     shared: Arc<Shared>,
     limit: EndpointLimit,
     is_waiting: bool,
+    cluster: Option<ClusterPermit>,
 }
 
 /// The endpoint is at its limit, and its wait queue is full.
@@ -73,11 +67,12 @@ pub(crate) struct Full;
 impl EndpointSlot {
     /// Acquires a slot or joins the wait queue.
     pub(crate) fn take(shared: &Arc<Shared>, limit: &EndpointLimit) -> Result<Box<EndpointSlot>, Full> {
-        let mut slot = Box::new(EndpointSlot {
-            shared: Arc::clone(shared),
-            limit: limit.clone(),
-            is_waiting: false,
-        });
+        if let Some(chain) = &limit.cluster {
+            let permit = ClusterPermit::enter(chain, ALL_CLIENTS, limit.max_waiting, shared, shared.clock.now())
+                .map_err(|_| Full)?;
+            return Ok(EndpointSlot::new(shared, limit.clone(), Some(permit)));
+        }
+        let mut slot = EndpointSlot::new(shared, limit.clone(), None);
         let slots = &limit.slots;
         // New sessions must not overtake waiting ones.
         if slots.waiting.load(Ordering::SeqCst) == 0 && slots.enter(limit.max) {
@@ -96,6 +91,10 @@ impl EndpointSlot {
 
     /// Acquires a slot for a session that was admitted elsewhere, beyond the limit if need be.
     pub(crate) fn readmit(shared: &Arc<Shared>, limit: EndpointLimit) -> Option<Box<EndpointSlot>> {
+        if let Some(chain) = &limit.cluster {
+            let permit = ClusterPermit::readmit(chain, ALL_CLIENTS, shared);
+            return Some(EndpointSlot::new(shared, limit, Some(permit)));
+        }
         let unlimited = EndpointLimit {
             max: u32::MAX,
             max_waiting: 0,
@@ -109,12 +108,17 @@ impl EndpointSlot {
         self.is_waiting
     }
 
-    /// Tries to acquire a slot for a waiting session.
-    pub(crate) fn try_acquire(&mut self) -> bool {
-        if self.is_waiting && self.limit.slots.enter(self.limit.max) {
+    /// Tries to acquire a slot for a waiting session, and returns whether it has one. With `scope: Cluster`, it may turn
+    /// out only now that the endpoint and the queue are full.
+    pub(crate) fn retry(&mut self, now: Micros) -> Result<bool, Full> {
+        let Some(permit) = &mut self.cluster else {
+            return Ok(self.try_acquire());
+        };
+        permit.advance(now).map_err(|_| Full)?;
+        if self.is_waiting && !permit.is_waiting() {
             self.leave_queue();
         }
-        !self.is_waiting
+        Ok(!self.is_waiting)
     }
 
     /// Whether the slot belongs to this limit.
@@ -122,9 +126,31 @@ impl EndpointSlot {
         limit.is_some_and(|limit| Arc::ptr_eq(&self.limit.slots, &limit.slots))
     }
 
+    fn new(shared: &Arc<Shared>, limit: EndpointLimit, cluster: Option<ClusterPermit>) -> Box<EndpointSlot> {
+        let is_waiting = cluster.as_ref().is_some_and(ClusterPermit::is_waiting);
+        if is_waiting {
+            shared.metrics.sessions_waiting.increment(1);
+        }
+        Box::new(EndpointSlot {
+            shared: Arc::clone(shared),
+            limit,
+            is_waiting,
+            cluster,
+        })
+    }
+
+    fn try_acquire(&mut self) -> bool {
+        if self.is_waiting && self.limit.slots.enter(self.limit.max) {
+            self.leave_queue();
+        }
+        !self.is_waiting
+    }
+
     fn leave_queue(&mut self) {
         self.is_waiting = false;
-        self.limit.slots.waiting.fetch_sub(1, Ordering::SeqCst);
+        if self.cluster.is_none() {
+            self.limit.slots.waiting.fetch_sub(1, Ordering::SeqCst);
+        }
         self.shared.metrics.sessions_waiting.decrement(1);
     }
 }
@@ -133,6 +159,9 @@ impl Drop for EndpointSlot {
     fn drop(&mut self) {
         if self.is_waiting {
             return self.leave_queue();
+        }
+        if self.cluster.is_some() {
+            return;
         }
         let slots = &self.limit.slots;
         slots.taken.fetch_sub(1, Ordering::SeqCst);

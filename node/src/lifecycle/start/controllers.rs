@@ -18,7 +18,7 @@ use crate::controllers::leader::LeaderTask;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
-use crate::controllers::{bans, change_log, confirmations, forwarding};
+use crate::controllers::{bans, change_log, cluster_limits, confirmations, forwarding};
 use crate::rpc::{Phase, RpcClient};
 
 pub(super) fn start(
@@ -37,6 +37,10 @@ pub(super) fn start(
         traffic.floating.view(),
     ));
     servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
+    servers.spawn(cluster_limits::run(
+        consensus.clone(),
+        planes.data_plane.cluster_limits(),
+    ));
     servers.spawn(bans::run(
         consensus.clone(),
         planes.data_path.clone(),

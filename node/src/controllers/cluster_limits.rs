@@ -1,0 +1,56 @@
+//! Carries the reports of limits with `scope: Cluster` to every peer, over the peer transport.
+//!
+//! One task lives here. It runs until the servers stop, because the connections of a node that is shutting down still
+//! count. While the plan has no such limit it sleeps without a timer.
+
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use guideway_consensus::Consensus;
+use guideway_dataplane::ClusterLimits;
+use guideway_model::NodeId;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+/// A peer gets its next request only after this. Shorter than its lease, so that one lost request does not end that.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
+
+#[derive(Default)]
+struct Wakeup(Notify);
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+/// Runs until it is dropped. A slow peer does not hold up the others.
+pub(crate) async fn run(consensus: Consensus, limits: ClusterLimits) {
+    let (states, wakeup) = (consensus.watch(), Arc::new(Wakeup::default()));
+    limits.set_waker(Waker::from(Arc::clone(&wakeup)));
+    let mut requests = FuturesUnordered::new();
+    loop {
+        let delay = limits.next_round();
+        if delay == Some(Duration::ZERO) {
+            let members: Vec<NodeId> = states.borrow().state.nodes().map(|(member, _)| member).collect();
+            let round = limits.begin_round(&members);
+            let request = (round.report.sequence, Bytes::from(round.report.encode()));
+            let peers = round.peers.into_iter();
+            requests.extend(peers.map(|peer| exchange(&consensus, &limits, peer, request.clone())));
+        }
+        tokio::select! {
+            Some(()) = requests.next() => {}
+            () = wakeup.0.notified() => {}
+            () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
+        }
+    }
+}
+
+async fn exchange(consensus: &Consensus, limits: &ClusterLimits, peer: NodeId, (round, request): (u64, Bytes)) {
+    let response = consensus.ask(peer, request, REQUEST_TIMEOUT).await.ok();
+    limits.receive(peer, round, response.as_deref());
+}
