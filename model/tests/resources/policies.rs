@@ -475,7 +475,7 @@ fn invalid_backend_policies_are_rejected() {
         (
             "affinity: {type: ClientIP, clientIP: {ipv6PrefixLength: 129}}",
             "spec.affinity.clientIP.ipv6PrefixLength",
-            "129: must be between 1 and 128",
+            "129: must be between 0 and 128",
         ),
         (
             "affinity: {type: ClientIP, clientIP: {timeout: 0s}}",
