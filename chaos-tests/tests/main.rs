@@ -35,6 +35,7 @@ mod flood;
 mod forwarding_affinity;
 mod forwarding_auto;
 mod forwarding_bans;
+mod forwarding_cluster_limits;
 mod forwarding_combined;
 mod forwarding_diagnosis;
 mod forwarding_floods;

@@ -2,6 +2,7 @@
 #pragma once
 #include "bans.h"
 #include "selection.h"
+#include "tracking.h"
 
 INLINE int is_admitted(struct scratch *s)
 {
@@ -92,18 +93,22 @@ GLOBAL int take_limit(u32 context, u32 slot, u32 kind)
 	return others;
 }
 
-/* Counts a flow toward the limits that `scratch.listener` and the endpoint in `scratch.entry` have. Returns 0, or the counter that says
- * why a new flow must be refused. */
-GLOBAL int take_limits(u32 context, u32 slot)
+/* Counts a flow toward those of `kinds` that `scratch.listener` and the endpoint in `scratch.entry` limit. Returns 0, or the counter that
+ * says why a new flow must be refused. */
+GLOBAL int take_limits(u32 context, u32 slot, u32 kinds)
 {
 	SCRATCH(context, 0);
 	struct flow *f = element(&flows, slot);
-	if (!f || f->flags & (COUNTED * 15 | UNLINKED))
+	if (!f || f->flags & UNLINKED)
+		return 0;
+	/* The IDs are the keys under which its counts are released. */
+	u32 counted = f->flags / COUNTED & ALL_KINDS;
+	if (counted && (f->listener != s->listener.id || f->route != s->listener.route))
 		return 0;
 	f->listener = s->listener.id;
 	f->route = s->listener.route;
-	volatile u64 refusal = 0;
-	if (s->entry.limit || s->listener.algorithm == LEAST_CONNECTIONS) {
+	volatile u64 refusal = 0, wanted = kinds & ~counted;
+	if (wanted & 1 << OF_ENDPOINT && (s->entry.limit || s->listener.algorithm == LEAST_CONNECTIONS)) {
 		u32 others = take_limit(context, slot, OF_ENDPOINT);
 		/* The client's retransmission goes to another endpoint. */
 		if (s->entry.limit && others >= s->entry.limit)
@@ -111,7 +116,7 @@ GLOBAL int take_limits(u32 context, u32 slot)
 	}
 #pragma unroll
 	for (u32 kind = OF_LISTENER; kind <= OF_CLIENT; kind++) {
-		int others = s->listener.limits[kind] ? take_limit(context, slot, kind) : 0;
+		int others = s->listener.limits[kind] && wanted & 1 << kind ? take_limit(context, slot, kind) : 0;
 		if (others < 0)
 			refusal = CONFLICT;
 		else if (s->listener.limits[kind] && (u32)others >= s->listener.limits[kind])
@@ -120,16 +125,62 @@ GLOBAL int take_limits(u32 context, u32 slot)
 	return refusal;
 }
 
-/* The same for a flow that this node has taken over, which may exceed the limits. */
-GLOBAL int adopt(u32 slot)
+/* Loads a flow's listener and endpoint for `take_limits`. Returns the kinds that have the scope Cluster, or NONE without a listener. */
+GLOBAL int load_limits(u32 context, u32 slot)
 {
-	SCRATCH(CONTROL, 0);
+	SCRATCH(context, NONE);
 	const struct flow *f = element(&flows, slot);
 	if (!f || !load_listener(s, &f->mapping.client) || !load_header(s, s->listener.table))
-		return 0;
+		return NONE;
 	s->key.address = f->mapping.reply.source;
 	s->key.port = f->mapping.reply.source_port;
-	if (!load_endpoint(CONTROL))
+	u32 flags = load_endpoint(context);
+	if (!flags)
 		s->entry.limit = 0;
-	return take_limits(CONTROL, slot);
+	return (s->listener.cluster_limits | (flags & COUNTS_REPLICAS ? 1 << OF_ENDPOINT : 0)) & ALL_KINDS;
+}
+
+/* Counts a flow that this node has taken over, which may exceed the limits. */
+INLINE void adopt(u32 slot)
+{
+	if (load_limits(CONTROL, slot) >= 0)
+		take_limits(CONTROL, slot, ALL_KINDS);
+}
+
+/* Makes another node's flow count toward the cluster-wide limits, and toward no others. Returns whether `scratch.listener` is its
+ * listener. */
+GLOBAL int count_replica(u32 context, u32 slot)
+{
+	CONFIG(0);
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return 0;
+	volatile s64 kinds = NONE;
+	if (c->flags & HAS_CLUSTER_LIMITS && !has_ended(f, f->flags))
+		kinds = load_limits(context, slot);
+	if (f->flags & (COUNTED * ALL_KINDS))
+#pragma unroll
+		for (u32 kind = OF_LISTENER; kind <= OF_ENDPOINT; kind++)
+			if (kinds < 0 || !(kinds & 1 << kind))
+				release_limit(context, slot, kind);
+	if (kinds > 0)
+		take_limits(context, slot, kinds);
+	return kinds >= 0;
+}
+
+/* Takes the tokens of another node's new flow in `scratch.mapping` from the cluster-wide buckets of `scratch.listener`. They may be
+ * overdrawn by one burst, so that what the nodes admit at the same moment is paid back. */
+GLOBAL int charge_replica(void)
+{
+	SCRATCH(PACKET, 0);
+	CONFIG(0);
+	/* A redispatch is no new connection. Neither is a splice, where the flow has had a record before it. */
+	if (s->mapping.tries != 1 || (cookie_flags(&s->mapping) & SPLICED && c->flags & SHARES_SOURCES))
+		return 0;
+	const struct listener *listener = &s->listener;
+	if (listener->cluster_rates & 1 << OF_CLIENT)
+		exceeds_rate(OF_CLIENT, listener->client_rate.interval_ns, 2 * listener->client_rate.burst_ns);
+	if (listener->cluster_rates & 1 << OF_LISTENER)
+		exceeds_rate(OF_LISTENER, listener->rate.interval_ns, 2 * listener->rate.burst_ns);
+	return 0;
 }

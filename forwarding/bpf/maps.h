@@ -83,6 +83,7 @@ struct listener {
 	be16 key_port;
 	u8 key_protocol, mode, flags, algorithm, client_prefix, affinity_prefix;
 	struct port_span reserved_ports;
+	u32 cluster_limits, cluster_rates;
 };
 
 enum budget { FOR_SLOTS, FOR_HALF_OPEN };
@@ -113,7 +114,9 @@ struct key {
 };
 
 enum scope_kind { OF_LISTENER, OF_ROUTE, OF_CLIENT, OF_ENDPOINT };
-enum endpoint_flag { READY = 1, DRAINING = 2, WAITS = 4, STANDBY = 8, AVOIDED = 16 };
+/* Sets of kinds have one bit for each. */
+enum { ALL_KINDS = 15 };
+enum endpoint_flag { READY = 1, DRAINING = 2, WAITS = 4, STANDBY = 8, AVOIDED = 16, COUNTS_REPLICAS = 128 };
 
 /* An endpoint of a table, or a boundary of an ACL. */
 struct entry {
@@ -179,6 +182,7 @@ struct route_key {
 };
 
 enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2, HAS_COOKIES = 4, ODD_EPOCH = 8, HAS_RETURN_PATHS = 16, HAS_HANDOVERS = 64 };
+enum { HAS_CLUSTER_LIMITS = 128 };
 
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];

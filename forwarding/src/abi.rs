@@ -129,6 +129,10 @@ shared! {
         affinity_prefix: u8,
         /// Its part of the reserve of NAT ports, in 65 536ths; empty if it shares no endpoint with another listener.
         reserved_ports: PortSpan,
+        /// The bits of those of `limits` that count other nodes' flows too.
+        cluster_limits: u32,
+        /// The same for `rate` and `client_rate`, with the bits of the listener and the client.
+        cluster_rates: u32,
     }
 
     /// How far a listener's [`Usage::taken`] may rise: without borrowing, and at all. Arrays are indexed by budget.
@@ -433,6 +437,8 @@ pub(crate) mod config_flag {
     pub(crate) const HAS_HANDOVERS: u8 = 64;
     /// Some endpoints route their replies through the nodes.
     pub(crate) const HAS_RETURN_PATHS: u8 = 16;
+    /// Some listener or endpoint counts other nodes' flows.
+    pub(crate) const HAS_CLUSTER_LIMITS: u8 = 128;
 }
 
 pub(crate) mod endpoint_flag {
@@ -441,6 +447,8 @@ pub(crate) mod endpoint_flag {
     pub(crate) const WAITS: u32 = 4;
     pub(crate) const STANDBY: u32 = 8;
     pub(crate) const AVOIDED: u32 = 16;
+    /// Other nodes' flows count toward its limit and for least connections.
+    pub(crate) const COUNTS_REPLICAS: u32 = 128;
 }
 
 pub(crate) mod address_flag {
@@ -492,6 +500,8 @@ pub(crate) enum Code {
     Adopt,
     Release,
     RefreshAffinity,
+    /// Leaves a flow only in the counts of cluster-wide limits.
+    CountReplica,
 }
 
 /// The program's counters, in its order.

@@ -6,6 +6,7 @@
 
 mod abi;
 mod accounting;
+mod cluster_limits;
 mod cookies;
 mod engine;
 mod forwarder;

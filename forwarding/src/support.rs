@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use guideway_plan::node::{BindAddress, Protocol};
 use guideway_plan::plan::{
-    AffinityKind, ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, TlsHandling, TlsListener,
-    Upstream,
+    AffinityKind, Algorithm, ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, TlsHandling,
+    TlsListener, Upstream,
 };
 use guideway_plan::resource::{ForwardingMode, PortRange};
 
@@ -109,6 +109,9 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     if mode == ForwardingMode::Auto && !starts_in_proxy && has_dual_stack_affinity(pool) {
         return Some("client-IP affinity with IPv4 and IPv6 endpoints would be lost at a change of mode; set forwarding.mode to NAT".to_owned());
     }
+    if !starts_in_proxy && has_mixed_scopes(pool) {
+        return Some("circuitBreaker and LeastConnections share one count; give them the same scope".to_owned());
+    }
     let is_tcp = listener.socket.protocol == Protocol::Tcp;
     let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))
         .or_else(|| (is_tcp && pool.overflows()).then_some("standby.overflow"))
@@ -123,6 +126,13 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     Some(format!(
         "DirectReturn cannot change the port, and endpoint {endpoint} is not on the listener's port {port}; use that port, or NAT"
     ))
+}
+
+/// The program has one count for each endpoint.
+fn has_mixed_scopes(pool: &Pool) -> bool {
+    let mut limited = endpoints(pool).filter(|(_, upstream)| upstream.settings.max_connections.is_some());
+    pool.balancing.algorithm == Algorithm::LeastConnections
+        && limited.any(|(_, upstream)| upstream.settings.max_connections_scope != pool.balancing.scope)
 }
 
 /// The proxy may keep a client on an endpoint of the other address family, where NAT cannot follow.

@@ -7,9 +7,10 @@ mod schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_plan::plan::{Algorithm, Choice, Entry, KeyKind, NoChoice, Pool, SourceFilter, Standing, Why};
+use guideway_plan::plan::{Algorithm, Choice, Entry, KeyKind, LimitScope, NoChoice, Pool, SourceFilter, Standing, Why};
 
 use crate::abi::{self, CHUNK_BYTES, TableHeader, endpoint_flag};
+use crate::cluster_limits::{ClusterShare, counts_replicas};
 use crate::kernel::Chunk;
 
 /// A row has 14 bits for its endpoint, and two for the reason.
@@ -41,6 +42,8 @@ pub(crate) struct Reach {
     pub(crate) usable: BTreeSet<u16>,
     /// The endpoints that fail this node's checks. They get no new flow while there are others.
     pub(crate) avoided: BTreeSet<u16>,
+    /// Of the endpoints' cluster-wide limits.
+    pub(crate) share: ClusterShare,
 }
 
 pub(crate) fn of_pool(pool: &Pool, reach: &Reach) -> Vec<Chunk> {
@@ -115,10 +118,15 @@ fn turns(pool: &Pool, healthy: &[u16], indexes: &[u16]) -> Vec<u16> {
 }
 
 fn encode_endpoint(pool: &Pool, reach: &Reach, address: SocketAddr, entry: u16) -> abi::Entry {
-    let (limit, may_wait) = match &pool.entries[usize::from(entry)] {
-        Entry::Endpoint { upstream, .. } => (upstream.settings.max_connections, upstream.settings.max_waiting > 0),
-        Entry::Reject { .. } => (None, false),
+    let settings = match &pool.entries[usize::from(entry)] {
+        Entry::Endpoint { upstream, .. } => Some(&upstream.settings),
+        Entry::Reject { .. } => None,
     };
+    let limit = settings.and_then(|settings| match settings.max_connections_scope {
+        LimitScope::Node => settings.max_connections,
+        LimitScope::Cluster => settings.max_connections.map(|limit| reach.share.of_limit(limit)),
+    });
+    let may_wait = settings.is_some_and(|settings| settings.max_waiting > 0);
     let flags = [
         (pool.keeps_clients(entry), endpoint_flag::READY),
         (
@@ -128,6 +136,10 @@ fn encode_endpoint(pool: &Pool, reach: &Reach, address: SocketAddr, entry: u16) 
         (may_wait, endpoint_flag::WAITS),
         (pool.failback(entry).is_some(), endpoint_flag::STANDBY),
         (reach.avoided.contains(&entry), endpoint_flag::AVOIDED),
+        (
+            settings.is_some_and(|settings| counts_replicas(pool, settings)),
+            endpoint_flag::COUNTS_REPLICAS,
+        ),
     ];
     abi::Entry {
         address: abi::address(address.ip()),

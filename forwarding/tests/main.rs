@@ -5,6 +5,7 @@
 mod admission;
 mod bans;
 mod bed;
+mod cluster_limits;
 mod cookies;
 mod floods;
 mod handshake;

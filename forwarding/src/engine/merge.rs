@@ -159,7 +159,7 @@ impl Running {
         if (remote.term, remote.carrier) > (own.term, own.carrier) {
             cell.carrier.store(remote.carrier, Relaxed);
             cell.term.store(remote.term, Relaxed);
-            operations.push(Operation::on(Code::Release, slot));
+            operations.push(Operation::on(Code::CountReplica, slot));
         }
         if own.has(flag::HALF_OPEN) && !remote.has(flag::HALF_OPEN) {
             operations.push(Operation::on(Code::Establish, slot));

@@ -10,6 +10,7 @@ use guideway_plan::NodeId;
 use super::peer_probes::{Path, PathState};
 use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
+use crate::cluster_limits::ClusterShare;
 use crate::lifetime::SECOND;
 use crate::stream::{self, BATCH, Cursor, Header, Request, Status};
 
@@ -59,6 +60,11 @@ impl Inputs {
             .iter()
             .filter(|(_, peer)| peer.is_connected && peer.status.is_running);
         connected.map(|(node, peer)| (*node, &peer.status))
+    }
+
+    pub(super) fn cluster_share(&self) -> ClusterShare {
+        let connected = self.peers.values().filter(|peer| peer.is_connected);
+        ClusterShare::new(1 + connected.count(), 1 + self.cluster.peers.len())
     }
 
     /// The local addresses and peer statuses, which the next process of an upgrade needs before its first pull.

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use aya::maps::MapError;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::{PinKey, Pins, PoolNumber};
-use guideway_plan::plan::{self, AffinityKind, Algorithm, ListenerName, Pool, Refusal, SourceFilter};
+use guideway_plan::plan::{
+    self, AffinityKind, Algorithm, ClusterGuard, Entry, ListenerName, Pool, Refusal, SourceFilter,
+};
 use guideway_plan::resource::{ForwardingMode, PortRange};
 
 use super::floods::reserved_ports;
@@ -17,6 +19,7 @@ use crate::abi::{
     self, FIRST_PORT, Floating, Key, MAX_SOURCES, PROXIED_KEY, PortSpan, Tuple, address_flag, config_flag,
     listener_flag, mode,
 };
+use crate::cluster_limits::{ClusterShare, counts_replicas, listener_kinds};
 use crate::host::Path;
 use crate::lifetime::{SECOND, nanoseconds};
 use crate::tables::{self, Reach};
@@ -44,6 +47,7 @@ pub(super) struct Programmed {
     /// Addresses that have had a forwarded listener, and so may have flows.
     forwarded: BTreeSet<IpAddr>,
     pub(super) peers: u32,
+    has_cluster_limits: bool,
     pub(super) has_failed: bool,
 }
 
@@ -95,6 +99,9 @@ impl Running {
         self.program_peers(inputs)?;
         self.program_sources(inputs)?;
         self.handovers.is_used |= inputs.forwardable().any(|(service, _)| service.starts_in_proxy);
+        self.programmed.has_cluster_limits = inputs.forwarded().any(|(service, pool)| {
+            service.settings.guard.cluster != ClusterGuard::default() || has_cluster_scope(pool)
+        });
         self.program_return_paths(inputs)?;
         self.renew(inputs)?;
         if self.has_table() {
@@ -128,6 +135,7 @@ impl Running {
                 + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES
                 + u8::from(self.handovers.is_used) * config_flag::HAS_HANDOVERS
                 + u8::from(!self.return_paths.is_empty()) * config_flag::HAS_RETURN_PATHS
+                + u8::from(self.programmed.has_cluster_limits) * config_flag::HAS_CLUSTER_LIMITS
                 + cookie_flags,
             default_ifindex: self.kernel.routes.default_interfaces(),
             first_turn: (self.session >> 32) as u32,
@@ -301,6 +309,12 @@ impl Running {
             kind: pool.key_kind(service.names.socket.protocol),
             usable: usable.map(|(entry, _)| entry).collect(),
             avoided: avoided.map(|(entry, _)| entry).collect(),
+            // Other tables are not built again when peers come and go.
+            share: if has_cluster_scope(pool) {
+                inputs.cluster_share()
+            } else {
+                ClusterShare::WHOLE
+            },
         }
     }
 
@@ -420,6 +434,12 @@ fn affinity_ports(inputs: &Inputs) -> (PortSpan, PortSpan) {
     (span(FIRST_PORT, half), span(FIRST_PORT + half + rank * share, share))
 }
 
+/// Whether any endpoint counts other nodes' flows.
+fn has_cluster_scope(pool: &Pool) -> bool {
+    let mut entries = pool.entries.iter();
+    entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if counts_replicas(pool, &upstream.settings)))
+}
+
 fn follows_pins(service: &Service, pool: &Pool) -> bool {
     pool.key_kind(service.names.socket.protocol).is_pinned()
 }
@@ -427,7 +447,8 @@ fn follows_pins(service: &Service, pool: &Pool) -> bool {
 /// Without what differs between its ports, and without its ID and tables.
 fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::Listener {
     let (settings, config) = (&service.settings, &inputs.config);
-    let guard = &settings.guard;
+    let guard = inputs.cluster_share().of_guard(&settings.guard);
+    let (cluster_limits, cluster_rates) = listener_kinds(&guard, service.names.socket.protocol);
     let prefix = |v4: u8, v6: u8| if service.address.is_ipv4() { 96 + v4.min(32) } else { v6 };
     let connect_timeout = pool
         .ready()
@@ -461,6 +482,8 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         route: pool.number.0,
         scope: scope(pool),
         limits: limits.map(|limit| limit.unwrap_or(0)),
+        cluster_limits,
+        cluster_rates,
         affinity_seconds: service.affinity_seconds(),
         connect_ms: connect_timeout.map_or(0, |timeout| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
         mode: if service.mode == ForwardingMode::Nat {
