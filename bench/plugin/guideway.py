@@ -5,6 +5,8 @@
   guideway-guarded   one node with an ACL of 100 000 CIDRs and per-client limits
   guideway-unlogged  one node without an access log; all others write one to a file
   guideway-3         three nodes on 127.0.0.1 to 127.0.0.3; a route is live when all three serve it
+  guideway-3-node-limits, guideway-3-cluster-limits
+                     the same with every connection and rate limit, none of which is reached, in the scope Node or Cluster
 
 GUIDEWAY_BIN names the binary (default: target/release/guideway). The nodes use GUIDEWAY_API_PORT (7443) and the next two ports, in the
 benchmark's network namespace.
@@ -68,13 +70,25 @@ def guard(gateway, mode):
     return policies
 
 
+def limits(gateway, mode, scope):
+    """Policies with every limit that has a scope, each too high to be reached."""
+    most = 1_000_000
+    client = {"targetRefs": [{"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": gateway}],
+              "connection": {"connectionLimit": {"value": most, "perClient": most, "perRoute": most, "scope": scope},
+                             "rateLimit": {"listener": {"connections": most}, "client": {"connections": most}, "scope": scope}}}
+    backend = {"targetRefs": [{"group": "gateway.networking.k8s.io", "kind": f"{PROTOCOLS[mode]}Route", "name": gateway}],
+               "circuitBreaker": {"perEndpoint": {"maxConnections": most}, "scope": scope}}
+    return [{"apiVersion": "guideway.dev/v1alpha1", "kind": kind, "metadata": {"name": gateway}, "spec": spec}
+            for kind, spec in (("ClientTrafficPolicy", client), ("BackendTrafficPolicy", backend))]
+
+
 def health_check(inter_ms, fall, rise):
     """Probes as the benchmark asks for them, and like nginx a node leaves out what has failed one session."""
     return {"active": {"type": "TCP", "interval": f"{inter_ms}ms", "unhealthyThreshold": fall, "healthyThreshold": rise},
             "passive": {"consecutiveLocalOriginFailures": 1}}
 
 
-def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarded=False, health=None, certificate=None):
+def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarded=False, health=None, certificate=None, scope=None):
     """The objects of one listener. It listens `everywhere`: on each node's own address."""
     name = f"route-{number}"
     host, port = split(listen)
@@ -99,6 +113,8 @@ def manifests(number, mode, listen, backends, sni=None, everywhere=False, guarde
         gateway["spec"]["addresses"] = [{"type": "IPAddress", "value": host}]
     if guarded:
         objects += guard(name, mode)
+    if scope:
+        objects += limits(name, mode, scope)
     return [*objects, gateway]
 
 
@@ -192,8 +208,9 @@ class Guideway(Proxy):
     can_reload = True
     can_failover = True
 
-    def __init__(self, name, nodes=1, driver="auto", guarded=False, logged=True):
+    def __init__(self, name, nodes=1, driver="auto", guarded=False, logged=True, scope=None):
         self.name, self.nodes, self.driver, self.guarded, self.logged = name, nodes, driver, guarded, logged
+        self.scope = scope
 
     def config(self, s, number):
         address = f"127.0.0.{number}"
@@ -213,7 +230,7 @@ class Guideway(Proxy):
 
     def files(self, s):
         routes = [{"mode": s.mode, "listen": r.listen, "backends": r.backends, "sni": r.sni, "everywhere": self.nodes > 1,
-                   "guarded": self.guarded, "health": s.health, "certificate": s.certificate()}
+                   "guarded": self.guarded, "health": s.health, "certificate": s.certificate(), "scope": self.scope}
                   for r in s.routes]
         configs = {f"node-{number}.toml": self.config(s, number) for number in range(1, self.nodes + 1)}
         return {**configs, "routes.json": json.dumps(routes)}
@@ -266,4 +283,5 @@ if __name__ == "__main__":
     apply_file(sys.argv[1], int(sys.argv[2]))
 else:
     PEERS = [Guideway("guideway"), Guideway("guideway-epoll", driver="epoll"), Guideway("guideway-guarded", guarded=True),
-             Guideway("guideway-unlogged", logged=False), Guideway("guideway-3", nodes=3)]
+             Guideway("guideway-unlogged", logged=False), Guideway("guideway-3", nodes=3),
+             Guideway("guideway-3-node-limits", nodes=3, scope="Node"), Guideway("guideway-3-cluster-limits", nodes=3, scope="Cluster")]
