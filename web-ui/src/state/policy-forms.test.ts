@@ -19,6 +19,11 @@ it("removes a rate limit with its unit, and refuses what is not a number", () =>
   expect(edit("limits", spec, { "Rate per client": "1e3" }).errors).toHaveProperty("Rate per client");
 });
 
+it("sets the scope of connection limits", () => {
+  const values = { "Connections per listener": "100", "Scope of the connection limits": "Cluster" };
+  expect(edit("limits", {}, values).spec).toEqual({ connection: { connectionLimit: { value: 100, scope: "Cluster" } } });
+});
+
 it("keeps CIDRs in their named rules", () => {
   const rule = (name: string | undefined, ...clientCIDRs: string[]) => ({ name, action: "Allow", principal: { clientCIDRs } });
   const spec = { authorization: { rules: [rule("office", "10.0.0.1", "10.0.0.2"), rule("old", "10.0.0.3")] } };

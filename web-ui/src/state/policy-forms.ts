@@ -62,12 +62,17 @@ function rateLimit(scope: "listener" | "client"): Field[] {
   ];
 }
 
+const SCOPES = ["Node", "Cluster"];
+const SCOPE_HINT = "Each node by itself, or all nodes together.";
+
 const limits: Field[] = [
   numberField("connection.connectionLimit.value", "Connections per listener", "TCP and TLS. Default: unlimited."),
   numberField("connection.connectionLimit.perClient", "Connections per client", "TCP and TLS. Default: unlimited."),
   numberField("connection.connectionLimit.perRoute", "Connections per route", "TCP and TLS. Default: unlimited."),
+  choiceField("connection.connectionLimit.scope", "Scope of the connection limits", SCOPE_HINT, SCOPES),
   ...rateLimit("listener"),
   ...rateLimit("client"),
+  choiceField("connection.rateLimit.scope", "Scope of the rates", SCOPE_HINT, SCOPES),
   numberField("udp.maxFlows", "UDP flows per listener", ""),
   numberField("udp.maxFlowsPerClient", "UDP flows per client", ""),
 ];
@@ -138,7 +143,7 @@ const forwarding: Field[] = [{ ...textField("forwarding.mode", "Mode", "Existing
 
 export const FORMS = {
   health: { title: "Health check", lead: "Every node probes each endpoint, and avoids those that fail.", fields: health },
-  limits: { title: "Limits", lead: "Each node enforces these limits independently.", fields: limits },
+  limits: { title: "Limits", lead: "Each node enforces these limits independently, unless their scope is Cluster.", fields: limits },
   acl: { title: "ACL", lead: "The matching CIDR with the longest prefix decides.", fields: [defaultAction, cidrs("Allow", "Allowed clients"), cidrs("Deny", "Denied clients")] },
   forwarding: { title: "Forwarding", lead: "Auto uses NAT where it works, and the proxy elsewhere. NAT needs a floating address. DirectReturn needs the listener’s address on each endpoint’s loopback.", fields: forwarding },
   standby: { title: "Standby", lead: "Standby endpoints take traffic only while no primary endpoint answers.", fields: standby },
