@@ -5,6 +5,7 @@ use std::future::ready;
 
 use futures_util::future::BoxFuture;
 use guideway_model::node::NodeView;
+use guideway_model::resource::{Rebalance, RebalanceStatus};
 use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
 use guideway_model::traffic::{ClosedQuery, StatsQuery};
@@ -58,6 +59,11 @@ pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
     /// Whether every live node serves a change. The default is that of a cluster without a data plane.
     fn rollout(&self, _query: RolloutQuery) -> BoxFuture<'_, FoundRollout> {
         Box::pin(ready(FoundRollout::default()))
+    }
+
+    /// The status that a new Rebalance would first report. The default is that of a cluster without a data plane.
+    fn preview_rebalance(&self, _rebalance: Rebalance) -> BoxFuture<'_, RebalanceStatus> {
+        Box::pin(ready(RebalanceStatus::default()))
     }
 
     /// The recently closed sessions of every live node. The default is that of a cluster without a data plane.

@@ -85,6 +85,7 @@ fn close_reason(reason: Reason) -> CloseReason {
         Reason::RejectedShare => CloseReason::RejectedShare,
         Reason::AclDenied => CloseReason::AclDenied,
         Reason::Banned => CloseReason::Banned,
+        Reason::Rebalanced => CloseReason::Rebalanced,
         Reason::ClientPortConflict => CloseReason::ClientPortConflict,
         Reason::RateLimited => CloseReason::RateLimited,
         Reason::ConnectionLimit => CloseReason::ConnectionLimit,

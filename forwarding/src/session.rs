@@ -107,6 +107,7 @@ pub enum Reason {
     Overload,
     Banned,
     ClientPortConflict,
+    Rebalanced,
 }
 
 /// Reports to both observers, in order.

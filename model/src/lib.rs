@@ -98,7 +98,8 @@ pub mod rbac {
 pub mod state {
     pub use guideway_state::state::{
         Applied, BUILT_IN_CLASS, CONTROLLER_NAME, Change, ChangeKind, ChangesExpired, DEFAULT_NAMESPACE, DueFailback,
-        Event, Happening, JoinTokenRecord, Renaming, Sighting, SnapshotDecodeError, State,
+        Event, Happening, JoinTokenRecord, RebalanceEvent, RebalancedPool, Renaming, Sighting, SnapshotDecodeError,
+        State,
     };
 }
 
@@ -107,7 +108,7 @@ pub mod status {
     /// Condition types.
     pub mod condition {
         pub use guideway_status::condition::{
-            ACCEPTED, ANNOUNCED, CONFLICTED, DRAINED, FAILOVER_READY, HEALTHY, INSECURE_FRONTEND_VALIDATION,
+            ACCEPTED, ANNOUNCED, BALANCED, CONFLICTED, DRAINED, FAILOVER_READY, HEALTHY, INSECURE_FRONTEND_VALIDATION,
             LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, OVERLAPPING_TLS_CONFIG, PARTIALLY_INVALID, PROGRAMMED,
             RESOLVED_REFS, SUPERSEDED, SUPPORTED_VERSION, SURVIVES_NODE_LOSS, UP_TO_DATE,
         };

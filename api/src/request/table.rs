@@ -10,6 +10,7 @@ mod health;
 mod kinds;
 mod kubernetes;
 mod live;
+mod rebalances;
 mod revisions;
 mod survival;
 mod traffic;

@@ -4,6 +4,7 @@
 mod addresses;
 mod health;
 mod names;
+mod rebalances;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
@@ -104,15 +105,18 @@ fn encode_cluster_event(state: &State, event: &Event) -> Vec<Value> {
             routes.map(|route| activated(event.time, *generation, route)).collect()
         }
         Happening::Renamed(renaming) => names::changed(state, event.time, renaming),
+        Happening::Rebalance(what, rebalance) => rebalances::changed(state, event.time, *what, rebalance),
         _ => encode_single(event).into_iter().collect(),
     }
 }
 
-/// Encodes an event that concerns one object. Health, table and DNS events instead fan out to routes or Backends.
+/// Encodes an event that concerns one object. Health, table, DNS and Rebalance events instead fan out to routes or Backends.
 fn encode_single(event: &Event) -> Option<Value> {
     let time = event.time.0;
     Some(match &event.what {
-        Happening::Health { .. } | Happening::Activated { .. } | Happening::Renamed(_) => return None,
+        Happening::Health { .. } | Happening::Activated { .. } | Happening::Renamed(_) | Happening::Rebalance(..) => {
+            return None;
+        }
         Happening::PassedOver { node, name, generation } => {
             let message = format!(
                 "table generation {generation} was activated without waiting for this node, which made no progress: \

@@ -8,6 +8,7 @@ use guideway_model::command::Part;
 use guideway_model::history::{Author, Safeguards};
 use guideway_model::meta::{ObjectMeta, Uid};
 use guideway_model::object::ObjectKey;
+use guideway_model::resource::Rebalance;
 use guideway_model::{Command, Kind, Object, State};
 use serde_json::Value;
 use uuid::Uuid;
@@ -156,7 +157,13 @@ pub(crate) async fn submit(
         target.caller.set_audited();
         let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?);
         let deletes = matches!(command, Command::Delete { .. });
-        let object = simulation.apply(command)?;
+        let creates = matches!(command, Command::Create { .. });
+        let mut object = simulation.apply(command)?;
+        if creates && let Object::Rebalance(rebalance) = &mut object {
+            let _guard = server.lock_dry_run(&target.caller).await;
+            let status = server.cluster.preview_rebalance(Rebalance::clone(rebalance)).await;
+            Arc::make_mut(rebalance).status = status;
+        }
         return Ok(Written {
             object: if deletes {
                 server.decrypted_or_redacted(object)

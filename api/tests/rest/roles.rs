@@ -53,6 +53,7 @@ const ROWS: &[Row] = &[
     row("backendtrafficpolicies.guideway.dev", "caevo", "cae"),
     row("drains.guideway.dev", "caevo", "co"),
     row("bans.guideway.dev", "caevo", "co"),
+    row("rebalances.guideway.dev", "caevo", "cao"),
     row("kubernetessources.guideway.dev", "caevo", "c"),
     row("ipaddresspools.guideway.dev", "caevo", "c"),
     // `operator` may change them, which moves them, and neither create nor delete them.

@@ -89,6 +89,8 @@ pub enum CloseReason {
     Banned,
     /// With a preserved client address, the client's port already has a session to the endpoint through another listener.
     ClientPortConflict,
+    /// A Rebalance closed the connection, so that its client reconnects to another endpoint.
+    Rebalanced,
 }
 
 impl CloseReason {
@@ -138,6 +140,7 @@ impl CloseReason {
         CloseReason::Killed,
         CloseReason::Banned,
         CloseReason::ClientPortConflict,
+        CloseReason::Rebalanced,
     ];
 
     /// The name in metrics and logs.
@@ -184,6 +187,7 @@ impl CloseReason {
             CloseReason::Killed => "killed",
             CloseReason::Banned => "banned",
             CloseReason::ClientPortConflict => "client_port_conflict",
+            CloseReason::Rebalanced => "rebalanced",
         }
     }
 

@@ -31,6 +31,17 @@ impl Affected {
         if let (Some(Object::Service(old)), Some(Object::Service(new))) = (old, new) {
             self.listeners |= old.source_ranges() != new.source_ranges();
         }
+        // Steering is in the status of a Rebalance, and most reports leave it as it is.
+        let steering = [old, new].map(|object| match object {
+            Some(Object::Rebalance(rebalance)) if rebalance.steering().next().is_some() => {
+                Some((rebalance.route(), rebalance.steering().collect::<Vec<_>>()))
+            }
+            _ => None,
+        });
+        if steering[0] != steering[1] {
+            self.routes
+                .extend(steering.into_iter().flatten().map(|(route, _)| route));
+        }
         for object in old.into_iter().chain(new) {
             self.by_object(state, object, same_spec);
         }
@@ -115,6 +126,7 @@ impl Affected {
             | Object::KubernetesSource(_)
             | Object::FloatingAddress(_)
             | Object::Ban(_)
+            | Object::Rebalance(_)
             | Object::ApiToken(_) => {}
         }
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_maglev::{Target, flatten};
+use guideway_maglev::{Target, Weighted, flatten};
 use guideway_resources::probe::{Exclusion, Watched};
 use guideway_resources::resource::{AnyRoute, Failback};
 use guideway_resources::settings::{Affinity, AffinityKind};
@@ -13,6 +13,7 @@ use guideway_status::backend_traffic;
 
 use crate::record::{Ramp, WeightedList};
 use crate::share::{Share, StandbyEndpoints, shares};
+use crate::steering::Steering;
 use crate::view::CompilerView;
 
 /// The default idle timeout of UDP flows.
@@ -21,6 +22,7 @@ const UDP_IDLE: Duration = Duration::from_secs(60);
 /// The desired state of a pool.
 pub struct DesiredPool {
     refs: Vec<DesiredShare>,
+    steering: Steering,
     /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub draining: Arc<[SocketAddr]>,
     /// The idle timeout of pinned flows and affinity entries, in milliseconds.
@@ -140,8 +142,15 @@ impl DesiredPool {
         weights
     }
 
-    /// The weighted endpoints after health exclusion, slow start and agent weights. Each backendRef keeps its share.
+    /// [`DesiredPool::unsteered`], after the steering of a Rebalance.
     pub fn weighted(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> WeightedList {
+        let mut list = self.unsteered(excluded, ramp);
+        self.steering.apply(&mut list);
+        list.into()
+    }
+
+    /// The weighted endpoints after health exclusion, slow start and agent weights. Each backendRef keeps its share.
+    pub fn unsteered(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> Vec<Weighted> {
         let refs = self.refs.iter().map(|wanted| {
             let targets = wanted.members(excluded).into_iter();
             let starts = wanted.window_ms.is_some() && !ramp.is_over();
@@ -159,7 +168,7 @@ impl DesiredPool {
             (wanted.weight, targets.collect())
         });
         let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.collect();
-        flatten(&refs).into()
+        flatten(&refs)
     }
 
     /// The standby endpoints of all backendRefs.
@@ -257,8 +266,15 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
         share.draining.extend(share.standby.addresses());
     }
     let draining: BTreeSet<SocketAddr> = shares.iter().flat_map(|share| share.draining.iter().copied()).collect();
-    let idle = idle(affinity(state, route), &shares).as_millis();
     let has_quorum = shares.iter().any(|share| share.has_quorum);
+    let affinity = affinity(state, route);
+    let idle = idle(affinity, &shares).as_millis();
+    // Affinity entries would outlast the steering.
+    let steering = if matches!(affinity.kind, AffinityKind::ClientIp { .. }) {
+        Steering::default()
+    } else {
+        Steering::of(state, route)
+    };
     let refs = shares.into_iter().map(|share| DesiredShare {
         weight: share.weight,
         targets: share.targets,
@@ -269,6 +285,7 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
     });
     DesiredPool {
         refs: refs.collect(),
+        steering,
         draining: draining.into_iter().collect(),
         idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),
         has_quorum,

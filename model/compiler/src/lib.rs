@@ -14,6 +14,7 @@ mod pool;
 mod quorum;
 pub mod record;
 mod share;
+mod steering;
 mod tables;
 pub mod view;
 mod workers;

@@ -122,6 +122,7 @@ fn groups(kind: Kind) -> &'static [Group] {
         ],
         Kind::Ban => &[("spec", guideway::BAN)],
         Kind::Drain => &[("spec", guideway::DRAIN)],
+        Kind::Rebalance => &[("spec", guideway::REBALANCE)],
         Kind::ApiToken => &[("spec", guideway::API_TOKEN)],
         Kind::KubernetesSource => &[("spec", guideway::KUBERNETES_SOURCE)],
         Kind::IpAddressPool => &[("spec", guideway::IP_ADDRESS_POOL)],

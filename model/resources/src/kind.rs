@@ -70,6 +70,8 @@ pub enum Kind {
     KubernetesSource,
     /// guideway.dev/v1alpha1 Ban
     Ban,
+    /// guideway.dev/v1alpha1 Rebalance
+    Rebalance,
 }
 
 /// How the API names a kind.
@@ -446,6 +448,18 @@ const KINDS: &[KindInfo] = &[
         namespaced: false,
         has_status: false,
     },
+    KindInfo {
+        kind: Kind::Rebalance,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "Rebalance",
+        plural: "rebalances",
+        singular: "rebalance",
+        short_names: &[],
+        namespaced: true,
+        has_status: false,
+    },
 ];
 
 impl Kind {
@@ -483,6 +497,7 @@ impl Kind {
             Kind::KubernetesSource => level::KUBERNETES_SOURCES,
             Kind::Endpoints => level::ENFORCED_SETTINGS,
             Kind::Ban => level::BANS,
+            Kind::Rebalance => level::REBALANCES,
             _ => level::OLDEST_LEVEL,
         }
     }

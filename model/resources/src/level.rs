@@ -37,6 +37,8 @@ pub const METALLB_MIGRATION: u32 = 8;
 pub const MONITORING: u32 = 7;
 /// Introduced QUIC listeners, QUIC affinity, the QUIC health check, and replication of proxied UDP flows.
 pub const QUIC: u32 = 8;
+/// Introduced Rebalances.
+pub const REBALANCES: u32 = 8;
 /// Introduced ResourceQuotas and ExposurePolicies.
 pub const TENANCY: u32 = 7;
 /// Introduced restrictions on endpoints, forwarding modes and address sharing, the address quota, and allocation within

@@ -15,8 +15,8 @@ use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, Ban, ClientTrafficPolicy,
     ClusterRole, ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress,
-    Gateway, GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, PolicyStatus, ReferenceGrant,
-    ResourceQuota, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
+    Gateway, GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, PolicyStatus, Rebalance,
+    ReferenceGrant, ResourceQuota, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
 };
 use crate::validation::{Cause, FieldErrors};
 
@@ -100,6 +100,8 @@ pub enum Object {
     ExposurePolicy(Arc<ExposurePolicy>),
     /// guideway.dev/v1alpha1
     Ban(Arc<Ban>),
+    /// guideway.dev/v1alpha1
+    Rebalance(Arc<Rebalance>),
 }
 
 /// How to handle unknown and duplicate fields (Kubernetes `fieldValidation`).
@@ -156,6 +158,7 @@ impl Object {
             Object::ResourceQuota(_) => Kind::ResourceQuota,
             Object::ExposurePolicy(_) => Kind::ExposurePolicy,
             Object::Ban(_) => Kind::Ban,
+            Object::Rebalance(_) => Kind::Rebalance,
         }
     }
 

@@ -30,6 +30,7 @@ mod listener;
 mod listener_set;
 mod namespace;
 mod policy;
+mod rebalance;
 mod reference;
 mod reference_grant;
 mod resource_quota;
@@ -114,6 +115,10 @@ pub use self::listener::{
 pub use self::listener_set::{ListenerSet, ListenerSetSpec, ListenerSetStatus};
 pub use self::namespace::{Namespace, NamespacePhase, NamespaceSpec, NamespaceStatus};
 pub use self::policy::{AnyPolicy, PolicyAncestorStatus, PolicyStatus, PolicyTarget};
+pub use self::rebalance::{
+    Rebalance, RebalanceEndpoint, RebalancePace, RebalancePhase, RebalanceSpec, RebalanceStatus, RebalanceTarget,
+    RebalanceTargetKind,
+};
 pub use self::reference::{
     BackendRef, GATEWAY_GROUP, LocalObjectReference, ObjectReference, ParametersReference, ParentGatewayReference,
     ParentReference, ReferentReference, SecretReference,

@@ -27,10 +27,10 @@ const OWN_GROUP: &str = "guideway.dev";
 /// omitted, because the rules are replicated and all nodes must produce the same ones.
 ///
 /// - `cluster-admin`: everything.
-/// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, and closing sessions.
+/// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, rebalances and closing sessions.
 /// - `edit`, for one namespace: its configuration, including Secrets.
 /// - `view`: reads configuration (except Secrets), sessions, pins, nodes, endpoint health and metrics.
-/// - `operator`: what `view` allows, drains, bans, moving floating addresses and closing sessions; no configuration.
+/// - `operator`: what `view` allows, drains, bans, rebalances, moving floating addresses and closing sessions; no configuration.
 #[expect(clippy::too_many_lines, reason = "a table of rules per role")]
 pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     match name {
@@ -46,6 +46,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             let mut rules = rules_of("edit", level);
             rules.push(rule(WRITE, &["rbac.authorization.k8s.io"], &["roles", "rolebindings"]));
             rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
+            if level >= level::REBALANCES {
+                rules.push(rule(WRITE, &[OWN_GROUP], &["rebalances"]));
+            }
             rules
         }
         "edit" => {
@@ -86,6 +89,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             if level >= level::BANS {
                 rules.push(rule(READ, &[OWN_GROUP], &["bans"]));
             }
+            if level >= level::REBALANCES {
+                rules.push(rule(READ, &[OWN_GROUP], &["rebalances"]));
+            }
             rules.push(PolicyRule {
                 verbs: strings(&["get"]),
                 non_resource_urls: strings(&["/metrics"]),
@@ -108,6 +114,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
                 rules.push(rule(WRITE, &[OWN_GROUP], &["bans"]));
             }
             rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
+            if level >= level::REBALANCES {
+                rules.push(rule(WRITE, &[OWN_GROUP], &["rebalances"]));
+            }
             rules
         }
         _ => Vec::new(),
@@ -150,6 +159,7 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::ResourceQuota
         | Kind::ExposurePolicy
         | Kind::Ban
+        | Kind::Rebalance
         | Kind::FloatingAddress => false,
     }
 }

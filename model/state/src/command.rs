@@ -12,7 +12,7 @@ use guideway_plan::pin::PinBatch;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::probe::Watched;
-use guideway_resources::resource::{Blob, PlacementStatus};
+use guideway_resources::resource::{Blob, PlacementStatus, RebalanceStatus};
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Author, Safeguards};
@@ -204,6 +204,15 @@ pub enum Command {
         uid: Uid,
         /// Sessions left on each node.
         remaining: BTreeMap<NodeId, u64>,
+    },
+    /// The leader's report for a running Rebalance, which also sets its steering. Needs cluster level 8.
+    ReportRebalance {
+        /// The Rebalance.
+        key: ObjectKey,
+        /// The `resourceVersion` that the report is based on; it is refused for any other.
+        expected: u64,
+        /// The new status. The state machine sets its times and conditions.
+        status: Box<RebalanceStatus>,
     },
     /// Sets the addresses of DNS-named endpoints directly. Nodes use `ReportNames`, which takes a vote.
     SetResolved {

@@ -29,6 +29,7 @@ mod nonlocal;
 pub(crate) mod pools;
 pub(crate) mod port_ranges;
 mod quotas;
+mod rebalances;
 mod reconcile;
 mod roles;
 mod snapshot;
@@ -67,6 +68,7 @@ pub use self::events::{Event, Happening, Renaming, Sighting};
 pub use self::failback::DueFailback;
 pub use self::health::{Verdict, Vote};
 pub use self::join_tokens::JoinTokenRecord;
+pub use self::rebalances::{RebalanceEvent, RebalancedPool};
 pub use self::snapshot::SnapshotDecodeError;
 pub use guideway_resources::resource::CONTROLLER_NAME;
 

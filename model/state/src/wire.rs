@@ -87,7 +87,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 37] = [
+const COMMANDS: [&str; 38] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -110,6 +110,7 @@ const COMMANDS: [&str; 37] = [
     "Pins",
     "Expire",
     "ReportDrain",
+    "ReportRebalance",
     "SetResolved",
     "ReportHealth",
     "Authored",
@@ -352,6 +353,11 @@ mod tests {
                 name: "d".to_owned(),
                 uid: Uid("uid".to_owned()),
                 remaining: BTreeMap::from([(node, 12)]),
+            },
+            Command::ReportRebalance {
+                key: key(Kind::Rebalance, "default", "r"),
+                expected: 4,
+                status: Box::default(),
             },
             Command::SetResolved {
                 names: BTreeMap::from([("db.test".to_owned(), vec!["10.0.0.1".parse().expect("an address")])]),

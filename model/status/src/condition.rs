@@ -10,6 +10,8 @@ pub const ACCEPTED: &str = "Accepted";
 pub const PROGRAMMED: &str = "Programmed";
 /// Whether a Drain's target has no sessions left.
 pub const DRAINED: &str = "Drained";
+/// Whether a Rebalance has brought every endpoint within its tolerance.
+pub const BALANCED: &str = "Balanced";
 /// Whether all its references exist and are permitted.
 pub const RESOLVED_REFS: &str = "ResolvedRefs";
 /// Whether a listener clashes with another one.

@@ -283,6 +283,7 @@ impl ExternalSessions for Forwarding {
             CloseReason::Drained => Reason::Drained,
             CloseReason::EndpointDown => Reason::EndpointDown,
             CloseReason::Banned => Reason::Banned,
+            CloseReason::Rebalanced => Reason::Rebalanced,
             _ => Reason::Killed,
         };
         self.forwarder.close_session(id, reason)

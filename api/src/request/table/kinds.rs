@@ -40,6 +40,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "KubernetesSource") => super::kubernetes::SOURCE,
         ("guideway.dev", "Node") => NODE,
         ("guideway.dev", "Pin") => live::PIN,
+        ("guideway.dev", "Rebalance") => super::rebalances::REBALANCE,
         ("guideway.dev", "Revision") => super::revisions::REVISION,
         ("guideway.dev", "RouteReview") => live::ROUTE_REVIEW,
         ("guideway.dev", "Session") => live::SESSION,

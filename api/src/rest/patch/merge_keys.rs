@@ -90,6 +90,7 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::RoleBinding
             | Kind::ClusterRoleBinding
             | Kind::Ban
+            | Kind::Rebalance
             | Kind::ApiToken
             | Kind::IpAddressPool
             | Kind::KubernetesSource

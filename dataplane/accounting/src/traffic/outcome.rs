@@ -15,6 +15,7 @@ pub(super) fn outcome(reason: CloseReason, protocol: Protocol) -> Outcome {
         | CloseReason::ListenerClosed
         | CloseReason::NodeShutdown
         | CloseReason::Drained
+        | CloseReason::Rebalanced
         | CloseReason::Killed => Outcome::Normal,
         CloseReason::IdleTimeout if protocol == Protocol::Udp => Outcome::Normal,
         CloseReason::IdleTimeout

@@ -38,8 +38,14 @@ struct Start {
 
 impl Ramp {
     /// Whether every endpoint has its whole weight.
-    pub(crate) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.starting.is_empty()
+    }
+
+    /// The same, once every slow start has ended.
+    #[must_use]
+    pub fn completed(&self) -> Ramp {
+        Ramp::default().with_agent_weights(self.agents.clone())
     }
 
     /// An endpoint's current step, out of [`PARTS`].

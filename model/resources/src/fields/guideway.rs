@@ -220,6 +220,12 @@ pub(super) const DRAIN: &[Row] = &[
     applies("", "udp force"),
 ];
 
+pub(super) const REBALANCE: &[Row] = &[
+    applies("targetRef", "kind name"),
+    applies("pace", "sessionsPerSecond"),
+    applies("", "tolerancePercent maxErrorPercent reconnectTimeout"),
+];
+
 pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expirationTimestamp")];
 
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[

@@ -33,6 +33,7 @@ macro_rules! for_each_variant {
             $crate::object::Object::ResourceQuota($inner) => $body,
             $crate::object::Object::ExposurePolicy($inner) => $body,
             $crate::object::Object::Ban($inner) => $body,
+            $crate::object::Object::Rebalance($inner) => $body,
         }
     };
 }
@@ -85,6 +86,7 @@ macro_rules! for_each_pair {
             ($crate::object::Object::ResourceQuota($first), $crate::object::Object::ResourceQuota($second)) => $body,
             ($crate::object::Object::ExposurePolicy($first), $crate::object::Object::ExposurePolicy($second)) => $body,
             ($crate::object::Object::Ban($first), $crate::object::Object::Ban($second)) => $body,
+            ($crate::object::Object::Rebalance($first), $crate::object::Object::Rebalance($second)) => $body,
             _ => $otherwise,
         }
     };
@@ -206,6 +208,10 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::Ban;
                 $body
             }
+            $crate::kind::Kind::Rebalance => {
+                type $inner = $crate::resource::Rebalance;
+                $body
+            }
             $crate::kind::Kind::ExposurePolicy => {
                 type $inner = $crate::resource::ExposurePolicy;
                 $body
@@ -255,6 +261,7 @@ impl_from_each! {
     ResourceQuota
     ExposurePolicy
     Ban
+    Rebalance
 }
 
 pub(crate) use for_each_pair;

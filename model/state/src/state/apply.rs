@@ -218,6 +218,9 @@ impl State {
             Command::ReportDrain { name, uid, remaining } => self
                 .report_drain(batch, &name, &uid, &remaining)
                 .map(|()| Effect::Nothing),
+            Command::ReportRebalance { key, expected, status } => self
+                .report_rebalance(batch, &key, expected, *status)
+                .map(|()| Effect::Nothing),
             Command::ReportHealth {
                 node,
                 incarnation,
@@ -332,6 +335,7 @@ impl State {
         }
         self.admit_drain(&object, None)?;
         self.admit_ban(&object, None)?;
+        self.admit_rebalance(&object)?;
         self.admit_addresses(&object, None)?;
         self.admit_exposure(&object, None)?;
         self.admit_usage(&object, None)?;
@@ -416,6 +420,7 @@ impl State {
                 self.remove(batch, &content);
             }
         }
+        self.record_cancellation(key);
         self.remove(batch, key);
         Ok(())
     }

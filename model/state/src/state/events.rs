@@ -11,10 +11,10 @@ use guideway_plan::node::NodeId;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::Watched;
-use guideway_resources::resource::FloatingAddress;
+use guideway_resources::resource::{FloatingAddress, Rebalance};
 use imbl::Vector;
 
-use super::{State, Verdict};
+use super::{RebalanceEvent, State, Verdict};
 use crate::outcome::Refusal;
 
 /// Recent events, oldest first. The oldest is dropped when the ring is full.
@@ -93,6 +93,8 @@ pub enum Happening {
     Renamed(Renaming),
     /// A floating address has a new owner; its `status.lastMove` has the details.
     AddressMoved(Arc<FloatingAddress>),
+    /// A Rebalance has started or ended.
+    Rebalance(RebalanceEvent, Arc<Rebalance>),
 }
 
 impl Happening {
@@ -249,6 +251,7 @@ mod tests {
                 | Happening::Over(_)
                 | Happening::Health { .. }
                 | Happening::AddressMoved(_)
+                | Happening::Rebalance(..)
                 | Happening::Renamed(_) => "",
             })
             .collect();

@@ -64,6 +64,7 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
         Object::FloatingAddress(object) => Arc::make_mut(object).status = Default::default(),
         Object::ResourceQuota(object) => Arc::make_mut(object).status = Default::default(),
         Object::Drain(object) => Arc::make_mut(object).status = Default::default(),
+        Object::Rebalance(object) => Arc::make_mut(object).status = Default::default(),
     }
     object
 }
@@ -101,6 +102,7 @@ fn copy_status(from: &Object, to: &mut Object) {
         (Object::Backend(from), Object::Backend(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::ResourceQuota(from), Object::ResourceQuota(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::Drain(from), Object::Drain(to)) => Arc::make_mut(to).status.clone_from(&from.status),
+        (Object::Rebalance(from), Object::Rebalance(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::KubernetesSource(from), Object::KubernetesSource(to)) => {
             Arc::make_mut(to).status.clone_from(&from.status);
         }

@@ -21,6 +21,7 @@ mod oracle;
 mod phases;
 mod port_ranges;
 mod ramp;
+mod rebalances;
 mod sealing;
 mod snapshots;
 mod status;

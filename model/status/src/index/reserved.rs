@@ -84,6 +84,7 @@ impl PortRanges {
                 | Kind::ConfigMap
                 | Kind::ApiToken
                 | Kind::Ban
+                | Kind::Rebalance
         )
     }
 }

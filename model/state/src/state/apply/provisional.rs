@@ -61,6 +61,10 @@ impl State {
                     "a rollback does not restore Bans, tokens or role bindings; change it without confirmWithin"
                         .to_owned()
                 }
+                None if key.kind == Kind::Rebalance => {
+                    "a rollback cannot reopen connections; create or delete a Rebalance without confirmWithin"
+                        .to_owned()
+                }
                 None => continue,
             };
             let key = key.clone();

@@ -89,6 +89,7 @@ impl State {
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
             | Object::Ban(_)
+            | Object::Rebalance(_)
             | Object::ApiToken(_) => None,
         }
     }

@@ -94,6 +94,8 @@ impl State {
             Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken => {}
             // They have no status, and each node compiles them apart from the plan.
             Kind::Ban => {}
+            // The leader reports the status, and `Affected` follows the steering.
+            Kind::Rebalance => {}
             // Its objects are written by commands of their own.
             Kind::KubernetesSource => {}
             // Admission, allocation and `Affected` deal with them.
