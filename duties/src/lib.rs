@@ -6,3 +6,4 @@
 
 pub mod leader;
 pub mod pins;
+pub mod rebalance;

@@ -17,6 +17,7 @@ pub mod mutants;
 pub mod node;
 pub mod oracle;
 pub mod ownership;
+pub mod rebalance;
 pub mod seeds;
 pub mod shrink;
 pub mod sticky;

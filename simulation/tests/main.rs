@@ -2,5 +2,6 @@
 
 mod limits;
 mod ownership;
+mod rebalance;
 mod simulation;
 mod sticky;
