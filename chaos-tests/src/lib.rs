@@ -46,6 +46,7 @@ pub mod postgres;
 pub mod process;
 pub mod program;
 pub mod random;
+pub mod reconnecting;
 pub mod redis;
 pub mod released;
 pub mod repository;

@@ -1,6 +1,7 @@
 //! A real MQTT broker that asks for a password.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 
 use rustix::process::Signal;
@@ -11,6 +12,9 @@ use crate::{program, unprivileged, wait};
 
 const USER: &str = "guideway";
 const PASSWORD: &str = "guideway";
+
+/// The MQTT packet that a client sends to keep its connection alive.
+pub const PINGREQ: &[u8] = &[0xc0, 0];
 
 /// A running broker; ends when dropped.
 #[derive(Debug)]
@@ -24,6 +28,11 @@ pub struct Mosquitto {
 impl Mosquitto {
     /// Serves on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> Mosquitto {
+        Mosquitto::start_with(address, port, "")
+    }
+
+    /// [`Mosquitto::start`] with a further line in its configuration.
+    pub fn start_with(address: Ipv4Addr, port: u16, line: &str) -> Mosquitto {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let passwords = folder.path().join("passwords");
         program::must(
@@ -35,7 +44,7 @@ impl Mosquitto {
         std::fs::set_permissions(&passwords, PermissionsExt::from_mode(0o600)).expect("its mode can be set");
         let configuration = folder.path().join("mosquitto.conf");
         let text = format!(
-            "listener {port} {address}\nallow_anonymous false\npassword_file {}\n",
+            "listener {port} {address}\nallow_anonymous false\npassword_file {}\n{line}\n",
             passwords.display()
         );
         std::fs::write(&configuration, text).expect("the configuration can be written");
@@ -61,9 +70,42 @@ impl Mosquitto {
         self.address
     }
 
+    /// Its established connections, as the kernel lists them.
+    pub fn connections(&self) -> usize {
+        let IpAddr::V4(address) = self.address.ip() else {
+            return 0;
+        };
+        let local = format!(
+            "{:08X}:{:04X}",
+            u32::from_ne_bytes(address.octets()),
+            self.address.port()
+        );
+        let table = std::fs::read_to_string("/proc/thread-self/net/tcp").expect("the kernel lists sockets");
+        let sockets = table
+            .lines()
+            .map(|line| line.split_whitespace().take(4).collect::<Vec<_>>());
+        sockets.filter(|fields| fields[1] == local && fields[3] == "01").count()
+    }
+
     /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);
+    }
+}
+
+/// Sends an MQTT 3.1.1 CONNECT with a clean session and a keepalive of an hour, and waits until the broker accepts it.
+pub fn log_in(mut stream: &TcpStream, client: &str) -> io::Result<()> {
+    let length = |bytes: &[u8]| u8::try_from(bytes.len()).expect("a short field");
+    let mut body = b"\0\x04MQTT\x04\xc2\x0e\x10".to_vec();
+    for field in [client, USER, PASSWORD].map(str::as_bytes) {
+        body.extend([0, length(field)].iter().chain(field));
+    }
+    stream.write_all(&[&[0x10, length(&body)], body.as_slice()].concat())?;
+    let mut connack = [0; 4];
+    stream.read_exact(&mut connack)?;
+    match connack {
+        [0x20, 2, _, 0] => Ok(()),
+        other => Err(io::Error::other(format!("the broker answered {other:?}"))),
     }
 }
 

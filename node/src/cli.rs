@@ -24,6 +24,8 @@ mod objects;
 mod output;
 mod pool;
 mod problems;
+mod prompt;
+mod rebalance;
 mod recover;
 mod rollout;
 mod selection;

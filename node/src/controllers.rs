@@ -16,5 +16,6 @@ pub(crate) mod observer;
 pub(crate) mod own_sockets;
 pub(crate) mod pins;
 pub(crate) mod planner;
+pub(crate) mod rebalances;
 pub(crate) mod reserved;
 pub(crate) mod resolver;

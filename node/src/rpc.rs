@@ -6,6 +6,7 @@
 
 mod client;
 mod phase;
+mod rebalance;
 mod rollout;
 mod server;
 mod session_events;
@@ -16,14 +17,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use guideway_api::ports::{AuditPage, AuditQuery, RolloutQuery, RouteObservation};
 use guideway_consensus::Consensus;
+use guideway_duties::rebalance::{Closes, NodeCount};
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::EffectCounts;
+use guideway_model::meta::Uid;
 use guideway_model::session::{
     LocalSessionId, Look, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
 };
 use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
 use guideway_model::user_event::Deed;
-use guideway_model::{Command, Incarnation, NodeId};
+use guideway_model::{Command, Incarnation, NodeId, ObjectKey};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::client::RpcClient;
@@ -56,6 +59,14 @@ pub(crate) enum RpcRequest {
     Count {
         /// Endpoints to count individually.
         endpoints: Vec<SocketAddr>,
+    },
+    /// A route's connections and errors, for a Rebalance.
+    RebalanceCount(ObjectKey),
+    /// Closes a route's idlest connections over one round, with the reason `rebalanced`.
+    RebalanceClose {
+        /// The Rebalance. Nothing is closed once it has ended.
+        rebalance: Uid,
+        closes: Closes,
     },
     /// The user actions that the node's API has recorded.
     Deeds,
@@ -95,6 +106,9 @@ pub(crate) enum RpcResponse {
         /// Per requested endpoint.
         at: Vec<(SocketAddr, u64)>,
     },
+    RebalanceCount(NodeCount),
+    /// How many connections were closed.
+    RebalanceClosed(u64),
     /// The user actions that the node's API has recorded.
     Deeds(Vec<Deed>),
     /// Lines of its audit log; `None` if it keeps none.

@@ -25,7 +25,7 @@ pub(super) struct DrainArgs {
     #[arg(value_parser = target)]
     target: Target,
     /// Close the sessions that remain this long after the drain began. Default: never close them
-    #[arg(long, value_name = "DURATION", value_parser = deadline)]
+    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
     close_after: Option<String>,
     /// Sessions to close per second, across the cluster. Default: 50
     #[arg(long, value_name = "N", requires = "close_after", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
@@ -305,11 +305,6 @@ fn target(text: &str) -> Result<Target, String> {
         return Err(rule.to_owned());
     }
     Ok(Target::Node(name.to_owned()))
-}
-
-/// The API converts the text to its own form of durations.
-fn deadline(text: &str) -> Result<String, String> {
-    wait::positive_duration(text).map(|_| text.trim().to_owned())
 }
 
 #[cfg(test)]

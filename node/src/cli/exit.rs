@@ -22,6 +22,7 @@ use crate::cli::get::GetError;
 use crate::cli::history::HistoryError;
 use crate::cli::import::ImportError;
 use crate::cli::kubernetes::{ConnectError, DisconnectError};
+use crate::cli::rebalance::RebalanceError;
 use crate::cli::recover::RecoverCommandError;
 use crate::cli::rollout::RolloutError;
 use crate::cli::selection::SelectionError;
@@ -130,6 +131,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Ban(#[from] BanError),
     #[error(transparent)]
+    Rebalance(#[from] RebalanceError),
+    #[error(transparent)]
     Get(#[from] GetError),
     #[error(transparent)]
     Delete(#[from] DeleteError),
@@ -209,6 +212,8 @@ impl Failure {
             Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
             Failure::Tenant(TenantError::Yaml(_)) | Failure::Delete(DeleteError::File { .. }) => FAILED,
             Failure::Tenant(_) | Failure::Ban(_) | Failure::Pool(_) => CLUSTER,
+            Failure::Rebalance(RebalanceError::Request(_) | RebalanceError::NotRunning(_)) => CLUSTER,
+            Failure::Rebalance(_) => FAILED,
             Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
             Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,

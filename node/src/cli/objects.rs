@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use super::exit::Failure;
 use super::output::print;
-use super::{ServerArgs, access, ban, delete, drain, expose, get, pool, tenant};
+use super::{ServerArgs, access, ban, delete, drain, expose, get, pool, rebalance, tenant};
 use crate::client::Client;
 
 /// Matches the API's request timeout.
@@ -34,6 +34,13 @@ pub(super) enum Task {
         server: ServerArgs,
         #[command(flatten)]
         args: drain::UndrainArgs,
+    },
+    /// Close the fewest connections of a route that even out its endpoints, and steer the reconnects
+    Rebalance {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: rebalance::RebalanceArgs,
     },
     /// Refuse the clients of an address or CIDR on every node
     Ban {
@@ -87,6 +94,7 @@ pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
             Task::Expose { server, args } => print(&expose::execute(&connect(&server)?, &args).await?),
             Task::Drain { server, args } => print(&drain::drain(&connect(&server)?, &args).await?),
             Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),
+            Task::Rebalance { server, args } => rebalance::execute(&connect(&server)?, &args).await,
             Task::Ban { server, args } => print(&ban::ban(&connect(&server)?, &args).await?),
             Task::Unban { server, args } => print(&ban::unban(&connect(&server)?, &args).await?),
             Task::Pool { server, task } => {

@@ -75,3 +75,8 @@ pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
     let parsed = guideway_model::duration::parse(text).filter(|duration| !duration.is_zero());
     parsed.ok_or_else(|| "must be a duration above zero, such as 30s, 10m or 1h30m".to_owned())
 }
+
+/// Checks a duration for an object's field. The API converts the text to its own form.
+pub(super) fn duration_text(text: &str) -> Result<String, String> {
+    positive_duration(text).map(|_| text.trim().to_owned())
+}

@@ -1,5 +1,5 @@
 //! The leader's controller: it skips nodes that do not prepare a generation, proposes expiries, and reports drain
-//! progress. It also mirrors KubernetesSources, in tasks that end with it.
+//! progress. It also runs Rebalances, and mirrors KubernetesSources in tasks that end with it.
 //!
 //! One task runs on every node and idles unless the node is the leader. It acts on the current state only, and restarts
 //! its timers with each term. It ends on the stop signal.
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use self::reports::Counted;
+use super::rebalances::RebalanceTask;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 use crate::telemetry::metrics::NodeMetrics;
 use crate::text::node_name::node_name;
@@ -56,8 +57,14 @@ impl LeaderTask {
     /// Does the leader's work while this node leads, until `stop`.
     pub(crate) async fn run(self, mut stop: watch::Receiver<bool>) {
         let mirror = Box::pin(kubernetes::run(self.consensus.clone()));
+        let rebalances = RebalanceTask {
+            consensus: self.consensus.clone(),
+            rpc: self.rpc.clone(),
+            metrics: self.metrics.clone(),
+        };
         tokio::select! {
             ((), (), ()) = async { tokio::join!(self.lead(), self.count(), mirror) } => {}
+            () = Box::pin(rebalances.run()) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }

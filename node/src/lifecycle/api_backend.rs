@@ -14,6 +14,7 @@ use guideway_api::ports::{
 use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
 use guideway_model::health::Watched;
 use guideway_model::node::NodeView;
+use guideway_model::resource::{Rebalance, RebalanceStatus};
 use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
 use guideway_model::traffic::{ClosedQuery, StatsQuery};
@@ -21,6 +22,7 @@ use guideway_model::user_event::{About, Act};
 use guideway_model::{Command, NodeId, State};
 use tokio::sync::watch;
 
+use crate::controllers::rebalances;
 use crate::data_path::DataPath;
 use crate::parts::Parts;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
@@ -178,6 +180,10 @@ impl Cluster for ConsensusCluster {
 
     fn traffic_stats(&self, query: StatsQuery) -> BoxFuture<'_, FoundStats> {
         traffic::stats(&self.rpc, query).boxed()
+    }
+
+    fn preview_rebalance(&self, rebalance: Rebalance) -> BoxFuture<'_, RebalanceStatus> {
+        async move { rebalances::preview(&self.consensus, &self.rpc, &rebalance).await }.boxed()
     }
 
     fn rollout(&self, query: RolloutQuery) -> BoxFuture<'_, FoundRollout> {

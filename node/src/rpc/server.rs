@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::session_events::EventBuffer;
-use super::{Phase, RpcRequest, RpcResponse, encode, rollout};
+use super::{Phase, RpcRequest, RpcResponse, encode, rebalance, rollout};
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
@@ -72,6 +72,12 @@ impl RpcServer {
                 Ok(RpcRequest::AddressFaults) => server
                     .data_path()
                     .map(|path| encode(&RpcResponse::AddressFaults(path.address_faults()))),
+                Ok(RpcRequest::RebalanceClose { rebalance, closes }) => match server.data_path() {
+                    Some(path) => Some(encode(&RpcResponse::RebalanceClosed(
+                        rebalance::close(path, &rebalance, closes).await,
+                    ))),
+                    None => None,
+                },
                 Ok(RpcRequest::AuditLines(query)) => server.audit_lines(query).await,
                 Ok(RpcRequest::Rollout(query)) => server.rollout(&query).await,
                 Ok(request) => server.dispatch_blocking(request).await,
@@ -158,9 +164,15 @@ impl RpcServer {
                 let gone = data_path.state().addresses_not_held_by(data_path.node());
                 count(data_plane, &endpoints, gone, &data_path.forwarding().forwarder)
             }
+            RpcRequest::RebalanceCount(route) => {
+                rebalance::count(data_path, data_plane, &route).map(RpcResponse::RebalanceCount)
+            }
             RpcRequest::Deeds => Some(RpcResponse::Deeds(self.user_events.kept())),
             // Handled earlier, without the data plane.
-            RpcRequest::AuditLines(_) | RpcRequest::AddressFaults | RpcRequest::Rollout(_) => None,
+            RpcRequest::RebalanceClose { .. }
+            | RpcRequest::AuditLines(_)
+            | RpcRequest::AddressFaults
+            | RpcRequest::Rollout(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
             RpcRequest::ClosedSessions(query) => Some(RpcResponse::ClosedSessions(data_plane.closed_sessions(&query))),

@@ -57,6 +57,10 @@ pub(crate) struct NodeMetrics {
     graces_dropped: Counter,
     events: Gauge,
     join_tokens: Gauge,
+    /// `guideway_node_rebalances_finished_total`, by result.
+    pub rebalances_balanced: Counter,
+    pub rebalances_stopped: Counter,
+    rebalances_running: Gauge,
     bans: Gauge,
     ban_entries: Gauge,
     endpoints_departed: Gauge,
@@ -78,6 +82,7 @@ impl NodeMetrics {
         let reports = |result| metrics::counter!("guideway_node_bind_reports_total", "result" => result);
         let health = |result| metrics::counter!("guideway_node_health_reports_total", "result" => result);
         let findings = |result| metrics::counter!("guideway_node_finding_reports_total", "result" => result);
+        let rebalances = |result| metrics::counter!("guideway_node_rebalances_finished_total", "result" => result);
         let batches = |result| metrics::counter!("guideway_node_pin_batches_total", "result" => result);
         let names = |result| metrics::counter!("guideway_node_name_reports_total", "result" => result);
         NodeMetrics {
@@ -116,6 +121,9 @@ impl NodeMetrics {
             graces_dropped: metrics::counter!("guideway_node_graces_dropped_total"),
             events: metrics::gauge!("guideway_node_events"),
             join_tokens: metrics::gauge!("guideway_node_join_tokens"),
+            rebalances_balanced: rebalances("balanced"),
+            rebalances_stopped: rebalances("stopped"),
+            rebalances_running: metrics::gauge!("guideway_node_rebalances_running"),
             bans: metrics::gauge!("guideway_node_bans"),
             ban_entries: metrics::gauge!("guideway_node_ban_entries"),
             endpoints_departed: metrics::gauge!("guideway_node_endpoints_departed"),
@@ -147,6 +155,10 @@ impl NodeMetrics {
     pub(crate) fn name_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.name_reports_committed, &self.name_reports_failed);
         reporter(consensus, "DNS report", counters)
+    }
+
+    pub(crate) fn rebalances_running(&self, rebalances: usize) {
+        self.rebalances_running.set(count(rebalances));
     }
 
     /// The Bans that the data paths enforce.
@@ -405,6 +417,16 @@ fn describe_retained() {
         crate::telemetry::user_events::GAUGE,
         Unit::Count,
         "User-action events retained on this node; at 1024 the oldest is evicted"
+    );
+    metrics::describe_gauge!(
+        "guideway_node_rebalances_running",
+        Unit::Count,
+        "Rebalances of the cluster that have not ended; beyond 8, new ones are refused"
+    );
+    metrics::describe_counter!(
+        "guideway_node_rebalances_finished_total",
+        Unit::Count,
+        "Rebalances that ended while this node was the leader, by result: balanced or stopped"
     );
     metrics::describe_gauge!(
         "guideway_node_bans",

@@ -1,13 +1,12 @@
 //! `guideway rollback`: a dry run, a confirmation, and then the same rollback for real.
 
-use std::io::{self, IsTerminal, Write};
-
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::{HistoryError, REQUEST_TIMEOUT, diff, items, summary, text};
 use crate::cli::exit::Failure;
 use crate::cli::output::print;
+use crate::cli::prompt::{self, Answer};
 use crate::cli::{ServerArgs, access};
 use crate::client::{self, Client};
 
@@ -88,14 +87,9 @@ fn lines(status: &Value) -> String {
 }
 
 fn confirm(goal: &str) -> Result<(), HistoryError> {
-    if !io::stdin().is_terminal() {
-        return Err(HistoryError::NoTerminal);
-    }
-    write!(io::stderr().lock(), "Roll back {goal}? [y/N] ").map_err(HistoryError::Prompt)?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(HistoryError::Prompt)?;
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(HistoryError::Cancelled),
+    match prompt::confirm(&format!("Roll back {goal}?")).map_err(HistoryError::Prompt)? {
+        Answer::Yes => Ok(()),
+        Answer::No => Err(HistoryError::Cancelled),
+        Answer::NoTerminal => Err(HistoryError::NoTerminal),
     }
 }
