@@ -3571,6 +3571,163 @@ export interface components {
             /** @description Name of the Gateway. */
             name: string;
         };
+        /**
+         * @description guideway.dev/v1alpha1 Rebalance: closes the fewest TCP connections of a route that bring each endpoint near its share, and steers
+         *     the reconnects. It runs once; deleting it cancels it.
+         */
+        "dev.guideway.v1alpha1.Rebalance": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Desired state. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.RebalanceSpec"];
+            /** @description Observed state. */
+            status?: components["schemas"]["dev.guideway.v1alpha1.RebalanceStatus"];
+        };
+        /** @description `spec` of a Rebalance. */
+        "dev.guideway.v1alpha1.RebalanceSpec": {
+            /** @description The route, in the same namespace; immutable. */
+            targetRef: components["schemas"]["dev.guideway.v1alpha1.RebalanceTarget"];
+            /**
+             * Format: int32
+             * @description How far an endpoint's connections may differ from its share, in percent of that share.
+             * @default 10
+             */
+            tolerancePercent: number;
+            /**
+             * @description The rate at which connections are closed.
+             * @default {
+             *       "sessionsPerSecond": 50
+             *     }
+             */
+            pace: components["schemas"]["dev.guideway.v1alpha1.RebalancePace"];
+            /**
+             * Format: int32
+             * @description It stops when the route's additional errors exceed this percentage of the connections that it has recently closed.
+             * @default 10
+             */
+            maxErrorPercent: number;
+            /** @description How long to wait for clients to reconnect. Default 30s. */
+            reconnectTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+        };
+        /** @description The route of a Rebalance. */
+        "dev.guideway.v1alpha1.RebalanceTarget": {
+            /** @description Kind of the route. */
+            kind: components["schemas"]["dev.guideway.v1alpha1.RebalanceTargetKind"];
+            /** @description Name of the route. */
+            name: string;
+        };
+        /**
+         * @description The kinds of route that have connections.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.RebalanceTargetKind": "TCPRoute" | "TLSRoute";
+        /** @description The rate at which a Rebalance closes connections. */
+        "dev.guideway.v1alpha1.RebalancePace": {
+            /**
+             * Format: int32
+             * @description The most connections that are closed per second, across the cluster.
+             * @default 50
+             */
+            sessionsPerSecond: number;
+        };
+        /** @description `status` of a Rebalance. */
+        "dev.guideway.v1alpha1.RebalanceStatus": {
+            /**
+             * @description Progress of the rebalance.
+             * @default Pending
+             */
+            phase: components["schemas"]["dev.guideway.v1alpha1.RebalancePhase"];
+            /** @description What it is doing, or why it ended, in CamelCase. */
+            reason?: string;
+            /** @description Human-readable details. */
+            message?: string;
+            /**
+             * Format: int64
+             * @description The fewest closes that reach balance from the first count.
+             * @default 0
+             */
+            minimum: number;
+            /**
+             * Format: int64
+             * @description Connections closed so far, including those that the nodes are closing in this second.
+             * @default 0
+             */
+            closed: number;
+            /**
+             * Format: int64
+             * @description Connections that are still to be closed.
+             * @default 0
+             */
+            remaining: number;
+            /**
+             * Format: int64
+             * @description Connections that the route has lost since the start, and that are expected back.
+             * @default 0
+             */
+            reconnecting: number;
+            /**
+             * Format: int64
+             * @description Failed sessions and redispatches of the route since the start.
+             * @default 0
+             */
+            errors: number;
+            /**
+             * Format: int64
+             * @description The route's error rate before the start.
+             * @default 0
+             */
+            baselineErrorsPerMinute: number;
+            /** @description The endpoints that take new connections. */
+            endpoints?: components["schemas"]["dev.guideway.v1alpha1.RebalanceEndpoint"][];
+            /** @description When the leader first counted the connections. */
+            startedAt?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description When it ended. */
+            finishedAt?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description `Balanced`. */
+            conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
+        };
+        /**
+         * @description Progress of a Rebalance.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.RebalancePhase": "Pending" | "Running" | "Balanced" | "Stopped";
+        /** @description The connections of one endpoint, summed over all nodes. */
+        "dev.guideway.v1alpha1.RebalanceEndpoint": {
+            /** @description Address and port. */
+            address: string;
+            /**
+             * Format: int64
+             * @description At the first count.
+             */
+            before: number;
+            /**
+             * Format: int64
+             * @description At the latest count.
+             */
+            current: number;
+            /**
+             * Format: int64
+             * @description Its exact share by weight, rounded.
+             */
+            target: number;
+            /**
+             * Format: int64
+             * @description At the end: planned while the rebalance runs, and counted once it has ended.
+             */
+            after: number;
+            /**
+             * Format: int64
+             * @description Its relative share of new connections while the rebalance runs. If all are 0, the route's own weights apply.
+             */
+            steeringWeight: number;
+        };
         /** @description A member of the cluster, as observed at the time of the request. */
         "dev.guideway.v1alpha1.Node": {
             /** @description Group and version of the object's schema. */

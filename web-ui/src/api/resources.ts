@@ -52,6 +52,7 @@ export const resources = {
   auditRecord: own("AuditRecord", "auditrecords", false),
   drain: own("Drain", "drains", false),
   ban: own("Ban", "bans", false),
+  rebalance: own("Rebalance", "rebalances"),
   addressPool: own("IPAddressPool", "ipaddresspools", false),
   kubernetesSource: own("KubernetesSource", "kubernetessources", false),
   floatingAddress: own("FloatingAddress", "floatingaddresses", false),

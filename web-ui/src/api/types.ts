@@ -21,6 +21,7 @@ export type TrafficStats = Schemas["dev.guideway.v1alpha1.TrafficStats"];
 export type ClosedSession = Schemas["dev.guideway.v1alpha1.ClosedSession"];
 export type Certificate = Schemas["dev.guideway.v1alpha1.Certificate"];
 export type Drain = Schemas["dev.guideway.v1alpha1.Drain"];
+export type Rebalance = Schemas["dev.guideway.v1alpha1.Rebalance"];
 export type Backend = Schemas["dev.guideway.v1alpha1.Backend"];
 export type Gateway = Schemas["io.k8s.networking.gateway.v1.Gateway"];
 export type ListenerSet = Schemas["io.k8s.networking.gateway.v1.ListenerSet"];

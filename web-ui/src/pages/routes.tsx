@@ -1,13 +1,14 @@
 // From Gateways to listeners to routes to endpoints: what is served, what is not, and why.
 import { type ReactNode, useMemo, useState } from "react";
 import { type Resource, resources } from "../api/resources";
-import type { Backend, Drain, EndpointHealth, Gateway, ListenerSet, SessionGroup, Thing, TrafficStats } from "../api/types";
+import type { Backend, Drain, EndpointHealth, Gateway, ListenerSet, Rebalance, SessionGroup, Thing, TrafficStats } from "../api/types";
 import { Badge, Empty, Fault, Loading, Meter, PageHead, Warnings } from "../parts/basics";
 import { Troubles } from "../parts/conditions";
 import { Delete } from "../parts/delete";
 import { EditLink } from "../parts/edit-link";
 import { EndpointDrain, drainOfEndpoint } from "../parts/endpoint-drain";
 import { PolicyButtons } from "../parts/policy-buttons";
+import { RebalanceButton, RebalancePanel, lastRebalance } from "../parts/rebalance";
 import { EndpointBadges, Reasons, ServingBadges } from "../parts/serving";
 import { SurvivalBadge, SurvivalReason } from "../parts/survival";
 import { WeightsDialog } from "../parts/weights";
@@ -49,6 +50,7 @@ EOF`;
 interface Surroundings {
   backends: Backend[];
   drains: Drain[];
+  rebalances: Rebalance[];
   /** Undefined while it is not known how many sessions there are. */
   groups: Look<SessionGroup> | undefined;
   healths: EndpointHealth[];
@@ -67,6 +69,7 @@ export function RoutesPage() {
   const tls = useObjects<AnyRoute>(resources.tlsRoute);
   const backends = useObjects<Backend>(resources.backend);
   const drains = useObjects<Drain>(resources.drain);
+  const rebalances = useObjects<Rebalance>(resources.rebalance);
   const pools = usePools();
   const healths = useHealths();
   const groups = useGroups({ by: ["route", "endpoint", "protocol", "listener"], namespace });
@@ -79,7 +82,7 @@ export function RoutesPage() {
   }, [gateways.items, listenerSets.items, tcp.items, udp.items, tls.items, pools.data]);
   const hasPools = pools.data !== undefined;
   const isWhole = gateways.state !== "loading" && listenerSets.state !== "loading" && hasPools;
-  const around: Surroundings = { backends: backends.items, drains: drains.items, groups: groups.error ? undefined : groups.data, healths: healths.data?.items ?? [], stats, hasPools };
+  const around: Surroundings = { backends: backends.items, drains: drains.items, rebalances: rebalances.items, groups: groups.error ? undefined : groups.data, healths: healths.data?.items ?? [], stats, hasPools };
   const mayWrite = useMayWrite(namespace);
   const place = scope(namespace);
   return (
@@ -224,6 +227,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
   const refs = route.spec?.rules?.[0]?.backendRefs ?? [];
   const own = groupsOf(node, around.groups?.items ?? []);
   const sessions = sessionsIn(own);
+  const rebalance = lastRebalance(around.rebalances, resource, route);
   return (
     <article className="route-box" aria-label={`${resource.kind} ${name}`}>
       <header>
@@ -245,6 +249,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
             Weights…
           </button>
         )}
+        {resource !== resources.udpRoute && (pool?.status?.endpoints?.length ?? 0) > 1 && <RebalanceButton route={route} resource={resource} last={rebalance} />}
         <PolicyButtons forms={["health", "standby", "forwarding"]} within={route} />
         <EditLink thing={route} resource={resource} />
         <Delete resource={resource} name={route.metadata?.name} namespace={route.metadata?.namespace} />
@@ -258,6 +263,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
           {around.hasPools ? "No table: the route is not attached to a listener." : "The table has not loaded yet."}
         </p>
       )}
+      {rebalance && <RebalancePanel rebalance={rebalance} />}
       {weights && <WeightsDialog node={node} onClose={() => setWeights(false)} />}
     </article>
   );

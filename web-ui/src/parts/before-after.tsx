@@ -46,7 +46,7 @@ export function BeforeAfter({ pool }: { pool: TableChange }) {
   );
 }
 
-export function Strip({ label, whole, parts }: { label: string; whole: number; parts: { name: string; rows: number }[] }) {
+export function Strip({ label, unit = "rows", whole, parts }: { label: string; unit?: string; whole: number; parts: { name: string; rows: number }[] }) {
   return (
     <div className="row">
       <span className="small quiet" style={{ width: 40 }}>
@@ -54,7 +54,7 @@ export function Strip({ label, whole, parts }: { label: string; whole: number; p
       </span>
       <div className="strip grow" role="img" aria-label={`${label}: ${parts.map((part) => `${part.name} ${share(part.rows, whole)}`).join(", ")}`}>
         {parts.map((part, index) => (
-          <span key={part.name} style={{ flexGrow: part.rows, flexBasis: 0, background: colourOf(index) }} title={`${part.name}: ${count(part.rows)} rows`}>
+          <span key={part.name} style={{ flexGrow: part.rows, flexBasis: 0, background: colourOf(index) }} title={`${part.name}: ${count(part.rows)} ${unit}`}>
             {part.rows / Math.max(1, whole) > 0.07 ? share(part.rows, whole) : ""}
           </span>
         ))}
