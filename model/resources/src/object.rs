@@ -1,6 +1,7 @@
 //! A stored object of any kind, and its key.
 
 mod address_user;
+mod rebalance;
 mod variants;
 
 use std::sync::Arc;

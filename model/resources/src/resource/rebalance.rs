@@ -13,8 +13,6 @@ use super::time_span::DurationBounds;
 use crate::format;
 use crate::kind::Kind;
 use crate::meta::{Condition, ObjectMeta, Timestamp, is_default};
-use crate::name::Name;
-use crate::object::ObjectKey;
 use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 Rebalance: closes the fewest TCP connections of a route that bring each endpoint near its share, and steers
@@ -172,17 +170,6 @@ impl Rebalance {
 
     /// Maximum number of endpoints, because every report lists them. A Rebalance of a larger route stops.
     pub const MAX_ENDPOINTS: usize = 1000;
-
-    /// Its own key.
-    pub fn key(&self) -> ObjectKey {
-        Name::of(&self.metadata).key(Kind::Rebalance)
-    }
-
-    /// The key of its route.
-    pub fn route(&self) -> ObjectKey {
-        let target = &self.spec.target_ref;
-        Name::new(&self.metadata.namespace, &target.name).key(target.kind.kind())
-    }
 
     /// Whether it has ended.
     pub fn is_finished(&self) -> bool {
