@@ -346,7 +346,7 @@ test("who may only look is offered nothing else, and refused by the server", asy
     await viewer.goto(`${origin}/ui/#/${place}`);
     await (await decided).finished();
     await viewer.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
-    await expect(viewer.getByRole("button", { name: /^(Drain|Delete|Weights|Close|End drain|ACL|Limits|Health check|Standby|Forwarding)/ })).toHaveCount(0);
+    await expect(viewer.getByRole("button", { name: /^(Drain|Delete|Weights|Rebalance|Close|End drain|ACL|Limits|Health check|Standby|Forwarding)/ })).toHaveCount(0);
     await expect(viewer.getByRole("link", { name: /^(Edit|Apply YAML|Audit log)$/ })).toHaveCount(0);
   }
   expect(await send(viewer, "DELETE", "/apis/gateway.networking.k8s.io/v1/namespaces/shop/tcproutes/web")).toBe(403);

@@ -48,7 +48,7 @@ function BanDialog({ address, onClose }: { address: string; onClose: () => void 
     >
       <label className="row">
         <span>Duration</span>
-        <select value={seconds} onChange={(event) => setSeconds(Number(event.target.value))}>
+        <select className="input" value={seconds} onChange={(event) => setSeconds(Number(event.target.value))}>
           {Object.entries(DURATIONS).map(([label, value]) => (
             <option key={label} value={value}>
               {label}

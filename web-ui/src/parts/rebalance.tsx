@@ -100,7 +100,7 @@ function RebalanceDialog({ route, resource, last, onClose }: Target & { onClose:
     >
       <label className="row">
         <span>Connections to close per second</span>
-        <select value={rate} onChange={(event) => setRate(Number(event.target.value))}>
+        <select className="input" value={rate} onChange={(event) => setRate(Number(event.target.value))}>
           {[1, 10, 50, 200, 1000].map((value) => (
             <option key={value}>{value}</option>
           ))}
