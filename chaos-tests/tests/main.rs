@@ -31,6 +31,8 @@ mod fair_api;
 mod floating_addresses;
 mod floating_bgp;
 mod floating_failover;
+mod floating_hook;
+mod floating_placement;
 mod flood;
 mod forwarding_affinity;
 mod forwarding_auto;

@@ -82,6 +82,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'guideway_cluster_address_hook_failures{job="guideway",instance="a",address="203.0.113.7",pool="rented"}'
+        values: 0x9 1 0x9 1 2 0 1 2 3 0 1 2 3
+    alert_rule_test:
+      - {eval_time: 12m, alertname: GuidewayAddressHookFailing, exp_alerts: []}
+      - eval_time: 27m
+        alertname: GuidewayAddressHookFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, address: "203.0.113.7", pool: "rented"}
+            exp_annotations:
+              summary: The hook of the floating address 203.0.113.7 keeps failing.
+              runbook_url: docs/runbook.md#guidewayaddresshookfailing
+
+  - interval: 1m
+    input_series:
       - series: 'guideway_cluster_route_endpoints_up{job="guideway",instance="a",route="shop/db",protocol="tcp"}'
         values: 1x19 0x20
     alert_rule_test:

@@ -44,6 +44,15 @@ groups:
           summary: No node announces the floating address {{ $labels.address }}.
           runbook_url: docs/runbook.md#guidewayaddresswithoutowner
 
+      - alert: GuidewayAddressHookFailing
+        # The count restarts when another node takes over, so it may be 0 for a moment.
+        expr: max by (job, address, pool) (max_over_time(guideway_cluster_address_hook_failures[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: The hook of the floating address {{ $labels.address }} keeps failing.
+          runbook_url: docs/runbook.md#guidewayaddresshookfailing
+
       - alert: GuidewayRouteWithoutEndpoints
         expr: max by (job, route, protocol) (guideway_cluster_route_endpoints_up) == 0
         for: 1m

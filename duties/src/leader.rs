@@ -1,5 +1,6 @@
-//! The leader's tasks: skipping stalled nodes at the generation barrier, and proposing expiry.
+//! The leader's tasks: skipping stalled nodes at the generation barrier, proposing expiry, and placing floating addresses.
 
+pub mod placement;
 mod progress;
 mod term;
 

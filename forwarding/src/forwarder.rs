@@ -269,6 +269,11 @@ impl Forwarder {
         self.shared.engine().is_ready()
     }
 
+    /// Whether the node has all flows of a peer, so that it may take over that peer's addresses in a planned move.
+    pub fn has_flows_of(&self, peer: NodeId) -> bool {
+        self.shared.engine().has_flows_of(peer)
+    }
+
     /// Whether the node has a flow table, without which it cannot serve a NAT source address.
     pub fn has_table(&self) -> bool {
         self.shared

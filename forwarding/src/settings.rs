@@ -40,6 +40,8 @@ pub struct Cluster {
     pub addresses: BTreeMap<IpAddr, FloatingAddress>,
     /// The addresses that this node holds now.
     pub held: BTreeSet<IpAddr>,
+    /// Those of them that a hosting provider may route to another node, so that probes from them prove nothing.
+    pub unrouted: BTreeSet<IpAddr>,
 }
 
 /// Another member.

@@ -159,6 +159,7 @@ pub(crate) fn cluster(number: u8) -> Cluster {
         peers: [(NodeId(other.into()), peer)].into(),
         held: addresses.keys().copied().filter(|_| number == 1).collect(),
         addresses,
+        ..Cluster::default()
     }
 }
 

@@ -11,6 +11,7 @@ mod raft;
 mod reader;
 mod value;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -49,6 +50,8 @@ pub struct Config {
     pub data: Data,
     /// Heartbeats of floating addresses.
     pub failover: Failover,
+    /// Executables that move floating addresses.
+    pub hooks: Hooks,
     /// The BGP daemon to query, if any.
     pub bgp_daemon: Option<BgpDaemon>,
     /// Slots of the flow table of kernel forwarding.
@@ -105,6 +108,17 @@ pub struct Failover {
     pub port: u16,
     /// The interval between heartbeats.
     pub heartbeat_interval: Duration,
+}
+
+/// The executables that pools with `announce: Hook` may name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hooks {
+    /// Absolute paths, by name.
+    pub executables: BTreeMap<String, PathBuf>,
+    /// How long a call may take.
+    pub timeout: Duration,
+    /// The longest wait between a successful call and the next.
+    pub interval: Duration,
 }
 
 /// A BGP daemon, by the path of its control socket.
@@ -268,6 +282,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let data = read_data(reader);
     let failover_port = reader.read(&keys::FAILOVER_PORT, value::port);
     let heartbeat_interval = reader.read(&keys::FAILOVER_INTERVAL, value::heartbeat_interval);
+    let hooks = read_hooks(reader);
     let bgp_daemon = read_bgp_daemon(reader);
     let forwarding_max_flows = reader.read(&keys::FORWARDING_MAX_FLOWS, value::forwarded_flows);
     let name_servers = reader.read(&keys::DNS_SERVERS, value::name_servers);
@@ -297,6 +312,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
             port: failover_port?,
             heartbeat_interval: heartbeat_interval?,
         },
+        hooks: hooks?,
         bgp_daemon: bgp_daemon?,
         forwarding_max_flows: forwarding_max_flows?,
         dns: Dns {
@@ -318,6 +334,17 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
             snapshot_log_bytes: snapshot_log_bytes?,
             free_space_mark: free_space_mark?,
         },
+    })
+}
+
+fn read_hooks(reader: &mut Reader<'_>) -> Option<Hooks> {
+    let executables = reader.read(&keys::FAILOVER_HOOKS, value::hooks);
+    let timeout = reader.read(&keys::FAILOVER_HOOK_TIMEOUT, value::hook_duration);
+    let interval = reader.read(&keys::FAILOVER_HOOK_INTERVAL, value::hook_duration);
+    Some(Hooks {
+        executables: executables?,
+        timeout: timeout?,
+        interval: interval?,
     })
 }
 

@@ -3,6 +3,8 @@
 //! After each fault and each repair the oracle looks at the kernels that a client can reach: no address may be on two of them, or on
 //! none while a node could serve it. A repair must move no address that had one owner.
 
+pub mod placement;
+pub mod provider;
 mod segment;
 
 use std::net::IpAddr;
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 use guideway_maglev::{Seed, hash};
 
-use self::segment::{Network, Process};
+use self::segment::{Network, Process, assignments};
 
 /// The deadline for one owner after a single fault.
 const ONE_FAULT: Duration = Duration::from_secs(3);
@@ -87,12 +89,9 @@ pub type Failure = (Violation, Vec<(usize, Option<Fault>)>);
 /// # Errors
 /// The first violation.
 pub fn run(seed: u64, steps: u64, control: Option<Control>) -> Result<usize, Failure> {
-    let draw = |step: u64, what: u64, bound: usize| {
-        let number = hash(Seed([0; 16]), [seed, step, what].map(u64::to_le_bytes).as_flattened());
-        usize::try_from(number % bound as u64).unwrap_or(0)
-    };
+    let draw = |step, what, bound| draw(seed, step, what, bound);
     let count = [3, 3, 5][draw(0, 0, 3)];
-    let mut network = Network::new(count, control);
+    let mut network = Network::new(count, assignments(3, count), control);
     let (mut history, mut moves) = (Vec::new(), 0);
     network.run(ONE_FAULT);
     check_ownership(&network).map_err(|violation| (violation, Vec::new()))?;
@@ -122,6 +121,12 @@ pub fn run(seed: u64, steps: u64, control: Option<Control>) -> Result<usize, Fai
         network.run(phase);
     }
     Ok(moves)
+}
+
+/// A number below `bound` that depends only on the arguments.
+fn draw(seed: u64, step: u64, what: u64, bound: usize) -> usize {
+    let number = hash(Seed([0; 16]), [seed, step, what].map(u64::to_le_bytes).as_flattened());
+    usize::try_from(number % bound as u64).unwrap_or(0)
 }
 
 /// The oracle.

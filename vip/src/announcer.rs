@@ -8,6 +8,7 @@ pub(crate) mod handover;
 mod heartbeats;
 mod leases;
 mod link;
+mod routed;
 mod unicast;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +25,7 @@ use guideway_plan::{Incarnation, NodeId};
 use rustix::event::{EventfdFlags, eventfd};
 
 use self::handover::Handover;
-use crate::core::Membership;
+use crate::core::{HookCall, HookTiming, Membership};
 use crate::host::Host;
 use crate::metrics::Metrics;
 use crate::wire::HeartbeatKey;
@@ -51,6 +52,19 @@ pub struct Settings {
     pub membership: Membership,
     /// Every announced address, with whether this node listens on it.
     pub addresses: Arc<Vec<(Assignment, Listening)>>,
+    /// For the addresses with a hook.
+    pub hooks: Arc<HookSettings>,
+}
+
+/// What the addresses with a hook need.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HookSettings {
+    /// The peer address of each other member.
+    pub peers: BTreeSet<IpAddr>,
+    /// The hooks that this node cannot run, by name, each with the cause.
+    pub unusable: BTreeMap<String, String>,
+    /// The timing of calls.
+    pub timing: HookTiming,
 }
 
 /// Whether a node listens on an address.
@@ -71,6 +85,8 @@ pub struct View {
     pub reports: BTreeMap<IpAddr, AddressReport>,
     /// Whether the node is shutting down and has given up every address that another node could take.
     pub has_left: bool,
+    /// The hook calls that should be running. Results go to [`Announcer::finish_hook`]; a call that is no longer here must be cancelled.
+    pub hook_calls: BTreeMap<IpAddr, HookCall>,
 }
 
 /// An address on an interface, by index.
@@ -83,6 +99,8 @@ struct Mailbox {
     key: Option<HeartbeatKey>,
     impaired: Arc<BTreeMap<IpAddr, String>>,
     peer_addresses: Arc<BTreeSet<IpAddr>>,
+    /// Results that the heartbeat thread has yet to take.
+    hook_results: BTreeMap<IpAddr, (HookCall, Result<(), String>)>,
     stopping: bool,
     /// Another process renews the leases, so they stay when this one stops.
     detached: bool,
@@ -199,6 +217,12 @@ impl Announcer {
     /// Replaces the addresses of the other nodes. Those on a link's subnets get its heartbeats by unicast too. Does not block.
     pub fn set_peer_addresses(&self, addresses: BTreeSet<IpAddr>) {
         self.shared.mailbox().peer_addresses = Arc::new(addresses);
+    }
+
+    /// Takes the result of one of [`View::hook_calls`]. Does not block.
+    pub fn finish_hook(&self, address: IpAddr, call: HookCall, result: Result<(), String>) {
+        self.shared.mailbox().hook_results.insert(address, (call, result));
+        self.shared.wake_heartbeats();
     }
 
     /// Replaces the key, from the next heartbeat on. Does not block.

@@ -3,9 +3,12 @@
 //! Every node broadcasts a [`Heartbeat`] with its role for each address and the owner or claim that it supports. A peer counts as
 //! alive only while its heartbeats echo a recent one of ours, so a one-way link and a replayed heartbeat both count as silence.
 //! `address.rs` has the rules for one address; this file keeps what all addresses of the segment share.
+//!
+//! The addresses with a hook form one more segment, whose heartbeats are routed. `hook.rs` schedules the owner's calls.
 
 mod address;
 mod heartbeat;
+mod hook;
 mod pacer;
 mod snapshot;
 #[cfg(test)]
@@ -21,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use self::address::{Address, Context};
 pub use self::heartbeat::{Echo, Heartbeat, Record, Role, Support};
+pub use self::hook::{HookCall, HookTiming};
 use self::pacer::Pacer;
 pub(crate) use self::snapshot::Snapshot;
 
@@ -100,6 +104,7 @@ pub struct Segment {
     witness_probed: Option<Duration>,
     sent: Option<(Duration, Vec<Record>)>,
     pacer: Pacer,
+    hook_timing: HookTiming,
 }
 
 impl Segment {
@@ -122,6 +127,7 @@ impl Segment {
             witness_probed: None,
             sent: None,
             pacer: Pacer::default(),
+            hook_timing: HookTiming::default(),
         }
     }
 
@@ -211,6 +217,23 @@ impl Segment {
         }
     }
 
+    /// Replaces the default timing of hooks.
+    pub fn set_hook_timing(&mut self, timing: HookTiming) {
+        self.hook_timing = timing;
+    }
+
+    /// The hook calls that should be running, as of the last step. One that is no longer listed must be cancelled.
+    pub fn hook_calls(&self) -> impl Iterator<Item = (IpAddr, HookCall)> {
+        (self.addresses.iter()).filter_map(|(ip, address)| Some((*ip, address.hook_call()?)))
+    }
+
+    /// Takes the result of one of [`Segment::hook_calls`].
+    pub fn finish_hook(&mut self, address: IpAddr, call: &HookCall, result: Result<(), String>, now: Duration) {
+        if let Some(address) = self.addresses.get_mut(&address) {
+            address.finish_hook(call, result, self.hook_timing, now);
+        }
+    }
+
     /// The longest time until the next [`Segment::step`].
     pub fn tick(&self) -> Duration {
         self.interval / 5
@@ -230,6 +253,7 @@ impl Segment {
             leaving,
             has_listened: now >= self.listening_until,
             witness: self.witness,
+            hook_timing: self.hook_timing,
         };
         let mut actions = Actions::default();
         let addresses = self.addresses.values_mut();
@@ -299,7 +323,9 @@ impl Segment {
 
     /// Whether the node is leaving and still has an address that a peer could take.
     pub fn is_handing_over(&self) -> bool {
-        self.addresses.values().any(Address::is_handing_over)
+        self.addresses
+            .values()
+            .any(|address| address.is_handing_over(self.stepped))
     }
 
     /// The owner and problem of each address, in this node's view.

@@ -8,13 +8,14 @@ use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 
 use crate::View;
 
-const REASONS: [MoveReason; 6] = [
+const REASONS: [MoveReason; 7] = [
     MoveReason::Assigned,
     MoveReason::OwnerLost,
     MoveReason::Drained,
     MoveReason::Shutdown,
     MoveReason::Requested,
     MoveReason::OwnerBehind,
+    MoveReason::Placement,
 ];
 
 /// Describes every metric to the recorder.

@@ -8,6 +8,8 @@ use crate::core::{Heartbeat, Mac};
 
 /// Begins every heartbeat: a magic number and the format version.
 const HEADER: &[u8; 4] = b"GWH1";
+/// Begins a routed heartbeat, which has the addresses with a hook. They need cluster level 8.
+const ROUTED_HEADER: &[u8; 4] = b"GWR1";
 /// Begins the flow records and peer probes of kernel forwarding, which use the same port.
 const RECORD_HEADER: &[u8; 4] = b"GWM1";
 const TAG_BYTES: usize = 32;
@@ -39,12 +41,29 @@ impl HeartbeatKey {
     }
 
     /// The datagrams of a heartbeat, each with some of its records: header, postcard body, HMAC-SHA256 of both.
-    pub fn seal(&self, mut heartbeat: Heartbeat) -> Vec<Vec<u8>> {
+    pub fn seal(&self, heartbeat: Heartbeat) -> Vec<Vec<u8>> {
+        self.seal_with(HEADER, heartbeat)
+    }
+
+    /// The heartbeat in a datagram, if a member sealed it.
+    pub fn open(&self, datagram: &[u8]) -> Option<Heartbeat> {
+        self.open_with(HEADER, datagram)
+    }
+
+    pub(crate) fn seal_routed(&self, heartbeat: Heartbeat) -> Vec<Vec<u8>> {
+        self.seal_with(ROUTED_HEADER, heartbeat)
+    }
+
+    pub(crate) fn open_routed(&self, datagram: &[u8]) -> Option<Heartbeat> {
+        self.open_with(ROUTED_HEADER, datagram)
+    }
+
+    fn seal_with(&self, header: &[u8], mut heartbeat: Heartbeat) -> Vec<Vec<u8>> {
         // Serialising these types into memory cannot fail; an empty body would be rejected.
         let body = postcard::to_allocvec(&heartbeat).unwrap_or_default();
         let records = heartbeat.records.len();
         if body.len() <= BODY_BYTES || records <= 1 {
-            let signed = [HEADER.as_slice(), &body].concat();
+            let signed = [header, &body].concat();
             return vec![[&signed, hmac::sign(&self.signing, &signed).as_ref()].concat()];
         }
         let all = std::mem::take(&mut heartbeat.records);
@@ -54,13 +73,12 @@ impl HeartbeatKey {
                 records: records.to_vec(),
                 ..heartbeat.clone()
             });
-        parts.flat_map(|part| self.seal(part)).collect()
+        parts.flat_map(|part| self.seal_with(header, part)).collect()
     }
 
-    /// The heartbeat in a datagram, if a member sealed it.
-    pub fn open(&self, datagram: &[u8]) -> Option<Heartbeat> {
+    fn open_with(&self, header: &[u8], datagram: &[u8]) -> Option<Heartbeat> {
         let (signed, tag) = datagram.split_at(datagram.len().checked_sub(TAG_BYTES)?);
-        let body = signed.strip_prefix(HEADER)?;
+        let body = signed.strip_prefix(header)?;
         let mut keys = std::iter::once(&self.signing).chain(&self.standby);
         keys.find(|key| hmac::verify(key, signed, tag).is_ok())?;
         postcard::from_bytes(body).ok()
@@ -70,6 +88,10 @@ impl HeartbeatKey {
 /// Whether a datagram is meant for the forwarding program. It reaches the heartbeat socket while that program is not attached.
 pub(crate) fn is_flow_record(datagram: &[u8]) -> bool {
     datagram.starts_with(RECORD_HEADER)
+}
+
+pub(crate) fn is_routed_heartbeat(datagram: &[u8]) -> bool {
+    datagram.starts_with(ROUTED_HEADER)
 }
 
 /// A host that says, by ARP or NDP, that an address is its own.

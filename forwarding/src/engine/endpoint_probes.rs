@@ -131,7 +131,8 @@ impl Running {
         };
         let (mut before, mut sent) = (std::mem::take(&mut self.endpoint_probes.nat), 0);
         for (key @ (endpoint, listener), is_required) in wanted_probes(inputs) {
-            let held = listener.filter(|address| inputs.cluster.held.contains(address));
+            let held = listener
+                .filter(|address| inputs.cluster.held.contains(address) && !inputs.cluster.unrouted.contains(address));
             let sources = if listener.is_some() {
                 held.as_slice()
             } else {

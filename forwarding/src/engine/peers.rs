@@ -173,6 +173,17 @@ impl Engine {
         inputs.services.is_some() && (self.running.is_none() || is_settled())
     }
 
+    /// Whether a peer's stream is current and has no snapshot under way. Without a table on both sides there are no flows to miss.
+    pub(crate) fn has_flows_of(&self, node: NodeId) -> bool {
+        if !self.inputs.config.replicates || !self.running.as_ref().is_some_and(Running::has_table) {
+            return true;
+        }
+        self.inputs.peers.get(&node).is_some_and(|peer| {
+            let is_complete = peer.cursor.is_some_and(|cursor| cursor.snapshot.is_none());
+            peer.is_connected && (is_complete || !peer.status.has_table)
+        })
+    }
+
     pub(super) fn synchronized_peers(&self) -> usize {
         let peers = self.inputs.peers.values().filter(|peer| peer.is_connected);
         peers

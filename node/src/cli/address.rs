@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) enum Task {
     /// List floating addresses with their pool, users, owner and last move
     List,
-    /// Move a Layer2 address to another node
+    /// Move a Layer2 or Hook address to another node
     Move {
         /// Floating address to move
         address: IpAddr,
@@ -45,7 +45,9 @@ pub(crate) enum AddressError {
     Request(#[from] RequestError),
     #[error("floating address {0} not found; `guideway address list` shows those in use")]
     NotFound(IpAddr),
-    #[error("{0} has no successor: only a Layer2 address can be moved, and only to a live node that is not drained")]
+    #[error(
+        "{0} has no successor: only a Layer2 address or one with a hook can be moved, and only to a live node that is not drained"
+    )]
     NoSuccessor(IpAddr),
     #[error("{address} did not move to node {to}; `kubectl describe floatingaddress {address}` shows its conditions")]
     NotMoved { address: IpAddr, to: String },
@@ -102,6 +104,10 @@ pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
                 format!("{condition_type}=False ({reason})"),
                 message.clone(),
             ]);
+        }
+        let failing = status.hook.as_ref().filter(|hook| hook.failures > 0);
+        if let Some((hook, error)) = failing.and_then(|hook| Some((&hook.name, hook.last_error.clone()?))) {
+            problems.push([name.clone(), format!("hook {hook}"), error]);
         }
     }
     columns::aligned(&rows, "") + &super::problems::grouped(problems)

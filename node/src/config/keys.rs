@@ -259,8 +259,8 @@ pub(crate) const FAILOVER_PORT: Key = Key {
     name: "failover.port",
     default: Some("7446"),
     rule: "a port from 1 to 65535",
-    meaning: "UDP port of the heartbeats that nodes broadcast on the interface of each Layer2 floating address, and of \
-        the records by which they replicate forwarded flows. Use the same value on every node.",
+    meaning: "UDP port of the heartbeats that nodes broadcast on the interface of each Layer2 floating address or \
+        send to each other for a hook's, and of the records by which they replicate forwarded flows. Use the same value on every node.",
 };
 
 pub(crate) const FAILOVER_INTERVAL: Key = Key {
@@ -269,6 +269,29 @@ pub(crate) const FAILOVER_INTERVAL: Key = Key {
     rule: "a duration such as \"100ms\", from 20ms to 300ms",
     meaning: "Interval between failover heartbeats. An address fails over after its owner misses three. Use the \
         same value on every node.",
+};
+
+pub(crate) const FAILOVER_HOOKS: Key = Key {
+    name: "failover.hooks",
+    default: Some("{}"),
+    rule: "a table of names (lower-case letters, digits and '-') and absolute paths, such as \
+        { provider = \"/usr/local/bin/move-address\" }",
+    meaning: "Executables that an IPAddressPool with announce: Hook may name. The owner of an address runs one with the \
+        address, the node's name and the epoch as arguments.",
+};
+
+pub(crate) const FAILOVER_HOOK_TIMEOUT: Key = Key {
+    name: "failover.hook_timeout",
+    default: Some("\"90s\""),
+    rule: "a duration such as \"90s\", from 1s to 1h",
+    meaning: "How long a hook may run before it is killed and retried. Allow more than the provider needs to move an address.",
+};
+
+pub(crate) const FAILOVER_HOOK_INTERVAL: Key = Key {
+    name: "failover.hook_interval",
+    default: Some("\"60s\""),
+    rule: "a duration such as \"60s\", from 1s to 1h",
+    meaning: "The longest wait before a successful hook runs again, to undo a late request of a previous owner.",
 };
 
 pub(crate) const FORWARDING_MAX_FLOWS: Key = Key {
@@ -390,6 +413,9 @@ pub(crate) const ALL: &[&Key] = &[
     &DATA_DRIVER,
     &FAILOVER_PORT,
     &FAILOVER_INTERVAL,
+    &FAILOVER_HOOKS,
+    &FAILOVER_HOOK_TIMEOUT,
+    &FAILOVER_HOOK_INTERVAL,
     &BGP_BIRD_SOCKET,
     &BGP_FRR_SOCKET,
     &FORWARDING_MAX_FLOWS,

@@ -50,7 +50,7 @@ impl<'a> Reader<'a> {
         if let Some(value) = self.find(key) {
             let span = value.span();
             let converted = convert(value.get_ref());
-            let found = self.text.get(span.clone()).unwrap_or_default().to_owned();
+            let found = self.source(value);
             match converted {
                 Some(_) => self.effective.push(key, found, false),
                 None => self.push(span.start, Some(key.name), broken(&found, key)),
@@ -90,6 +90,16 @@ impl<'a> Reader<'a> {
             self.effective,
             self.faults.into_iter().map(|(_, fault)| fault).collect(),
         )
+    }
+
+    /// A value as the file has it. A table is inlined, since its span may be only a header.
+    fn source(&self, value: &Spanned<DeValue<'a>>) -> String {
+        let text = |span: Range<usize>| self.text.get(span).unwrap_or_default();
+        let Some(table) = value.get_ref().as_table().filter(|table| !table.is_empty()) else {
+            return text(value.span()).to_owned();
+        };
+        let entries = (table.iter()).map(|(name, value)| format!("{} = {}", text(name.span()), text(value.span())));
+        format!("{{ {} }}", entries.collect::<Vec<String>>().join(", "))
     }
 
     fn find(&self, key: &Key) -> Option<&Spanned<DeValue<'a>>> {

@@ -1,11 +1,13 @@
 //! From a TOML value to a valid setting. `None` means that the value breaks its key's rule.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use guideway_dataplane::Driver;
+use guideway_model::resource::IpAddressPool;
 use toml::de::DeValue;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
@@ -171,6 +173,18 @@ pub(super) fn port(value: &DeValue<'_>) -> Option<u16> {
 /// Failure detection must end well within the lease of an address.
 pub(super) fn heartbeat_interval(value: &DeValue<'_>) -> Option<Duration> {
     duration(value, Duration::from_millis(20), Duration::from_millis(300))
+}
+
+pub(super) fn hooks(value: &DeValue<'_>) -> Option<BTreeMap<String, PathBuf>> {
+    let entries = value.as_table()?.iter().map(|(name, path)| {
+        let name = Some(name.get_ref().to_string()).filter(|name| IpAddressPool::is_hook_name(name))?;
+        Some((name, absolute_path(path.get_ref())?))
+    });
+    entries.collect()
+}
+
+pub(super) fn hook_duration(value: &DeValue<'_>) -> Option<Duration> {
+    duration(value, Duration::from_secs(1), HOUR)
 }
 
 pub(super) fn raft_heartbeat_interval(value: &DeValue<'_>) -> Option<Duration> {

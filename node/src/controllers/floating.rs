@@ -1,14 +1,15 @@
 //! Wires floating addresses into the node.
 //!
-//! Six tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
+//! Seven tasks live here, and end when the stop signal fires: two give the announcer its key and its settings (`settings.rs`), one reports the
 //! announcer's view to the cluster (`reports.rs`), one gives up addresses that the node cannot serve (`eligibility.rs`),
-//! one watches the BGP daemon (`bgp_sessions.rs`), and one resets connections whose address has left (`stranded.rs`). The
+//! one watches the BGP daemon (`bgp_sessions.rs`), one runs hooks (`hooks.rs`), and one resets connections whose address has left (`stranded.rs`). The
 //! announcer's own threads outlive them, so that an address which no other node can take stays until the sessions have drained.
 
 pub(crate) mod api;
 mod bgp_daemon;
 mod bgp_sessions;
 mod eligibility;
+mod hooks;
 mod reports;
 mod settings;
 mod stranded;
@@ -32,6 +33,9 @@ use crate::telemetry::metrics::NodeMetrics;
 
 /// How long a node that shuts down waits for other nodes to take its addresses. After that they fail over.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
+
+/// How much longer it serves an address until the new owner's hook has succeeded. `TimeoutStopSec` of the unit must cover it.
+const PROVIDER_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The floating addresses of a running node. Dropping the last reference to its announcer releases them.
 pub(crate) struct Floating {
@@ -77,6 +81,11 @@ impl Floating {
             stop,
             bgp_sessions::follow(data_path, daemon, view.clone(), bgp_publisher),
         ));
+        let (hooks, name) = (Arc::clone(&sources.hooks), sources.name.clone());
+        tasks.spawn(until(
+            stop,
+            hooks::follow(hooks, name, Arc::clone(&announcer), view.clone()),
+        ));
         let stopping = watch::Sender::new(false);
         let reporter = NodeMetrics::address_reports(&consensus);
         tasks.spawn(until(
@@ -113,14 +122,23 @@ impl Floating {
         if self.view.borrow().reports.is_empty() {
             return;
         }
-        let left = self.view.wait_for(|view| view.has_left);
-        if tokio::time::timeout(HANDOVER_DEADLINE, left).await.is_err() {
+        let mut has_left = self.wait_until_left(HANDOVER_DEADLINE).await;
+        if !has_left && self.view.borrow().reports.values().any(|report| report.retained) {
+            tracing::info!("serving floating addresses until their hooks have moved them");
+            has_left = self.wait_until_left(PROVIDER_DEADLINE).await;
+        }
+        if !has_left {
             tracing::warn!("floating address handover timed out; the addresses fail over when this node has stopped");
         }
         let view = self.view.borrow().clone();
         let addresses =
             stranded::without_second_chance(data_path, &view, stranded::addresses(self.node, &view, true)).await;
         stranded::close_connections(data_path, addresses).await;
+    }
+
+    async fn wait_until_left(&mut self, deadline: Duration) -> bool {
+        let left = self.view.wait_for(|view| view.has_left);
+        tokio::time::timeout(deadline, left).await.is_ok()
     }
 }
 

@@ -69,10 +69,9 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
     for (address, home) in &homes {
         addresses.entry(*address).or_default().home = Some(*home);
     }
-    let owned = view
-        .reports
-        .iter()
-        .filter(|(_, report)| report.owner.is_some_and(|owner| owner.node == node));
+    let owned = view.reports.iter().filter(|(_, report)| report.is_held_by(node));
+    let unrouted = (view.reports.iter())
+        .filter(|(_, report)| report.retained || report.hook.as_ref().is_some_and(|hook| !hook.routed));
     // Something else routes an unannounced source address to its home.
     let routed = homes.keys().filter(|address| !state.is_announced(**address));
     let ip = |peer: &String| {
@@ -95,6 +94,7 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         peers: peers.collect(),
         addresses,
         held: owned.map(|(address, _)| address).chain(routed).copied().collect(),
+        unrouted: unrouted.map(|(address, _)| *address).collect(),
     }
 }
 

@@ -1,10 +1,11 @@
 //! The leader's controller: it skips nodes that do not prepare a generation, proposes expiries, and reports drain
-//! progress. It also runs Rebalances, and mirrors KubernetesSources in tasks that end with it.
+//! progress. It also places floating addresses, runs Rebalances, and mirrors KubernetesSources in tasks that end with it.
 //!
 //! One task runs on every node and idles unless the node is the leader. It acts on the current state only, and restarts
 //! its timers with each term. It ends on the stop signal.
 
 mod kubernetes;
+mod placement;
 mod reports;
 
 use std::time::{Duration, Instant};
@@ -65,6 +66,7 @@ impl LeaderTask {
         tokio::select! {
             ((), (), ()) = async { tokio::join!(self.lead(), self.count(), mirror) } => {}
             () = Box::pin(rebalances.run()) => {}
+            () = Box::pin(self.place_addresses()) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }

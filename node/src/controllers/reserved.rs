@@ -11,7 +11,6 @@ use std::sync::Arc;
 use guideway_dataplane::DataPlane;
 use guideway_model::node::{BindFailure, BindResult, Protocol, SocketKey};
 use guideway_model::plan::Listener;
-use guideway_model::resource::Announce;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
 use rustix::io::Errno;
@@ -121,7 +120,7 @@ impl ListenerFilter {
                 );
             }
         }
-        if state.address_pools().any(|pool| pool.spec.announce == Announce::Layer2) {
+        if state.address_pools().any(|pool| pool.spec.announce.has_owner()) {
             all.push(Reservation {
                 protocol: Protocol::Udp,
                 address: SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), config.failover.port),

@@ -67,7 +67,13 @@ const ADDRESS_OWNERS: Metric = gauge(
     "guideway_cluster_address_owners",
     Unit::Count,
     &["address", "pool"],
-    "Nodes that announce a floating address of a Layer2 or BGP pool",
+    "Nodes that announce a floating address of a Layer2, BGP or Hook pool",
+);
+const ADDRESS_HOOK_FAILURES: Metric = gauge(
+    "guideway_cluster_address_hook_failures",
+    Unit::Count,
+    &["address", "pool"],
+    "Consecutive failed hook calls of a floating address's owner",
 );
 const ROUTE_ENDPOINTS: Metric = gauge(
     "guideway_cluster_route_endpoints",
@@ -107,6 +113,7 @@ pub(super) const ALL: &[Metric] = &[
     VOTERS_REACHABLE,
     NODE_LIVE,
     ADDRESS_OWNERS,
+    ADDRESS_HOOK_FAILURES,
     ROUTE_ENDPOINTS,
     ROUTE_ENDPOINTS_UP,
     PROBLEM,
@@ -178,6 +185,9 @@ impl Page {
             {
                 let labels = [address.metadata.name.as_str(), address.status.pool.as_str()];
                 self.add(&ADDRESS_OWNERS, &labels, address.status.nodes.len() as f64);
+                if let Some(hook) = &address.status.hook {
+                    self.add(&ADDRESS_HOOK_FAILURES, &labels, f64::from(hook.failures));
+                }
             }
         }
     }

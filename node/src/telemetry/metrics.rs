@@ -145,6 +145,12 @@ impl NodeMetrics {
         reporter(consensus, "floating address report", (&committed, &failed))
     }
 
+    /// Hook calls that succeeded, failed, timed out and were cancelled.
+    pub(crate) fn hook_calls() -> [Counter; 4] {
+        ["succeeded", "failed", "timed_out", "cancelled"]
+            .map(|result| metrics::counter!("guideway_node_address_hook_calls_total", "result" => result))
+    }
+
     /// Reports of bind results.
     pub(crate) fn bind_reports(&self, consensus: &Consensus) -> Reporter {
         let counters = (&self.bind_reports_committed, &self.bind_reports_failed);
@@ -306,6 +312,11 @@ pub(crate) fn describe() {
         "guideway_node_resolve_failures_total",
         Unit::Count,
         "Failed DNS lookups of endpoint hostnames"
+    );
+    metrics::describe_counter!(
+        "guideway_node_address_hook_calls_total",
+        Unit::Count,
+        "Hook calls for floating addresses, by result (succeeded, failed, timed_out, cancelled)"
     );
     metrics::describe_counter!(
         "guideway_node_address_reports_total",

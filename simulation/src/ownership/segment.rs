@@ -15,7 +15,6 @@ const STEP: Duration = Duration::from_millis(10);
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The kernel's timer may be this late.
 const SLACK: Duration = Duration::from_millis(250);
-const ADDRESSES: u8 = 3;
 /// Frames that a socket holds for a frozen process; later ones are lost.
 const BUFFER: usize = 32;
 
@@ -47,9 +46,10 @@ pub(super) struct Network {
     now: Duration,
     starts: u64,
     control: Option<Control>,
+    assignments: Vec<Assignment>,
 }
 
-fn id(node: usize) -> NodeId {
+pub(super) fn id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)
 }
 
@@ -57,20 +57,36 @@ fn mac(node: usize) -> Mac {
     [2, 0, 0, 0, 0, u8::try_from(node).unwrap_or(0)]
 }
 
-fn addresses() -> impl Iterator<Item = IpAddr> {
-    (0..ADDRESSES).map(|last| Ipv4Addr::new(192, 0, 2, last).into())
+/// So many Layer 2 addresses without a recorded epoch, as when Raft has had no quorum.
+pub(super) fn assignments(addresses: u8, nodes: usize) -> Vec<Assignment> {
+    let assignment = |last: u8| Assignment {
+        address: Ipv4Addr::new(192, 0, 2, last).into(),
+        announce: Announce::Layer2,
+        interface: None,
+        order: (0..nodes)
+            .map(|index| id((usize::from(last) + index) % nodes))
+            .collect(),
+        impaired: Vec::new(),
+        owner: None,
+        epoch: 0,
+        move_to: None,
+        placement: Vec::new(),
+        hook: None,
+    };
+    (0..addresses).map(assignment).collect()
 }
 
 impl Network {
-    pub(super) fn new(count: usize, control: Option<Control>) -> Network {
+    pub(super) fn new(count: usize, assignments: Vec<Assignment>, control: Option<Control>) -> Network {
         let mut network = Network {
             nodes: Vec::new(),
             now: Duration::ZERO,
             starts: 0,
             control,
+            assignments,
         };
         for node in 0..count {
-            let core = network.start(node, count);
+            let core = network.start(node);
             network.nodes.push(Node {
                 core,
                 fault: None,
@@ -82,26 +98,30 @@ impl Network {
         network
     }
 
-    /// A new process. It knows no recorded epoch, as when Raft has had no quorum.
-    fn start(&mut self, node: usize, count: usize) -> Segment {
+    /// A new process.
+    fn start(&mut self, node: usize) -> Segment {
         self.starts += 1;
         let mut core = Segment::new((id(node), Incarnation(self.starts)), mac(node), INTERVAL, self.now);
-        core.set_addresses(addresses().enumerate().map(|(first, address)| {
-            let assignment = Assignment {
-                address,
-                announce: Announce::Layer2,
-                interface: None,
-                order: (0..count).map(|index| id((first + index) % count)).collect(),
-                impaired: Vec::new(),
-                owner: None,
-                epoch: 0,
-                move_to: None,
-                placement: Vec::new(),
-                hook: None,
-            };
-            (assignment, true)
-        }));
+        core.set_addresses(self.assignments.iter().map(|assignment| (assignment.clone(), true)));
         core
+    }
+
+    /// Changes the replicated assignments. Nodes with a fault do not learn of it until the next call without one.
+    pub(super) fn assign(&mut self, change: impl Fn(usize, &mut Assignment)) {
+        for (index, assignment) in self.assignments.iter_mut().enumerate() {
+            change(index, assignment);
+        }
+        for node in self.nodes.iter_mut().filter(|node| node.fault.is_none()) {
+            (node.core).set_addresses(self.assignments.iter().map(|assignment| (assignment.clone(), true)));
+        }
+    }
+
+    pub(super) fn core(&mut self, node: usize) -> &mut Segment {
+        &mut self.nodes[node].core
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.now
     }
 
     pub(super) fn size(&self) -> usize {
@@ -122,7 +142,7 @@ impl Network {
 
     pub(super) fn set_fault(&mut self, node: usize, fault: Option<Fault>) {
         if self.process(node) == Process::Dead {
-            self.nodes[node].core = self.start(node, self.size());
+            self.nodes[node].core = self.start(node);
             self.nodes[node].inbox.clear();
         }
         if fault == Some(Fault::PowerCut) {
@@ -138,7 +158,9 @@ impl Network {
                 .filter(|node| self.nodes[*node].kernel.contains_key(&address))
                 .collect()
         };
-        addresses().map(|address| (address, holders(address))).collect()
+        (self.assignments.iter())
+            .map(|assignment| (assignment.address, holders(assignment.address)))
+            .collect()
     }
 
     pub(super) fn run(&mut self, time: Duration) {

@@ -47,7 +47,7 @@ impl Handover {
     pub fn view(&self) -> View {
         View {
             reports: self.state.reports.clone(),
-            has_left: false,
+            ..View::default()
         }
     }
 

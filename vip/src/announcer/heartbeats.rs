@@ -13,8 +13,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::handover::{Handover, HandoverState, LinkState, monotonic};
 use super::link::Link;
+use super::routed::RoutedLink;
 use super::{Config, Kernel, Lease, Listening, Settings, Shared, View};
-use crate::core::{LEASE, Mac};
+use crate::core::{LEASE, Mac, Segment};
 use crate::host::{Host, Interface, LOOPBACK, missing_capabilities, problem};
 use crate::metrics::Metrics;
 
@@ -30,6 +31,12 @@ const INHERITED_LISTENERS: Duration = Duration::from_secs(5);
 /// Interface index, and whether the family is IPv4.
 type LinkKey = (u32, bool);
 
+/// The key of the routed link, whose addresses of both families are on loopback.
+const ROUTED: LinkKey = (LOOPBACK, true);
+
+/// The addresses of each link, with whether the node is able to serve them.
+type Placed = BTreeMap<LinkKey, Vec<(Assignment, bool)>>;
+
 pub(super) struct Heartbeats {
     config: Config,
     shared: Arc<Shared>,
@@ -41,8 +48,10 @@ pub(super) struct Heartbeats {
     peer_addresses: Arc<BTreeSet<IpAddr>>,
     own_macs: Vec<Mac>,
     links: BTreeMap<LinkKey, Link>,
+    /// While there are addresses with a hook.
+    routed: Option<RoutedLink>,
     /// The BGP addresses that the node is able to serve.
-    routed: BTreeSet<IpAddr>,
+    bgp: BTreeSet<IpAddr>,
     problems: BTreeMap<IpAddr, AddressProblem>,
     placed: Duration,
     view: View,
@@ -74,7 +83,8 @@ impl Heartbeats {
             peer_addresses: Arc::default(),
             own_macs: Vec::new(),
             links: BTreeMap::new(),
-            routed: BTreeSet::new(),
+            routed: None,
+            bgp: BTreeSet::new(),
             problems: BTreeMap::new(),
             placed: Duration::ZERO,
             view,
@@ -88,8 +98,12 @@ impl Heartbeats {
             let now = self.origin.elapsed();
             let mut needs_witnesses = false;
             for link in self.links.values_mut() {
-                link.receive(&self.config, &self.own_macs, &self.metrics, now);
+                link.receive(&self.config, &self.own_macs, &mut self.routed, &self.metrics, now);
                 needs_witnesses |= link.step(&self.config, &self.metrics, now);
+            }
+            if let Some(routed) = &mut self.routed {
+                routed.receive(&self.config, &self.metrics, now);
+                routed.step(&self.settings.hooks.peers, &self.config, &self.metrics, now);
             }
             if self.inherited.is_none() {
                 self.write_mailbox(needs_witnesses);
@@ -119,11 +133,13 @@ impl Heartbeats {
             self.config.key = key;
         }
         let is_same = Arc::ptr_eq(&self.settings.addresses, &mailbox.settings.addresses)
+            && Arc::ptr_eq(&self.settings.hooks, &mailbox.settings.hooks)
             && Arc::ptr_eq(&self.kernel, &mailbox.kernel)
             && Arc::ptr_eq(&self.impaired, &mailbox.impaired);
         (self.impaired, self.peer_addresses) = (Arc::clone(&mailbox.impaired), Arc::clone(&mailbox.peer_addresses));
         self.settings.clone_from(&mailbox.settings);
         self.kernel = Arc::clone(&mailbox.kernel);
+        let hook_results = std::mem::take(&mut mailbox.hook_results);
         drop(mailbox);
         let now = self.origin.elapsed();
         if !is_same || now >= self.placed + RETRY {
@@ -138,7 +154,19 @@ impl Heartbeats {
         for link in self.links.values_mut() {
             link.core.set_membership(&self.settings.membership);
         }
+        if let Some(routed) = &mut self.routed {
+            routed.core.set_membership(&self.settings.membership);
+            for (address, (call, result)) in hook_results {
+                routed.core.finish_hook(address, &call, result, now);
+            }
+        }
         true
+    }
+
+    /// Every core, with the index of the interface that its addresses go on.
+    fn cores(&self) -> impl Iterator<Item = (u32, &Segment)> {
+        let links = self.links.iter().map(|((index, _), link)| (*index, &link.core));
+        links.chain(self.routed.iter().map(|routed| (LOOPBACK, &routed.core)))
     }
 
     fn export(&self) -> io::Result<Handover> {
@@ -152,6 +180,11 @@ impl Heartbeats {
             });
             sockets.extend(socket);
         }
+        links.extend(self.routed.iter().map(|routed| LinkState {
+            key: ROUTED,
+            has_socket: false,
+            core: routed.core.snapshot(),
+        }));
         let now = self.origin.elapsed();
         let addresses = self.settings.addresses.iter();
         let listening =
@@ -170,6 +203,10 @@ impl Heartbeats {
         let mut sockets = handover.sockets.into_iter();
         for saved in handover.state.links {
             let socket = if saved.has_socket { sockets.next() } else { None };
+            if let Some(routed) = self.routed.as_mut().filter(|_| saved.key == ROUTED) {
+                routed.core.restore(saved.core);
+                continue;
+            }
             let Some(link) = self.links.get_mut(&saved.key) else {
                 continue;
             };
@@ -189,13 +226,12 @@ impl Heartbeats {
         }
     }
 
-    /// Finds the link of each address, or its problem. A link without addresses, or without carrier, is closed.
-    fn place_addresses(&mut self, now: Duration) {
+    /// Finds the link of each address, or its problem.
+    fn find_links(&mut self, host: &Result<Host, AddressProblem>, now: Duration) -> Placed {
         let (kernel, addresses) = (Arc::clone(&self.kernel), Arc::clone(&self.settings.addresses));
-        let Some(host) = &kernel.host else { return };
         let missing = [false, true].map(missing_capabilities);
-        let mut placed: BTreeMap<LinkKey, Vec<(Assignment, bool)>> = BTreeMap::new();
-        (self.problems, self.routed) = Default::default();
+        let mut placed = Placed::new();
+        (self.problems, self.bgp) = Default::default();
         for (assignment, listens) in addresses.iter() {
             let listens = self.listens(assignment, *listens, now);
             let (address, is_layer2) = (assignment.address, assignment.announce == Announce::Layer2);
@@ -207,6 +243,8 @@ impl Heartbeats {
             };
             let obstacle =
                 (kernel.failed.get(&address).cloned()).or_else(|| (listens == Listening::Failed).then(unbound));
+            let unusable = (assignment.hook.as_ref()).and_then(|hook| self.settings.hooks.unusable.get(hook));
+            let obstacle = obstacle.or_else(|| Some(problem(ProblemKind::HookFailed, unusable?.clone())));
             let is_able = listens == Listening::Yes && obstacle.is_none();
             let impairment = self
                 .impaired
@@ -217,8 +255,13 @@ impl Heartbeats {
                     let interface = host.interface_for(address, assignment.interface.as_deref())?;
                     let key = self.open_link(interface, address.is_ipv4(), now)?;
                     placed.entry(key).or_default().push((assignment.clone(), is_able));
+                } else if assignment.announce == Announce::Hook {
+                    if let Some(name) = &assignment.interface {
+                        host.interface_for(address, Some(name))?;
+                    }
+                    placed.entry(ROUTED).or_default().push((assignment.clone(), is_able));
                 } else if is_able && impairment.is_none() {
-                    self.routed.insert(address);
+                    self.bgp.insert(address);
                 }
                 Ok(())
             });
@@ -230,7 +273,25 @@ impl Heartbeats {
                     .map(|problem| (address, problem)),
             );
         }
+        placed
+    }
+
+    /// Gives each link its addresses. A link without addresses, or without carrier, is closed.
+    fn place_addresses(&mut self, now: Duration) {
+        let kernel = Arc::clone(&self.kernel);
+        let Some(host) = &kernel.host else { return };
+        let mut placed = self.find_links(host, now);
         self.links.retain(|key, _| placed.contains_key(key));
+        self.routed = placed.remove(&ROUTED).map(|addresses| {
+            let mut routed = (self.routed.take()).unwrap_or_else(|| RoutedLink::open(&self.config, now));
+            routed.retry_socket(&self.config);
+            let core = &mut routed.core;
+            core.set_addresses(addresses);
+            core.set_installed(|address| kernel.installed.contains(&(LOOPBACK, address)));
+            core.set_impaired(|address| self.impaired.contains_key(&address));
+            core.set_hook_timing(self.settings.hooks.timing);
+            routed
+        });
         let Ok(host) = host else { return };
         self.own_macs = host.interfaces.iter().map(|interface| interface.mac).collect();
         for (key @ (index, is_ipv4), link) in &mut self.links {
@@ -240,7 +301,8 @@ impl Heartbeats {
             link.core.set_impaired(|address| self.impaired.contains_key(&address));
             let peers = self.peer_addresses.iter().copied();
             let peers = peers.filter(|peer| peer.is_ipv4() == *is_ipv4 && host.is_on_link(*index, *peer));
-            link.unicast.set_peers(peers, &link.interface.name, self.config.port);
+            link.unicast
+                .set_peers(peers, Some(&link.interface.name), self.config.port);
             link.retry_heartbeats(&self.config);
             let own = host.addresses.iter().find_map(|own| match own.address {
                 IpAddr::V4(address) if own.interface == *index => Some(address),
@@ -272,13 +334,13 @@ impl Heartbeats {
 
     fn write_mailbox(&self, needs_witnesses: bool) {
         let mut wanted: BTreeMap<Lease, Option<Instant>> = BTreeMap::new();
-        for ((index, _), link) in &self.links {
-            let until = link.core.renewable_until().map(|until| self.origin + until);
-            wanted.extend(link.core.leases().map(|address| ((*index, address), until)));
+        for (index, core) in self.cores() {
+            let until = core.renewable_until().map(|until| self.origin + until);
+            wanted.extend(core.leases().map(|address| ((index, address), until)));
         }
         if self.settings.membership.leaving.is_none() {
             let until = Some(Instant::now() + LEASE / 2);
-            wanted.extend(self.routed.iter().map(|address| ((LOOPBACK, *address), until)));
+            wanted.extend(self.bgp.iter().map(|address| ((LOOPBACK, *address), until)));
         }
         let mut mailbox = self.shared.mailbox();
         let now = Some(Instant::now());
@@ -306,8 +368,18 @@ impl Heartbeats {
                 (address, report)
             }));
         }
-        let on_loopback = || self.kernel.installed.iter().filter(|(index, _)| *index == LOOPBACK);
-        reports.extend(self.routed.iter().map(|address| (*address, AddressReport::default())));
+        if let Some(routed) = &self.routed {
+            reports.extend(routed.core.reports().map(|(address, mut report)| {
+                report.problem = routed.problem().cloned().or(report.problem);
+                (address, report)
+            }));
+        }
+        let addresses = self.settings.addresses.iter().map(|(assignment, _)| assignment);
+        let with_hook = addresses.filter(|assignment| assignment.announce == Announce::Hook);
+        let with_hook: BTreeSet<IpAddr> = with_hook.map(|assignment| assignment.address).collect();
+        let is_bgp = |(index, address): &&Lease| *index == LOOPBACK && !with_hook.contains(address);
+        let on_loopback = || self.kernel.installed.iter().filter(is_bgp);
+        reports.extend(self.bgp.iter().map(|address| (*address, AddressReport::default())));
         for (_, address) in on_loopback() {
             reports.entry(*address).or_default().owner = Some(Ownership {
                 node: self.config.identity.0,
@@ -318,16 +390,17 @@ impl Heartbeats {
         for (address, problem) in &self.problems {
             reports.entry(*address).or_default().problem = Some(problem.clone());
         }
-        let is_busy = self.links.values().any(|link| link.core.is_handing_over()) || on_loopback().next().is_some();
+        let is_busy = self.cores().any(|(_, core)| core.is_handing_over()) || on_loopback().next().is_some();
         View {
             reports,
             has_left: self.settings.membership.leaving == Some(MoveReason::Shutdown) && !is_busy,
+            hook_calls: self.routed.iter().flat_map(|routed| routed.core.hook_calls()).collect(),
         }
     }
 
     /// Waits for a packet, the mailbox or the next tick; without addresses, for the mailbox alone.
     fn wait(&self, began: Duration) {
-        let ticks = self.links.values().map(|link| link.core.tick());
+        let ticks = self.cores().map(|(_, core)| core.tick());
         let idle = (!self.settings.addresses.is_empty()).then_some(LEASE / 8);
         let timeout = ticks
             .min()
@@ -341,6 +414,7 @@ impl Heartbeats {
             self.links
                 .values()
                 .flat_map(Link::sockets)
+                .chain(self.routed.iter().filter_map(RoutedLink::socket))
                 .map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)),
         );
         let _interrupted = poll(&mut sockets, timeout.as_ref()).is_err();

@@ -6,9 +6,10 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use guideway_plan::floating::AddressProblem;
-use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+use socket2::{Domain, Protocol, SockFilter, SockRef, Socket, Type};
 
 use super::Config;
+use super::routed::RoutedLink;
 use super::unicast::Unicast;
 use crate::core::{Mac, Segment};
 use crate::host::{Interface, system_problem};
@@ -37,7 +38,7 @@ const ON_LINK_ONLY: [SockFilter; 7] = {
 };
 
 /// Most packets read from one socket between two steps, so that a flood cannot delay heartbeats. The kernel drops what overflows.
-const BATCH: usize = 1024;
+pub(super) const BATCH: usize = 1024;
 
 /// Room for the heartbeats and announcements of the most addresses that a cluster may have.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -114,6 +115,8 @@ impl Link {
     /// Uses the heartbeat socket of the old process, unless `failover.port` has changed.
     pub(super) fn inherit_socket(&mut self, socket: UdpSocket, config: &Config) {
         if socket.local_addr().is_ok_and(|address| address.port() == config.port) {
+            // Version 0.2.0 did not set it. If it fails, the routed link reports that it cannot bind the port.
+            let _reported = SockRef::from(&socket).set_reuse_address(true).is_err();
             self.heartbeats = Ok(socket);
         }
     }
@@ -123,7 +126,14 @@ impl Link {
     }
 
     /// Gives the core what has arrived. `own_macs` are this machine's, whose other interfaces may be on the same segment.
-    pub(super) fn receive(&mut self, config: &Config, own_macs: &[Mac], metrics: &Metrics, now: Duration) {
+    pub(super) fn receive(
+        &mut self,
+        config: &Config,
+        own_macs: &[Mac],
+        routed: &mut Option<RoutedLink>,
+        metrics: &Metrics,
+        now: Duration,
+    ) {
         let mut buffer = [0; 2048];
         if let Ok(socket) = &self.heartbeats {
             for _ in 0..BATCH {
@@ -134,6 +144,11 @@ impl Link {
                     Some(heartbeat) => {
                         metrics.heartbeats_received.increment(1);
                         self.core.receive(&heartbeat, now);
+                    }
+                    None if wire::is_routed_heartbeat(&buffer[..length]) => {
+                        if let Some(routed) = routed {
+                            routed.accept(&buffer[..length], config, metrics, now);
+                        }
                     }
                     None if wire::is_flow_record(&buffer[..length]) => {}
                     None => metrics.heartbeats_rejected.increment(1),
@@ -288,6 +303,8 @@ fn heartbeat_socket(interface: &Interface, is_ipv4: bool, port: u16) -> Result<U
         } else {
             socket.set_only_v6(true)?;
         }
+        // The routed link binds the port on all interfaces.
+        socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;
         Ok(socket)
     };

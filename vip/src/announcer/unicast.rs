@@ -1,4 +1,4 @@
-//! Sends heartbeats to each peer by unicast, for switches that suppress broadcast and multicast.
+//! Sends heartbeats to each peer by unicast, for switches that suppress broadcast and multicast, and for routed heartbeats.
 //!
 //! Each peer has a socket of its own: datagrams for a dead peer wait for ARP, and would fill a shared send buffer.
 
@@ -18,7 +18,7 @@ pub(super) struct Unicast(BTreeMap<SocketAddr, Socket>);
 
 impl Unicast {
     /// A socket that cannot be opened is tried again in the next call.
-    pub(super) fn set_peers(&mut self, peers: impl Iterator<Item = IpAddr>, interface: &str, port: u16) {
+    pub(super) fn set_peers(&mut self, peers: impl Iterator<Item = IpAddr>, interface: Option<&str>, port: u16) {
         let mut before = std::mem::take(&mut self.0);
         let peers = peers.take(MAX_PEERS).map(|peer| SocketAddr::new(peer, port));
         self.0.extend(
@@ -32,9 +32,11 @@ impl Unicast {
     }
 }
 
-fn open(peer: SocketAddr, interface: &str) -> io::Result<Socket> {
+fn open(peer: SocketAddr, interface: Option<&str>) -> io::Result<Socket> {
     let socket = socket(Domain::for_address(peer), Type::DGRAM, None)?;
-    socket.bind_device(Some(interface.as_bytes()))?;
+    if let Some(interface) = interface {
+        socket.bind_device(Some(interface.as_bytes()))?;
+    }
     // Nothing is read from it.
     socket.set_recv_buffer_size(0)?;
     // An unconnected socket would occupy its port on the floating addresses too.

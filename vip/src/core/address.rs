@@ -1,4 +1,4 @@
-//! The state machine of one Layer 2 address on one node.
+//! The state machine of one Layer 2 address on one node. `provider.rs` has what differs for an address with a hook.
 //!
 //! ```text
 //!         the owner hands over, or a majority
@@ -10,6 +10,7 @@
 //!   └───────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
+mod provider;
 pub(super) mod snapshot;
 
 use std::cmp::Reverse;
@@ -20,7 +21,9 @@ use guideway_plan::NodeId;
 use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
 use serde::{Deserialize, Serialize};
 
+use self::provider::Provider;
 use super::heartbeat::{Echo, Record, Role, Support};
+use super::hook::{Hook, HookTiming};
 use super::{Actions, Mac, is_within};
 
 /// How long the kernel of a dead process may still answer: the lease, and the slack of the kernel's timer.
@@ -51,6 +54,7 @@ pub(super) struct Context<'a> {
     pub(super) leaving: Option<MoveReason>,
     pub(super) has_listened: bool,
     pub(super) witness: Option<Duration>,
+    pub(super) hook_timing: HookTiming,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,6 +121,7 @@ pub(super) struct Address {
     /// Probes since the last answer.
     unanswered: u32,
     announced: Option<Duration>,
+    provider: Provider,
 }
 
 impl Address {
@@ -138,12 +143,16 @@ impl Address {
             probed: None,
             unanswered: 0,
             announced: None,
+            provider: Provider::default(),
         }
     }
 
     pub(super) fn configure(&mut self, assignment: Assignment, able: bool) {
         self.epoch = self.epoch.max(assignment.epoch);
         self.peers.retain(|node, _| assignment.order.contains(node));
+        if assignment.hook != self.assignment.hook {
+            self.provider.hook.iter_mut().for_each(Hook::restart);
+        }
         (self.assignment, self.able) = (assignment, able);
     }
 
@@ -164,6 +173,9 @@ impl Address {
         self.peers.insert(from.node, seen);
         if let Some(owner) = record.supports.filter(|support| support.owns) {
             self.epoch = self.epoch.max(owner.epoch);
+        }
+        if self.has_hook() {
+            self.learn_epoch(from.node, record);
         }
     }
 
@@ -214,11 +226,11 @@ impl Address {
     }
 
     pub(super) fn is_leased(&self) -> bool {
-        self.phase != Phase::Idle
+        self.phase != Phase::Idle || self.provider.is_retained
     }
 
-    pub(super) fn is_handing_over(&self) -> bool {
-        matches!(self.phase, Phase::Owning { handover: Some(_), .. })
+    pub(super) fn is_handing_over(&self, now: Duration) -> bool {
+        matches!(self.phase, Phase::Owning { handover: Some(_), .. }) || self.awaits_provider(now)
     }
 
     pub(super) fn report(&self, unheard: Vec<NodeId>, now: Duration) -> AddressReport {
@@ -235,9 +247,11 @@ impl Address {
         let recent = self.last_owner.filter(|(_, seen)| now < *seen + OWNER_MEMORY);
         AddressReport {
             owner: recent.map(|(owner, _)| owner),
-            problem,
+            problem: problem.or_else(|| self.provider.problem()),
             unheard,
-            ..AddressReport::default()
+            bgp: None,
+            hook: self.provider.report(),
+            retained: self.provider.is_retained,
         }
     }
 
@@ -248,6 +262,7 @@ impl Address {
         if !context.has_listened || self.has_majority(context, |_| true) {
             self.acknowledged = now;
         }
+        self.expire_provider_timers(context);
         let mut claim = None;
         match self.phase {
             Phase::Idle => claim = self.stand_by(context, actions),
@@ -267,25 +282,35 @@ impl Address {
             Phase::Lingering { .. } => {}
         }
         let role = match (self.phase, claim) {
+            (Phase::Owning { tenure, handover, .. }, _) if self.provider.is_pending() => Role::PendingOwner {
+                epoch: tenure.epoch,
+                reason: tenure.reason,
+                handover,
+            },
             (Phase::Owning { tenure, handover, .. }, _) => Role::Owner {
                 epoch: tenure.epoch,
                 reason: tenure.reason,
                 handover,
             },
             (Phase::Acquiring(Ownership { epoch, .. }), _) | (_, Some(epoch)) => Role::Claimant { epoch },
-            _ if self.is_eligible(context) && !self.impaired => Role::Standby,
+            _ if self.is_eligible(context) && !self.is_impaired() => Role::Standby,
             _ => Role::Ineligible,
         };
         Record {
             address: self.assignment.address,
             role,
-            supports: self.support(role, context),
+            supports: (self.support(role, context)).map(|support| self.reject_outdated(support, context.node)),
         }
     }
 
     fn enter(&mut self, phase: Phase) {
+        self.provider.is_retained |= self.provider.hook.take().is_some();
         self.phase = phase;
         (self.orphaned, self.conflict, self.announced, self.unanswered) = (None, None, None, 0);
+    }
+
+    fn is_impaired(&self) -> bool {
+        self.impaired || self.provider.hold_down.is_some()
     }
 
     fn is_eligible(&self, context: &Context<'_>) -> bool {
@@ -323,9 +348,11 @@ impl Address {
         let mut owners = heard
             .filter_map(|seen| seen.record.supports)
             .filter(|support| support.owns);
-        owners.any(|other| {
-            other.node != tenure.node && self.rank(other.node, other.epoch) > self.rank(tenure.node, tenure.epoch)
-        })
+        let is_outdated = self.has_hook() && self.epoch > tenure.epoch;
+        is_outdated
+            || owners.any(|other| {
+                other.node != tenure.node && self.rank(other.node, other.epoch) > self.rank(tenure.node, tenure.epoch)
+            })
     }
 
     /// The best owner among `roles`, with the handover that it asks for.
@@ -335,6 +362,11 @@ impl Address {
     ) -> Option<(Ownership, Option<(NodeId, MoveReason)>)> {
         let owners = roles.filter_map(|(node, role)| match role {
             Role::Owner {
+                epoch,
+                reason,
+                handover,
+            }
+            | Role::PendingOwner {
                 epoch,
                 reason,
                 handover,
@@ -366,7 +398,7 @@ impl Address {
                 epoch,
                 owns: false,
             }),
-            Role::Ineligible | Role::Standby | Role::Owner { .. } => None,
+            Role::Ineligible | Role::Standby | Role::Owner { .. } | Role::PendingOwner { .. } => None,
         });
         let best = claims.max_by_key(|claim| self.rank(claim.node, claim.epoch));
         best.filter(|_| context.has_listened)
@@ -375,7 +407,7 @@ impl Address {
     /// The members in the order in which they take over. The last owner comes first, so that a restart moves nothing needlessly.
     fn successors(&self) -> Vec<NodeId> {
         let last = self.last_owner.map(|(owner, _)| owner.node).or(self.assignment.owner);
-        let mut order = self.assignment.order.clone();
+        let mut order = self.assignment.succession();
         order.sort_by_key(|node| (self.assignment.impaired.contains(node), Some(*node) != last));
         order
     }
@@ -394,10 +426,13 @@ impl Address {
     fn stand_by(&mut self, context: &Context<'_>, actions: &mut Actions) -> Option<u32> {
         let now = context.now;
         let owner = self.best_owner(self.alive(context).map(|(node, record)| (node, record.role)));
-        let defers = self.impaired && self.peers.keys().any(|node| self.can_take(*node, context));
+        let defers = self.is_impaired() && self.peers.keys().any(|node| self.can_take(*node, context));
         if owner.is_some() || defers || !self.is_eligible(context) || !context.has_listened {
             self.enter(Phase::Idle);
+            // The target of a planned move sees that move only while it has the flows.
+            let is_prepared = self.assignment.move_to == Some(context.node);
             let handover = owner.and_then(|(_, handover)| handover);
+            let handover = handover.filter(|(_, reason)| is_prepared || *reason != MoveReason::Placement);
             if let Some((_, reason)) = handover.filter(|(to, _)| *to == context.node && self.is_eligible(context)) {
                 self.acquire(reason, context);
             }
@@ -412,15 +447,22 @@ impl Address {
             self.owned = Some(now);
         }
         let has_quorum = self.acknowledged == now;
+        if self.has_hook() && !has_quorum {
+            self.orphaned = None;
+            return None;
+        }
         // Without a quorum a silent member may be alive, so it keeps its turn. So does one that may be impaired too.
         let earlier = self.successors().into_iter().take_while(|node| *node != context.node);
         let earlier = earlier
-            .filter(|node| !has_quorum || self.impaired || self.can_take(*node, context))
+            .filter(|node| !has_quorum || self.is_impaired() || self.can_take(*node, context))
             .count();
         let delay = STAGGER.saturating_mul(u32::try_from(earlier).unwrap_or(u32::MAX));
         let orphaned = *self.orphaned.get_or_insert(now);
         let is_turn = if has_quorum && is_within(self.owned, OLD_LEASE, now) {
             now >= orphaned + context.interval * delay
+        } else if self.has_hook() {
+            // As long as the probes would take, so that an earlier node has the time to bind a new address.
+            now >= orphaned + context.interval * PROBES.saturating_add(delay)
         } else {
             self.probe(PROBES.saturating_add(delay), has_quorum, context, actions)
         };
@@ -486,10 +528,43 @@ impl Address {
             return self.enter(handover.map_or(Phase::Idle, |_| Phase::Lingering { until }));
         }
         let is_alone = self.acknowledged < now;
-        if !self.installed || (is_alone && self.must_yield(context)) {
+        if !self.installed || (is_alone && !self.has_hook() && self.must_yield(context)) {
             self.last_owner = None;
             return self.enter(Phase::Idle);
         }
+        if self.has_hook() {
+            self.call_hook(tenure, context);
+        } else {
+            self.announce(since, is_alone, context, actions);
+        }
+        self.phase = Phase::Owning {
+            tenure,
+            since,
+            handover: self.handover(context),
+        };
+    }
+
+    /// The node that should take over now, and why.
+    fn handover(&self, context: &Context<'_>) -> Option<(NodeId, MoveReason)> {
+        let leaving = context.leaving.or(self.is_impaired().then_some(MoveReason::Requested));
+        let is_placed = !self.assignment.placement.is_empty();
+        match (
+            self.assignment.move_to.filter(|to| self.can_take(*to, context)),
+            leaving,
+        ) {
+            (Some(to), _) if !is_placed => Some((to, MoveReason::Requested)),
+            // The target of a planned move may wait for the flows, and an owner that must leave cannot.
+            (_, Some(reason)) => {
+                let mut successors = self.successors().into_iter();
+                Some((successors.find(|node| self.can_take(*node, context))?, reason))
+            }
+            (to, None) => to.map(|to| (to, MoveReason::Placement)),
+        }
+    }
+
+    /// Announces and defends an address that the node has owned since `since`.
+    fn announce(&mut self, since: Duration, is_alone: bool, context: &Context<'_>, actions: &mut Actions) {
+        let now = context.now;
         actions.probe_witness |= is_alone && !is_within(context.witness, SLOW_PROBE, now);
         if (is_alone || self.conflict.is_some()) && !is_within(self.probed, SLOW_PROBE, now) {
             actions.probes.push(self.assignment.address);
@@ -507,21 +582,6 @@ impl Address {
                 self.send_deferred(actions, now);
             }
         }
-        let requested = self.assignment.move_to.filter(|to| self.can_take(*to, context));
-        let handover = requested.map(|to| (to, MoveReason::Requested)).or_else(|| {
-            let reason = context.leaving.or(self.impaired.then_some(MoveReason::Requested))?;
-            Some((
-                self.successors()
-                    .into_iter()
-                    .find(|node| self.can_take(*node, context))?,
-                reason,
-            ))
-        });
-        self.phase = Phase::Owning {
-            tenure,
-            since,
-            handover,
-        };
     }
 
     /// An owner without a majority yields to any host that answers, and when it is isolated. Of two such owners the one with the

@@ -62,9 +62,19 @@ pub enum Role {
         /// The node that should take over now, and why.
         handover: Option<(NodeId, MoveReason)>,
     },
+    /// An owner whose hook has not succeeded yet. Only routed heartbeats have it, which version 0.2.0 neither sends nor reads.
+    PendingOwner {
+        /// Its epoch.
+        epoch: u32,
+        /// Why it took the address.
+        reason: MoveReason,
+        /// The node that should take over now, and why.
+        handover: Option<(NodeId, MoveReason)>,
+    },
 }
 
-/// An acknowledgement.
+/// An acknowledgement. In a routed heartbeat, a node that neither owns nor claims the address names itself to reject an outdated
+/// owner or claim; the epoch is then the highest that it knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Support {
     /// The owner or claimant.

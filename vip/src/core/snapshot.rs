@@ -38,7 +38,7 @@ impl Segment {
     pub(crate) fn restore(&mut self, snapshot: Snapshot) {
         for (ip, saved) in snapshot.addresses {
             if let Some(address) = self.addresses.get_mut(&ip) {
-                address.restore(saved);
+                address.restore(saved, snapshot.stepped);
             }
         }
         (self.peers, self.witness) = (snapshot.peers, snapshot.witness);

@@ -1,10 +1,25 @@
-//! The ARP rate of three nodes on a perfect segment. The simulation crate tests ownership.
+//! The ARP rate and planned moves of three nodes on a perfect segment. The simulation crate tests ownership.
 
 use guideway_plan::resource::Announce;
 
 use super::*;
 
 const TICK: Duration = Duration::from_millis(10);
+
+fn assignment(last: u8) -> Assignment {
+    Assignment {
+        address: [192, 0, 2, last].into(),
+        announce: Announce::Layer2,
+        interface: None,
+        order: [1, 2, 3].map(NodeId).into(),
+        impaired: Vec::new(),
+        owner: None,
+        epoch: 0,
+        move_to: None,
+        placement: Vec::new(),
+        hook: None,
+    }
+}
 
 fn start(node: u64, addresses: u8) -> Segment {
     let nodes = [1, 2, 3].map(NodeId);
@@ -20,18 +35,6 @@ fn start(node: u64, addresses: u8) -> Segment {
         caught_up: true,
         ..Membership::default()
     });
-    let assignment = |last| Assignment {
-        address: [192, 0, 2, last].into(),
-        announce: Announce::Layer2,
-        interface: None,
-        order: nodes.into(),
-        impaired: Vec::new(),
-        owner: None,
-        epoch: 0,
-        move_to: None,
-        placement: Vec::new(),
-        hook: None,
-    };
     segment.set_addresses((0..addresses).map(|last| (assignment(last), true)));
     segment.set_installed(|_| true);
     segment
@@ -82,4 +85,28 @@ fn arp_rate_stays_below_the_limit_of_switches() {
 #[test]
 fn many_addresses_are_not_delayed() {
     assert!(peak_rate(40) >= 40);
+}
+
+#[test]
+fn planned_move_waits_for_its_target() {
+    let mut nodes = [1, 2, 3].map(|node| start(node, 1));
+    let placed = |move_to: Option<u64>| Assignment {
+        placement: [1, 3, 2].map(NodeId).into(),
+        move_to: move_to.map(NodeId),
+        ..assignment(0)
+    };
+    let mut now = Duration::ZERO;
+    // What the owner and the target see of the move, and who then has the address.
+    for (of_owner, of_target, holder) in [(None, None, 0), (Some(3), None, 0), (Some(3), Some(3), 2)] {
+        nodes[0].set_addresses([(placed(of_owner), true)]);
+        nodes[2].set_addresses([(placed(of_target), true)]);
+        for node in (0..3).cycle().take(900) {
+            now += TICK / 3;
+            if let Some(heartbeat) = nodes[node].step(now).heartbeat {
+                nodes.iter_mut().for_each(|peer| peer.receive(&heartbeat, now));
+            }
+        }
+        let holders: Vec<usize> = (0..3).filter(|node| nodes[*node].leases().count() == 1).collect();
+        assert_eq!(holders, [holder], "{of_owner:?} {of_target:?}");
+    }
 }

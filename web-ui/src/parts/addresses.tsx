@@ -52,6 +52,7 @@ function Row({ address: { metadata, status } }: { address: FloatingAddress }) {
         {failed ? (
           <>
             <Badge tone={failed.type === "Announced" && failed.status === "False" ? "bad" : "warn"}>{failed.reason}</Badge> {failed.message}
+            {status?.hook?.state === "Failed" && <div className="quiet mono">{status.hook.lastError}</div>}
           </>
         ) : (
           <Badge tone="good">{status?.announce === "None" ? "external" : "announced"}</Badge>

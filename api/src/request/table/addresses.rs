@@ -19,6 +19,15 @@ pub(super) static POOL: &[Column] = &[
         count(object, "available")
     }),
     AGE,
+    wide("Spread", "Whether the addresses are spread over the nodes.", |object| {
+        Value::from((object["spec"]["placement"]["spread"] == true).to_string())
+    }),
+    wide("Preferred", "The nodes that should own the addresses.", |object| {
+        short_list(items(object, "/spec/placement/preferredNodes").map(plain))
+    }),
+    wide("Hook", "The hook that moves the addresses.", |object| {
+        text(object, "/spec/hook")
+    }),
 ];
 
 pub(super) static FLOATING_ADDRESS: &[Column] = &[
@@ -63,6 +72,12 @@ pub(super) static FLOATING_ADDRESS: &[Column] = &[
     }),
     wide("Announced", "Whether the address is reachable by clients.", |object| {
         condition(object, "/status/conditions", "Announced")
+    }),
+    wide("Unstable", "The nodes that placement avoids after a fault.", |object| {
+        short_list(items(object, "/status/placement/unstable").map(plain))
+    }),
+    wide("Hook", "The result of the owner's last hook call.", |object| {
+        text(object, "/status/hook/state")
     }),
 ];
 

@@ -16,7 +16,7 @@ use guideway_consensus::Consensus;
 use guideway_forwarding::{HostProblem, support};
 use guideway_model::floating::{ProblemKind, WITHDRAWN};
 use guideway_model::node::BindAddress;
-use guideway_model::resource::{Announce, ForwardingMode};
+use guideway_model::resource::ForwardingMode;
 use guideway_model::{Plan, State};
 use guideway_vip::{Announcer, Reachability, View};
 use tokio::sync::watch;
@@ -207,7 +207,7 @@ async fn compare_with_peers(consensus: &Consensus, state: &State, decisions: &mu
             .flatten()
             .filter_map(|faults| faults.get(&assignment.address));
         let has_better_peer = peers.any(|peer| decision.is_better(peer));
-        let may_yield_alone = assignment.announce == Announce::Layer2 || decision.yields_unasked();
+        let may_yield_alone = assignment.announce.has_owner() || decision.yields_unasked();
         decision.conclude(has_better_peer || (is_cut_off && may_yield_alone));
     }
 }

@@ -1,7 +1,7 @@
 //! Tells the announcer which addresses there are, and whether this node is fit to serve each.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,12 @@ use guideway_consensus::Consensus;
 use guideway_model::floating::{Assignment, MoveReason};
 use guideway_model::node::{BindAddress, BindResult};
 use guideway_model::state::Applied;
-use guideway_vip::core::Membership;
-use guideway_vip::{Announcer, Listening, Settings};
+use guideway_vip::core::{HookTiming, Membership};
+use guideway_vip::{Announcer, HookSettings, Listening, Settings};
 use tokio::sync::watch;
 
-use crate::config::BgpDaemon;
+use super::hooks;
+use crate::config::{BgpDaemon, Hooks};
 use crate::controllers::reserved::Binds;
 use crate::data_path::DataPath;
 use crate::parts::Parts;
@@ -36,6 +37,9 @@ pub(crate) struct Sources {
     pub(crate) parts: Arc<dyn Parts>,
     pub(crate) readiness: Readiness,
     pub(crate) bgp_daemon: Option<BgpDaemon>,
+    pub(crate) hooks: Arc<Hooks>,
+    /// The node's name.
+    pub(crate) name: String,
     /// The floating addresses on which the API is served.
     pub(crate) api: watch::Receiver<BTreeSet<IpAddr>>,
 }
@@ -53,7 +57,7 @@ enum Listeners {
 pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stopping: watch::Receiver<bool>) {
     let mut states = sources.consensus.watch();
     let mut listeners: BTreeMap<IpAddr, Listeners> = BTreeMap::new();
-    let mut addresses = Arc::default();
+    let (mut addresses, mut hooks) = (Arc::default(), Arc::default());
     let (mut revision, mut refresh) = (None, Instant::now());
     let (mut index, mut advanced) = (None, Instant::now());
     while !announcer.has_failed() {
@@ -73,7 +77,12 @@ pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stop
             } else {
                 (true, false)
             };
-            let current = sources.addresses(&applied, (is_current && has_flows, has_table), &mut listeners);
+            let mut current = sources.addresses(&applied, (is_current && has_flows, has_table), &mut listeners);
+            sources.defer_planned_moves(&mut current).await;
+            let current_hooks = sources.hook_settings(&applied);
+            if current_hooks != *hooks {
+                hooks = Arc::new(current_hooks);
+            }
             if current != *addresses {
                 addresses = Arc::new(current);
             }
@@ -84,6 +93,7 @@ pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stop
         announcer.configure(Settings {
             membership: sources.membership(&applied, is_stopping),
             addresses: Arc::clone(&addresses),
+            hooks: Arc::clone(&hooks),
         });
         tokio::select! {
             changed = states.changed() => if changed.is_err() { return },
@@ -103,6 +113,35 @@ impl Sources {
             applied: applied.index,
             caught_up: self.readiness.is_caught_up(),
             leaving: (is_stopping.then_some(MoveReason::Shutdown)).or(is_drained.then_some(MoveReason::Drained)),
+        }
+    }
+
+    /// Hides each planned move to this node until it has the owner's flows. Until then it does not accept the handover.
+    async fn defer_planned_moves(&self, addresses: &mut [(Assignment, Listening)]) {
+        let node = self.consensus.node_id();
+        for (assignment, _) in addresses {
+            let is_target = assignment.move_to == Some(node) && !assignment.placement.is_empty();
+            if let Some(owner) = assignment.owner.filter(|_| is_target) {
+                let has_flows = (self.data_path).block_on_forwarder(move |forwarder| forwarder.has_flows_of(owner));
+                if has_flows.await != Some(true) {
+                    assignment.move_to = None;
+                }
+            }
+        }
+    }
+
+    fn hook_settings(&self, applied: &Applied) -> HookSettings {
+        let peers = (applied.state.nodes()).filter(|(node, _)| *node != self.consensus.node_id());
+        let peers = peers.filter_map(|(_, record)| record.facts.peer_address.parse::<SocketAddr>().ok());
+        let names = applied.state.address_pools().filter_map(|pool| pool.spec.hook.as_ref());
+        let unusable = names.filter_map(|name| Some((name.clone(), hooks::obstacle(&self.hooks, name)?)));
+        HookSettings {
+            peers: peers.map(|peer| peer.ip()).collect(),
+            unusable: unusable.collect(),
+            timing: HookTiming {
+                timeout: self.hooks.timeout,
+                interval: self.hooks.interval,
+            },
         }
     }
 

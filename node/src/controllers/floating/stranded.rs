@@ -72,7 +72,7 @@ pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::R
 pub(super) fn addresses(node: NodeId, view: &View, is_leaving: bool) -> BTreeSet<IpAddr> {
     let reports = view.reports.iter();
     let stranded = reports.filter(|(_, report)| match report.owner {
-        Some(owner) => owner.node != node,
+        Some(_) => !report.is_held_by(node),
         // With `AddressInUse` something else may have put the address on this machine, and its connections work.
         None => {
             is_leaving

@@ -40,6 +40,8 @@ pub(super) async fn start(
     let sources = Sources {
         parts: startup.parts.clone(),
         bgp_daemon: startup.config.bgp_daemon.clone(),
+        hooks: startup.config.hooks.clone().into(),
+        name: startup.config.name.clone(),
         api: api_addresses.subscribe(),
         consensus: member.consensus.clone(),
         binds: planes.filter.binds(),
