@@ -8,6 +8,7 @@ mod config;
 mod destination;
 mod frontend;
 mod options;
+mod quorum;
 mod routing;
 mod rules;
 mod server;

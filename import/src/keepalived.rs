@@ -1,6 +1,7 @@
 //! keepalived's VRRP instances and virtual servers.
 
 mod check;
+mod return_path;
 mod syntax;
 mod virtual_server;
 mod vrrp;
@@ -29,7 +30,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
                 Ok(())
             }
             "vrrp_sync_group" => {
-                report.warn(block.line, "`vrrp_sync_group` is not translated: addresses move independently, and NAT replies need no gateway");
+                report.warn(block.line, "`vrrp_sync_group` is not translated: addresses move independently, since any node can translate a NAT reply");
                 Ok(())
             }
             name if name.starts_with("static_") => {
@@ -54,5 +55,6 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
             report.leave_out(&title, &problem);
         }
     }
+    return_path::apply(report, &root, config);
     Ok(())
 }

@@ -229,7 +229,7 @@ fn routes_of<'a>(service: &Service, listener: &'a Listener) -> Vec<Route<'a>> {
     routes
 }
 
-/// A route, its policy, and its Backend.
+/// A route, its policy, and its Backends.
 fn route_objects(
     report: &Report<'_>,
     name: &str,
@@ -253,22 +253,29 @@ fn route_objects(
         // The only version in which a TLSRoute may match every name.
         version = "gateway.networking.k8s.io/v1alpha2";
     }
-    spec["rules"] = json!([{ "backendRefs": [backend_ref] }]);
+    let voter_name = |voters: &Backend| report.name("Backend", &format!("{} voters", voters.line), &voters.name);
+    let voter_names: Vec<String> = backend.voters.iter().map(voter_name).collect();
+    let unweighted = |name: &String| json!({ "group": "guideway.dev", "kind": "Backend", "name": name, "weight": 0 });
+    let references = std::iter::once(backend_ref.clone()).chain(voter_names.iter().map(unweighted));
+    spec["rules"] = json!([{ "backendRefs": references.collect::<Vec<_>>() }]);
     let mut objects = vec![with_spec(version, kind, name, spec)];
 
     let mut spec = json!({ "targetRefs": [{ "group": GATEWAY_GROUP, "kind": kind, "name": name }] });
     merge(&mut spec, policy);
     objects.push(with_spec(GUIDEWAY_API, "BackendTrafficPolicy", name, spec));
 
-    let mut spec = json!({ "endpoints": backend.endpoints_for(route.dialed.unwrap_or_default()) });
-    merge(&mut spec, &backend.spec);
-    objects.push(with_spec(GUIDEWAY_API, "Backend", &backend_name, spec));
+    for (name, backend) in std::iter::once((&backend_name, backend)).chain(voter_names.iter().zip(&backend.voters)) {
+        let mut spec = json!({ "endpoints": backend.endpoints_for(route.dialed.unwrap_or_default(), &voter_names) });
+        merge(&mut spec, &backend.spec);
+        objects.push(with_spec(GUIDEWAY_API, "Backend", name, spec));
+    }
 
     if let Some(validation) = &backend.tls {
         let spec = json!({ "targetRefs": [backend_ref], "validation": validation });
         objects.push(with_spec(GATEWAY_API, "BackendTLSPolicy", &backend_name, spec));
     }
-    objects.extend(backend.objects.iter().cloned());
+    let backends = std::iter::once(backend).chain(&backend.voters);
+    objects.extend(backends.flat_map(|backend| backend.objects.iter().cloned()));
     objects
 }
 

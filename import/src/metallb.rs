@@ -2,6 +2,7 @@
 
 mod addresses;
 mod documents;
+mod placement;
 
 use serde_json::{Value, json};
 
@@ -9,6 +10,9 @@ use self::documents::Resource;
 use crate::Format;
 use crate::report::{Problem, Report, Source, is_one_of};
 use crate::service::{Config, Pool};
+
+/// The highest `priority` that an IPAddressPool can have.
+const LAST_PRIORITY: u64 = (1 << 31) - 1;
 
 pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Config) -> Result<(), Problem> {
     let resources = documents::resources(report, source)?;
@@ -82,11 +86,10 @@ fn pool(report: &Report<'_>, pool: &Resource, resources: &[Resource]) -> Result<
         }
         _ => return Err(Problem::access(pool.line, "more than one way of selecting namespaces")),
     }
-    if !allocation["priority"].is_null() {
-        report.warn(
-            pool.line,
-            "`priority` is not translated: a new Service may take its address from any pool that admits it",
-        );
+    // MetalLB tries the pools with a `serviceAllocation` first: by priority, and then those with none or 0.
+    if allocation.is_object() {
+        let priority = allocation["priority"].as_u64().filter(|priority| *priority > 0);
+        spec["priority"] = json!(priority.unwrap_or(LAST_PRIORITY));
     }
     announce(report, pool, resources, &mut spec)?;
     Ok(spec)
@@ -112,6 +115,14 @@ fn announce(report: &Report<'_>, pool: &Resource, resources: &[Resource], spec: 
             spec["announce"] = json!("None");
         }
         (_, []) => {
+            if let Some(nodes) = placement::nodes(&layer2)? {
+                let message = format!(
+                    "Guideway's nodes must have the names {}; another announces only while those cannot",
+                    nodes.join(", ")
+                );
+                report.warn(pool.line, message);
+                spec["placement"]["preferredNodes"] = json!(nodes);
+            }
             let lists = layer2
                 .iter()
                 .map(|advertisement| items(&advertisement.spec["interfaces"]));
@@ -176,10 +187,7 @@ fn check_advertisement(
         match field {
             "aggregationLength" if spec[field] == 32 => {}
             "aggregationLengthV6" if spec[field] == 128 => {}
-            "nodeSelectors" => report.warn(
-                line,
-                "`nodeSelectors` is not translated: Guideway's nodes announce, not those of Kubernetes",
-            ),
+            "nodeSelectors" if advertisement.kind == "L2Advertisement" => {}
             "localPref" if spec[field] == 0 || spec[field] == 100 => {}
             "communities" => {
                 let aliases = resources.iter().filter(|resource| resource.kind == "Community");

@@ -19,7 +19,8 @@ const TRANSLATED: &str = "allow deny geo limit_conn limit_conn_dry_run limit_con
                           set_real_ip_from split_clients ssl_alpn ssl_certificate ssl_certificate_key ssl_client_certificate \
                           ssl_crl ssl_handshake_timeout ssl_preread ssl_verify_client upstream";
 /// Logging and tuning.
-const DROPPED: &str = "access_log error_log limit_conn_log_level log_format map_hash_bucket_size map_hash_max_size \
+const DROPPED: &str = "accounting accounting_id accounting_interval accounting_log accounting_perturb \
+                       access_log error_log limit_conn_log_level log_format map_hash_bucket_size map_hash_max_size \
                        open_log_file_cache preread_buffer_size proxy_buffer_size proxy_download_rate proxy_half_close \
                        proxy_next_upstream proxy_next_upstream_timeout proxy_next_upstream_tries proxy_protocol_timeout \
                        proxy_ssl_ciphers proxy_ssl_protocols proxy_ssl_session_reuse proxy_ssl_verify_depth proxy_upload_rate \

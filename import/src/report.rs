@@ -144,6 +144,15 @@ impl<'a> Report<'a> {
         name
     }
 
+    /// The name that [`Report::name`] has given this owner, if any.
+    pub(crate) fn known_name(&self, kind: &'static str, owner: &str) -> Option<String> {
+        let names = self.names.borrow();
+        let found = names
+            .iter()
+            .find(|((other, _), known)| *other == kind && *known == owner);
+        found.map(|((_, name), _)| name.clone())
+    }
+
     pub(crate) fn syntax_error(&self, problem: Problem) -> SyntaxError {
         let (file, line) = self.locate(problem.line);
         SyntaxError {

@@ -11,12 +11,12 @@ use guideway_plan::resource::PortRange;
 use serde_json::{Value, json};
 
 use crate::Format;
-use crate::report::{Problem, Report, merge};
+use crate::report::{Problem, merge};
 
 /// Maximum parents of a route. A service whose port range needs more listeners is left out.
 const MAX_LISTENERS: usize = 32;
-/// SSH, HTTP and OpenVPN, which people put behind the default route of an SNI router.
-const PLAINTEXT_PORTS: [u16; 3] = [22, 80, 1194];
+/// The server name whose route takes the clients of an SNI router that do not start with TLS. No host has it (RFC 6761).
+pub(crate) const PLAINTEXT_HOSTNAME: &str = "plaintext.invalid";
 
 #[derive(Default)]
 pub(crate) struct Config {
@@ -85,6 +85,8 @@ pub(crate) struct Backend {
     pub(crate) policy: Value,
     /// Listeners whose backends name the same table share their client-IP affinity.
     pub(crate) affinity_table: Option<String>,
+    /// The backends whose health elects an endpoint.
+    pub(crate) voters: Vec<Backend>,
     /// `spec.validation` of a BackendTLSPolicy.
     pub(crate) tls: Option<Value>,
     /// The Secrets and ConfigMaps that it refers to.
@@ -100,6 +102,8 @@ pub(crate) struct Endpoint {
     pub(crate) is_backup: bool,
     /// `healthCheck` of the endpoint, or null.
     pub(crate) check: Value,
+    /// The index in `Backend::voters`, and how many of those must be up to elect it.
+    pub(crate) quorum: Option<(usize, u32)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,11 +131,12 @@ impl Endpoint {
             weight: 1,
             is_backup: false,
             check: Value::Null,
+            quorum: None,
         })
     }
 
     /// The entry of `spec.endpoints` without its weight, for clients that dial this port.
-    fn entry(&self, dialed: u16) -> Value {
+    fn entry(&self, dialed: u16, voters: &[String]) -> Value {
         let key = if self.host.parse::<IpAddr>().is_ok() {
             "ip"
         } else {
@@ -148,6 +153,9 @@ impl Endpoint {
         if !self.check.is_null() {
             entry["healthCheck"] = self.check.clone();
         }
+        if let Some((index, min_up)) = self.quorum {
+            entry["quorum"] = json!({ "backend": voters.get(index), "minUp": min_up });
+        }
         entry
     }
 }
@@ -163,11 +171,12 @@ impl Backend {
         self.endpoints.iter().all(|endpoint| endpoint.port == Port::Offset(0))
     }
 
-    /// `spec.endpoints`. Servers with one address become one endpoint with the sum of their weights.
-    pub(crate) fn endpoints_for(&self, dialed: u16) -> Vec<Value> {
+    /// `spec.endpoints`. Servers with one address become one endpoint with the sum of their weights. `voters` are the object names
+    /// of [`Backend::voters`].
+    pub(crate) fn endpoints_for(&self, dialed: u16, voters: &[String]) -> Vec<Value> {
         let mut weighted: Vec<(Value, u32)> = Vec::new();
         for endpoint in &self.endpoints {
-            let entry = endpoint.entry(dialed);
+            let entry = endpoint.entry(dialed, voters);
             match weighted.iter().position(|(other, _)| *other == entry) {
                 Some(index) => weighted[index].1 = weighted[index].1.saturating_add(endpoint.weight),
                 None => weighted.push((entry, endpoint.weight)),
@@ -180,6 +189,12 @@ impl Backend {
             entry
         };
         weighted.into_iter().map(with_weight).collect()
+    }
+
+    /// Whether the endpoints of both can be in one Backend, as far as PROXY protocol, TLS and limits go.
+    pub(crate) fn is_alike(&self, other: &Backend) -> bool {
+        let fields = ["proxyProtocol", "circuitBreaker"];
+        self.tls == other.tls && fields.iter().all(|field| self.policy[field] == other.policy[field])
     }
 
     /// Sends all clients to the first endpoint that is up.
@@ -219,26 +234,6 @@ impl Backend {
             }
         }
     }
-
-    /// A Passthrough listener refuses clients without a ClientHello, which the original sends to this default backend.
-    pub(crate) fn check_default_of_sni_router(&self, report: &Report<'_>, line: usize) -> Result<(), Problem> {
-        let is_plaintext =
-            |endpoint: &Endpoint| matches!(endpoint.port, Port::Fixed(port) if PLAINTEXT_PORTS.contains(&port));
-        if self.endpoints.iter().any(is_plaintext) {
-            return Err(Problem::unsupported(
-                line,
-                "serving TLS by SNI and another protocol on one port",
-            ));
-        }
-        report.warn(
-            line,
-            format!(
-                "clients that do not start with TLS are refused, instead of reaching {}",
-                self.name
-            ),
-        );
-        Ok(())
-    }
 }
 
 /// The ports of each listener. `is_uniform` says that all ports behave alike and map to the same server port.
@@ -258,4 +253,14 @@ pub(crate) fn port_ranges(
         return Err(Problem::new(line, message));
     }
     Ok(chunks.map(|chunk| chunk[0]..=chunk[chunk.len() - 1]).collect())
+}
+
+/// The hostnames of routes that would take a name's clients if it had no route, the narrowest first.
+pub(crate) fn wider_names(name: &str) -> Vec<String> {
+    if name.is_empty() {
+        return Vec::new();
+    }
+    let name = name.trim_start_matches("*.");
+    let wildcards = name.match_indices('.').map(|(dot, _)| format!("*{}", &name[dot..]));
+    wildcards.chain([String::new()]).collect()
 }

@@ -42,14 +42,18 @@ impl Node {
 
     /// Warns about the children in `dropped`, and fails for those in neither list.
     pub(crate) fn check_children(&self, report: &Report<'_>, translated: &str, dropped: &str) -> Result<(), Problem> {
-        for child in &self.children {
-            let name = child.name();
-            if is_one_of(name, dropped) {
-                report.warn(child.line, format!("`{name}` is not translated"));
-            } else if !is_one_of(name, translated) {
-                let message = format!("`{name}` cannot be translated, and may affect routing or access control");
-                return Err(Problem::new(child.line, message));
-            }
+        let mut children = self.children.iter();
+        children.try_for_each(|child| child.check_name(report, translated, dropped))
+    }
+
+    /// Warns if its name is in `dropped`, and fails if it is in neither list.
+    pub(crate) fn check_name(&self, report: &Report<'_>, translated: &str, dropped: &str) -> Result<(), Problem> {
+        let name = self.name();
+        if is_one_of(name, dropped) {
+            report.warn(self.line, format!("`{name}` is not translated"));
+        } else if !is_one_of(name, translated) {
+            let message = format!("`{name}` cannot be translated, and may affect routing or access control");
+            return Err(Problem::new(self.line, message));
         }
         Ok(())
     }

@@ -4,3 +4,4 @@ mod access;
 mod backends;
 mod files;
 mod listeners;
+mod single_writer;

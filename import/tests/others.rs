@@ -110,6 +110,15 @@ fn untranslatable_setting_omits_service() {
         (Format::Keepalived, KEEPALIVED, "wrr", "lblc"),
         (Format::Keepalived, KEEPALIVED, "SSL_GET", "MISC_CHECK"),
         (Format::Keepalived, KEEPALIVED, "status_code", "digest"),
+        (Format::Keepalived, KEEPALIVED, "weight 2", "uthreshold 2"),
+        (Format::Keepalived, KEEPALIVED, "weight 2", "notify_down /stop.sh"),
+        (
+            Format::Metallb,
+            METALLB,
+            "interfaces: [eth1]",
+            "nodeSelectors: [{matchLabels: {edge: a}}]",
+        ),
+        (Format::Nginx, NGINX, ".shop.example", "~^shop.example$"),
         (Format::Nginx, NGINX, "least_conn", "hash $server_port"),
         (Format::Nginx, NGINX, "$ssl_preread_server_name", "$remote_addr"),
         (Format::Nginx, NGINX, "deny all", "js_access check"),
@@ -126,4 +135,138 @@ fn untranslatable_setting_omits_service() {
             "{to}"
         );
     }
+}
+
+#[test]
+fn checkers_have_keepaliveds_defaults() {
+    let start = KEEPALIVED.find("SSL_GET").expect("a checker");
+    for (checker, threshold, retry) in [
+        ("TCP_CHECK {\nnb_get_retry 5\n}", 2, "1s"),
+        ("TCP_CHECK {\nretry 5\nconnetc_port 1\n}", 6, "1s"),
+        ("HTTP_GET {\nnb_get_retry 5\nurl {\npath /\n}\n}", 6, "3s"),
+        ("DNS_CHECK {\ndelay_loop 7\n}", 4, "7s"),
+    ] {
+        let text = format!("{}{checker}\n}}\n}}", &KEEPALIVED[..start]);
+        let backend = spec(
+            &import(Format::Keepalived, text.as_bytes()),
+            "Backend",
+            "vs-192-0-2-10-443",
+        );
+        let active = &backend["healthCheck"]["active"];
+        assert_eq!(
+            (&active["unhealthyThreshold"], &active["retryInterval"]),
+            (&json!(threshold), &json!(retry)),
+            "{checker}"
+        );
+        assert_eq!(active["overrides"]["port"], 8443, "{checker}");
+    }
+}
+
+#[test]
+fn virtual_server_defaults_to_udp_wlc_and_nat() {
+    let text = KEEPALIVED
+        .replace("protocol TCP", "")
+        .replace("wrr", "unknown")
+        .replace("DR", "dr");
+    let policy = spec(
+        &import(Format::Keepalived, text.as_bytes()),
+        "BackendTrafficPolicy",
+        "vs-192-0-2-10-443-udp",
+    );
+    assert_eq!(
+        [&policy["targetRefs"][0]["kind"], &policy["loadBalancer"]["type"]],
+        ["UDPRoute", "LeastConnections"]
+    );
+    assert_eq!(policy["forwarding"]["mode"], "NAT");
+}
+
+#[test]
+fn nat_preserves_the_client_through_the_inner_address() {
+    let inner = "vrrp_instance inner {\nvirtual_ipaddress {\n10.1.0.1/16\n}\n}\n";
+    for (server, purpose) in [("10.1.2.3", json!("Source")), ("192.0.2.21", json!(null))] {
+        let text = KEEPALIVED.replace("DR", "NAT").replace("192.0.2.21", server) + inner;
+        let import = import(Format::Keepalived, text.as_bytes());
+        assert_eq!(
+            spec(&import, "BackendTrafficPolicy", "vs-192-0-2-10-443")["forwarding"],
+            json!({"mode": "NAT", "preserveClientAddress": true})
+        );
+        assert_eq!(spec(&import, "IPAddressPool", "inner")["purpose"], purpose, "{server}");
+        assert!(spec(&import, "IPAddressPool", "vi-1")["purpose"].is_null());
+    }
+}
+
+#[test]
+fn peers_outside_set_real_ip_from_keep_their_address() {
+    for (directives, expected) in [
+        (
+            "set_real_ip_from 10.0.0.0/8;",
+            json!({"trustedCIDRs": ["10.0.0.0/8"], "ignoreUntrusted": true}),
+        ),
+        (
+            "deny 10.0.0.9;",
+            json!({"trustedCIDRs": ["0.0.0.0/32"], "ignoreUntrusted": true}),
+        ),
+    ] {
+        let text = format!("server {{ listen 1 proxy_protocol; {directives} proxy_pass 10.0.0.1:1; }}");
+        let policy = spec(
+            &import(Format::Nginx, text.as_bytes()),
+            "ClientTrafficPolicy",
+            "port-1-tcp-1",
+        );
+        assert_eq!(policy["proxyProtocol"], expected, "{directives}");
+    }
+}
+
+#[test]
+fn preread_protocol_selects_the_plaintext_route() {
+    let maps = "stream { map $ssl_preread_protocol $any { '' 10.0.0.22:22; default $name; }";
+    let text = NGINX
+        .replace("stream {", maps)
+        .replace("proxy_pass $name", "proxy_pass $any");
+    let import = import(Format::Nginx, text.as_bytes());
+    assert_eq!(
+        spec(&import, "TLSRoute", "10-0-0-22-22")["hostnames"],
+        json!(["plaintext.invalid"])
+    );
+    assert_eq!(spec(&import, "TLSRoute", "shop")["hostnames"][1], "shop.example");
+    assert_eq!(
+        spec(&import, "ClientTrafficPolicy", "port-443-tls-443")["tls"]["plaintextHostname"],
+        "plaintext.invalid"
+    );
+}
+
+#[test]
+fn max_conns_overflows_to_the_backup() {
+    let text = NGINX
+        .replace("weight=2", "max_conns=2")
+        .replace("backup", "backup max_conns=2");
+    assert_eq!(
+        spec(&import(Format::Nginx, text.as_bytes()), "Backend", "shop")["standby"],
+        json!({"overflow": true})
+    );
+}
+
+#[test]
+fn pools_keep_their_priority() {
+    for (allocation, expected) in [("{priority: 7}", 7), ("{namespaces: [a]}", i32::MAX)] {
+        let text = METALLB.replace("avoidBuggyIPs: true", &format!("serviceAllocation: {allocation}"));
+        assert_eq!(
+            spec(&import(Format::Metallb, text.as_bytes()), "IPAddressPool", "lan")["priority"],
+            expected
+        );
+    }
+}
+
+#[test]
+fn hostname_selectors_become_preferred_nodes() {
+    let selectors = "nodeSelectors: [{matchLabels: {kubernetes.io/hostname: a}}, \
+                     {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [b, a]}]}]";
+    let import = import(
+        Format::Metallb,
+        METALLB.replace("interfaces: [eth1]", selectors).as_bytes(),
+    );
+    assert_eq!(
+        spec(&import, "IPAddressPool", "lan")["placement"],
+        json!({"preferredNodes": ["a", "b"]})
+    );
 }

@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use crate::haproxy::condition::{Condition, Matcher};
-use crate::haproxy::config::{Proxy, Statement};
+use crate::haproxy::config::{Proxy, Statement, is_one_of};
+use crate::haproxy::quorum::Quorum;
 use crate::haproxy::rules::Rules;
 use crate::haproxy::server::{self, Server};
 use crate::haproxy::tls::Reencryption;
@@ -130,10 +131,13 @@ impl<'a> Backend<'a> {
             "first" => {
                 let has_limit = |server: &Server<'_>| server.options.value("maxconn").is_some_and(|limit| limit != "0");
                 if self.servers.len() > 1 && self.servers.iter().any(has_limit) {
-                    return Err(Problem::unsupported(
-                        line,
-                        "`balance first` that overflows at `maxconn`",
-                    ));
+                    if self.servers.iter().any(|server| server.endpoint.is_backup) {
+                        return Err(Problem::unsupported(
+                            line,
+                            "`balance first` with both `maxconn` and `backup`",
+                        ));
+                    }
+                    self.translated.spec["standby"]["overflow"] = json!(true);
                 }
                 if self.servers.iter().any(|server| server.options.get("id").is_some())
                     || self.translated.spec["standby"]["failback"] == "Close"
@@ -161,13 +165,17 @@ impl<'a> Backend<'a> {
                 ["on" | "match" | "store-request", key, "table", table] => (key, table),
                 _ => ("", ""),
             };
-            if key != "src" {
-                if self.servers.len() < 2 {
-                    continue;
-                }
+            if key != "src" && self.servers.len() < 2 {
+                continue;
+            }
+            let has_other_key = rules.iter().any(|other| other.args.get(1) != Some(&key));
+            if has_other_key || (key != "src" && !is_constant(key)) {
                 return Err(Problem::unsupported(rule.line, "this `stick` rule"));
             }
             self.set_affinity(table);
+            if key != "src" {
+                self.stick_to_one_server(rule.line)?;
+            }
             let declared = stick_table(context, table);
             let timeout = match declared.and_then(|table| Some((table.line, table.after("expire")?))) {
                 Some((line, text)) => Time::parse(line, text)?.within(context, 1..=FOREVER_MS),
@@ -176,6 +184,23 @@ impl<'a> Backend<'a> {
             let policy = &mut self.translated.policy;
             policy["affinity"]["clientIP"]["timeout"] = json!(timeout);
         }
+        Ok(())
+    }
+
+    /// All clients share one entry. The servers are used in order, so that all nodes choose the same when it must move.
+    fn stick_to_one_server(&mut self, line: usize) -> Result<(), Problem> {
+        let standby = &self.translated.spec["standby"];
+        if standby["failback"] == "Close" || standby["overflow"] == true {
+            return Err(Problem::unsupported(
+                line,
+                "this `stick` rule with `shutdown-backup-sessions` or an overflow at `maxconn`",
+            ));
+        }
+        self.is_ordered = true;
+        let policy = &mut self.translated.policy;
+        policy["loadBalancer"]["type"] = json!("Maglev");
+        policy["affinity"]["clientIP"] = json!({ "ipv4PrefixLength": 0, "ipv6PrefixLength": 0 });
+        policy["affinity"]["replication"] = json!("Always");
         Ok(())
     }
 
@@ -188,25 +213,33 @@ impl<'a> Backend<'a> {
     fn use_server(&mut self, context: &Context<'_>, proxy: &Proxy<'a>) -> Result<(), Problem> {
         for rule in proxy.all("use-server") {
             let words = rule.args.get(1..).unwrap_or_default();
-            if words.iter().any(|word| word.starts_with("nbsrv(")) {
-                let message = "a quorum of Sentinels cannot be translated; remove the `use-server` rules to rely on the check alone";
-                return Err(Problem::new(rule.line, message));
-            }
             let condition = Condition::parse(context, proxy, rule.line, words)?.stateless(rule.line)?;
+            let index = self.servers.iter().position(|server| server.name == rule.value());
+            if let Some(quorum) = Quorum::of(rule.line, &condition, self, rule.value())
+                && let Some(index) = index.filter(|index| !self.servers[*index].options.is_disabled())
+            {
+                quorum.apply(context, &mut self.translated, index)?;
+                continue;
+            }
             let is_by_name =
                 |matcher: &Matcher| matches!(matcher, Matcher::Sni { .. } | Matcher::Port(_) | Matcher::ClientHello);
-            let server = self.servers.iter().find(|server| server.name == rule.value());
-            let server = server.filter(|server| {
+            let server = index.map(|index| &self.servers[index]).filter(|server| {
                 let is_alone = self
                     .servers
                     .iter()
                     .all(|other| other.name == server.name || other.endpoint.weight == 0);
-                !server.options.is_disabled() && (is_alone || !server.options.is_on("check"))
+                !server.options.is_disabled() && (is_alone || !server.is_checked())
             });
             match server {
                 Some(server) if condition.matchers().all(is_by_name) => self.selectors.push((server.name, condition)),
                 _ => return Err(Problem::unsupported(rule.line, "this `use-server`")),
             }
+        }
+        if !self.selectors.is_empty() && !self.translated.voters.is_empty() {
+            return Err(Problem::unsupported(
+                proxy.section.line,
+                "`use-server` by both a quorum and the client",
+            ));
         }
         Ok(())
     }
@@ -258,6 +291,11 @@ pub(crate) fn stick_table<'a>(context: &Context<'a>, name: &str) -> Option<State
         .named("frontend backend listen", name)
         .iter()
         .find_map(|proxy| proxy.last("stick-table"))
+}
+
+/// Whether a sample is the same for all clients of a service.
+fn is_constant(sample: &str) -> bool {
+    is_one_of(sample, "dst be_id be_name always_true") || sample.starts_with("int(")
 }
 
 /// A route has one limit for all of its endpoints.

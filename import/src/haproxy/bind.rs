@@ -16,7 +16,7 @@ const OPTIONS: Vocabulary = Vocabulary {
     values: "alpn ca-file crl-file crt crt-list maxconn verify",
     dropped_flags: "allow-0rtt defer-accept force-tlsv12 force-tlsv13 no-alpn no-ca-names no-sslv3 no-tls-tickets no-tlsv10 \
                     no-tlsv11 no-tlsv12 no-tlsv13 prefer-client-ciphers tfo transparent v6only",
-    dropped_values: "backlog ca-ignore-err ciphers ciphersuites crt-ignore-err curves ecdhe gid group id mode mss name nice npn \
+    dropped_values: "backlog ciphers ciphersuites curves ecdhe gid group id mode mss name nice npn \
                      process shards ssl-max-ver ssl-min-ver tcp-ut thread tls-ticket-keys uid user",
 };
 

@@ -3,6 +3,7 @@
 mod http;
 mod preset;
 mod tcp;
+mod track;
 
 use serde_json::{Value, json};
 
@@ -37,16 +38,19 @@ pub(crate) fn apply(
         .any(|server| server.options.is_on("check") && !probes_own_port(server));
     for (server, endpoint) in servers.iter().zip(&mut backend.endpoints) {
         let options = &server.options;
-        if options.is_on("check") {
-            let mut check = Check {
-                context,
-                proxy,
-                server,
-                objects: &mut backend.objects,
-                target: Value::Null,
+        if server.is_checked() {
+            let mut settings;
+            (settings, endpoint.check) = if options.get("track").is_some() {
+                track::check(context, proxy, server, &mut backend.objects)?
+            } else {
+                Check::translate(context, proxy, server, &mut backend.objects, has_ports)?
             };
-            let mut settings = check.settings(has_ports)?;
-            endpoint.check = check.target;
+            if options.value("on-marked-down") == Some("shutdown-sessions") {
+                settings["sessionsOnDown"] = json!("Close");
+            }
+            if let Some(window) = options.time("slowstart")?.filter(|window| window.ms > 0) {
+                settings["slowStart"]["window"] = json!(window.within(context, 1000..=HOUR_MS));
+            }
             // Servers may differ in the name that is verified.
             if let Some((_, first)) = &active {
                 let (own, shared) = (
@@ -59,7 +63,7 @@ pub(crate) fn apply(
                 }
             }
             agree(&mut active, server.line, settings)?;
-        } else if is_any("check") {
+        } else if servers.iter().any(Server::is_checked) {
             endpoint.check["disabled"] = json!(true);
         }
         if is_any("agent-check") {
@@ -147,9 +151,25 @@ struct Connect {
 }
 
 impl Check<'_, '_> {
-    /// `spec.healthCheck`, without the destination. `has_ports` says that some server is probed on another port than its own.
-    fn settings(&mut self, has_ports: bool) -> Result<Value, Problem> {
-        let (context, options) = (self.context, &self.server.options);
+    /// `spec.healthCheck` and the endpoint's `healthCheck`. `has_ports` says that the endpoint needs its port even if that is its own.
+    fn translate(
+        context: &Context<'_>,
+        proxy: &Proxy<'_>,
+        server: &Server<'_>,
+        objects: &mut Vec<Value>,
+        has_ports: bool,
+    ) -> Result<(Value, Value), Problem> {
+        let mut check = Check {
+            context,
+            proxy,
+            server,
+            objects,
+            target: Value::Null,
+        };
+        Ok((json!({ "active": check.active(has_ports)? }), check.target))
+    }
+
+    fn active(&mut self, has_ports: bool) -> Result<Value, Problem> {
         let (mut active, connect) = self.probe()?;
         let own = self.server.endpoint.port;
         if let Some(port) = connect.port.filter(|port| has_ports || own != Port::Fixed(*port)) {
@@ -176,27 +196,24 @@ impl Check<'_, '_> {
             let version = self.server.proxy_version().unwrap_or("V1");
             active["proxyProtocol"] = json!(if connect.sends_proxy { version } else { "None" });
         }
-        merge(&mut active, &self.timing()?);
-        let mut check = json!({ "active": active });
-        if options.value("on-marked-down") == Some("shutdown-sessions") {
-            check["sessionsOnDown"] = json!("Close");
-        }
-        if let Some(window) = options.time("slowstart")?.filter(|window| window.ms > 0) {
-            check["slowStart"]["window"] = json!(window.within(context, 1000..=HOUR_MS));
-        }
-        Ok(check)
+        let only_connects = active["type"] == "TCP" && active["tcp"].is_null();
+        merge(&mut active, &self.timing(only_connects)?);
+        Ok(active)
     }
 
-    fn timing(&self) -> Result<Value, Problem> {
+    fn timing(&self, only_connects: bool) -> Result<Value, Problem> {
         let options = &self.server.options;
         let bounded = |time: Time| time.within(self.context, 20..=HOUR_MS);
         let interval = options.time("inter")?.map_or("2s".to_owned(), bounded);
         let retry = options.time("fastinter")?.map_or(interval.clone(), bounded);
         let mut timing = json!({ "interval": interval, "retryInterval": retry });
-        for (field, time) in [
-            ("unhealthyInterval", options.time("downinter")?),
-            ("timeout", Time::of(self.proxy, "timeout check")?),
-        ] {
+        let mut timeout = Time::of(self.proxy, "timeout check")?;
+        // `timeout check` limits only reading. With it, connecting may take the lesser of `timeout connect` and `inter`.
+        if only_connects && timeout.is_some() {
+            let interval_ms = options.time("inter")?.map_or(2000, |time| time.ms);
+            timeout = Time::of(self.proxy, "timeout connect")?.filter(|connect| connect.ms < interval_ms);
+        }
+        for (field, time) in [("unhealthyInterval", options.time("downinter")?), ("timeout", timeout)] {
             if let Some(time) = time {
                 timing[field] = json!(bounded(time));
             }
@@ -289,11 +306,10 @@ impl Check<'_, '_> {
 
     /// Moves a credential into a Secret, where the role `view` cannot read it.
     fn secret(&mut self, line: usize, value: &str) -> Value {
-        let name = self.context.name(
-            "Secret",
-            &format!("check {line} {value}"),
-            &format!("{}-check", self.proxy.section.name),
-        );
+        // Equal credentials share a Secret, so that equal checks of two backends stay equal.
+        let (owner, wish) = (format!("check {value}"), format!("{}-check", self.proxy.section.name));
+        let name = self.context.known_name("Secret", &owner);
+        let name = name.unwrap_or_else(|| self.context.name("Secret", &owner, &wish));
         self.objects.push(json!({
             "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name },
             "type": "guideway.dev/health-check", "stringData": { "value": value },

@@ -41,11 +41,14 @@ pub(crate) enum Matcher {
     Source(BTreeSet<IpNet>),
     Port(Vec<RangeInclusive<u16>>),
     ClientHello,
-    /// `nbsrv` of a backend is zero, or is not.
+    /// `nbsrv` of a backend is at least a number, or is not.
     Available {
         backend: String,
+        at_least: u32,
         is_up: bool,
     },
+    /// `srv_is_up`, with its argument.
+    ServerUp(String),
     Sni {
         is_terminated: bool,
         is_suffix: bool,
@@ -144,7 +147,7 @@ fn named(context: &Context<'_>, proxy: &Proxy<'_>, line: usize, name: &str) -> R
     let predefined: &[&str] = match name {
         "TRUE" => &["always_true"],
         "FALSE" => &["always_false"],
-        "LOCALHOST" => &["src", "127.0.0.0/8"],
+        "LOCALHOST" => &["src", "127.0.0.0/8", "::1"],
         _ => {
             return Err(Problem::access(
                 line,
@@ -182,27 +185,17 @@ impl Matcher {
             }
             ("req.ssl_hello_type" | "req_ssl_hello_type", "" | "int", ["1"] | ["eq", "1"]) => Ok(Matcher::ClientHello),
             ("req.ssl_ver" | "req_ssl_ver", "" | "int", ["gt", "0"]) => Ok(Matcher::ClientHello),
-            (name, "" | "int", comparison) if name.starts_with("nbsrv(") => Ok(Matcher::Available {
-                backend: name["nbsrv(".len()..].trim_end_matches(')').to_owned(),
-                is_up: match comparison {
-                    ["gt", "0"] | ["ge", "1"] => true,
-                    ["0"] | ["eq" | "le", "0"] | ["lt", "1"] => false,
-                    _ => {
-                        return Err(Problem::unsupported(
-                            line,
-                            "comparing `nbsrv` with more than zero servers",
-                        ));
-                    }
-                },
-            }),
+            (name, "" | "int", comparison) if name.starts_with("nbsrv(") => {
+                Matcher::available(line, argument(name), comparison)
+            }
+            (name, "" | "bool", []) if name.starts_with("srv_is_up(") => {
+                Ok(Matcher::server_up(context, argument(name)))
+            }
             (name @ ("req.ssl_sni" | "req_ssl_sni" | "ssl_fc_sni" | "ssl_fc_sni_end"), "" | "str" | "end", _) => {
                 if let Some(&pattern) = patterns.iter().find(|pattern| !is_hostname(pattern)) {
                     return Err(unknown(pattern));
                 }
                 let is_suffix = method == "end" || (name == "ssl_fc_sni_end" && method.is_empty());
-                for suffix in patterns.iter().filter(|_| is_suffix) {
-                    warn_about_partial_label(context, line, suffix);
-                }
                 Ok(Matcher::Sni {
                     is_terminated: name.starts_with("ssl_fc"),
                     is_suffix,
@@ -215,6 +208,42 @@ impl Matcher {
             }),
             (_, "", _) => Err(Problem::access(line, &format!("this test of `{fetch}`"))),
             _ => Err(Problem::access(line, &format!("`{fetch} -m {method}`"))),
+        }
+    }
+
+    fn available(line: usize, backend: &str, comparison: &[&str]) -> Result<Matcher, Problem> {
+        let number = |text: &str| units::number(line, text);
+        let (at_least, is_up) = match *comparison {
+            ["0"] | ["eq", "0"] => (1, false),
+            [operator @ ("ge" | "lt"), count] => (number(count)?, operator == "ge"),
+            [operator @ ("gt" | "le"), count] => (number(count)?.saturating_add(1), operator == "gt"),
+            _ => return Err(Problem::unsupported(line, "this comparison of `nbsrv`")),
+        };
+        Ok(match at_least {
+            0 => Matcher::Constant(is_up),
+            _ => Matcher::Available {
+                backend: backend.to_owned(),
+                at_least,
+                is_up,
+            },
+        })
+    }
+
+    /// The only server of a backend is up exactly if the backend has a server up.
+    fn server_up(context: &Context<'_>, argument: &str) -> Matcher {
+        let is_only = |(backend, server): &(&str, &str)| match &context.config.named("backend listen", backend)[..] {
+            [proxy] => {
+                matches!(&proxy.all("server")[..], [only] if only.value() == *server && only.after("weight") != Some("0"))
+            }
+            _ => false,
+        };
+        match argument.split_once('/').filter(is_only) {
+            Some((backend, _)) => Matcher::Available {
+                backend: backend.to_owned(),
+                at_least: 1,
+                is_up: true,
+            },
+            None => Matcher::ServerUp(argument.to_owned()),
         }
     }
 
@@ -234,8 +263,8 @@ impl Matcher {
                 Some(sni) => names.contains(sni),
                 None => false,
             },
-            Matcher::Available { backend, is_up } => client.down.contains(&backend.as_str()) != *is_up,
-            Matcher::Counter { .. } => false,
+            Matcher::Available { backend, is_up, .. } => client.down.contains(&backend.as_str()) != *is_up,
+            Matcher::Counter { .. } | Matcher::ServerUp(_) => false,
         }
     }
 }
@@ -244,13 +273,9 @@ pub(crate) fn is_hostname(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '.')
 }
 
-pub(crate) fn warn_about_partial_label(context: &Context<'_>, line: usize, suffix: &str) {
-    if !suffix.starts_with('.') {
-        context.warn(
-            line,
-            format!("the suffix {suffix} matches only that name and its subdomains"),
-        );
-    }
+/// The text between a fetch's parentheses.
+fn argument(fetch: &str) -> &str {
+    fetch.split_once('(').map_or("", |(_, rest)| rest.trim_end_matches(')'))
 }
 
 fn is_counter(fetch: &str) -> bool {

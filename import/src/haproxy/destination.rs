@@ -42,9 +42,9 @@ impl Destination<'_> {
         for tier in tiers.iter().skip(1) {
             let is_unchecked = tier.spec["healthCheck"].is_null() && !merged.spec["healthCheck"].is_null();
             let is_alike = (is_unchecked || tier.spec["healthCheck"] == merged.spec["healthCheck"])
-                && tier.policy["proxyProtocol"] == merged.policy["proxyProtocol"]
-                && tier.tls == merged.tls
-                && tier.policy["circuitBreaker"] == merged.policy["circuitBreaker"]
+                && merged.is_alike(tier)
+                && merged.voters.is_empty()
+                && tier.voters.is_empty()
                 && (tier.endpoints.len() == 1
                     || ["loadBalancer", "affinity"]
                         .iter()

@@ -14,9 +14,9 @@ use crate::haproxy::config::Proxy;
 use crate::haproxy::routing::{Router, Table};
 use crate::haproxy::rules::{Rules, admits};
 use crate::haproxy::units::{self, HOUR_MS, Time};
-use crate::haproxy::{Context, switch, untranslated};
+use crate::haproxy::{Context, quorum, switch, untranslated};
 use crate::report::{Problem, merge};
-use crate::service::{self, Listener, Protocol, Service};
+use crate::service::{self, Listener, PLAINTEXT_HOSTNAME, Protocol, Service};
 
 /// Adds the first lines of the sections that the service uses to `imported`.
 pub(crate) fn translate<'a>(
@@ -27,13 +27,29 @@ pub(crate) fn translate<'a>(
     untranslated::check(proxy)?;
     let section = proxy.section;
     let binds = bind::binds(context, proxy)?;
-    let router = router(context, proxy)?;
+    let mut router = router(context, proxy)?;
+    let mut lines: Vec<usize> = router
+        .backends
+        .values()
+        .map(|backend| backend.translated.line)
+        .collect();
+    quorum::fold_switches(context, &mut router)?;
+    let voters = router.backends.values().flat_map(|backend| &backend.translated.voters);
+    lines.extend(voters.map(|voters| voters.line));
     let client_timeout = Time::of(proxy, "timeout client")?;
     let (mut listeners, mut backends) = (Vec::new(), BTreeMap::new());
     for bind in &binds {
         for ports in service::port_ranges(bind.line, bind.ports.clone(), is_uniform(&router, bind))? {
             let port = *ports.start();
-            let table = router.table(bind, port)?;
+            let mut table = router.table(bind, port)?;
+            let is_passthrough = bind.tls.is_none() && needs_hello(&table);
+            if let Some(target) = table
+                .without_tls
+                .as_ref()
+                .filter(|target| table.by_name.get("") != Some(target))
+            {
+                table.by_name.insert(PLAINTEXT_HOSTNAME.to_owned(), target.clone());
+            }
             for target in table.by_name.values() {
                 if let Entry::Vacant(entry) = backends.entry(target.destination.key()) {
                     entry.insert(target.destination.backend(context, &router.backends, client_timeout)?);
@@ -51,9 +67,9 @@ pub(crate) fn translate<'a>(
             if let Some(tls) = &bind.tls {
                 template.protocol = Protocol::Terminate(tls.certificate_refs.clone());
                 template.objects.clone_from(&tls.objects);
-            } else if needs_hello(&table) {
+            } else if is_passthrough {
                 template.protocol = Protocol::Passthrough;
-                passthrough(context, proxy, &backends, bind, &table, &mut template.policy)?;
+                passthrough(context, proxy, &backends, &table, &mut template.policy)?;
             }
             if table.by_name.is_empty() {
                 context.warn(
@@ -68,7 +84,7 @@ pub(crate) fn translate<'a>(
         return Err(Problem::new(section.line, "no client reaches a server through it"));
     }
     imported.insert(section.line);
-    imported.extend(router.backends.values().map(|backend| backend.translated.line));
+    imported.extend(lines);
     Ok(Service {
         format: Format::Haproxy,
         line: section.line,
@@ -134,22 +150,11 @@ fn passthrough(
     context: &Context<'_>,
     proxy: &Proxy<'_>,
     backends: &BTreeMap<String, service::Backend>,
-    bind: &Bind,
     table: &Table<'_>,
     policy: &mut Value,
 ) -> Result<(), Problem> {
-    if let Some(target) = &table.without_tls {
-        match backends.get(&target.destination.key()) {
-            Some(backend) if table.by_name.get("") == Some(target) => {
-                backend.check_default_of_sni_router(context, bind.line)?
-            }
-            _ => {
-                return Err(Problem::unsupported(
-                    bind.line,
-                    "serving TLS and another protocol on one port",
-                ));
-            }
-        }
+    if table.without_tls.is_some() {
+        policy["tls"]["plaintextHostname"] = json!(PLAINTEXT_HOSTNAME);
     }
     let mut backends = table
         .by_name

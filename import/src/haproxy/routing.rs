@@ -12,6 +12,7 @@ use crate::haproxy::destination::{Choice, Destination};
 use crate::haproxy::rules::{Rules, admits};
 use crate::haproxy::switch::Switch;
 use crate::report::Problem;
+use crate::service::wider_names;
 
 /// The most backends whose `nbsrv` a frontend may test, since every combination is evaluated.
 const MAX_TESTED_BACKENDS: usize = 8;
@@ -67,6 +68,18 @@ impl<'a> Router<'a> {
             let target = self.target(bind, port, &networks, &tested, Some(&name))?;
             all.insert(name, target);
         }
+        for suffix in self.undotted_suffixes() {
+            // No hostname has this character, so it stands for every longer first label.
+            let name = format!("?{suffix}");
+            let routed = wider_names(&name).iter().find_map(|wider| all.get(wider));
+            if routed != Some(&self.target(bind, port, &networks, &tested, Some(&name))?) {
+                let message = format!(
+                    "the SNI suffix {suffix} also matches other{suffix}, as no wildcard does; match the name {suffix} and the \
+                     suffix .{suffix}"
+                );
+                return Err(Problem::new(bind.line, message));
+            }
+        }
         let mut by_name = BTreeMap::new();
         for (name, target) in &all {
             let fallback = wider_names(name).iter().find_map(|wider| all.get(wider));
@@ -105,8 +118,31 @@ impl<'a> Router<'a> {
         all
     }
 
+    /// The SNI suffixes that also match within a label.
+    fn undotted_suffixes(&self) -> BTreeSet<&String> {
+        let suffixes = self.matchers().into_iter().filter_map(|matcher| match matcher {
+            Matcher::Sni {
+                is_suffix: true, names, ..
+            } => Some(names),
+            _ => None,
+        });
+        suffixes.flatten().filter(|suffix| !suffix.starts_with('.')).collect()
+    }
+
     /// The backends whose `nbsrv` a rule tests.
     fn tested(&self, line: usize) -> Result<Vec<&str>, Problem> {
+        let is_quorum = |matcher| {
+            matches!(
+                matcher,
+                &Matcher::ServerUp(_) | &Matcher::Available { at_least: 2.., .. }
+            )
+        };
+        if self.matchers().into_iter().any(is_quorum) {
+            return Err(Problem::unsupported(
+                line,
+                "a use of `srv_is_up` or `nbsrv` other than failing over or electing one server",
+            ));
+        }
         let names = self.matchers().into_iter().filter_map(|matcher| match matcher {
             Matcher::Available { backend, .. } => Some(backend.as_str()),
             _ => None,
@@ -208,14 +244,4 @@ impl<'a> Router<'a> {
             .map(|(server, _)| *server);
         (!backend.servers.is_empty() && admits(&backend.rules.content, client)).then_some((switch.line, (name, server)))
     }
-}
-
-/// The classes that would take a name's clients if it had no route, the narrowest first.
-fn wider_names(name: &str) -> Vec<String> {
-    if name.is_empty() {
-        return Vec::new();
-    }
-    let name = name.trim_start_matches("*.");
-    let wildcards = name.match_indices('.').map(|(dot, _)| format!("*{}", &name[dot..]));
-    wildcards.chain([String::new()]).collect()
 }

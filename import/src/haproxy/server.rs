@@ -12,7 +12,7 @@ const OPTIONS: Vocabulary = Vocabulary {
     flags: "agent-check no-agent-check backup no-backup check no-check check-send-proxy check-ssl no-check-ssl disabled enabled \
             send-proxy no-send-proxy send-proxy-v2 no-send-proxy-v2 send-proxy-v2-ssl send-proxy-v2-ssl-cn ssl no-ssl",
     values: "addr agent-addr agent-inter agent-port agent-send ca-file check-sni crl-file crt downinter fall fastinter id init-state \
-             inter maxconn maxqueue on-marked-down on-marked-up port rise slowstart sni verify verifyhost weight",
+             inter maxconn maxqueue on-marked-down on-marked-up port rise slowstart sni track verify verifyhost weight",
     dropped_flags: "allow-0rtt force-tlsv12 force-tlsv13 no-ssl-reuse no-sslv3 no-tls-tickets no-tlsv10 no-tlsv11 no-tlsv12 \
                     no-tlsv13 stick ssl-reuse tfo no-tfo",
     // `error-limit` and `on-error` have no effect without `observe`, which is not translated.
@@ -86,6 +86,11 @@ impl<'a> Server<'a> {
             endpoint,
             options,
         })
+    }
+
+    /// Whether it has a check, or tracks a server that has.
+    pub(crate) fn is_checked(&self) -> bool {
+        self.options.is_on("check") || self.options.get("track").is_some()
     }
 
     /// The version of the PROXY protocol that it expects.

@@ -15,12 +15,26 @@ pub(crate) struct Switch<'a> {
     pub(crate) line: usize,
     /// `None` closes the connection.
     pub(crate) backend: Option<&'a str>,
-    condition: Rc<Condition>,
+    pub(crate) condition: Rc<Condition>,
     /// The key of a map entry.
-    sni: Option<Matcher>,
+    pub(crate) sni: Option<Matcher>,
 }
 
-impl Switch<'_> {
+impl<'a> Switch<'a> {
+    /// A switch without a condition.
+    pub(crate) fn always(line: usize, backend: &'a str) -> Switch<'a> {
+        let condition = Condition {
+            is_negated: false,
+            alternatives: vec![Vec::new()],
+        };
+        Switch {
+            line,
+            backend: Some(backend),
+            condition: Rc::new(condition),
+            sni: None,
+        }
+    }
+
     pub(crate) fn holds(&self, client: &Client<'_>) -> bool {
         self.sni.as_ref().is_none_or(|sni| sni.matches(client)) && self.condition.holds(client)
     }
@@ -55,15 +69,7 @@ pub(crate) fn switches<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<V
             sni,
         }));
     }
-    if let Some((line, name)) = default {
-        let condition = Rc::new(Condition::parse(context, proxy, line, &[])?);
-        switches.push(Switch {
-            line,
-            backend: Some(name),
-            condition,
-            sni: None,
-        });
-    }
+    switches.extend(default.map(|(line, name)| Switch::always(line, name)));
     Ok(switches)
 }
 
@@ -119,7 +125,7 @@ fn computed<'a>(context: &Context<'a>, line: usize, name: &str) -> Result<Vec<En
     let (path, default) = arguments.split_once(',').unwrap_or((arguments, ""));
     let backend = |value: &str| backends.iter().find(|(key, _)| *key == value).map(|(_, name)| *name);
     let is_suffix = method == "map_end";
-    let pairs = map(context, line, path, is_suffix)?;
+    let pairs = map(context, line, path)?;
     let mut entries: Vec<Entry<'a>> = pairs
         .iter()
         .map(|(key, value)| (Some(sni(key, is_suffix)), backend(value)))
@@ -129,7 +135,7 @@ fn computed<'a>(context: &Context<'a>, line: usize, name: &str) -> Result<Vec<En
 }
 
 /// The hostnames of a map file, and their values.
-fn map(context: &Context<'_>, line: usize, path: &str, is_suffix: bool) -> Result<Vec<(String, String)>, Problem> {
+fn map(context: &Context<'_>, line: usize, path: &str) -> Result<Vec<(String, String)>, Problem> {
     let text = context.read(path).map_err(|error| Problem::new(line, error))?;
     let mut entries = Vec::new();
     for entry in text
@@ -149,9 +155,6 @@ fn map(context: &Context<'_>, line: usize, path: &str, is_suffix: bool) -> Resul
                 line,
                 format!("{path} has more than {MAX_MAP_ENTRIES} entries"),
             ));
-        }
-        if is_suffix {
-            condition::warn_about_partial_label(context, line, key);
         }
         entries.push((key.to_owned(), value.trim().to_owned()));
     }

@@ -41,7 +41,16 @@ pub(super) fn apply(
             [checker] => (reals[index], checker),
             [_, second, ..] => return Err(Problem::unsupported(second.line, "a second checker of one server")),
         };
-        checker.check_children(report, TRANSLATED, DROPPED)?;
+        syntax::check_keywords(report, checker, TRANSLATED, DROPPED)?;
+        if let Some(ignored) = checker
+            .last("nb_get_retry")
+            .filter(|_| !checker.name().ends_with("_GET"))
+        {
+            report.warn(
+                ignored.line,
+                "keepalived ignores `nb_get_retry` here, and so does the import; `retry` sets the retries",
+            );
+        }
         if let Some(ssl) = root
             .last("SSL")
             .filter(|ssl| checker.name() == "SSL_GET" && ssl.last("certificate").is_some())
@@ -97,6 +106,7 @@ impl Scope<'_> {
     /// `spec.healthCheck`, with the defaults of keepalived.conf(5).
     fn check(&self) -> Result<Value, Problem> {
         let checker = self.0[0];
+        let interval_ms = self.get("delay_loop").map_or(Ok(60_000), syntax::time_ms)?;
         let (mut active, retries, retry_ms) = match checker.name() {
             "TCP_CHECK" => (json!({ "type": "TCP" }), 1, 1000),
             "SMTP_CHECK" => {
@@ -126,12 +136,16 @@ impl Scope<'_> {
                 if let Some(name) = checker.last("name").filter(|name| name.value() != ".") {
                     active["dns"]["name"] = json!(name.value().trim_end_matches('.'));
                 }
-                (active, 3, 1000)
+                (active, 3, interval_ms)
             }
             _ => (self.http()?, 1, 3000),
         };
         let retries = self
-            .get("retry nb_get_retry")
+            .get(if checker.name().ends_with("_GET") {
+                "retry nb_get_retry"
+            } else {
+                "retry"
+            })
             .map_or(Ok(retries), |retry| units::number(retry.line, retry.value()))?;
         active["interval"] = json!(self.duration("delay_loop", 60_000)?);
         active["retryInterval"] = json!(self.duration("delay_before_retry", retry_ms)?);

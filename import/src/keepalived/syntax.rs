@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::report::{Problem, Source};
+use crate::report::{Problem, Report, Source};
 use crate::tree::{Builder, Node};
 
 /// A longer word is an error. Parameters that are defined by other parameters could otherwise grow without bound.
@@ -107,4 +107,37 @@ pub(super) fn time_ms(directive: &Node) -> Result<u64, Problem> {
 /// Whether a flag is present, and not followed by `off`.
 pub(super) fn is_on(flag: Option<&Node>) -> bool {
     flag.is_some_and(|flag| !matches!(flag.value(), "off" | "false" | "no"))
+}
+
+/// Like [`Node::check_children`], but only warns about a misspelt keyword, which keepalived logs and ignores.
+pub(super) fn check_keywords(
+    report: &Report<'_>,
+    block: &Node,
+    translated: &str,
+    dropped: &str,
+) -> Result<(), Problem> {
+    for child in &block.children {
+        let name = child.name();
+        let mut known = translated.split(' ').chain(dropped.split(' '));
+        let is_unknown = child.children.is_empty() && !known.clone().any(|keyword| keyword == name);
+        match known.find(|keyword| is_unknown && is_typo_of(name, keyword)) {
+            Some(meant) => report.warn(
+                child.line,
+                format!("keepalived ignores the unknown `{name}`, and so does the import; is `{meant}` meant?"),
+            ),
+            None => child.check_name(report, translated, dropped)?,
+        }
+    }
+    Ok(())
+}
+
+/// Whether one character is missing, added or replaced, or two neighbours are swapped.
+fn is_typo_of(word: &str, keyword: &str) -> bool {
+    let same = word.bytes().zip(keyword.bytes()).take_while(|(a, b)| a == b).count();
+    match (&word.as_bytes()[same..], &keyword.as_bytes()[same..]) {
+        ([a, b, rest @ ..], [c, d, other @ ..]) if (a, b) == (d, c) && rest == other => true,
+        (rest, other) => {
+            rest.get(1..) == other.get(1..) || rest.get(1..) == Some(other) || other.get(1..) == Some(rest)
+        }
+    }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{check, syntax};
 use crate::Format;
-use crate::report::{Problem, Report};
+use crate::report::{Problem, Report, is_one_of};
 use crate::service::{Backend, Endpoint, Listener, Port, Protocol, Service};
 use crate::tree::Node;
 use crate::units;
@@ -24,7 +24,7 @@ const REAL_DROPPED: &str = "notify_down notify_up smtp_alert snmp_name warmup";
 const MAX_RANGE: u32 = 32;
 
 pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Result<Service, Problem> {
-    server.check_children(report, TRANSLATED, DROPPED)?;
+    syntax::check_keywords(report, server, TRANSLATED, DROPPED)?;
     for (name, neutral) in [("quorum", "1"), ("hysteresis", "0")] {
         if let Some(directive) = server.last(name).filter(|directive| directive.value() != neutral) {
             return Err(Problem::unsupported(
@@ -40,7 +40,14 @@ pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Resu
         Some((line, name)) if name != "TCP" && name != "UDP" => {
             return Err(Problem::new(line, format!("the protocol {name} is not supported")));
         }
-        found => found.is_some_and(|(_, name)| name == "UDP"),
+        Some((_, name)) => name == "UDP",
+        None => {
+            report.warn(
+                server.line,
+                "without `protocol`, keepalived serves UDP, and so does the import",
+            );
+            true
+        }
     };
     let sockets = sockets(root, server)?;
     let name = match server.args()[..] {
@@ -61,7 +68,7 @@ pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Resu
         }
     }
     check::apply(report, root, server, &mut backend, &sockets)?;
-    scheduler(server, &mut backend)?;
+    scheduler(report, server, &mut backend)?;
     persistence(server, &mut backend)?;
     idle_timeout(root, is_udp, &mut backend)?;
     let listeners = sockets.iter().map(|(address, port)| Listener {
@@ -139,14 +146,15 @@ fn forwarding(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resu
         .last("lb_kind lvs_method")
         .map_or((server.line, "NAT"), |kind| (kind.line, kind.value()));
     let mode = match method {
-        "NAT" => {
-            report.warn(
-                line,
-                "Guideway's NAT also rewrites the source: real servers see the virtual address, not the client's",
+        "NAT" => "NAT",
+        "DR" => "DirectReturn",
+        "nat" | "dr" | "tun" => {
+            let message = format!(
+                "keepalived knows only upper-case methods and uses NAT in place of {method}, and so does the import"
             );
+            report.warn(line, message);
             "NAT"
         }
-        "DR" => "DirectReturn",
         other => {
             return Err(Problem::new(
                 line,
@@ -155,13 +163,16 @@ fn forwarding(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resu
         }
     };
     backend.policy["forwarding"]["mode"] = json!(mode);
+    if mode == "NAT" {
+        backend.policy["forwarding"]["preserveClientAddress"] = json!(true);
+    }
     Ok(method == "DR")
 }
 
 /// The endpoints of the real servers in order, and then that of the sorry server.
 fn real_servers(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Result<(), Problem> {
     for real in server.all("real_server").into_iter().chain(server.last("sorry_server")) {
-        real.check_children(report, REAL_TRANSLATED, REAL_DROPPED)?;
+        syntax::check_keywords(report, real, REAL_TRANSLATED, REAL_DROPPED)?;
         let port = match real.args()[..] {
             [_] | [_, "0"] => Port::Offset(0),
             [_, port] => Port::Fixed(units::port(real.line, port)?),
@@ -194,10 +205,17 @@ fn real_servers(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Re
     if backend.endpoints.is_empty() {
         return Err(Problem::new(server.line, "it has no `real_server`"));
     }
+    if let ([real], [_]) = (&server.all("real_server")[..], &backend.endpoints[..])
+        && let Some(script) = real.last("notify_down")
+    {
+        let message = "`notify_down` of a lone server usually stops keepalived, so that the peer's server takes over; \
+                       remove it, and name that server as `sorry_server`";
+        return Err(Problem::new(script.line, message));
+    }
     Ok(())
 }
 
-fn scheduler(server: &Node, backend: &mut Backend) -> Result<(), Problem> {
+fn scheduler(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Result<(), Problem> {
     let (line, name) = server
         .last("lb_algo lvs_sched")
         .map_or((server.line, "wlc"), |found| (found.line, found.value()));
@@ -224,7 +242,16 @@ fn scheduler(server: &Node, backend: &mut Backend) -> Result<(), Problem> {
             backend.use_in_order();
             "RoundRobin"
         }
-        other => return Err(Problem::unsupported(line, &format!("the scheduler {other}"))),
+        other if is_one_of(other, "dh lblc lblcr nq ovf sed twos") => {
+            return Err(Problem::unsupported(line, &format!("the scheduler {other}")));
+        }
+        other => {
+            report.warn(
+                line,
+                format!("keepalived uses wlc in place of the unknown scheduler {other}, and so does the import"),
+            );
+            "LeastConnections"
+        }
     };
     backend.policy["loadBalancer"]["type"] = json!(algorithm);
     Ok(())

@@ -55,26 +55,19 @@ pub(super) fn policy(scope: &Scope<'_>, has_ipv6: bool, is_udp: bool) -> Result<
 }
 
 /// `proxyProtocol` of a listener. nginx reads every peer's header, and believes only those of `set_real_ip_from`.
-pub(super) fn proxy_protocol(scope: &Scope<'_>, line: usize, uses_address: bool) -> Result<Value, Problem> {
-    let peers = scope.all("set_real_ip_from");
-    if !uses_address {
-        return Ok(json!({ "trustedCIDRs": ["0.0.0.0/0", "::/0"] }));
-    }
-    if peers.is_empty() {
-        return Err(Problem::access(
-            line,
-            "using the peer's address behind `proxy_protocol` without `set_real_ip_from`",
-        ));
-    }
+pub(super) fn proxy_protocol(scope: &Scope<'_>, uses_address: bool) -> Result<Value, Problem> {
     let mut trusted = Vec::new();
-    for peer in peers {
+    for peer in scope.all("set_real_ip_from") {
         trusted.extend(networks(peer)?.iter().map(IpNet::to_string));
     }
-    scope.report.warn(
-        line,
-        "peers outside `set_real_ip_from` are refused, instead of having their PROXY header ignored",
-    );
-    Ok(json!({ "trustedCIDRs": trusted }))
+    if trusted.is_empty() && !uses_address {
+        return Ok(json!({ "trustedCIDRs": ["0.0.0.0/0", "::/0"] }));
+    }
+    if trusted.is_empty() {
+        // The list must not be empty, and no peer has this address.
+        trusted.push("0.0.0.0/32".to_owned());
+    }
+    Ok(json!({ "trustedCIDRs": trusted, "ignoreUntrusted": true }))
 }
 
 fn networks(rule: &Node) -> Result<Vec<IpNet>, Problem> {

@@ -1,9 +1,11 @@
-//! Evaluates `proxy_pass` for each server name, through the maps of `$ssl_preread_server_name` and `$server_port`.
+//! Evaluates `proxy_pass` for each server name, through the maps of `$ssl_preread_server_name`, `$ssl_preread_protocol` and
+//! `$server_port`.
 
 use std::collections::BTreeMap;
 
 use super::Scope;
 use crate::report::{Problem, is_one_of};
+use crate::service::{PLAINTEXT_HOSTNAME, wider_names};
 use crate::tree::{MAX_DEPTH, Node};
 
 /// The upstream or address for each hostname or wildcard. The empty name stands for all others, and an empty target refuses.
@@ -12,18 +14,9 @@ pub(super) type Targets = BTreeMap<String, String>;
 /// `port` replaces `$server_port` in a map's key. In an address, the variable is kept.
 pub(super) fn targets(scope: &Scope<'_>, pass: &Node, port: u16, is_terminated: bool) -> Result<Targets, Problem> {
     let mut targets = evaluate(scope, pass.line, pass.value(), port, is_terminated, 0)?;
-    let all = targets.clone();
-    for (name, target) in all.iter().filter(|(name, _)| !name.is_empty()) {
-        let bare = name.trim_start_matches("*.");
-        let mut wider = bare
-            .match_indices('.')
-            .map(|(dot, _)| format!("*{}", &bare[dot..]))
-            .chain([String::new()]);
-        if target.is_empty()
-            && wider
-                .find_map(|wider| all.get(&wider))
-                .is_some_and(|wider| !wider.is_empty())
-        {
+    for (name, target) in &targets {
+        let fallback = wider_names(name).iter().find_map(|wider| targets.get(wider));
+        if target.is_empty() && fallback.is_some_and(|fallback| !fallback.is_empty()) {
             return Err(Problem::access(
                 pass.line,
                 &format!("refusing {name} while serving the names around it"),
@@ -82,6 +75,14 @@ fn evaluate(
         "$ssl_preread_server_name" if !is_terminated && scope.is_on("ssl_preread") => {
             by_name(scope, map, entries, default)?
         }
+        // The protocol is empty without TLS.
+        "$ssl_preread_protocol"
+            if !is_terminated && scope.is_on("ssl_preread") && entries.clone().all(|entry| entry.name().is_empty()) =>
+        {
+            let mut targets = evaluate(scope, map.line, default, port, is_terminated, depth + 1)?;
+            targets.extend(entries.map(|entry| (PLAINTEXT_HOSTNAME.to_owned(), entry.value().to_owned())));
+            targets
+        }
         "$ssl_server_name" if is_terminated => by_name(scope, map, entries, default)?,
         // Without `ssl_preread`, the name is empty.
         "$ssl_preread_server_name" if !is_terminated && map.last("").is_none() => {
@@ -114,7 +115,7 @@ fn by_name<'a>(
     for entry in plain.into_iter().chain(regexes) {
         let key = entry.name().to_ascii_lowercase();
         let names = match key.strip_prefix('~') {
-            Some(regex) => regex_names(scope, entry.line, regex.strip_prefix('*').unwrap_or(regex)),
+            Some(regex) => regex_names(regex.strip_prefix('*').unwrap_or(regex)),
             None if key.is_empty() && entry.value() == default => continue,
             None if has_wildcards && key.starts_with('.') => Some(vec![key[1..].to_owned(), format!("*{key}")]),
             // Without `hostnames`, these are literal strings that no client sends.
@@ -146,20 +147,15 @@ fn by_name<'a>(
     Ok(targets)
 }
 
-/// The names of a regular expression for one name, or for the subdomains of one.
-fn regex_names(scope: &Scope<'_>, line: usize, regex: &str) -> Option<Vec<String>> {
+/// The names of a regular expression for one name, or for the subdomains of one. An unescaped dot matches more than that.
+fn regex_names(regex: &str) -> Option<Vec<String>> {
     let regex = regex.strip_suffix('$')?;
-    let literal = |text: &str| {
-        if text.replace("\\.", "").contains('.') {
-            scope.report.warn(line, "an unescaped dot is taken to match only a dot");
-        }
-        text.replace("\\.", ".")
-    };
+    let literal = |text: &str| (!text.replace("\\.", "").contains('.')).then(|| text.replace("\\.", "."));
     let after = |prefixes: &[&str]| {
         prefixes
             .iter()
             .find_map(|prefix| regex.strip_prefix(prefix))
-            .map(literal)
+            .and_then(literal)
     };
     if let Some(domain) = after(&["^(.*\\.)?", "^(.+\\.)?", "(^|\\.)"]) {
         return Some(vec![format!("*.{domain}"), domain]);

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{Scope, access, is_parameter, map, syntax, tls, upstream};
 use crate::Format;
 use crate::report::Problem;
-use crate::service::{self, Backend, Listener, Protocol, Service};
+use crate::service::{self, Backend, Listener, PLAINTEXT_HOSTNAME, Protocol, Service};
 use crate::tree::Node;
 use crate::units::{self, HOUR_MS};
 
@@ -100,8 +100,8 @@ fn listener(
                 "`proxy_ssl` cannot be combined with TLS passthrough",
             ));
         }
-        if let Some(backend) = default.and_then(|key| backends.get(&key)) {
-            backend.check_default_of_sni_router(scope.report, listen.line)?;
+        if default.is_some() || listener.routes.contains_key(PLAINTEXT_HOSTNAME) {
+            listener.policy["tls"]["plaintextHostname"] = json!(PLAINTEXT_HOSTNAME);
         }
         listener.protocol = Protocol::Passthrough;
         listener.policy["timeout"]["tls"]["handshakeTimeout"] =
@@ -111,7 +111,7 @@ fn listener(
         tls::terminate(scope, listen.line, &mut listener)?;
     }
     if has_header {
-        listener.policy["proxyProtocol"] = access::proxy_protocol(scope, listen.line, uses_address)?;
+        listener.policy["proxyProtocol"] = access::proxy_protocol(scope, uses_address)?;
     }
     if listen.flags.contains(&"so_keepalive") && !is_udp {
         listener.policy["tcpKeepalive"] = json!({});

@@ -83,8 +83,12 @@ fn endpoint(line: usize, address: &str) -> Result<Endpoint, Problem> {
 }
 
 fn servers(scope: &Scope<'_>, upstream: &Node, backend: &mut Backend) -> Result<(), Problem> {
-    let mut shared = None;
-    for server in upstream.all("server") {
+    let (mut shared, servers) = (None, upstream.all("server"));
+    let backups = servers
+        .iter()
+        .filter(|server| server.args().contains(&"backup"))
+        .count();
+    for server in servers {
         let line = server.line;
         let mut endpoint = endpoint(line, server.value())?;
         let mut limits = Limits {
@@ -106,13 +110,11 @@ fn servers(scope: &Scope<'_>, upstream: &Node, backend: &mut Backend) -> Result<
         }
         if server.args().contains(&"down") {
             endpoint.weight = 0;
-        } else if endpoint.is_backup && shared.is_some_and(|shared: Limits| shared.max_conns == limits.max_conns) {
-            if shared != Some(limits) {
-                scope.report.warn(
-                    line,
-                    "a backup server gets the `max_fails` and `fail_timeout` of the primary servers",
-                );
-            }
+        } else if endpoint.is_backup
+            && backups == 1
+            && shared.is_some_and(|shared: Limits| shared.max_conns == limits.max_conns)
+        {
+            // No other server would take the clients of a lone backup server, so its ejection moves none.
         } else if *shared.get_or_insert(limits) != limits {
             return Err(Problem::new(
                 line,
@@ -124,10 +126,7 @@ fn servers(scope: &Scope<'_>, upstream: &Node, backend: &mut Backend) -> Result<
     let limits = shared.ok_or_else(|| Problem::new(upstream.line, "the upstream has no server that is not `down`"))?;
     if limits.max_conns > 0 {
         if backend.endpoints.iter().any(|endpoint| endpoint.is_backup) {
-            return Err(Problem::unsupported(
-                upstream.line,
-                "overflowing to a backup server at `max_conns`",
-            ));
+            backend.spec["standby"]["overflow"] = json!(true);
         }
         backend.policy["circuitBreaker"] =
             json!({ "perEndpoint": { "maxConnections": limits.max_conns }, "maxPendingRequests": 0 });

@@ -54,6 +54,7 @@ fn checks_keep_their_protocol() {
             "/proxyProtocol",
             json!("V1"),
         ),
+        ("default-server inter 3s", "/retryInterval", json!("3s")),
         ("option mysql-check", "/type", json!("MySQL")),
         ("option ssl-hello-chk", "/type", json!("TLS")),
         (
@@ -97,9 +98,13 @@ fn checks_keep_their_protocol() {
 #[test]
 fn inexact_translation_omits_service() {
     for directives in [
-        "balance first\ndefault-server maxconn 5",
+        "balance first\ndefault-server maxconn 5\nserver c 10.0.0.3:1 check backup",
         "balance rdp-cookie",
-        "stick on dst",
+        "stick on dst_port",
+        "stick on dst\nstick on src",
+        "server c 10.0.0.3:1 track c",
+        "server c 10.0.0.3:1 track missing/a",
+        "use-server a if { nbsrv(db) ge 2 }",
         "option external-check",
         "server c 10.0.0.3:1 check fall 9",
         "server c 10.0.0.3:1 check observe layer4",
@@ -155,4 +160,46 @@ fn a_verified_tls_server_gets_a_backend_tls_policy() {
         json!({"hostname": "db.lan", "caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": "both"}]})
     );
     assert!(!format!("{:?}", import.objects).contains("PRIVATE KEY"));
+}
+
+#[test]
+fn timeout_check_limits_only_reading() {
+    for (directives, expected) in [
+        ("timeout connect 1s", json!("1s")),
+        ("timeout connect 9s", json!(null)),
+        ("timeout connect 1s\noption httpchk", json!("10s")),
+    ] {
+        let import = complete(&listen(&format!(
+            "{directives}\ntimeout check 10s\nserver a 10.0.0.1:1 check"
+        )));
+        let backend = spec(&import, "Backend", "db");
+        assert_eq!(backend["healthCheck"]["active"]["timeout"], expected, "{directives}");
+    }
+}
+
+#[test]
+fn tracking_servers_get_the_tracked_check() {
+    let import = complete(&listen(
+        "default-server send-proxy on-marked-down shutdown-sessions\n\
+         server a 10.0.0.1:1 track relay/a\nserver b 10.0.0.2:1 track probes/b\n\
+         backend relay\nserver a 10.0.0.7:7 track probes/a\n\
+         backend probes\noption httpchk /up\ndefault-server check inter 1s\nserver a 10.0.0.1:80\nserver b 10.0.0.9:80",
+    ));
+    let backend = spec(&import, "Backend", "db");
+    assert_eq!(
+        backend["endpoints"],
+        json!([{"ip": "10.0.0.1", "port": 1}, {"ip": "10.0.0.2", "port": 1, "healthCheck": {"ip": "10.0.0.9"}}])
+    );
+    let check = &backend["healthCheck"];
+    let active = &check["active"];
+    assert_eq!(active["overrides"], json!({"port": 80}));
+    assert_eq!(
+        [
+            &active["http"]["path"],
+            &active["interval"],
+            &active["proxyProtocol"],
+            &check["sessionsOnDown"]
+        ],
+        ["/up", "1s", "None", "Close"]
+    );
 }

@@ -98,3 +98,51 @@ fn sni_map_and_use_server_become_routes() {
         json!([{"ip": "10.0.0.3", "port": 1}])
     );
 }
+
+#[test]
+fn plaintext_clients_keep_their_backend() {
+    let file = |rules: &str| {
+        format!(
+            "frontend f\nbind :443\n{rules}\nbackend web\nserver a 10.0.0.1:443\nbackend ssh\nserver a 10.0.0.2:22\n"
+        )
+    };
+    let by_name = "use_backend web if { req.ssl_sni a.example }";
+    for (rules, hostname, ssh_names) in [
+        (
+            format!("{by_name}\ndefault_backend ssh"),
+            json!("plaintext.invalid"),
+            json!(null),
+        ),
+        (
+            "use_backend web if { req.ssl_hello_type 1 }\ndefault_backend ssh".to_owned(),
+            json!("plaintext.invalid"),
+            json!(["plaintext.invalid"]),
+        ),
+        (
+            format!("{by_name}\nuse_backend ssh if {{ req.ssl_hello_type 1 }}"),
+            json!(null),
+            json!(null),
+        ),
+    ] {
+        let import = complete(&file(&format!("tcp-request inspect-delay 2s\n{rules}")));
+        assert!(import.diagnostics.is_empty(), "{:?}", import.diagnostics);
+        let policy = spec(&import, "ClientTrafficPolicy", "f-tls-443");
+        assert_eq!(policy["tls"]["plaintextHostname"], hostname, "{rules}");
+        assert_eq!(spec(&import, "TLSRoute", "ssh")["hostnames"], ssh_names, "{rules}");
+    }
+}
+
+#[test]
+fn undotted_suffix_must_make_no_difference() {
+    let file = |rules: &str| {
+        crate::translate(&format!(
+            "frontend f\nbind :443\n{rules}\nuse_backend b if {{ req.ssl_sni -m end shop.example }}\ndefault_backend a\n\
+             backend a\nserver a 10.0.0.1:1\nbackend b\nserver a 10.0.0.2:1\n"
+        ))
+    };
+    let import = file("");
+    assert_eq!(import.left_out, ["frontend f"]);
+    assert!(import.diagnostics[0].message.contains("the suffix .shop.example"));
+    let import = file("use_backend b if { req.ssl_sni -m end .example }");
+    assert_eq!(spec(&import, "TLSRoute", "b")["hostnames"], json!(["*.example"]));
+}
