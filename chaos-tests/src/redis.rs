@@ -22,10 +22,25 @@ pub struct Redis {
 impl Redis {
     /// Serves on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> Redis {
+        Redis::start_as(address, port, false)
+    }
+
+    /// A Sentinel that monitors nothing yet.
+    pub fn start_sentinel(address: Ipv4Addr, port: u16) -> Redis {
+        Redis::start_as(address, port, true)
+    }
+
+    fn start_as(address: Ipv4Addr, port: u16, is_sentinel: bool) -> Redis {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
+        // A Sentinel keeps its state in its configuration file.
+        let file = folder.path().join("redis.conf");
+        std::fs::write(&file, "").expect("a new file");
         unprivileged::own(folder.path());
         let mut arguments = unprivileged::arguments();
         arguments.push(program::find("redis-server").display().to_string());
+        if is_sentinel {
+            arguments.extend([file.display().to_string(), "--sentinel".to_owned()]);
+        }
         let options = [
             ("--bind", address.to_string()),
             ("--port", port.to_string()),

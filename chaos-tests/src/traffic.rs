@@ -155,6 +155,16 @@ impl Session {
     }
 }
 
+/// Sends `first` from an address, and returns the first line of the answer.
+pub fn greeting_after(listener: SocketAddr, from: impl Into<IpAddr>, first: &str) -> io::Result<String> {
+    let mut stream = connect_from(listener, SocketAddr::new(from.into(), 0))?;
+    stream.set_read_timeout(Some(crate::wait::DEADLINE))?;
+    stream.write_all(first.as_bytes())?;
+    let mut line = String::new();
+    BufReader::new(stream).read_line(&mut line)?;
+    Ok(line.trim_end().to_owned())
+}
+
 /// Connects from this address and, unless it is 0, port. Dropping the socket resets it, so that the port is reusable at
 /// once.
 ///

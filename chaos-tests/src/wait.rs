@@ -16,6 +16,15 @@ pub fn until<T>(what: &str, probe: impl FnMut() -> Result<T, String>) -> T {
     until_within(DEADLINE, what, probe)
 }
 
+/// Waits until `observe` gives the expected value.
+#[track_caller]
+pub fn until_equal<T: std::fmt::Debug + PartialEq>(what: &str, expected: &T, mut observe: impl FnMut() -> T) {
+    until(&format!("{what} gives {expected:?}"), || {
+        let found = observe();
+        (found == *expected).then_some(()).ok_or_else(|| format!("{found:?}"))
+    });
+}
+
 /// [`until`] with another deadline.
 pub fn until_within<T>(deadline: Duration, what: &str, mut probe: impl FnMut() -> Result<T, String>) -> T {
     let start = Instant::now();

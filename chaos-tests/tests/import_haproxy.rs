@@ -3,9 +3,10 @@
 //!
 //! Needs HAProxy and the tools: openssl.
 
+mod single_writer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
@@ -51,10 +52,7 @@ impl Pair {
     /// Waits until `observe` gives the expected result through each of the two.
     fn agree<T: Debug + PartialEq>(&self, port: u16, expected: &T, mut observe: impl FnMut(SocketAddr) -> T) {
         for (name, address) in ["HAProxy", "Guideway"].into_iter().zip(self.addresses) {
-            wait::until(&format!("{name} gives {expected:?}"), || {
-                let found = observe(SocketAddr::from((address, port)));
-                (found == *expected).then_some(()).ok_or_else(|| format!("{found:?}"))
-            });
+            wait::until_equal(name, expected, || observe(SocketAddr::from((address, port))));
         }
     }
 }
@@ -120,33 +118,6 @@ fn weights_and_backups_agree() {
 }
 
 #[test]
-fn single_writer_idioms_agree() {
-    let cluster = Cluster::start();
-    let (ports, client) = ([(); 3].map(|()| cluster.free_port()), cluster.addresses().client(0));
-    let [red, blue, green] = endpoints(&cluster);
-    let ([a, b, c], [first, counted, probed]) = ([&red, &blue, &green].map(Endpoint::address), ports);
-    let sections = format!(
-        " default-server check inter 500\nlisten first\n bind ADDRESS:{first}\n balance first\n server a {a}\n server b {b}\n server c {c}\n\
-         frontend counted\n bind ADDRESS:{counted}\n use_backend spare if {{ nbsrv(main) lt 1 }}\n default_backend main\n\
-         backend main\n server a {a}\nbackend spare\n server b {b}\n\
-         listen probed\n bind ADDRESS:{probed}\n option tcp-check\n tcp-check expect rstring ^blue\n tcp-check send auth\\n\n \
-         tcp-check expect string auth\n server b {b}\n server c {c}"
-    );
-    let pair = Pair::start(&cluster, first, &sections);
-    let expect = |port: u16, label: &str| {
-        pair.agree(port, &format!("{label}=6"), |listener| {
-            count_by_label((0..6).map(|_| backend_for(listener, client)))
-        });
-    };
-    expect(first, "red");
-    expect(counted, "red");
-    expect(probed, "blue");
-    drop(red);
-    expect(first, "blue");
-    expect(counted, "blue");
-}
-
-#[test]
 fn least_connections_and_stickiness_agree() {
     let cluster = Cluster::start();
     let (least, sticky, shared) = (cluster.free_port(), cluster.free_port(), cluster.free_port());
@@ -207,14 +178,8 @@ fn source_acls_and_the_proxy_protocol_agree() {
 
     pair.agree(proxied, &[true, false, false], |listener| {
         [(first, third), (first, second), (third, first)].map(|(peer, claimed)| {
-            let greeting = traffic::connect_from(listener, SocketAddr::from((peer, 0))).and_then(|mut stream| {
-                stream.set_read_timeout(Some(wait::DEADLINE))?;
-                stream.write_all(format!("PROXY TCP4 {claimed} {} 4711 {proxied}\r\n", listener.ip()).as_bytes())?;
-                let mut line = String::new();
-                BufReader::new(stream).read_line(&mut line)?;
-                Ok(line)
-            });
-            greeting.is_ok_and(|line| line == "red\n")
+            let header = format!("PROXY TCP4 {claimed} {} 4711 {proxied}\r\n", listener.ip());
+            traffic::greeting_after(listener, peer, &header).is_ok_and(|label| label == "red")
         })
     });
 }
@@ -249,6 +214,65 @@ fn sni_routing_agrees() {
             tls_server::subject(listener, arguments)
         });
     }
+}
+
+#[test]
+fn tls_and_plaintext_on_one_port_agree() {
+    let cluster = Cluster::start();
+    let port = cluster.free_port();
+    let web = TlsServer::start(
+        cluster.addresses().endpoint(0),
+        port,
+        &Certificate::make(cluster.directory(), "web"),
+    );
+    let ssh = Endpoint::start("ssh", cluster.addresses().endpoint(1));
+    let sections = format!(
+        "frontend both\n bind ADDRESS:{port}\n tcp-request inspect-delay 1s\n \
+         tcp-request content accept if {{ req.ssl_hello_type 1 }}\n use_backend web if {{ req.ssl_hello_type 1 }}\n \
+         default_backend ssh\nbackend web\n server a {}\nbackend ssh\n server a {}",
+        web.address(),
+        ssh.address()
+    );
+    let pair = Pair::start(&cluster, port, &sections);
+    pair.agree(port, &Ok("CN=web".to_owned()), |listener| {
+        tls_server::subject(listener, &["-servername", "a.example"])
+    });
+    let client = cluster.addresses().client(0);
+    // The second client waits for the server.
+    for first in ["SSH-2.0-client\n", ""] {
+        pair.agree(port, &Some("ssh".to_owned()), |listener| {
+            traffic::greeting_after(listener, client, first).ok()
+        });
+    }
+}
+
+/// The usual file for Kubernetes API servers, and the same with a check port per server.
+#[test]
+fn https_checks_agree() {
+    let cluster = Cluster::start();
+    let [own, apart, first, second] = [(); 4].map(|()| cluster.free_port());
+    let host = |number: u8| cluster.addresses().endpoint(number);
+    let certificate = Certificate::make(cluster.directory(), "api");
+    // Plain servers accept connections, and fail a check over TLS.
+    let [red, blue, _] = endpoints(&cluster);
+    let api = TlsServer::start(host(0), first, &certificate);
+    let _plain = Endpoint::start_at("plain", SocketAddr::from((host(1), second)));
+    let check = "option httpchk GET /readyz\n http-check expect status 200\n default-server check check-ssl verify none inter 1s";
+    let sections = format!(
+        "listen apart\n bind ADDRESS:{apart}\n {check}\n server a {} port {first}\n server b {} port {second}\n\
+         listen own\n bind ADDRESS:{own}\n {check}\n server a {}\n server b {}",
+        red.address(),
+        blue.address(),
+        api.address(),
+        blue.address()
+    );
+    let pair = Pair::start(&cluster, apart, &sections);
+    pair.agree(apart, &"red=4".to_owned(), |listener| {
+        count_by_label((0..4).map(|_| backend_for(listener, cluster.addresses().client(0))))
+    });
+    pair.agree(own, &[(); 2].map(|()| Ok("CN=api".to_owned())), |listener| {
+        [(); 2].map(|()| tls_server::subject(listener, &[]))
+    });
 }
 
 #[test]
@@ -309,6 +333,11 @@ fn skipped_service_sets_the_exit_code() {
     for (text, message) in [
         ("listen web\n mode http\n bind :1\n", "in TCP mode"),
         ("stream {\n}\n", "guideway import nginx haproxy.cfg"),
+        ("vrrp_instance a {\n}\n", "guideway import keepalived haproxy.cfg"),
+        (
+            "apiVersion: metallb.io/v1beta1\n",
+            "guideway import metallb haproxy.cfg",
+        ),
         ("\nbind :1\n", "haproxy.cfg:2: "),
     ] {
         let Printed { out, err } = import(folder.path(), text, 1);

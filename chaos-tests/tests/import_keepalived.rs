@@ -4,6 +4,7 @@
 
 use guideway_chaos_tests::lab::traffic::{self, PORT, Servers};
 use guideway_chaos_tests::lab::{Lab, OUTSIDE, Setup};
+use guideway_chaos_tests::traffic::Session;
 use guideway_chaos_tests::wait;
 use rustix::process::Signal;
 
@@ -42,4 +43,26 @@ fn cut_over_from_haproxy_with_keepalived() {
     lab.settled(address);
     assert!(!lab.boxes().has_address(OUTSIDE, address));
     traffic::connect(&lab, address);
+
+    assert_wildcard_binds_share_an_address(&lab, &servers);
+}
+
+/// `--address` and `--pool` in place of keepalived's file.
+fn assert_wildcard_binds_share_an_address(lab: &Lab, servers: &Servers) {
+    let (address, file) = (lab.v4(101), lab.boxes().folder(1).join("two.cfg"));
+    let ports = [PORT + 1, PORT + 2];
+    let sections = ports.map(|port| format!("listen p{port}\n bind *:{port}\n server a {}\n", servers.tcp.address()));
+    std::fs::write(&file, sections.concat()).expect("a file");
+    let file = file.display();
+    lab.must(
+        1,
+        &format!("guideway import haproxy {file} --address {address} --pool extra >{file}.yaml"),
+    );
+    lab.guideway(1, &format!("apply -f {file}.yaml"))
+        .expect("valid manifests");
+    for port in ports {
+        wait::until(&format!("port {port} answers"), || {
+            Session::open((address, port).into(), lab.v4(OUTSIDE)).map_err(|error| error.to_string())
+        });
+    }
 }

@@ -2,7 +2,9 @@
 //!
 //! Needs nginx and the tools: openssl.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::fmt::Debug;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::command_line::CommandLine;
@@ -10,6 +12,48 @@ use guideway_chaos_tests::process::Process;
 use guideway_chaos_tests::tls_server::{self, TlsServer};
 use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, program, wait};
+
+/// Both load balancers on one configuration. They cannot share a socket, so `ADDRESS` stands for an address of each.
+struct Pair {
+    /// nginx's address, and that of a node.
+    addresses: [Ipv4Addr; 2],
+    _nginx: Process,
+}
+
+impl Pair {
+    /// Writes `nginx.conf` with this `stream` block in the cluster's directory.
+    fn start(cluster: &Cluster, stream: &str) -> Pair {
+        let (directory, own) = (cluster.directory().display(), cluster.addresses().endpoint(20));
+        let write = |name: &str, text: &str| std::fs::write(cluster.directory().join(name), text).expect("a file");
+        let config = format!(
+            "load_module /usr/lib/nginx/modules/ngx_stream_module.so;\ndaemon off;\nmaster_process off;\n\
+             pid {directory}/nginx.pid;\nevents {{}}\nstream {{\n{stream}\n}}"
+        );
+        write("real.conf", &config.replace("ADDRESS", &own.to_string()));
+        write("nginx.conf", &config.replace("ADDRESS", "*"));
+        let nginx = Process::start(
+            program::find("nginx"),
+            ["-e", "stderr", "-c", &format!("{directory}/real.conf")],
+        );
+        let mut import = program::command(&binary::guideway().to_string_lossy());
+        write(
+            "imported.yaml",
+            &program::must(import.args(["import", "nginx", &format!("{directory}/nginx.conf")])),
+        );
+        CommandLine::new(cluster.kubeconfig()).must(&format!("apply -f {directory}/imported.yaml"));
+        Pair {
+            addresses: [own, cluster.addresses().base()],
+            _nginx: nginx,
+        }
+    }
+
+    /// Waits until `observe` gives the expected result through each of the two.
+    fn agree<T: Debug + PartialEq>(&self, port: u16, expected: &T, mut observe: impl FnMut(SocketAddr) -> T) {
+        for (name, address) in ["nginx", "Guideway"].into_iter().zip(self.addresses) {
+            wait::until_equal(name, expected, || observe(SocketAddr::from((address, port))));
+        }
+    }
+}
 
 #[test]
 fn weights_acls_and_sni_agree() {
@@ -27,57 +71,78 @@ fn weights_acls_and_sni_agree() {
         endpoints.each_ref().map(Endpoint::address),
         servers.each_ref().map(TlsServer::address),
     );
-    let (allowed, denied, own) = (addresses.client(0), addresses.client(1), addresses.endpoint(20));
-    let directory = cluster.directory().display();
-    let write = |name: &str, text: &str| std::fs::write(cluster.directory().join(name), text).expect("a file");
-    let config = format!(
-        "load_module /usr/lib/nginx/modules/ngx_stream_module.so;\ndaemon off;\nmaster_process off;\npid {directory}/nginx.pid;\n\
-         events {{}}\nstream {{\n include *.upstream;\n\
+    let (allowed, denied) = (addresses.client(0), addresses.client(1));
+    let upstream = format!("upstream db {{ server {red} weight=3; server {blue}; }}");
+    std::fs::write(cluster.directory().join("db.upstream"), upstream).expect("a file");
+    let stream = format!(
+        "include *.upstream;\n\
          map $ssl_preread_server_name $name {{ hostnames; *.shop.example {shop}; default {rest}; }}\n\
+         map $ssl_preread_protocol $target {{ '' {red}; default $name; }}\n\
          server {{ listen ADDRESS:{plain}; deny {denied}; proxy_pass db; }}\n\
-         server {{ listen ADDRESS:{tls}; ssl_preread on; proxy_pass $name; }}\n}}"
+         server {{ listen ADDRESS:{tls}; ssl_preread on; proxy_pass $target; }}"
     );
-    write(
-        "db.upstream",
-        &format!("upstream db {{ server {red} weight=3; server {blue}; }}"),
-    );
-    write("real.conf", &config.replace("ADDRESS", &own.to_string()));
-    write("nginx.conf", &config.replace("ADDRESS", "*"));
-    let arguments = [
-        "-e".to_owned(),
-        "stderr".to_owned(),
-        "-c".to_owned(),
-        format!("{directory}/real.conf"),
-    ];
-    let _nginx = Process::start(program::find("nginx"), arguments);
-    let mut import = program::command(&binary::guideway().to_string_lossy());
-    write(
-        "imported.yaml",
-        &program::must(import.args(["import", "nginx", &format!("{directory}/nginx.conf")])),
-    );
-    CommandLine::new(cluster.kubeconfig()).must(&format!("apply -f {directory}/imported.yaml"));
+    let pair = Pair::start(&cluster, &stream);
+    let apply = format!("apply -f {}/nginx.conf", cluster.directory().display());
+    CommandLine::new(cluster.kubeconfig()).fails(1, &apply, "guideway import nginx");
 
-    CommandLine::new(cluster.kubeconfig()).fails(
-        1,
-        &format!("apply -f {directory}/nginx.conf"),
-        "guideway import nginx",
+    pair.agree(plain, &[6, 2, 0], |listener| {
+        [(allowed, "red"), (allowed, "blue"), (denied, "red")].map(|(client, wanted)| {
+            let answers = (0..8).map(|_| traffic::ask(listener, client));
+            answers
+                .filter(|answer| matches!(answer, Ok(Answer::Label(label)) if label == wanted))
+                .count()
+        })
+    });
+    pair.agree(
+        tls,
+        &["CN=shop", "CN=rest"].map(|name| Ok(name.to_owned())),
+        |listener| {
+            ["a.b.shop.example", "shop.example"].map(|name| tls_server::subject(listener, &["-servername", name]))
+        },
     );
+    pair.agree(tls, &Some("red".to_owned()), |listener| {
+        traffic::greeting_after(listener, allowed, "SSH-2.0-client\n").ok()
+    });
+}
 
-    for address in [own, addresses.base()] {
-        wait::until(&format!("{address} balances, refuses and routes"), || {
-            let count = |client: Ipv4Addr, wanted: &str| {
-                let answers = (0..8).map(|_| traffic::ask(SocketAddr::from((address, plain)), client));
-                answers
-                    .filter(|answer| matches!(answer, Ok(Answer::Label(label)) if label == wanted))
-                    .count()
-            };
-            let counts = [count(allowed, "red"), count(allowed, "blue"), count(denied, "red")];
-            let subjects = ["a.b.shop.example", "shop.example"].map(|name| {
-                tls_server::subject(SocketAddr::from((address, tls)), &["-servername", name]).unwrap_or_default()
-            });
-            (counts == [6, 2, 0] && subjects == ["CN=shop", "CN=rest"])
-                .then_some(())
-                .ok_or(format!("{counts:?} {subjects:?}"))
-        });
-    }
+#[test]
+fn real_ip_and_udp_agree() {
+    let cluster = Cluster::start();
+    let (addresses, proxied, udp) = (cluster.addresses(), cluster.free_port(), cluster.free_port());
+    let red = Endpoint::start("red", addresses.endpoint(0));
+    let collectors = [1, 2].map(|number| UdpSocket::bind((addresses.endpoint(number), 0)).expect("a free port"));
+    let [first, second] = collectors
+        .each_ref()
+        .map(|socket| socket.local_addr().expect("it is bound"));
+    let [balancer, other, denied] = [0, 1, 2].map(|number| addresses.client(number));
+    let stream = format!(
+        "server {{ listen ADDRESS:{proxied} proxy_protocol; set_real_ip_from {balancer}; deny {denied}; proxy_pass {}; }}\n\
+         upstream logs {{ server {first} down; server {second}; }}\n\
+         server {{ listen ADDRESS:{udp} udp; proxy_responses 0; proxy_pass logs; }}",
+        red.address()
+    );
+    let pair = Pair::start(&cluster, &stream);
+    // Only the balancer's header counts.
+    pair.agree(proxied, &[true, false, true, false], |listener| {
+        [(balancer, other), (balancer, denied), (other, denied), (denied, other)].map(|(peer, claimed)| {
+            let header = format!("PROXY TCP4 {claimed} {} 4711 {proxied}\r\n", listener.ip());
+            traffic::greeting_after(listener, peer, &header).is_ok_and(|label| label == "red")
+        })
+    });
+    collectors[1]
+        .set_read_timeout(Some(Duration::from_millis(500)))
+        .expect("it is not zero");
+    pair.agree(udp, &true, |listener| {
+        let (text, mut buffer) = (listener.to_string(), [0; 64]);
+        let sender = UdpSocket::bind((other, 0)).expect("a free port");
+        sender.send_to(text.as_bytes(), listener).expect("a route");
+        collectors[1]
+            .recv(&mut buffer)
+            .is_ok_and(|length| buffer[..length] == *text.as_bytes())
+    });
+    collectors[0].set_nonblocking(true).expect("a socket option");
+    assert!(
+        collectors[0].recv(&mut [0]).is_err(),
+        "the server that is down got a datagram"
+    );
 }

@@ -2,6 +2,8 @@
 //!
 //! Needs root, and QEMU, and test-kernels, the make target that runs these. Runs alone.
 
+mod ipvs;
+
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
