@@ -344,3 +344,41 @@ fn skipped_service_sets_the_exit_code() {
         assert!(out.is_empty() && err.contains(message), "{out}{err}");
     }
 }
+
+#[test]
+fn apply_names_the_importer_and_either_importer_takes_the_pair() {
+    let cluster = Cluster::start_single();
+    let files = [
+        ("haproxy", "listen db\n bind *:1\n server a 10.0.0.1:1\n"),
+        (
+            "keepalived",
+            "vrrp_instance a {\n virtual_ipaddress {\n 192.0.2.9\n }\n}\n",
+        ),
+        (
+            "metallb",
+            "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: a}\n",
+        ),
+    ];
+    let [haproxy, keepalived, _] = files.map(|(format, text)| {
+        let path = cluster.directory().join(format);
+        std::fs::write(&path, text).expect("a file");
+        let (apply, pointer) = (
+            format!("apply -f {}", path.display()),
+            format!("guideway import {format}"),
+        );
+        CommandLine::new(cluster.kubeconfig()).fails(1, &apply, &pointer);
+        path.display().to_string()
+    });
+    let [one, other] = [
+        ["haproxy", &haproxy, "--keepalived", &keepalived],
+        ["keepalived", &keepalived, "--haproxy", &haproxy],
+    ]
+    .map(|arguments| {
+        program::must(
+            program::command(&binary::guideway().to_string_lossy())
+                .arg("import")
+                .args(arguments),
+        )
+    });
+    assert!(one.contains("value: 192.0.2.9") && one == other, "{one}\n{other}");
+}

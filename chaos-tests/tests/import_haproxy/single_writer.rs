@@ -60,14 +60,14 @@ fn stick_on_dst_track_and_overflow_agree() {
         count_by_label(held.iter().map(|session| session.label().to_owned()))
     });
 
-    for (port, label) in [(tracking, "green"), (first, "red"), (sticky, "red")] {
-        expect(port, label);
+    expect(tracking, "green");
+    expect(first, "red");
+    // A client that came before red is up on its node would make all stick to blue.
+    let nodes: Vec<usize> = (0..cluster.size()).collect();
+    for port in [first, sticky] {
+        cluster.wait_traffic(&nodes, port, "red", |answer| *answer == Answer::Label("red".to_owned()));
     }
-    for node in 0..cluster.size() {
-        cluster.wait_traffic(&[node], sticky, "red", |answer| {
-            *answer == Answer::Label("red".to_owned())
-        });
-    }
+    expect(sticky, "red");
     drop(red);
     for (port, label) in [(tracking, "none"), (first, "blue"), (sticky, "blue")] {
         expect(port, label);
@@ -76,8 +76,8 @@ fn stick_on_dst_track_and_overflow_agree() {
     expect(tracking, "green");
     expect(first, "red");
     // The other nodes have had no client since red failed.
-    let nodes = (0..cluster.size()).map(|node| cluster.listener(node, sticky));
-    for listener in nodes.chain([SocketAddr::from((pair.addresses[0], sticky))]) {
+    let listeners = nodes.iter().map(|node| cluster.listener(*node, sticky));
+    for listener in listeners.chain([SocketAddr::from((pair.addresses[0], sticky))]) {
         assert_eq!(labels(listener), "blue=4", "{listener}");
     }
 }
