@@ -11,7 +11,6 @@ mod draft;
 mod flow_quota;
 mod group;
 mod pool;
-mod quorum;
 pub mod record;
 mod share;
 mod steering;

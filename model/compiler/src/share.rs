@@ -1,5 +1,7 @@
 //! Resolves a route's backendRefs to targets.
 
+mod quorum;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,7 +20,6 @@ use guideway_status::backend_ref::{Referent, resolve};
 use guideway_status::endpoints::endpoints;
 use guideway_status::{backend_tls, backend_traffic};
 
-use crate::quorum;
 use crate::view::CompilerView;
 
 /// One backendRef's contribution to a pool.
@@ -204,7 +205,7 @@ fn share(
 }
 
 /// The checks of a backendRef whose endpoints expect this PROXY version, and the settings that they come from.
-pub(crate) fn checks<'a>(
+fn checks<'a>(
     state: &'a dyn CompilerView,
     route: &AnyRoute<'a>,
     referent: &Referent<'a>,

@@ -95,6 +95,10 @@ fn client_policy_fields_reach_data_plane() {
     let admitted = ["10.0.0.1", "10.1.2.3", "10.1.2.4", "192.0.2.1", "2001:db8::1", "::1"]
         .map(|client| sources.admits(client.parse().expect("an address")));
     assert_eq!(admitted, [false, true, false, true, false, true]);
+}
+
+#[test]
+fn empty_client_policy_has_default_settings() {
     let Object::ClientTrafficPolicy(empty) = accept(Kind::ClientTrafficPolicy, &client("")) else {
         panic!("a ClientTrafficPolicy")
     };

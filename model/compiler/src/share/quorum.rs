@@ -13,12 +13,12 @@ use guideway_status::backend_traffic;
 use guideway_status::endpoints::endpoints;
 use guideway_status::index::backend_key;
 
-use crate::share::{Share, checks};
+use super::{Share, checks};
 use crate::view::CompilerView;
 
 /// Finds the first endpoint that is up and has its quorum, and gives it a weight if it has none. Returns all other addresses,
 /// which become the standby endpoints; `None` if no endpoint is elected.
-pub(crate) fn elect(
+pub(super) fn elect(
     state: &dyn CompilerView,
     route: &AnyRoute<'_>,
     backend: &Backend,
