@@ -254,6 +254,22 @@ fn errors_affinity_and_cancellation_stop_it() {
 }
 
 #[test]
+fn it_waits_for_slow_start() {
+    let service = Service::start();
+    let (api, [red, green, _]) = (service.cluster.api(0), service.endpoints());
+    let clients = service.skewed(20, &[red.address()]);
+    let mut backend = manifest::backend("app", &[red.address(), green.address()]);
+    backend["spec"]["healthCheck"] = json!({"slowStart": {"window": "1h"}});
+    api.apply(&backend);
+    service.cli.must("rebalance tcproute/app --yes --no-wait");
+    let status = service.wait_for(0, "SlowStart");
+    assert_eq!((&status["endpoints"][1]["target"], clients.losses()), (&json!(10), 0));
+    api.apply(&manifest::backend("app", &[red.address(), green.address()]));
+    service.wait_for(0, "Balanced");
+    assert_eq!(clients.count("green"), 9);
+}
+
+#[test]
 fn a_new_leader_resumes_it() {
     let mut service = Service::start();
     let endpoints = service.endpoints();

@@ -34,6 +34,12 @@ pub enum Obstacle {
     ClosingAtOnce,
     /// Clients do not reconnect.
     NoReconnects,
+    /// A live node sends no counts.
+    Unresponsive,
+    /// The route has DirectReturn, and its listener is flooded.
+    Flooded,
+    /// The route is deleted after the Rebalance was created.
+    RouteDeleted,
 }
 
 /// A broken part, as a negative control.
@@ -87,6 +93,7 @@ struct Run {
     clients: Clients,
     planner: Option<Planner>,
     pace: u64,
+    obstacle: Option<Obstacle>,
     origin: Instant,
 }
 
@@ -105,6 +112,7 @@ pub fn run(seed: u64, obstacle: Option<Obstacle>, control: Option<Control>) -> R
         draws,
         planner: None,
         pace,
+        obstacle,
         origin: Instant::now(),
     };
     let connections = run.clients.counts().iter().sum();
@@ -133,9 +141,12 @@ impl Run {
     fn round(&mut self, now: u64) -> Result<(), Violation> {
         let (rebalance, instant) = (self.cluster.rebalance(), self.origin + Duration::from_millis(now));
         let count = |node: usize| self.clients.count(node, self.cluster.plan(node, now).generation, now);
-        let counts: BTreeMap<_, _> = (self.cluster.running())
+        let mut counts: BTreeMap<_, _> = (self.cluster.running())
             .map(|node| (Cluster::id(node), count(node)))
             .collect();
+        if self.obstacle == Some(Obstacle::Unresponsive) {
+            counts.pop_last();
+        }
         let mut planner = self.planner.take().unwrap_or_else(|| Planner::new(&rebalance, instant));
         let step = planner.step(self.cluster.state(), &rebalance, &counts, instant);
         if let Some(report) = step.report(&rebalance) {
@@ -181,7 +192,7 @@ impl Run {
             return Err(Violation::Unbalanced(counts));
         }
         (0..50).for_each(|tick| self.cluster.advance(now + tick * TICK_MS));
-        if !self.cluster.has_original_table() {
+        if self.obstacle != Some(Obstacle::RouteDeleted) && !self.cluster.has_original_table() {
             return Err(Violation::StillSteered);
         }
         Ok(Summary {

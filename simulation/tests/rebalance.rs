@@ -23,6 +23,9 @@ fn obstacles_stop_it_early() {
         (Obstacle::Refusing, "ErrorsRose", 20),
         (Obstacle::ClosingAtOnce, "ErrorsRose", 20),
         (Obstacle::NoReconnects, "NotReconnecting", 10),
+        (Obstacle::Unresponsive, "TimedOut", 0),
+        (Obstacle::Flooded, "Flooded", 0),
+        (Obstacle::RouteDeleted, "RouteNotFound", 0),
     ] {
         for seed in 0..4 {
             let summary = run(seed, Some(obstacle), None);

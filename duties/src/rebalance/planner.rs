@@ -14,9 +14,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use guideway_model::meta::UnixMillis;
 use guideway_model::plan::{AffinityKind, Algorithm};
 use guideway_model::resource::{Rebalance, RebalanceEndpoint, RebalanceStatus};
-use guideway_model::state::RebalancedPool;
+use guideway_model::state::{Happening, RebalancedPool};
 use guideway_model::{Command, NodeId, State};
 
 use super::count::{Closes, NodeCount, locate_idlest};
@@ -66,6 +67,7 @@ pub struct Step {
 
 /// The inputs of a round.
 struct Round<'a> {
+    has_lost_node: bool,
     rebalance: &'a Rebalance,
     pool: &'a RebalancedPool,
     counts: &'a BTreeMap<NodeId, NodeCount>,
@@ -126,6 +128,7 @@ impl Planner {
             }
             Some(pool) => {
                 let round = Round {
+                    has_lost_node: has_lost_node(state, rebalance),
                     rebalance,
                     pool: &pool,
                     counts,
@@ -202,7 +205,9 @@ impl Planner {
     /// Orders this round's closes, once every node steers.
     fn close(&mut self, round: &Round<'_>, shares: &[Share], step: &mut Step) -> Verdict {
         let status = &mut step.status;
-        let budget = (2 * status.minimum + SPARE_CLOSES).saturating_sub(self.closed);
+        // The reconnects from a lost node are steered too, and may all have to move again.
+        let displaced = shares.iter().map(|share| share.after).filter(|_| round.has_lost_node);
+        let budget = (2 * status.minimum + SPARE_CLOSES + displaced.sum::<u64>()).saturating_sub(self.closed);
         if budget == 0 && status.remaining > 0 {
             return Verdict::NotConverging;
         }
@@ -341,6 +346,20 @@ impl Round<'_> {
         let is_served = |generation| self.counts.values().all(|count| count.generation >= generation);
         self.rebalance.steering().next().is_some() && self.pool.active_since.is_some_and(is_served)
     }
+}
+
+/// Whether a node was lost or restarted since the Rebalance began.
+fn has_lost_node(state: &State, rebalance: &Rebalance) -> bool {
+    let Some(start) = rebalance.status.started_at.map(UnixMillis::from) else {
+        return false;
+    };
+    let mut recent = state.events().rev().take_while(|event| event.time > start);
+    recent.any(|event| {
+        matches!(
+            event.what,
+            Happening::NodeLost { .. } | Happening::NodeLive { started: true, .. }
+        )
+    })
 }
 
 /// Sets the steering weights, unless the stored ones are close enough.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use guideway_model::diagnosis::{Cause, Finding, Subject};
 use guideway_model::meta::UnixMillis;
-use guideway_model::plan::{Pool, compile};
+use guideway_model::plan::{ListenerName, Pool, compile};
 use guideway_model::resource::Rebalance;
-use guideway_model::{Command, Incarnation, Kind, NodeId, Object, Outcome, Plan, Proposal, State};
+use guideway_model::{Command, Incarnation, Kind, NodeId, Object, ObjectKey, Outcome, Plan, Proposal, State};
 use serde_json::json;
 
 use super::{Control, Obstacle};
@@ -46,6 +47,11 @@ impl Cluster {
         } else {
             "FiveTuple"
         };
+        let mode = if obstacle == Some(Obstacle::Flooded) {
+            "DirectReturn"
+        } else {
+            "Proxy"
+        };
         let configuration = [
             object(
                 "Gateway",
@@ -57,7 +63,7 @@ impl Cluster {
             ),
             object(
                 "BackendTrafficPolicy",
-                json!({"targetRefs": [target], "affinity": {"type": affinity}}),
+                json!({"targetRefs": [target], "affinity": {"type": affinity}, "forwarding": {"mode": mode}}),
             ),
         ];
         let weights = weights.iter().map(|weight| u32::try_from(*weight).unwrap_or(1));
@@ -69,6 +75,7 @@ impl Cluster {
         }));
         let spec = json!({"targetRef": {"kind": "TCPRoute", "name": "r"}, "pace": {"sessionsPerSecond": pace}});
         commands.push(object("Rebalance", spec));
+        commands.extend(obstacle.and_then(command_of));
         let mut state = State::default();
         commands.into_iter().for_each(|command| apply(&mut state, command, 0));
         Cluster {
@@ -150,6 +157,46 @@ impl Cluster {
 
     pub(super) fn has_original_table(&self) -> bool {
         pool_of(&self.plans[0].1).table == pool_of(&self.plans[self.plans.len() - 1].1).table
+    }
+}
+
+/// The command that creates an obstacle, if it is in the state.
+fn command_of(obstacle: Obstacle) -> Option<Command> {
+    let key = |kind| ObjectKey {
+        kind,
+        namespace: "default".to_owned(),
+        name: "r".to_owned(),
+    };
+    match obstacle {
+        Obstacle::RouteDeleted => Some(Command::Delete {
+            key: key(Kind::TcpRoute),
+            expected: None,
+            uid: None,
+        }),
+        Obstacle::Flooded => {
+            let subject = Subject {
+                listener: ListenerName::of(&key(Kind::Gateway), "mqtt"),
+                route: "default/r".to_owned(),
+            };
+            let finding = Finding {
+                cause: Cause::Flooded,
+                seen: 100_000,
+                of: 100_000,
+                seconds: 10,
+                endpoint: None,
+                detail: None,
+            };
+            Some(Command::ReportFindings {
+                node: Cluster::id(0),
+                incarnation: INCARNATION,
+                findings: vec![(subject, vec![finding])],
+            })
+        }
+        Obstacle::Affinity
+        | Obstacle::Refusing
+        | Obstacle::ClosingAtOnce
+        | Obstacle::NoReconnects
+        | Obstacle::Unresponsive => None,
     }
 }
 
