@@ -9,6 +9,7 @@ mod api_body;
 mod bgp_reply;
 mod client_hello;
 mod import;
+mod limit_report;
 mod neighbour;
 mod proxy_header;
 mod raft;
@@ -25,7 +26,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     Target {
         name: "health_response",
         check: guideway_health::parse_responses,
@@ -57,6 +58,10 @@ pub const TARGETS: [Target; 15] = [
     Target {
         name: "neighbour",
         check: neighbour::check,
+    },
+    Target {
+        name: "limit_report",
+        check: limit_report::check,
     },
     Target {
         name: "haproxy_config",
