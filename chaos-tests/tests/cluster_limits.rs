@@ -7,12 +7,15 @@ use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use guideway_chaos_tests::crowd::LabelledEndpoint;
 use guideway_chaos_tests::traffic::Session;
-use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
+use guideway_chaos_tests::{Cluster, Endpoint, datagrams, manifest, wait};
 use serde_json::{Value, json};
 
 pub(crate) const LIMIT: usize = 100;
 pub(crate) const ALL: [usize; 3] = [0, 1, 2];
+
+const ROUNDS: &str = "guideway_dataplane_cluster_limit_rounds_total";
 
 /// Attempts in flight. Forwarding nodes cannot admit more at the same moment, which keeps them within 10 %.
 const CLIENTS: usize = 10;
@@ -39,7 +42,7 @@ pub(crate) fn offer<T: Send>(open: impl Fn(usize) -> io::Result<T> + Sync) -> Ve
 pub(crate) struct Service<'a> {
     name: &'a str,
     port: u16,
-    _endpoints: [Endpoint; 2],
+    endpoints: [Endpoint; 2],
 }
 
 impl Service<'_> {
@@ -57,11 +60,7 @@ impl Service<'_> {
             manifest::backend_traffic_policy(name, "TCPRoute", name, backend),
         ]);
         cluster.api(0).wait_condition(&gateway, "Programmed", "True");
-        Service {
-            name,
-            port,
-            _endpoints: endpoints,
-        }
+        Service { name, port, endpoints }
     }
 
     pub(crate) fn limited(cluster: &Cluster) -> Service<'static> {
@@ -135,7 +134,7 @@ fn node_scope_admits_the_limit_on_each_node() {
     let cluster = Cluster::start();
     let service = Service::start(&cluster, "each", json!({"connectionLimit": {"value": 50}}), json!({}));
     assert_eq!(service.offer(&cluster, &ALL).len(), 150);
-    let rounds = cluster.sample(&ALL, "guideway_dataplane_cluster_limit_rounds_total", &[]);
+    let rounds = cluster.sample(&ALL, ROUNDS, &[]);
     assert_eq!(rounds, 0.0, "nothing is exchanged without the scope Cluster");
 }
 
@@ -175,6 +174,55 @@ fn queued_connection_gets_slot_from_another_node() {
     assert!(!queued.is_finished());
     drop(open);
     queued.join().expect("a client").expect("a freed slot");
+}
+
+#[test]
+fn standby_overflow_waits_for_the_whole_limit() {
+    let cluster = Cluster::start();
+    let breaker = json!({"circuitBreaker": {"perEndpoint": {"maxConnections": 30}, "scope": "Cluster"}});
+    let service = Service::start(&cluster, "overflow", json!({}), breaker);
+    let mut backend = manifest::backend("overflow", &service.endpoints.each_ref().map(Endpoint::address));
+    backend["spec"]["endpoints"][1]["backup"] = json!(true);
+    backend["spec"]["standby"] = json!({"overflow": true});
+    cluster.api(0).apply(&backend);
+    wait::until("the primary endpoint is full before the standby gets any", || {
+        let open: io::Result<Vec<Session>> = (0..31).map(|_| service.open(&cluster, 2, 0)).collect();
+        let open = open.map_err(|error| error.to_string())?;
+        let labels: String = open.iter().map(Session::label).collect();
+        (labels == "a".repeat(30) + "b").then_some(()).ok_or(labels)
+    });
+}
+
+#[test]
+fn rate_limit_counts_the_udp_flows_of_every_node() {
+    let (cluster, name) = (Cluster::start(), "flows");
+    let (endpoint, port) = (
+        LabelledEndpoint::start("a", cluster.addresses().endpoint(0)),
+        cluster.free_port(),
+    );
+    let gateway = manifest::gateway_with(name, json!([{"name": name, "protocol": "UDP", "port": port}]));
+    let rate = json!({"listener": {"connections": 1, "unit": "Hour", "burst": 30}, "scope": "Cluster"});
+    cluster.api(0).apply_together(&[
+        manifest::backend(name, &[endpoint.address()]),
+        gateway.clone(),
+        manifest::route_to_backend("UDPRoute", name, name, name, name),
+        manifest::client_traffic_policy(name, name, json!({"connection": {"rateLimit": rate}})),
+    ]);
+    cluster.api(0).wait_condition(&gateway, "Programmed", "True");
+    let mut sockets = Vec::new();
+    for (node, refused) in [(2, 10.0), (0, 40.0)] {
+        // A flow does not wait for the peers, so their reports must have arrived.
+        let rounds = cluster.sample(&[node], ROUNDS, &[]);
+        cluster.wait_sample(&[node], ROUNDS, &[], |sum| sum >= rounds + 5.0);
+        for _ in 0..40 {
+            let socket =
+                datagrams::client(cluster.listener(node, port), cluster.addresses().client(0)).expect("a socket");
+            socket.send(b"first").expect("a datagram");
+            sockets.push(socket);
+        }
+        let dropped = "guideway_dataplane_datagrams_dropped_total";
+        cluster.wait_sample(&[node], dropped, &[("reason", "rate_limited")], |sum| sum == refused);
+    }
 }
 
 #[test]

@@ -15,6 +15,13 @@ use crate::{accept, decode, object, reject};
 
 const GATEWAY: &str = "{group: gateway.networking.k8s.io, kind: Gateway, name: edge}";
 const SERVICE: &str = "{group: '', kind: Service, name: db}";
+const CLUSTER_GUARD: ClusterGuard = ClusterGuard {
+    connections: Some(500),
+    connections_per_client: Some(20),
+    connections_per_route: Some(300),
+    rate: None,
+    rate_per_client: None,
+};
 
 fn client(fields: &str) -> String {
     format!("spec: {{targetRefs: [{GATEWAY}], {fields}}}")
@@ -81,12 +88,7 @@ fn client_policy_fields_reach_data_plane() {
                     proved_after: 0,
                 }),
             },
-            cluster: ClusterGuard {
-                connections: Some(500),
-                connections_per_client: Some(20),
-                connections_per_route: Some(300),
-                ..ClusterGuard::default()
-            },
+            cluster: CLUSTER_GUARD,
         },
         ..ClientSettings::default()
     };
