@@ -116,7 +116,8 @@ fn wait_for_failback(site: &Site, node: u8) {
 
 #[test]
 fn failback_keeps_connections_and_waits_for_a_flapping_node() {
-    const FAILBACK_AFTER: Duration = Duration::from_secs(8);
+    // `failbackAfter`, less the time by which the leader's last sight of a fault may precede its repair.
+    const LEAST_WAIT: Duration = Duration::from_secs(8 - 3);
     let mut site = Site::start_with(Topology::Layer2, &Setup::Plain, &patient(Site::layout()));
     let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
     let proxied = [Route::served(&site, "TCP", Mode::Proxy)];
@@ -130,19 +131,18 @@ fn failback_keeps_connections_and_waits_for_a_flapping_node() {
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&forwarded, 4);
 
-    let mut failed = Instant::now();
     site.lab.cut_power(2);
     site.wait_for_takeover(&[3]);
     load.add(&forwarded, 4);
     load.add(&proxied, 4);
-    site.lab.power_on(2);
     let (start, address) = (Instant::now(), site.addresses[0]);
+    let mut repaired = start;
+    site.lab.power_on(2);
     let object = manifest::floating_address(address);
-    while start.elapsed() < FAILBACK_AFTER * 3 / 2 {
+    while start.elapsed() < 2 * LEAST_WAIT {
         let (_, status) = site.lab.settled(address);
         let is_avoided = status["owner"] != name(2) && status["placement"]["nodes"][0] != name(2);
-        assert!(is_avoided || failed.elapsed() >= FAILBACK_AFTER, "{status}");
-        failed = Instant::now();
+        assert!(is_avoided || repaired.elapsed() >= LEAST_WAIT, "{status}");
         // Only the data link fails, so the node stays live in Raft.
         site.lab.boxes().on_switch("ip link set port2 down");
         wait::until("the node reports its link, and is last in the order", || {
@@ -151,8 +151,14 @@ fn failback_keeps_connections_and_waits_for_a_flapping_node() {
             is_last.then_some(()).ok_or_else(|| status.to_string())
         });
         load.assert_progress("while the node flaps");
+        repaired = Instant::now();
         site.lab.boxes().on_switch("ip link set port2 up");
     }
+    site.wait_for_takeover(&[2]);
+    assert!(
+        repaired.elapsed() >= LEAST_WAIT,
+        "the last fault did not restart the wait"
+    );
     wait_for_failback(&site, 2);
     site.wait_sample(&[2], "guideway_vip_moves_total", &[("reason", "Placement")], 2.0);
     load.assert_progress("after the failback");

@@ -75,7 +75,9 @@ impl Cluster {
 
 #[test]
 fn layouts_need_the_fewest_moves() {
-    let cases: [(bool, &[u64], &[usize], &[u64]); 6] = [
+    /// `spread`, `preferredNodes`, and each address's user and final owner.
+    type Case = (bool, &'static [u64], &'static [usize], &'static [u64]);
+    let cases: [Case; 6] = [
         (true, &[], &[0, 1, 2, 3, 4, 5, 6, 7, 8], &[2, 3, 2, 3, 2, 3, 1, 1, 1]),
         (true, &[], &[0, 1, 1, 1], &[1, 2, 3, 1]),
         (true, &[3, 2], &[0, 1, 2, 3], &[3, 2, 3, 2]),
