@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Builds a Debian package and a tarball, and prints their paths. Needs dpkg-dev, and no root.
-#   GUIDEWAY_BINARY        package this binary instead of building a release
+# Builds a Debian package, a tarball, an SBOM and an apt repository, and prints their paths. Needs dpkg-dev and Python 3, and no root.
+#   GUIDEWAY_BINARY        package this binary instead of building a release; it gets no SBOM, since its sources are unknown
 #   PACKAGE_DIR            output directory; default: target/package
 #   PACKAGE_REVISION       Debian revision; default: 1
 #   PACKAGE_GZIP_LEVEL     default: 9
-#   DEBFULLNAME, DEBEMAIL  the package's maintainer
+#   DEBFULLNAME, DEBEMAIL  the package's maintainer; default: git's user.name and user.email
+#   PACKAGE_SIGNING_KEY    the GnuPG key that signs the repository; without it there is none
 set -euo pipefail
 umask 022
 
@@ -19,9 +20,12 @@ cd "$(dirname "$0")/.."
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 out=${out:-$target/package}
 level=${PACKAGE_GZIP_LEVEL:-9}
-maintainer="${DEBFULLNAME:-Guideway maintainers} <${DEBEMAIL:-maintainers@guideway.invalid}>"
+email=${DEBEMAIL:-$(git config user.email || true)}
+[[ $email == ?*@?* ]] || fail "the package needs its maintainer's address: set DEBEMAIL, or git's user.email"
+maintainer="${DEBFULLNAME:-$(git config user.name || echo 'Guideway maintainers')} <$email>"
 
-command -v dpkg-shlibdeps >/dev/null || fail 'dpkg-dev is needed: apt-get install -y --no-install-recommends dpkg-dev'
+{ command -v dpkg-shlibdeps && command -v python3; } >/dev/null ||
+  fail 'dpkg-dev and Python are needed: apt-get install -y --no-install-recommends dpkg-dev python3'
 if [[ -z $binary ]]; then
   scripts/prerequisites.sh
   scripts/ui.sh >&2
@@ -42,7 +46,7 @@ work=$(mktemp --directory)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
 
-# shared_files DIRECTORY: man pages, completions, the manual and the example configuration.
+# shared_files DIRECTORY: man pages, completions, the manual, the example configuration, the monitoring files and the SBOM.
 shared_files() {
   local share=$1 doc=$1/doc/guideway
   mkdir -p "$share"/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d} "$doc/examples"
@@ -52,7 +56,10 @@ shared_files() {
   "$binary" completions zsh >"$share/zsh/site-functions/_guideway"
   "$binary" completions fish >"$share/fish/vendor_completions.d/guideway.fish"
   "$binary" check-config --explain | sed 's#^to = "stdout"$#to = "/var/log/guideway/access.log"#' >"$doc/examples/guideway.toml"
-  cp --recursive --no-preserve=mode docs/*.md docs/diagrams docs/protocols "$doc"
+  python3 -B scripts/package_manual.py "$doc"
+  install -D -m 644 -t "$share/guideway/prometheus" deploy/prometheus/{prometheus,guideway-rules}.yml
+  install -D -m 644 -t "$share/guideway/grafana" deploy/grafana/guideway.json
+  [[ -n ${GUIDEWAY_BINARY:-} ]] || scripts/sbom.py >"$share/guideway/sbom.cdx.json"
   gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
 }
 
@@ -91,7 +98,7 @@ deb_files() {
 }
 
 deb() {
-  local root=$work/deb architecture depends control file
+  local root=$work/deb architecture depends control
   deb_files "$root"
   architecture=$(dpkg --print-architecture)
   control=$(<deploy/debian/control)
@@ -106,11 +113,16 @@ deb() {
   echo "${control/@MAINTAINER@/"$maintainer"}" >"$root/DEBIAN/control"
   printf '%s\n' /etc/fail2ban/{action,filter}.d/guideway.conf /etc/logrotate.d/guideway >"$root/DEBIAN/conffiles"
   (cd "$root" && find lib usr -type f -print0 | sort --zero-terminated | xargs --null md5sum >DEBIAN/md5sums)
-  file=$out/guideway_${deb_version}_$architecture.deb
-  dpkg-deb --root-owner-group -Zgzip "-z$level" --build "$root" "$file" >/dev/null
-  echo "$file"
+  package=$out/guideway_${deb_version}_$architecture.deb
+  dpkg-deb --root-owner-group -Zgzip "-z$level" --build "$root" "$package" >/dev/null
+  echo "$package"
 }
 
 shared_files "$work/share"
 deb
 tarball
+if [[ -z ${GUIDEWAY_BINARY:-} ]]; then
+  cp "$work/share/guideway/sbom.cdx.json" "$out/guideway-$version.cdx.json"
+  echo "$out/guideway-$version.cdx.json"
+fi
+[[ -z ${PACKAGE_SIGNING_KEY:-} ]] || scripts/package/repository.sh "$out/repository" "$package"

@@ -178,6 +178,7 @@ fn pack_files(directory: &Path, files: &[PathBuf]) {
     let mut package = script("scripts/package.sh");
     package
         .env("GUIDEWAY_BINARY", binary::guideway())
+        .env("DEBEMAIL", "test@example.com")
         .env("PACKAGE_DIR", directory);
     let built = program::must(package.env("PACKAGE_GZIP_LEVEL", "1"));
     let mut tar = program::command("tar");

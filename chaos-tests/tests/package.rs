@@ -11,6 +11,7 @@ use guideway_chaos_tests::{binary, program, repository};
 fn script(path: &str) -> Command {
     let mut command = Command::new(repository::root().join(path));
     command.env("GUIDEWAY_BINARY", binary::guideway());
+    command.env("DEBEMAIL", "test@example.com");
     command
 }
 
@@ -36,6 +37,21 @@ fn lintian_reports_no_error() {
 }
 
 #[test]
+fn the_sbom_lists_what_is_shipped_and_no_test_tools() {
+    let sbom: serde_json::Value = serde_json::from_str(&program::must(&mut script("scripts/sbom.py"))).expect("JSON");
+    let components = sbom["components"].as_array().expect("a list");
+    let find = |name: &str| components.iter().find(|component| component["name"] == name);
+    for name in ["openraft", "rustls", "react"] {
+        let found = find(name).unwrap_or_else(|| panic!("{name} is missing"));
+        assert!(
+            found["hashes"][0].is_object() && found["licenses"][0].is_object(),
+            "{found}"
+        );
+    }
+    assert_eq!([find("proptest"), find("vitest")], [None, None]);
+}
+
+#[test]
 fn the_tarball_unpacks_into_a_prefix() {
     let directory = tempfile::tempdir().expect("a directory");
     let (_, tarball) = package(directory.path());
@@ -52,6 +68,10 @@ fn the_tarball_unpacks_into_a_prefix() {
         "lib/sysctl.d/50-guideway.conf",
         "share/bash-completion/completions/guideway",
         "share/doc/guideway/LICENSE",
+        "share/doc/guideway/adr/README.md",
+        "share/doc/guideway/project/deploy/README.md",
+        "share/guideway/grafana/guideway.json",
+        "share/guideway/prometheus/guideway-rules.yml",
     ] {
         assert!(prefix.join(file).is_file(), "{file} is missing");
     }

@@ -12,8 +12,8 @@ mode=${1:-}
 
 work=$(mktemp --directory)
 root=$work/root
-cgroups=()
-trap 'rm -rf --one-file-system "$work"; [[ ${#cgroups[@]} -eq 0 ]] || find "${cgroups[@]}" -depth -type d -delete' EXIT
+source scripts/package/container.sh
+trap 'rm -rf --one-file-system "$work"; remove_cgroups' EXIT
 mkdir "$root"
 archive=$(scripts/package/debian-root.sh)
 tar -C "$root" -xf "$archive"
@@ -22,7 +22,7 @@ install -D -m 644 -t "$root/test" scripts/package/{checks.sh,route.yaml}
 # package REVISION
 package() {
   GUIDEWAY_BINARY=${GUIDEWAY_BINARY:-${CARGO_TARGET_DIR:-target}/debug/guideway} PACKAGE_DIR=$work PACKAGE_REVISION=$1 \
-    PACKAGE_GZIP_LEVEL=1 scripts/package.sh >/dev/null
+    DEBEMAIL=test@example.com PACKAGE_GZIP_LEVEL=1 scripts/package.sh >/dev/null
   mv "$work"/*.deb "$root/test/$1.deb"
 }
 
@@ -47,20 +47,6 @@ ExecStart=bash /test/checks.sh systemd
 TimeoutStartSec=5min
 StandardOutput=file:/test/output
 END
-# The container gets a cgroup of its own below this script's, in each hierarchy that systemd uses to track processes.
-for hierarchy in /sys/fs/cgroup{,/unified,/systemd}; do
-  [[ -e $hierarchy/cgroup.procs ]] || continue
-  [[ $hierarchy == */systemd ]] && controller=name=systemd || controller=
-  cgroup=$hierarchy$(sed -n "s/^[0-9]*:$controller://p" /proc/self/cgroup)/guideway-package-$$
-  mkdir "$cgroup"
-  cgroups+=("$cgroup")
-done
-(
-  for cgroup in "${cgroups[@]}"; do echo "$BASHPID" >"$cgroup/cgroup.procs"; done
-  # The mount namespace keeps nspawn's files out of this machine's /run.
-  exec unshare --mount sh -ec 'mount -t tmpfs tmpfs /run; exec "$@"' - \
-    systemd-nspawn --quiet --directory="$root" --private-network --register=no --keep-unit --link-journal=no --console=passive \
-    --capability=CAP_BPF --system-call-filter=bpf --boot -- --unit=checks.service
-) >"$work/console" 2>&1 || tail -n 20 "$work/console"
+(become_container "$root" --private-network -- --unit=checks.service) >"$work/console" 2>&1 || tail -n 20 "$work/console"
 cat "$root/test/output"
 [[ $(tail -n 1 "$root/test/output") == passed ]]
