@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui docs package check test test-kernels test-kubernetes bench-kubernetes test-upgrade soak chaos simulate bench bench-micro bench-bans bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package check test test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible soak chaos simulate bench bench-micro bench-bans bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -14,7 +14,7 @@ ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it
 docs: ## Build the manual as a searchable site in target/manual, and check its links
 	@scripts/docs.py
 
-package: ## Build a Debian package and a tarball in target/package (deploy/README.md)
+package: ## Build a Debian package, a tarball, an SBOM and a signed apt repository in target/package (deploy/README.md)
 	@scripts/package.sh
 
 check: ## Format, lints and unit tests: the quick check before a commit
@@ -31,6 +31,9 @@ test-kubernetes: ## As root: test against a real Kubernetes control plane, insta
 
 test-upgrade: ## Upgrade a real cluster from each release, built from git or named by PREVIOUS; as root also in place
 	@scripts/test-upgrade.sh
+
+test-ansible: ## As root: lint the Ansible role, and run it against containers with systemd and SSH (docs/ansible.md)
+	@scripts/test.sh --prepare && deploy/ansible/tests/run.sh
 
 soak: ## The long versions of the tests
 	@scripts/soak.sh

@@ -20,6 +20,7 @@ GUIDEWAY_SOAK=1 cargo test --package guideway-fuzz --locked --test replay
 # The package under a real systemd, and an installation by Cargo.
 scripts/package/test.sh systemd
 scripts/package/test-cargo-install.sh
+deploy/ansible/tests/run.sh
 # Clusters of the pure cores.
 GUIDEWAY_SOAK=1 cargo test --package guideway-simulation --locked
 # The consensus on a simulated network.
