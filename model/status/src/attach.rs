@@ -1,6 +1,7 @@
 //! Attachment of routes to listeners (Gateway API, `parentRefs` and `allowedRoutes`).
 
 use guideway_resources::mirror::{OTHER_SOURCE, source_of};
+use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::{AnyRoute, Listener, ParentReference, RouteNamespaceScope};
 
 use crate::condition::enumerate;
@@ -158,4 +159,14 @@ fn refusal(
             })
         }
     }
+}
+
+/// For each listener that a route is attached to, whether it serves QUIC.
+pub fn quic_attachments(state: &dyn StateView, route: &ObjectKey) -> Vec<bool> {
+    let points = state.index().attachments_of(route);
+    let is_quic = points.iter().map(|(point, _)| {
+        let listeners = Owner::of(state, &point.owner).map_or(&[][..], |owner| owner.listeners);
+        (listeners.iter()).any(|listener| listener.name == point.listener && listener.is_quic())
+    });
+    is_quic.collect()
 }

@@ -3,10 +3,8 @@
 use guideway_plan::node::Protocol;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
-use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::{Listener, RouteGroupKind, TlsMode};
 
-use crate::owner::Owner;
 use crate::view::StateView;
 
 /// The maximum number of listeners of a Gateway, including those of its ListenerSets.
@@ -69,16 +67,6 @@ pub fn terminates(listener: &Listener) -> bool {
 /// Whether a listener serves QUIC. Older levels store the protocol like any unsupported one.
 pub fn serves_quic(state: &dyn StateView, listener: &Listener) -> bool {
     listener.is_quic() && state.level() >= level::QUIC
-}
-
-/// For each listener that a route is attached to, whether it serves QUIC.
-pub fn quic_attachments(state: &dyn StateView, route: &ObjectKey) -> Vec<bool> {
-    let points = state.index().attachments_of(route);
-    let is_quic = points.iter().map(|(point, _)| {
-        let listeners = Owner::of(state, &point.owner).map_or(&[][..], |owner| owner.listeners);
-        (listeners.iter()).any(|listener| listener.name == point.listener && listener.is_quic())
-    });
-    is_quic.collect()
 }
 
 /// A kind of route as `supportedKinds` has it.

@@ -167,7 +167,7 @@ fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
     if state.level() < State::AUTO_FORWARDING {
         return Some("a TLS listener needs the proxy; set forwarding.mode to Proxy");
     }
-    let quic = guideway_status::listener::quic_attachments(state, route);
+    let quic = guideway_status::attach::quic_attachments(state, route);
     if !quic.is_empty() && !quic.contains(&false) {
         return Some("a QUIC listener needs the proxy; set forwarding.mode to Proxy or Auto");
     }

@@ -103,7 +103,7 @@ pub fn diagnosed_causes(state: &State, key: &ObjectKey) -> BTreeSet<Cause> {
 /// The endpoints of a route that must accept a TCP connection from a node. With DirectReturn they may listen on the floating
 /// address only.
 pub fn connect_targets(state: &State, key: &ObjectKey) -> Vec<SocketAddr> {
-    let quic = guideway_status::listener::quic_attachments(state, key);
+    let quic = guideway_status::attach::quic_attachments(state, key);
     let is_udp = key.kind == Kind::UdpRoute || (!quic.is_empty() && !quic.contains(&false));
     match state.pool(key) {
         Some(pool) if !is_udp && !has_mode(state, key, ForwardingMode::DirectReturn) => {
