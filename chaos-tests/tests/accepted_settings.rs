@@ -76,12 +76,12 @@ fn warnings_and_columns_say_why_traffic_fails() {
         kubectl.shell(lines, &variables)
     };
     let apply = |objects: &[Value]| run("kubectl apply -f - <<<$OBJECTS", objects).expect("applied");
-    let shows = |object: &str, expected: [&str; 2]| {
+    let shows = |object: &str, expected: &[&str]| {
         wait::until(&format!("{object} shows {expected:?}"), || {
             let row = kubectl.must(&["get", "--no-headers", object]);
             row.split_whitespace()
                 .collect::<Vec<_>>()
-                .ends_with(&expected)
+                .ends_with(expected)
                 .then_some(())
                 .ok_or(row)
         });
@@ -100,8 +100,8 @@ fn warnings_and_columns_say_why_traffic_fails() {
     ] {
         assert!(said.contains(&format!("Warning: {warning}")), "{said}");
     }
-    shows("gateway/foreign", ["UnknownGatewayClass", "0/0"]);
-    shows("tcproute/typo", ["NoParent", "0/0"]);
+    shows("gateway/foreign", &["UnknownGatewayClass", "0/0"]);
+    shows("tcproute/typo", &["NoParent", "0/0"]);
 
     let (mut servers, _) = endpoints(&cluster);
     let mut backend = manifest::backend("db", &servers.iter().map(Endpoint::address).collect::<Vec<_>>());
@@ -121,7 +121,12 @@ fn warnings_and_columns_say_why_traffic_fails() {
         said.contains("Deployment db skipped") && !said.contains("arning"),
         "{said}"
     );
-    let all_show = |expected| ["gateway/edge", "tcproute/db", "backend/db"].map(|object| shows(object, expected));
+    let all_show = |[health, up]: [&str; 2]| {
+        shows("gateway/edge", &[health, up]);
+        shows("backend/db", &[health, up]);
+        // A proxied route does not survive its node.
+        shows("tcproute/db", &[health, up, "False"]);
+    };
     all_show(["Healthy", "3/3"]);
     servers.pop();
     all_show(["Healthy", "2/3"]);
