@@ -12,6 +12,7 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
 packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr haproxy iproute2 keepalived libnginx-mod-stream mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
+  ngtcp2-client ngtcp2-server
   postfix postgresql prometheus python3 python3-grpcio python3-venv redis-server shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
   busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
@@ -31,6 +32,7 @@ declare -A programs=(
   [MariaDB]='mariadb mariadb-install-db mariadbd'
   [Mosquitto]='mosquitto mosquitto_pub mosquitto_sub'
   [nginx]=nginx
+  [ngtcp2]='gtlsclient gtlsserver'
   [packaging]='dpkg-shlibdeps lintian mmdebstrap systemd-nspawn'
   [Python]=python3
   [Postfix]=postconf
@@ -139,6 +141,7 @@ build() {
 
 # Tests build these programs themselves if they must; here they are built while the Rust build leaves a core idle.
 build_clients() {
+  [[ $(id -u) -ne 0 ]] || scripts/aioquic.sh >/dev/null || return
   [[ -n ${GO:-} ]] || return 0
   scripts/gateway-api.sh >/dev/null && (cd api/tests/clients/go && "$GO" build -o /dev/null .) || return
   [[ $(id -u) -ne 0 ]] || scripts/conformance.sh --prepare

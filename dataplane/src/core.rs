@@ -23,6 +23,7 @@ pub(crate) mod plan_change;
 pub mod port_set;
 pub mod postgres;
 pub mod proxy_protocol;
+pub mod quic;
 pub mod retry_buffer;
 pub mod scheduler;
 pub mod selection;

@@ -106,10 +106,22 @@ impl ListenerState {
         defaults: &Timeouts,
         previous: Option<&Rc<ListenerState>>,
     ) -> Rc<ListenerState> {
+        ListenerState::of_protocol((socket, false), listener, seed, defaults, previous)
+    }
+
+    /// [`ListenerState::of`] for a socket that may be a QUIC port.
+    pub(crate) fn of_protocol(
+        (socket, is_quic): (SocketKey, bool),
+        listener: &OpaqueListener,
+        seed: Seed,
+        defaults: &Timeouts,
+        previous: Option<&Rc<ListenerState>>,
+    ) -> Rc<ListenerState> {
         let pool = listener.route.as_ref().map(|route| &route.pool);
         let range = listener.settings.port_range;
         let names = Names {
             first_port: range.map(|range| range.start),
+            is_quic,
             socket,
             listener: Arc::new(listener.name.clone()),
             route: listener

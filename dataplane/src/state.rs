@@ -39,6 +39,7 @@ use crate::state::affinity::Affinity;
 use crate::state::descriptors::{Descriptors, PER_FLOW, PER_SESSION};
 use crate::state::desired_pins::Needs;
 use crate::state::flows::Udp;
+use crate::state::flows::replicas::FlowReplicas;
 use crate::state::inspect::QueryRequest;
 use crate::state::limits::SharedLimits;
 use crate::state::schedulers::Schedulers;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     pub(crate) capacity: AtomicU64,
     pub(crate) descriptors: Descriptors,
     pub(crate) udp: Udp,
+    pub(crate) replicas: Arc<FlowReplicas>,
     /// Splice pipes that exist.
     pub(crate) pipes: Budget,
     /// Bytes that wait for slow receivers.

@@ -17,7 +17,9 @@ mod outbox;
 mod pins;
 mod plans;
 mod proxy_outbound;
+mod quic;
 mod record;
+mod replication;
 mod retry;
 mod send_queue;
 mod sender;
@@ -39,6 +41,7 @@ use crate::core::close_reason::CloseReason;
 use crate::core::drops::DropReason;
 use crate::core::flow::{Event, Expiry, Step};
 use crate::core::flow_id::FlowId;
+use crate::core::quic::Handshakes;
 use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
@@ -52,8 +55,11 @@ use crate::io::{send_batch, sockets};
 use crate::state::Shared;
 use crate::state::descriptors::PER_FLOW;
 use crate::udp::driver::Driver;
+use crate::udp::listener_socket::ListenerSocket;
 use crate::udp::listing::Listing;
 use crate::udp::outbox::Reply;
+use crate::udp::quic::Opening;
+use crate::udp::replication::Publication;
 use crate::udp::sender::Sender;
 use crate::udp::stale::StaleSweep;
 use crate::udp::state::UdpState;
@@ -78,6 +84,10 @@ pub(crate) struct Flows {
     /// The next slot to refresh after a plan change.
     sweep: Option<u32>,
     stale_sweep: StaleSweep,
+    publication: Publication,
+    handshakes: Handshakes,
+    /// A copy of the QUIC datagram that is being routed.
+    quic_datagram: Vec<u8>,
 }
 
 /// One datagram or GRO batch from a client.
@@ -93,9 +103,25 @@ struct Arrival {
     is_retry: bool,
     /// The limits inherited from the client's previous flow, if that lost its endpoint.
     guard: Option<Box<FlowGuard>>,
+    /// The route and state of the QUIC flow that it opens.
+    quic: Option<Box<Opening>>,
 }
 
 impl Arrival {
+    /// Its datagrams in `range`, for the flow `id`.
+    fn part(&self, id: FlowId, range: Range<usize>) -> Arrival {
+        Arrival {
+            listener: self.listener,
+            id,
+            range,
+            segment: None,
+            handed: self.handed,
+            is_retry: self.is_retry,
+            guard: None,
+            quic: None,
+        }
+    }
+
     fn datagrams(&self) -> u32 {
         u32::try_from(send_batch::count(self.range.len(), self.segment)).unwrap_or(u32::MAX)
     }
@@ -115,6 +141,9 @@ impl Flows {
             round: 0,
             sweep: None,
             stale_sweep: StaleSweep::default(),
+            publication: Publication::default(),
+            handshakes: Handshakes::default(),
+            quic_datagram: Vec::new(),
         }
     }
 
@@ -172,7 +201,9 @@ impl Flows {
                         handed: false,
                         is_retry: false,
                         guard: None,
+                        quic: None,
                     },
+                    None,
                 );
             }
             self.forward(ring, None);
@@ -206,7 +237,9 @@ impl Flows {
                     handed: true,
                     is_retry: false,
                     guard: None,
+                    quic: None,
                 },
+                Some(&handed.bytes),
             );
             self.forward(ring, Some(&handed.bytes));
         }
@@ -264,6 +297,9 @@ impl Flows {
             let datagrams = u32::try_from(send_batch::count(range.len(), segment)).unwrap_or(u32::MAX);
             let step = record.flow.on(Event::Replies(datagrams), now);
             record.count_replies(datagrams, range.len(), &mut self.state.stats);
+            if record.learn_from_replies(self.sender.outbox.bytes(), &range, segment) {
+                record.publish(&self.state.shared, self.state.worker_index, key);
+            }
             if let Some(range) = record.limit_reply(range, segment, &mut self.state.stats) {
                 self.sender.outbox.push(Reply {
                     flow: key,
@@ -288,6 +324,9 @@ impl Flows {
         self.expire(ring);
         self.sweep(ring);
         self.stale_sweep.advance(&mut self.state);
+        self.retire_superseded();
+        self.publication.advance(&self.state);
+        self.drop_abandoned_handshakes();
         self.driver.submit_if_needed(&mut self.state, ring);
         if self
             .state
@@ -305,13 +344,17 @@ impl Flows {
             self.state.records.next_deadline(),
             self.state.stats.flush_deadline(),
             self.stale_sweep.deadline(),
+            self.handshakes.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
 
     /// Whether work is pending, so that the worker must not block.
     pub(crate) fn has_waiting(&self, ring: Option<&Reactor>) -> bool {
-        self.sweep.is_some() || self.state.retries.has_pending() || self.has_pending(ring)
+        self.sweep.is_some()
+            || self.publication.is_running()
+            || self.state.retries.has_pending()
+            || self.has_pending(ring)
     }
 
     /// Whether nothing can happen until the next command.
@@ -408,7 +451,9 @@ impl Flows {
                 handed: false,
                 is_retry: false,
                 guard: None,
+                quic: None,
             },
+            None,
         );
     }
 
@@ -452,6 +497,9 @@ impl Flows {
         let datagrams = u32::try_from(send_batch::count(received.bytes.len(), segment)).unwrap_or(u32::MAX);
         let step = record.flow.on(Event::Replies(datagrams), now);
         record.count_replies(datagrams, received.bytes.len(), &mut self.state.stats);
+        if record.learn_from_replies(reactor.ring.bytes(), &received.bytes, segment) {
+            record.publish(&self.state.shared, self.state.worker_index, key);
+        }
         if let Some(range) = record.limit_reply(received.bytes, segment, &mut self.state.stats) {
             self.sender.outbox.push_external(Reply {
                 flow: key,
@@ -488,7 +536,9 @@ impl Flows {
                         handed: true,
                         is_retry: true,
                         guard: None,
+                        quic: None,
                     },
+                    Some(&datagram),
                 );
                 self.forward(ring, Some(&datagram));
             }
@@ -501,7 +551,17 @@ impl Flows {
         self.sender.forward(&mut self.state, &mut self.driver, ring, buffer);
     }
 
-    fn handle_arrival(&mut self, ring: &mut Option<Reactor>, mut arrival: Arrival) {
+    /// Queues an arrival for its flow. Its bytes are in `copy`, or else in the receive buffers.
+    fn handle_arrival(&mut self, ring: &mut Option<Reactor>, mut arrival: Arrival, copy: Option<&[u8]>) {
+        if self
+            .state
+            .listeners
+            .get(arrival.listener)
+            .is_some_and(ListenerSocket::reads_quic)
+        {
+            return self.handle_quic(ring, arrival, copy);
+        }
+        self.retire_superseded();
         if let Some(flow) = self.find_or_open(ring, &mut arrival) {
             self.sender.queue(flow, arrival.range, arrival.segment);
         }

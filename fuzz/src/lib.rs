@@ -12,6 +12,7 @@ mod import;
 mod limit_report;
 mod neighbour;
 mod proxy_header;
+mod quic_initial;
 mod raft;
 mod snapshot;
 mod ssl_request;
@@ -38,6 +39,10 @@ pub const TARGETS: [Target; 16] = [
     Target {
         name: "proxy_header",
         check: proxy_header::check,
+    },
+    Target {
+        name: "quic_initial",
+        check: quic_initial::check,
     },
     Target {
         name: "api_body",

@@ -8,6 +8,7 @@ pub(crate) mod confirmations;
 pub(crate) mod diagnosis;
 pub(crate) mod drains;
 pub(crate) mod floating;
+pub(crate) mod flow_replication;
 pub(crate) mod forwarding;
 pub(crate) mod health;
 pub(crate) mod key_rotation;

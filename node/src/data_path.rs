@@ -3,14 +3,17 @@
 mod faults;
 pub(crate) mod forwarding;
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::{ClusterLimits, DataPlane};
+use guideway_dataplane::{ClusterLimits, DataPlane, FlowReplicas};
 use guideway_forwarding::Forwarder;
 use guideway_model::ban::BanTable;
 use guideway_model::node::{DriverFacts, NodeFigures, NodeId};
+use guideway_model::plan::{Route, Standing};
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
 use tokio::sync::{Semaphore, watch};
@@ -34,6 +37,7 @@ pub(crate) struct DataPath {
     data_plane: Arc<Mutex<Option<Arc<DataPlane>>>>,
     forwarding: Arc<Forwarding>,
     cluster_limits: ClusterLimits,
+    flow_replicas: Arc<FlowReplicas>,
     address_faults: watch::Sender<AddressFaults>,
     /// The log index up to which this node serves the state, and has reported the results.
     served: watch::Sender<u64>,
@@ -71,6 +75,7 @@ impl DataPath {
             applied: consensus.watch(),
             plan,
             cluster_limits: data_plane.cluster_limits(),
+            flow_replicas: data_plane.flow_replicas(),
             data_plane: Arc::new(Mutex::new(Some(data_plane))),
             forwarding,
             address_faults: watch::Sender::default(),
@@ -113,6 +118,30 @@ impl DataPath {
     /// The limits with `scope: Cluster`, which outlive the data plane too.
     pub(crate) fn cluster_limits(&self) -> &ClusterLimits {
         &self.cluster_limits
+    }
+
+    /// The proxied UDP flows of all nodes, which outlive the data plane.
+    pub(crate) fn flow_replicas(&self) -> &Arc<FlowReplicas> {
+        &self.flow_replicas
+    }
+
+    /// The endpoints to which proxied UDP flows of lost nodes may still return. Blocks.
+    pub(crate) fn endpoints_of_orphaned_flows(&self) -> BTreeSet<SocketAddr> {
+        let state = self.state();
+        let orphaned =
+            (self.flow_replicas).orphaned_endpoints(|node| state.node(node).is_some_and(|record| record.live));
+        let plan = self.plan().filter(|_| !orphaned.is_empty());
+        let mut endpoints = BTreeSet::new();
+        let listeners = plan.iter().flat_map(|plan| &plan.listeners);
+        for Route { pool, .. } in listeners.flat_map(|listener| listener.service.routes()) {
+            let standing = |endpoint: SocketAddr| pool.standing(pool.entry(endpoint)?);
+            let own = orphaned.iter().filter(|(number, _)| *number == pool.number);
+            let own = own.map(|(_, endpoint)| *endpoint);
+            endpoints.extend(
+                own.filter(|endpoint| matches!(standing(*endpoint), Some(Standing::Ready | Standing::Draining))),
+            );
+        }
+        endpoints
     }
 
     pub(crate) fn address_faults(&self) -> AddressFaults {

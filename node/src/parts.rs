@@ -35,6 +35,11 @@ pub trait Parts: Send + Sync {
         true
     }
 
+    /// Whether proxied UDP flows are sent to the other nodes.
+    fn replicates_proxied_flows(&self) -> bool {
+        true
+    }
+
     /// Filters a log entry before it is applied.
     fn entry(&self, proposal: Proposal) -> Proposal {
         proposal

@@ -63,10 +63,14 @@ impl Parts for UpgradeFault {
     }
 }
 
-/// Never requests pins.
+/// Never requests pins. Like the next two, it also disables the replication of proxied flows, which would hide the bug.
 struct PinsOff;
 
 impl Parts for PinsOff {
+    fn replicates_proxied_flows(&self) -> bool {
+        false
+    }
+
     fn needs(&self, _changes: Vec<(PinKey, Option<SocketAddr>)>) -> Vec<(PinKey, Option<SocketAddr>)> {
         Vec::new()
     }
@@ -76,6 +80,10 @@ impl Parts for PinsOff {
 struct GraceOff;
 
 impl Parts for GraceOff {
+    fn replicates_proxied_flows(&self) -> bool {
+        false
+    }
+
     fn serve(&self, plan: Arc<Plan>) -> Arc<Plan> {
         Arc::new(Plan::clone(&plan).without_past())
     }
@@ -85,6 +93,10 @@ impl Parts for GraceOff {
 struct SeedsDiffer;
 
 impl Parts for SeedsDiffer {
+    fn replicates_proxied_flows(&self) -> bool {
+        false
+    }
+
     fn serve(&self, plan: Arc<Plan>) -> Arc<Plan> {
         let mut plan = Plan::clone(&plan);
         plan.seed.0[..4].copy_from_slice(&std::process::id().to_le_bytes());

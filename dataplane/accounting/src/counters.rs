@@ -44,6 +44,8 @@ pub struct Names {
     pub socket: SocketKey,
     /// The first port of the listener's range, if `socket` is part of one.
     pub first_port: Option<u16>,
+    /// Whether it is a QUIC listener, whose routes are TLSRoutes.
+    pub is_quic: bool,
     /// The listener.
     pub listener: Arc<ListenerName>,
     /// `namespace/name` of the route; empty without one.

@@ -42,6 +42,24 @@ pub enum DropReason {
     Refused,
     /// A Ban covers the client.
     Banned,
+    /// The QUIC ClientHello has no server name, and no route matches that.
+    NoSni,
+    /// No route matches the server name in the QUIC ClientHello.
+    NoSniMatch,
+    /// The QUIC Initial packets hold no valid ClientHello.
+    BadHello,
+    /// The QUIC ClientHello was not completed in time.
+    HelloTimeout,
+    /// The buffer for incomplete QUIC ClientHellos is full, for this connection or for all.
+    HelloBufferFull,
+    /// It would start a QUIC connection, but has fewer than 1200 bytes.
+    InitialTooSmall,
+    /// Its QUIC header is invalid, or its Initial packet cannot be decrypted.
+    MalformedPacket,
+    /// Its QUIC version is neither 1 nor 2. The client got a Version Negotiation packet.
+    UnsupportedVersion,
+    /// Neither its QUIC connection ID nor its source belongs to a flow.
+    UnknownConnectionId,
 }
 
 impl DropReason {
@@ -68,6 +86,15 @@ impl DropReason {
         DropReason::HandoverLost,
         DropReason::Refused,
         DropReason::Banned,
+        DropReason::NoSni,
+        DropReason::NoSniMatch,
+        DropReason::BadHello,
+        DropReason::HelloTimeout,
+        DropReason::HelloBufferFull,
+        DropReason::InitialTooSmall,
+        DropReason::MalformedPacket,
+        DropReason::UnsupportedVersion,
+        DropReason::UnknownConnectionId,
     ];
 
     /// The metric label value.
@@ -91,6 +118,15 @@ impl DropReason {
             DropReason::HandoverLost => "handover_lost",
             DropReason::Refused => "refused",
             DropReason::Banned => CloseReason::Banned.word(),
+            DropReason::NoSni => CloseReason::NoSni.word(),
+            DropReason::NoSniMatch => CloseReason::NoSniMatch.word(),
+            DropReason::BadHello => CloseReason::BadHello.word(),
+            DropReason::HelloTimeout => CloseReason::HelloTimeout.word(),
+            DropReason::HelloBufferFull => "hello_buffer_full",
+            DropReason::InitialTooSmall => "initial_too_small",
+            DropReason::MalformedPacket => "malformed_packet",
+            DropReason::UnsupportedVersion => "unsupported_version",
+            DropReason::UnknownConnectionId => "unknown_connection_id",
         }
     }
 

@@ -176,6 +176,7 @@ impl ExternalBatch {
         let listener = Rc::clone(self.listeners.entry(key.clone()).or_insert_with(|| {
             Rc::new(ListenerCounters::new(Names {
                 first_port: None,
+                is_quic: false,
                 socket: session.socket,
                 listener: Arc::clone(&session.listener),
                 route: Arc::clone(&session.route),

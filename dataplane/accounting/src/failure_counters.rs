@@ -217,6 +217,7 @@ mod tests {
     fn names((protocol, port): Port, listener: &str, route: &str) -> Names {
         Names {
             first_port: None,
+            is_quic: false,
             socket: SocketKey {
                 protocol,
                 address: BindAddress::NodeDefault,

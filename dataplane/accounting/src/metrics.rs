@@ -188,7 +188,7 @@ metric!(
     Counter,
     Count,
     &["namespace", "gateway", "listener", "route", "reason"],
-    "UDP datagrams dropped. When no flow could be opened, reason is no_route, no_endpoint, rejected_share, acl_denied, banned, rate_limited, flow_limit, ports_exhausted, overload, connect_failed or node_shutdown. On an existing flow it is rate_limited (from the client), amplification (to the client), no_room, too_long, unsendable, handover_full, handover_lost or refused (ICMP error, and no other endpoint accepted the datagram)."
+    "UDP datagrams dropped. When no flow could be opened, reason is no_route, no_endpoint, rejected_share, acl_denied, banned, rate_limited, flow_limit, ports_exhausted, overload, connect_failed or node_shutdown. On an existing flow it is rate_limited (from the client), amplification (to the client), no_room, too_long, unsendable, handover_full, handover_lost or refused (ICMP error, and no other endpoint accepted the datagram). On a QUIC listener it may also be no_sni, no_sni_match, bad_hello, hello_timeout, hello_buffer_full, initial_too_small, malformed_packet, unsupported_version or unknown_connection_id."
 );
 metric!(
     DATAGRAMS_HANDED_OVER,

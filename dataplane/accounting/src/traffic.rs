@@ -103,7 +103,12 @@ impl TrafficRegistry {
         let route = names.route.split_once('/').map(|(namespace, name)| RouteName {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
-            protocol: names.socket.protocol,
+            // A TLSRoute has one series, for TLS and QUIC together.
+            protocol: if names.is_quic {
+                guideway_plan::node::Protocol::Tcp
+            } else {
+                names.socket.protocol
+            },
         });
         let (keys, limit) = match endpoint {
             Some(address) => {

@@ -36,6 +36,7 @@ use crate::state::affinity::Affinity;
 use crate::state::descriptors::{Descriptors, PER_SESSION};
 use crate::state::desired_pins::Needs;
 use crate::state::flows::Udp;
+use crate::state::flows::replicas::FlowReplicas;
 use crate::state::limits::SharedLimits;
 use crate::state::{Budget, Inbox, Shared, WorkerCommand, WorkerHandle};
 use crate::telemetry::metrics::node::NodeMetrics;
@@ -144,6 +145,11 @@ impl DataPlane {
     /// Grows once a second while the control thread runs. That thread aborts the process when a worker thread is stuck.
     pub fn heartbeat(&self) -> u64 {
         self.heartbeat.load(Ordering::Relaxed)
+    }
+
+    /// The UDP flows of this node and its peers. The caller carries their replication.
+    pub fn flow_replicas(&self) -> Arc<FlowReplicas> {
+        Arc::clone(&self.shared.replicas)
     }
 
     /// The I/O driver in use, and why it was selected.
@@ -321,6 +327,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         sources: Sources::new(&config.source_addresses),
         schedulers: Default::default(),
         driver,
+        replicas: Arc::new(FlowReplicas::new(config.threads.get(), clock, metrics.clone())),
         metrics,
         sessions: AtomicU64::new(0),
         capacity: AtomicU64::new(0),

@@ -178,6 +178,16 @@ impl Flow {
         self.one_way
     }
 
+    /// Whether it ends as soon as its requests are answered.
+    pub(crate) fn has_reply_limit(&self) -> bool {
+        self.expected_replies > 0
+    }
+
+    /// The idle timeout.
+    pub(crate) fn idle_timeout(&self) -> Duration {
+        self.idle.since(Micros(0))
+    }
+
     /// When a datagram last came, either way.
     pub fn touched(&self) -> Micros {
         self.touched

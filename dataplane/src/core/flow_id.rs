@@ -30,9 +30,16 @@ impl FlowId {
         FlowId { bytes }
     }
 
-    /// The flow that carries this client's datagrams to one entry of the pool, under per-datagram balancing.
+    /// The flow that carries this client's datagrams to one entry of the pool, under per-datagram balancing. QUIC uses
+    /// it to number the further flows of one client socket.
     pub fn split(mut self, entry: u16) -> FlowId {
         self.bytes[40..].copy_from_slice(&entry.saturating_add(1).to_be_bytes());
+        self
+    }
+
+    /// The addresses alone, without the effect of [`FlowId::split`].
+    pub(crate) fn unsplit(mut self) -> FlowId {
+        self.bytes[40..].fill(0);
         self
     }
 

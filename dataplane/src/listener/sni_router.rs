@@ -261,7 +261,7 @@ impl SniRouter {
 
 /// The metric labels of a port: those of its only listener, or else `*:PORT` under the listeners' common Gateway, if
 /// any.
-fn names(socket: SocketKey, port: &TlsPort) -> Names {
+pub(crate) fn names(socket: SocketKey, port: &TlsPort) -> Names {
     let common = |part: fn(&ListenerName) -> &String| {
         let mut parts = port.listeners.iter().map(|listener| part(&listener.name));
         let first = parts.next();
@@ -276,6 +276,7 @@ fn names(socket: SocketKey, port: &TlsPort) -> Names {
     };
     Names {
         first_port: None,
+        is_quic: false,
         socket,
         listener: Arc::new(ListenerName {
             namespace: common(|name| &name.namespace),

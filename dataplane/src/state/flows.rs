@@ -7,6 +7,7 @@ pub(crate) mod counts;
 pub(crate) mod directory;
 pub(crate) mod handover;
 pub(crate) mod ports;
+pub(crate) mod replicas;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::AtomicU64;
@@ -35,12 +36,8 @@ pub(crate) struct Udp {
 
 impl Udp {
     pub(crate) fn new(threads: usize) -> Udp {
-        let mut seed = [0; 16];
-        for (number, half) in seed.chunks_exact_mut(8).enumerate() {
-            half.copy_from_slice(&RandomState::new().hash_one(number).to_ne_bytes());
-        }
         Udp {
-            seed: Seed(seed),
+            seed: random_seed(),
             flows: AtomicU64::new(0),
             directory: Directory::default(),
             registry: Registry::default(),
@@ -48,4 +45,12 @@ impl Udp {
             handover_queues: (0..threads).map(|_| HandoverQueue::new()).collect(),
         }
     }
+}
+
+fn random_seed() -> Seed {
+    let mut seed = [0; 16];
+    for (number, half) in seed.chunks_exact_mut(8).enumerate() {
+        half.copy_from_slice(&RandomState::new().hash_one(number).to_ne_bytes());
+    }
+    Seed(seed)
 }

@@ -333,6 +333,54 @@ metric!(
     "TCP sessions currently connecting or forwarding through io_uring; the others use epoll."
 );
 metric!(
+    FLOW_REPLICAS_USED,
+    "flow_replicas_used",
+    Gauge,
+    Count,
+    &[],
+    "UDP flows of other nodes, and their QUIC connection IDs, that this node holds."
+);
+metric!(
+    FLOW_REPLICAS_CAPACITY,
+    "flow_replicas_capacity",
+    Gauge,
+    Count,
+    &[],
+    "Maximum number of UDP flows and QUIC connection IDs of other nodes that this node holds."
+);
+metric!(
+    FLOW_REPLICAS_SHED,
+    "flow_replicas_shed_total",
+    Counter,
+    Count,
+    &[],
+    "Records of other nodes' UDP flows that were discarded because the table was full."
+);
+metric!(
+    FLOW_REPLICATION_RESYNCS,
+    "flow_replication_resyncs_total",
+    Counter,
+    Count,
+    &[],
+    "Times this node sent all its proxied UDP flows to a peer again, because the peer had restarted or fallen behind."
+);
+metric!(
+    QUIC_HELLO_BYTES,
+    "quic_hello_buffer_bytes",
+    Gauge,
+    Bytes,
+    &[],
+    "Memory held for QUIC connections whose ClientHello is incomplete; at most 8 MiB per worker thread."
+);
+metric!(
+    QUIC_DATAGRAMS_COPIED,
+    "quic_datagrams_copied_total",
+    Counter,
+    Count,
+    &[],
+    "Extra copies of QUIC datagrams whose connection ID could belong to several endpoints."
+);
+metric!(
     PINS_NEEDED,
     "pins_needed",
     Gauge,
@@ -389,6 +437,12 @@ pub const ALL: &[Metric] = &[
     FLOW_TABLE_USED,
     FLOW_TABLE_CAPACITY,
     FLOW_PORTS_CAPACITY,
+    FLOW_REPLICAS_USED,
+    FLOW_REPLICAS_CAPACITY,
+    FLOW_REPLICAS_SHED,
+    FLOW_REPLICATION_RESYNCS,
+    QUIC_HELLO_BYTES,
+    QUIC_DATAGRAMS_COPIED,
     AFFINITY_ENTRIES_USED,
     AFFINITY_ENTRIES_CAPACITY,
     AFFINITY_ENTRIES_SHED,

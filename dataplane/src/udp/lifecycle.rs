@@ -33,6 +33,7 @@ use crate::state::flows::ports::Lease;
 use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::{Pin, Record};
+use crate::udp::replication::overridden;
 
 /// The result of a successful connect.
 struct Connected {
@@ -73,6 +74,12 @@ impl Flows {
         if !current && !self.refresh(ring, key, arrival.listener) {
             return self.open_or_hand_over(ring, arrival, hash, None);
         }
+        self.continue_flow(ring, arrival, key)
+    }
+
+    /// Admits an arrival to a flow that is current. Returns that flow or its replacement.
+    #[inline]
+    pub(super) fn continue_flow(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival, key: Key) -> Option<Key> {
         let now = self.state.clock.now();
         let record = self.state.records.get_mut(key)?;
         if record.flow.quiet(now) >= QUIET {
@@ -88,6 +95,11 @@ impl Flows {
                 self.account_arrival(arrival, key)
             }
         }
+    }
+
+    /// Opens the flow that `arrival.quic` describes.
+    pub(super) fn open_quic(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
+        self.open_or_hand_over(ring, arrival, arrival.id.hash(self.state.shared.udp.seed), None)
     }
 
     /// Counts admitted datagrams for their flow.
@@ -113,9 +125,10 @@ impl Flows {
         };
 
         self.state.stats.closed(&record, reason);
-        // After a shutdown the flow continues through another node, which needs the pin.
+        // After a shutdown the flow continues through another node, which needs the pin and the replica.
         if reason != CloseReason::NodeShutdown {
             record.unpin(&self.state.shared);
+            record.withdraw(&self.state.shared, self.state.worker_index, key);
         }
         self.forget(&record);
         self.driver.close_socket(&mut self.state, ring, key, record);
@@ -129,7 +142,10 @@ impl Flows {
         hash: u64,
         chosen: Option<Chosen>,
     ) -> Option<Key> {
-        let listener_state = Rc::clone(&self.state.listeners.get(arrival.listener)?.listener_state);
+        let listener_state = Rc::clone(match &arrival.quic {
+            Some(opening) => &opening.listener_state,
+            None => &self.state.listeners.get(arrival.listener)?.listener_state,
+        });
         if arrival.guard.is_none() && !listener_state.serves(arrival, &mut self.state) {
             return None;
         }
@@ -168,14 +184,16 @@ impl Flows {
                 self.state
                     .stats
                     .dropped(&listener_state, DropReason::refused(reason), datagrams);
-                self.state.stats.rejected(&listener_state, arrival.id, reason);
+                self.state
+                    .stats
+                    .rejected(&listener_state, arrival.id, arrival.server_name(), reason);
                 None
             }
         }
     }
 
     /// Passes datagrams to the worker that owns their flow.
-    fn hand_over(
+    pub(super) fn hand_over(
         &mut self,
         ring: &mut Option<Reactor>,
         arrival: &Arrival,
@@ -239,7 +257,7 @@ impl Flows {
     fn open(
         &mut self,
         ring: &mut Option<Reactor>,
-        arrival: &Arrival,
+        arrival: &mut Arrival,
         listener_state: Rc<UdpListenerState>,
         hash: u64,
         chosen: Option<Chosen>,
@@ -248,12 +266,7 @@ impl Flows {
         let now = self.state.clock.now();
         let chosen = match chosen {
             Some(chosen) => chosen,
-            None => {
-                let (hash, first) = listener_state
-                    .base
-                    .select_endpoint(arrival.id.client(), &self.state.shared, now);
-                Chosen { hash, first: first? }
-            }
+            None => self.select(arrival, &listener_state)?,
         };
         let table_position = listener_state
             .base
@@ -266,7 +279,7 @@ impl Flows {
         let connected = match self.connect(&listener_state, arrival.id.client(), chosen.hash, hash, attempt) {
             Ok(connected) => connected,
             Err((tries, reason)) => {
-                self.state.stats.failed(&listener_state, arrival.id, tries, reason);
+                self.state.stats.failed(&listener_state, arrival, tries, reason);
                 return Err(reason);
             }
         };
@@ -283,7 +296,6 @@ impl Flows {
         let record = Record {
             id: arrival.id,
             client_prefix: listener_state.limits.client,
-            hash,
             flow,
             listener: arrival.listener,
             listener_state,
@@ -306,8 +318,21 @@ impl Flows {
             saved: Last::default(),
             proxy_header: None,
             guard,
+            quic: arrival.quic.take().map(|opening| Box::new(opening.flow)),
         };
         Ok(self.insert(ring, record))
+    }
+
+    /// Selects a new flow's endpoint: by its connection ID or by another node's record, or else as for a new session.
+    fn select(&self, arrival: &Arrival, listener_state: &UdpListenerState) -> Result<Chosen, CloseReason> {
+        let (shared, now) = (&self.state.shared, self.state.clock.now());
+        let (hash, first) = listener_state.base.select_endpoint(arrival.id.client(), shared, now);
+        let known = match &arrival.quic {
+            Some(opening) => opening.choice,
+            None => listener_state.replicated_choice(arrival.id, None, shared),
+        };
+        let first = overridden(first, known)?;
+        Ok(Chosen { hash, first })
     }
 
     /// Stores a new flow, reports it, and starts receiving its replies.
@@ -316,6 +341,7 @@ impl Flows {
         let key = self.state.records.insert(record, None);
         if let Some(record) = self.state.records.get_mut(key) {
             record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
+            record.publish(&self.state.shared, self.state.worker_index, key);
             if let Some(deadline) = record.pin_opened(&self.state.shared, self.state.clock.now()) {
                 self.state.records.rearm(key, deadline);
             }
@@ -382,10 +408,11 @@ impl Flows {
     /// Replaces a flow that has lost its endpoint, on the client's next datagram.
     fn reselect(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival, key: Key, choice: Choice) -> Option<Key> {
         let record = self.state.records.get(key)?;
-        let (listener_state, hash) = (&record.listener_state.base, record.hash);
+        let (listener_state, hash) = (&record.listener_state.base, record.id.hash(self.state.shared.udp.seed));
         let (choice_hash, first) =
             listener_state.rechoose(arrival.id.client(), &self.state.shared, self.state.clock.now());
         let is_refused = matches!(choice, Choice::Next);
+        let first = overridden(first, record.later_choice(&self.state.shared).filter(|_| !is_refused));
         let next = match choice {
             Choice::Anew => None,
             Choice::Next => {
@@ -425,19 +452,9 @@ impl Flows {
         let address =
             |attempt: Attempt| -> Option<SocketAddr> { selection::address(listener_state.pool()?, attempt.entry) };
         if chosen.as_ref().and_then(|first| address(first.attempt)) == Some(record.endpoint.address) {
-            let record = self.state.records.get_mut(key)?;
-            record.flow.on(Event::Kept, self.state.clock.now());
-            record
-                .flow
-                .on(Event::Datagrams(arrival.datagrams()), self.state.clock.now());
-            let (pinned, is_unanswered) = (record.pinned(), record.flow.is_unanswered());
-            record.refresh_pin(pinned, &self.state.shared);
-            if is_refused && is_unanswered {
-                // The PROXY header was lost with the first datagram.
-                record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
-            }
-            return self.account_arrival(arrival, key);
+            return self.keep_endpoint(arrival, key, is_refused);
         }
+        arrival.quic = record.reopening();
         arrival.guard = self.state.records.get_mut(key)?.guard.take();
         self.close(ring, key, CloseReason::EndpointGone);
         let chosen = chosen.map(|first| Chosen {
@@ -447,8 +464,26 @@ impl Flows {
         self.open_or_hand_over(ring, arrival, hash, chosen)
     }
 
+    /// Continues a flow whose reselection has found the same endpoint.
+    fn keep_endpoint(&mut self, arrival: &Arrival, key: Key, is_refused: bool) -> Option<Key> {
+        let (shared, now) = (&self.state.shared, self.state.clock.now());
+        let record = self.state.records.get_mut(key)?;
+        record.flow.on(Event::Kept, now);
+        record.flow.on(Event::Datagrams(arrival.datagrams()), now);
+        let (pinned, is_unanswered) = (record.pinned(), record.flow.is_unanswered());
+        record.refresh_pin(pinned, shared);
+        if !is_refused {
+            record.publish_selected_at(shared, self.state.worker_index, key, now);
+        } else if is_unanswered {
+            // The PROXY header was lost with the first datagram.
+            record.prepare_proxy_header(shared, self.state.worker_index, key);
+        }
+        self.account_arrival(arrival, key)
+    }
+
     fn forget(&self, record: &Record) {
-        self.state.shared.udp.directory.release(record.id, record.hash);
+        let udp = &self.state.shared.udp;
+        udp.directory.release(record.id, record.id.hash(udp.seed));
         record
             .listener_state
             .flow_counts

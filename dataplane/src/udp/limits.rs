@@ -32,7 +32,7 @@ impl UdpListenerState {
         };
         let datagrams = arrival.datagrams() as usize;
         state.stats.dropped(self, DropReason::refused(reason), datagrams);
-        state.stats.rejected(self, arrival.id, reason);
+        state.stats.rejected(self, arrival.id, arrival.server_name(), reason);
         false
     }
 

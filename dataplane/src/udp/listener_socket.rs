@@ -8,12 +8,14 @@ use std::sync::Arc;
 use guideway_accounting::DatagramCounters;
 use guideway_maglev::Seed;
 use guideway_plan::node::SocketKey;
-use guideway_plan::plan::{Entry, OpaqueListener};
+use guideway_plan::pin::PoolNumber;
+use guideway_plan::plan::{Entry, ListenerService, OpaqueListener};
 
 use crate::core::flow::Terms;
 use crate::listener::ListenerState;
 use crate::state::Shared;
 use crate::state::flows::counts::{FlowCounts, Limits};
+use crate::udp::quic::port::QuicPort;
 use crate::udp::send_queue::SendQueue;
 
 /// A socket that clients send datagrams to, and that replies leave from.
@@ -24,10 +26,57 @@ pub(super) struct ListenerSocket {
     pub(super) address: SocketAddr,
     pub(super) socket: OwnedFd,
     pub(super) send_queue: SendQueue,
+    /// On a QUIC port it has no route, and counts the datagrams that match no listener.
     pub(super) listener_state: Rc<UdpListenerState>,
+    pub(super) quic_port: Option<Rc<QuicPort>>,
 }
 
 impl ListenerSocket {
+    /// The values of `listener_state` and `quic_port` for a service, reusing the unchanged parts of `previous`.
+    pub(super) fn routing(
+        shared: &Shared,
+        socket: SocketKey,
+        service: &ListenerService,
+        seed: Seed,
+        previous: Option<&ListenerSocket>,
+    ) -> (Rc<UdpListenerState>, Option<Rc<QuicPort>>) {
+        let before = previous.map(|previous| &previous.listener_state);
+        match service {
+            ListenerService::Opaque(listener) => (
+                UdpListenerState::of(shared, (socket, false), listener, seed, before),
+                None,
+            ),
+            ListenerService::Tls(port) => {
+                let port = QuicPort::of(
+                    socket,
+                    port,
+                    seed,
+                    previous.and_then(|previous| previous.quic_port.as_ref()),
+                );
+                (port.unrouted(shared, before), Some(port))
+            }
+        }
+    }
+
+    /// Whether its datagrams are routed by connection ID.
+    #[inline]
+    pub(super) fn reads_quic(&self) -> bool {
+        self.quic_port.is_some() || self.listener_state.base.pool().is_some_and(|pool| pool.quic.is_some())
+    }
+
+    /// The state of the route with this pool, for an existing QUIC connection to `name`.
+    pub(super) fn route_of_pool(
+        &self,
+        shared: &Shared,
+        pool: PoolNumber,
+        name: Option<&str>,
+    ) -> Option<Rc<UdpListenerState>> {
+        match &self.quic_port {
+            Some(port) => port.route_of_pool(shared, pool, name, None),
+            None => (self.listener_state.base.pool()?.number == pool).then(|| Rc::clone(&self.listener_state)),
+        }
+    }
+
     /// Whether the socket is bound to a wildcard address, so that each reply must set its source address.
     pub(super) fn is_wildcard(&self) -> bool {
         self.address.ip().is_unspecified()
@@ -47,7 +96,7 @@ impl UdpListenerState {
     /// Builds the state of `listener`, reusing the unchanged parts of `previous`.
     pub(super) fn of(
         shared: &Shared,
-        socket: SocketKey,
+        (socket, is_quic): (SocketKey, bool),
         listener: &OpaqueListener,
         seed: Seed,
         previous: Option<&Rc<UdpListenerState>>,
@@ -60,8 +109,8 @@ impl UdpListenerState {
                 .unwrap_or(shared.config.udp_max_flows_per_client),
             client: listener.settings.guard.client,
         };
-        let base = ListenerState::of(
-            socket,
+        let base = ListenerState::of_protocol(
+            (socket, is_quic),
             listener,
             seed,
             &shared.timeouts,
@@ -77,12 +126,14 @@ impl UdpListenerState {
         let same_names = previous.filter(|previous| {
             Rc::ptr_eq(&previous.base.counters, &base.counters) && previous.datagrams.is_two_way() == two_way
         });
+        let names = &base.counters.names;
+        let counted_as = (names.listener_socket(), is_quic.then(|| Arc::clone(&names.listener)));
         Rc::new(UdpListenerState {
             datagrams: match same_names {
                 Some(previous) => Rc::clone(&previous.datagrams),
                 None => Rc::new(DatagramCounters::new(Arc::clone(&base.counters.names), two_way)),
             },
-            flow_counts: shared.udp.registry.flow_counts(base.counters.names.listener_socket()),
+            flow_counts: shared.udp.registry.flow_counts(counted_as),
             base,
             limits,
         })

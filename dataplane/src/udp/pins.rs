@@ -80,9 +80,9 @@ impl Record {
         }
     }
 
-    /// Flows that have lost their endpoint, and per-datagram flows, are never pinned.
+    /// Flows that have lost their endpoint, per-datagram flows and QUIC flows are never pinned.
     fn pin_needed(&self, why: Option<Why>, shared: &Shared) -> Option<PinKey> {
-        if self.flow.state() == State::Removed || self.id.is_split() {
+        if self.flow.state() == State::Removed || self.id.is_split() || self.quic.is_some() {
             return None;
         }
         let listener_state = &self.listener_state.base;

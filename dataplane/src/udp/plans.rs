@@ -9,12 +9,11 @@ use guideway_plan::node::SocketKey;
 use super::Flows;
 use crate::core::close_reason::CloseReason;
 use crate::core::flow::{Event, Step};
-use crate::core::plan_change::PlanChange;
+use crate::core::plan_change::{PlanChange, service};
 use crate::core::slab::Key;
 use crate::io::sockets;
 use crate::io::uring::reactor::Reactor;
-use crate::listener::service::opaque_listener;
-use crate::udp::listener_socket::{ListenerSocket, UdpListenerState};
+use crate::udp::listener_socket::ListenerSocket;
 use crate::udp::send_queue::SendQueue;
 
 /// Flows refreshed per round after a plan change.
@@ -37,17 +36,13 @@ impl Flows {
             if !change.touches(listener.key) {
                 continue;
             }
-            match opaque_listener(plan, listener.key) {
-                Some(spec) => {
-                    let listener_state = UdpListenerState::of(
-                        &self.state.shared,
-                        listener.key,
-                        spec,
-                        plan.seed,
-                        Some(&listener.listener_state),
-                    );
-                    changed |= !Rc::ptr_eq(&listener_state, &listener.listener_state);
-                    listener.listener_state = listener_state;
+            match service(plan, listener.key) {
+                Some(service) => {
+                    let (listener_state, quic_port) =
+                        ListenerSocket::routing(&self.state.shared, listener.key, service, plan.seed, Some(listener));
+                    changed |= !Rc::ptr_eq(&listener_state, &listener.listener_state)
+                        || quic_port.as_ref().map(Rc::as_ptr) != listener.quic_port.as_ref().map(Rc::as_ptr);
+                    (listener.listener_state, listener.quic_port) = (listener_state, quic_port);
                 }
                 None => {
                     changed = true;
@@ -65,8 +60,8 @@ impl Flows {
     /// Starts receiving on a listener's sockets.
     pub(crate) fn listen(&mut self, ring: &mut Option<Reactor>, key: SocketKey, sockets: Vec<OwnedFd>) {
         let Some(plan) = &self.plan else { return };
-        let Some(spec) = opaque_listener(plan, key) else { return };
-        let listener_state = UdpListenerState::of(&self.state.shared, key, spec, plan.seed, None);
+        let Some(service) = service(plan, key) else { return };
+        let (listener_state, quic_port) = ListenerSocket::routing(&self.state.shared, key, service, plan.seed, None);
         for socket in sockets {
             let address = sockets::local_address(&socket);
             let listener = self.state.listeners.insert(ListenerSocket {
@@ -75,6 +70,7 @@ impl Flows {
                 send_queue: SendQueue::of(&socket),
                 socket,
                 listener_state: Rc::clone(&listener_state),
+                quic_port: quic_port.clone(),
             });
             self.driver.register_listener(&mut self.state, ring, listener, address);
         }
@@ -124,24 +120,28 @@ impl Flows {
         let Some(record) = self.state.records.get_mut(key) else {
             return false;
         };
-        let listener = self.state.listeners.get(record.listener);
+        let listener = self
+            .state
+            .listeners
+            .get(record.listener)
+            .filter(|_| record.listener == received_on);
         let listener_state = listener
-            .filter(|_| record.listener == received_on)
-            .map(|listener| &listener.listener_state)
+            .and_then(|listener| record.route_on(listener, &self.state.shared))
             .filter(|listener_state| listener_state.succeeds(&record.listener_state));
-        let Some(listener_state) = listener_state else {
+        let Some((listener, listener_state)) = listener.zip(listener_state) else {
             if let Step::Close(reason) = record.flow.on(Event::Unserved, now) {
                 self.close(ring, key, reason);
             }
             return false;
         };
-        let pinned = record.pinned();
+        let (pinned, replicated) = (record.pinned(), record.replicated_settings(&self.state.shared));
         // Under both plans: either may be the one in which a drain's deadline has passed.
         record.retire_if_stale(&self.state.shared, now);
-        if !record.update_listener(listener_state, &self.state.shared, now) {
+        if !record.update_listener(&listener_state, &self.state.shared, now) {
             self.close(ring, key, CloseReason::AclDenied);
             return false;
         }
+        record.update_quic(listener);
         record.retire_if_stale(&self.state.shared, now);
         let mut deadline = None;
         match listener_state.serving(record.endpoint.address) {
@@ -161,6 +161,9 @@ impl Flows {
             }
         }
         record.refresh_pin(pinned, &self.state.shared);
+        if record.replicated_settings(&self.state.shared) != replicated {
+            record.republish(&self.state.shared, self.state.worker_index, key);
+        }
         if let Some(deadline) = deadline {
             self.state.records.rearm(key, deadline);
         }

@@ -49,10 +49,11 @@ impl Record {
             return;
         }
         let name = session_name(shared, local_id(Protocol::Udp, worker_index, key));
+        let server_name = self.server_name();
         let message = Message {
             addresses: Addresses::new(self.id.client(), self.id.dialled()),
             transport: Transport::Datagram,
-            authority: None,
+            authority: server_name.as_deref(),
             protocol: None,
             unique_id: &name,
             secured: None,

@@ -19,6 +19,7 @@ use crate::state::flows::ports::Lease;
 use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::proxy_outbound::ProxyHeader;
+use crate::udp::quic::QuicFlow;
 
 /// One flow: at most 256 bytes, see the test.
 #[derive(Debug)]
@@ -26,7 +27,6 @@ pub(super) struct Record {
     pub(super) id: FlowId,
     /// The client prefix under which the flow was counted.
     pub(super) client_prefix: ClientPrefix,
-    pub(super) hash: u64,
     pub(super) flow: Flow,
     /// The flow's listener socket.
     pub(super) listener: Key,
@@ -64,6 +64,8 @@ pub(super) struct Record {
     pub(super) proxy_header: Option<Box<ProxyHeader>>,
     /// Rate and amplification limits, if the listener has any.
     pub(super) guard: Option<Box<FlowGuard>>,
+    /// Its server name and connection IDs, if its listener socket reads QUIC.
+    pub(super) quic: Option<Box<QuicFlow>>,
 }
 
 /// Whether a flow needs a pin.

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use rustix::net::SendFlags;
 
+use crate::core::flow_id::FlowId;
 use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::io::neighbors::Unresolved;
@@ -150,6 +151,18 @@ impl Sender {
             );
         }
         self.outbox.clear();
+    }
+
+    /// Sends a datagram of this node's own to a client, which must cope with its loss.
+    pub(super) fn answer(&mut self, listener: &ListenerSocket, id: FlowId, datagram: &[u8]) {
+        let addressing = Addressing {
+            to: Some(id.client()),
+            from: listener.is_wildcard().then(|| id.dialled().ip()),
+            no_gso: true,
+        };
+        self.batch.clear();
+        self.batch.push(0, addressing, std::iter::once(0..datagram.len()));
+        self.send_batch.send(&listener.socket, datagram, &self.batch, |_, _| {});
     }
 
     /// Collects the queued datagrams of one flow, starting at `first`.

@@ -30,7 +30,7 @@ impl UdpState {
             shared: Arc::clone(shared),
             worker_index,
             listeners: Slab::default(),
-            records: FlowStore::new(clock.now()),
+            records: FlowStore::new(shared.udp.seed, clock.now()),
             stats: UdpStats::new(shared, clock.clone()),
             retries: Retries::default(),
             clock,
@@ -40,6 +40,9 @@ impl UdpState {
     /// Whether a flow has its listener's current state.
     pub(super) fn is_current(&self, record: &Record) -> bool {
         let listener = self.listeners.get(record.listener);
-        listener.is_some_and(|listener| Rc::ptr_eq(&listener.listener_state, &record.listener_state))
+        listener.is_some_and(|listener| match &listener.quic_port {
+            None => Rc::ptr_eq(&listener.listener_state, &record.listener_state),
+            Some(port) => record.quic_port().is_some_and(|own| Rc::ptr_eq(own, port)),
+        })
     }
 }

@@ -103,7 +103,14 @@ impl UdpStats {
     }
 
     /// A flow was admitted, but no endpoint could be connected to.
-    pub(super) fn failed(&mut self, listener_state: &UdpListenerState, id: FlowId, tries: u8, reason: CloseReason) {
+    pub(super) fn failed(
+        &mut self,
+        listener_state: &UdpListenerState,
+        arrival: &Arrival,
+        tries: u8,
+        reason: CloseReason,
+    ) {
+        let id = arrival.id;
         self.counters.unopened(&listener_state.base.counters, reason);
         self.counters
             .count_basis(&listener_state.base.counters, Basis::Sessions);
@@ -119,7 +126,7 @@ impl UdpStats {
                 endpoint: None,
                 tries,
                 connect_errno: None,
-                hello: None,
+                hello: arrival.quic.as_ref().and_then(|opening| opening.flow.hello()),
                 identity: None,
                 closing: Some(Closing {
                     to_endpoint: 0,
@@ -133,8 +140,17 @@ impl UdpStats {
     }
 
     /// A datagram opened no flow, whether it was denied or found no endpoint.
-    pub(super) fn rejected(&mut self, listener_state: &UdpListenerState, id: FlowId, reason: CloseReason) {
-        let record = ClosedRecord::new(Protocol::Udp, id.client(), reason);
+    pub(super) fn rejected(
+        &mut self,
+        listener_state: &UdpListenerState,
+        id: FlowId,
+        sni: Option<Arc<str>>,
+        reason: CloseReason,
+    ) {
+        let record = ClosedRecord {
+            sni,
+            ..ClosedRecord::new(Protocol::Udp, id.client(), reason)
+        };
         self.counters.rejected(&listener_state.base.counters, record);
     }
 
@@ -164,6 +180,7 @@ impl UdpStats {
             bytes_from_client: to_endpoint,
             bytes_from_endpoint: Some(to_client),
             duration,
+            sni: record.server_name(),
             ..ClosedRecord::new(Protocol::Udp, record.id.client(), reason)
         };
         self.counters
@@ -269,7 +286,7 @@ impl UdpStats {
             endpoint: Some(record.endpoint.address),
             tries: record.attempt.number,
             connect_errno: None,
-            hello: None,
+            hello: record.quic.as_ref().and_then(|quic| quic.hello()),
             identity: None,
             closing,
         });

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use guideway_plan::node::{Protocol, SocketKey};
 
 use super::{IDLE_HEARTBEAT, POLL_INTERVAL, Worker};
-use crate::state::handover::format::{self, BufferId, Payload, WorkerState};
+use crate::state::handover::format::{BufferId, WorkerState};
 use crate::state::handover::{Exported, HandoverCommand, Inherited, Outgoing};
 
 impl Worker {
@@ -53,7 +53,7 @@ impl Worker {
             connections: state.connections.len() + state.accepted.len(),
             flows: state.flows.len(),
             remaining: self.sessions.count() - state.connections.len(),
-            state: format::encode(&Payload::Worker(state)),
+            state: state.into_payload(),
         }
     }
 

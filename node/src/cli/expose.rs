@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
+use guideway_model::resource::Listener;
 use serde_json::{Value, json};
 
 use self::check::Check;
@@ -43,12 +44,15 @@ pub(super) struct ExposeArgs {
     /// Pass through TLS connections with this server name, which lets services share a port; repeatable
     #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
     sni: Vec<String>,
+    /// Also route QUIC (HTTP/3) with the names of --sni, from the same UDP port to the same endpoints
+    #[arg(long, requires = "sni")]
+    quic: bool,
     /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: an address from a pool with
     /// autoAssign, or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
     /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, redis, mqtt,
-    /// smtp, passive or none.
+    /// smtp, quic, passive or none.
     /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check::parse)]
     check: Option<Check>,
@@ -87,6 +91,7 @@ enum Setting {
     Check,
     Forwarding,
     PreserveClientAddress,
+    Quic,
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
@@ -268,7 +273,14 @@ impl ExposeArgs {
         for (index, hostname) in self.hostnames().into_iter().enumerate() {
             let mut listener = manifest::listener(&format!("{name}-{}", index + 1), protocol, self.port);
             listener["hostname"] = Value::from(hostname);
+            let quic = self.quic.then(|| {
+                let mut quic = listener.clone();
+                quic["name"] = Value::from(format!("quic-{}", index + 1));
+                quic["protocol"] = Value::from(Listener::QUIC);
+                quic
+            });
             listeners.push(listener);
+            listeners.extend(quic);
         }
         if listeners.is_empty() {
             listeners.push(manifest::listener(&name, protocol, self.port));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{AuditQuery, RolloutQuery};
-use guideway_dataplane::{CloseReason, ClusterLimits, DataPlane};
+use guideway_dataplane::{CloseReason, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_forwarding::Forwarder;
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
@@ -61,6 +61,10 @@ impl RpcServer {
                     .block_on_forwarder(move |forwarder| forwarder.answer(&request))
                     .await;
                 return response.flatten().map(Bytes::from).unwrap_or_default();
+            }
+            if FlowReplicas::is_request(&request) {
+                let response = server.data_path().map(|path| path.flow_replicas().receive(&request));
+                return Bytes::from_static(response.unwrap_or_default());
             }
             let bytes = match serde_json::from_slice(&request) {
                 Ok(RpcRequest::Session {
@@ -162,7 +166,7 @@ impl RpcServer {
             RpcRequest::Close { .. } => Some(RpcResponse::Closed(0)),
             RpcRequest::Count { endpoints } => {
                 let gone = data_path.state().addresses_not_held_by(data_path.node());
-                count(data_plane, &endpoints, gone, &data_path.forwarding().forwarder)
+                count(data_plane, &endpoints, gone, data_path)
             }
             RpcRequest::RebalanceCount(route) => {
                 rebalance::count(data_path, data_plane, &route).map(RpcResponse::RebalanceCount)
@@ -253,13 +257,18 @@ fn count(
     data_plane: &DataPlane,
     endpoints: &[SocketAddr],
     gone: BTreeSet<IpAddr>,
-    forwarder: &Forwarder,
+    data_path: &DataPath,
 ) -> Option<RpcResponse> {
+    let forwarder = &data_path.forwarding().forwarder;
     let answer = data_plane.count_at(endpoints);
     // Between the loss of a node and the takeover of its flows nobody lists them, but they must keep a Drain waiting.
     let in_use = LazyCell::new(|| forwarder.endpoints_in_use());
+    let orphaned = LazyCell::new(|| data_path.endpoints_of_orphaned_flows());
     let at = answer.found.into_iter().map(|(endpoint, sessions)| match sessions {
-        0 => (endpoint, in_use.contains(&endpoint).into()),
+        0 => (
+            endpoint,
+            (in_use.contains(&endpoint) || orphaned.contains(&endpoint)).into(),
+        ),
         _ => (endpoint, sessions),
     });
     let stranded = data_plane.sessions_at(gone);

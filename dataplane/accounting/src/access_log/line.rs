@@ -199,6 +199,7 @@ mod tests {
             protocol: Protocol::Tcp,
             names: Arc::new(Names {
                 first_port: None,
+                is_quic: false,
                 socket: SocketKey {
                     protocol: Protocol::Tcp,
                     address: BindAddress::NodeDefault,

@@ -202,6 +202,7 @@ mod tests {
     fn drops_count_as_failure_causes() {
         let names = Arc::new(Names {
             first_port: None,
+            is_quic: false,
             socket: SocketKey {
                 protocol: Protocol::Udp,
                 address: BindAddress::NodeDefault,

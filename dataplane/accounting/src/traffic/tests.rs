@@ -14,6 +14,7 @@ use crate::failure_counters::FailureRegistry;
 fn names(route: &str) -> Arc<Names> {
     Arc::new(Names {
         first_port: None,
+        is_quic: false,
         socket: SocketKey {
             protocol: Protocol::Tcp,
             address: BindAddress::NodeDefault,

@@ -243,7 +243,8 @@ impl Import {
                 }
             }
             Payload::Affinity(entries) => affinity::restore(&self.shared, &self.pools, &entries),
-            Payload::Worker(state) => {
+            Payload::Worker(mut state) => {
+                state.read_trailer(rest).map_err(ImportError::Malformed)?;
                 if state.descriptors != descriptors.len() {
                     return Err(ImportError::Incomplete);
                 }

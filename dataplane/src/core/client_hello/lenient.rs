@@ -17,7 +17,12 @@ impl Hello {
     /// well-formed.
     pub fn parse_leniently(records: &[u8]) -> Option<Hello> {
         let message = first_message(records.get(..HELLO_BYTES).unwrap_or(records))?;
-        let mut body = Reader(&message);
+        Hello::parse_body(&message)
+    }
+
+    /// Reads a ClientHello without its record and handshake headers.
+    pub(in crate::core) fn parse_body(message: &[u8]) -> Option<Hello> {
+        let mut body = Reader(message);
         let legacy_version = body.take(2)?;
         body.take(RANDOM_BYTES)?;
         let (_session, suites, _compression) = (body.vector(1)?, body.vector(2)?, body.vector(1)?);

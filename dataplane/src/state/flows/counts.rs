@@ -90,11 +90,14 @@ impl FlowCounts {
 
 /// Each listener's flow counts, kept while a worker or a flow refers to them.
 #[derive(Debug, Default)]
-pub(crate) struct Registry(Mutex<BTreeMap<SocketKey, Weak<FlowCounts>>>);
+pub(crate) struct Registry(Mutex<BTreeMap<ListenerKey, Weak<FlowCounts>>>);
+
+/// A socket, and on a QUIC port one of its listeners.
+type ListenerKey = (SocketKey, Option<Arc<guideway_plan::plan::ListenerName>>);
 
 impl Registry {
     /// The flow counts of a listener, shared by all workers.
-    pub(crate) fn flow_counts(&self, listener: SocketKey) -> Arc<FlowCounts> {
+    pub(crate) fn flow_counts(&self, listener: ListenerKey) -> Arc<FlowCounts> {
         let mut registry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(flow_counts) = registry.get(&listener).and_then(Weak::upgrade) {
             return flow_counts;
@@ -168,10 +171,13 @@ mod tests {
     #[test]
     fn flow_counts_are_shared_and_freed() {
         let registry = Registry::default();
-        let listener = |port| SocketKey {
-            protocol: Protocol::Udp,
-            address: BindAddress::NodeDefault,
-            port,
+        let listener = |port| {
+            let socket = SocketKey {
+                protocol: Protocol::Udp,
+                address: BindAddress::NodeDefault,
+                port,
+            };
+            (socket, None)
         };
         let (one, other) = (registry.flow_counts(listener(1)), registry.flow_counts(listener(1)));
         assert!(Arc::ptr_eq(&one, &other));

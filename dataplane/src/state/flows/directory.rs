@@ -44,6 +44,11 @@ impl Directory {
         }
     }
 
+    /// A flow's owner, if it has one.
+    pub(crate) fn owner(&self, id: FlowId, hash: u64) -> Option<usize> {
+        self.shard(hash).get(&id).map(|worker| usize::from(*worker))
+    }
+
     pub(crate) fn release(&self, id: FlowId, hash: u64) {
         self.shard(hash).remove(&id);
     }

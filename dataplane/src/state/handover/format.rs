@@ -8,12 +8,14 @@ use std::num::{NonZeroU16, NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 use guideway_plan::node::SocketKey;
+use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{ListenerName, Why};
 use guideway_plan::session::TablePlace;
 use serde::{Deserialize, Serialize};
 
 use crate::core::affinity::handover::AffinityEntry;
 use crate::core::postgres::Negotiation;
+use crate::state::flows::replicas::QuicState;
 
 /// The version of the data plane's handover format.
 pub const FORMAT: u32 = 1;
@@ -27,6 +29,7 @@ pub(crate) enum Payload {
     /// Followed by any number of [`BufferId`]s, each followed by its bytes.
     Buffers,
     Affinity(Vec<AffinityEntry>),
+    /// Followed by [`Flow::quic`] of every flow, if any has one.
     Worker(WorkerState),
 }
 
@@ -184,7 +187,7 @@ pub(crate) struct Flow {
     /// Of an IPv6 client; serde drops it from `client`.
     pub(crate) scope_id: u32,
     pub(crate) dialled: SocketAddr,
-    /// Its entry of the pool, under per-datagram balancing.
+    /// Its entry of the pool under per-datagram balancing, or its number among the QUIC flows of one client socket.
     pub(crate) split: Option<u16>,
     pub(crate) endpoint: SocketAddr,
     pub(crate) source: (IpAddr, u16),
@@ -206,6 +209,33 @@ pub(crate) struct Flow {
     /// Its next datagram needs a PROXY protocol header.
     pub(crate) needs_header: bool,
     pub(crate) amplification: Option<(u64, u64, u32, bool)>,
+    /// Its pool and QUIC state, which came with cluster level 8 and so follow the released fields of all flows.
+    #[serde(skip)]
+    pub(crate) quic: Option<(PoolNumber, QuicState)>,
+}
+
+impl WorkerState {
+    /// Encodes it as a [`Payload::Worker`].
+    pub(crate) fn into_payload(mut self) -> Vec<u8> {
+        let quic: Vec<_> = self.flows.iter_mut().map(|flow| flow.quic.take()).collect();
+        let mut payload = encode(&Payload::Worker(self));
+        if quic.iter().any(Option::is_some) {
+            payload.extend(encode(&quic));
+        }
+        payload
+    }
+
+    /// Decodes the bytes that follow its [`Payload::Worker`].
+    pub(crate) fn read_trailer(&mut self, trailer: &[u8]) -> postcard::Result<()> {
+        if !trailer.is_empty() {
+            let quic: Vec<Option<(PoolNumber, QuicState)>> = postcard::from_bytes(trailer)?;
+            self.flows
+                .iter_mut()
+                .zip(quic)
+                .for_each(|(flow, quic)| flow.quic = quic);
+        }
+        Ok(())
+    }
 }
 
 /// These types have no value that postcard rejects; if one did, the new process would reject the empty result.

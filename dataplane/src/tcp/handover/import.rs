@@ -237,6 +237,7 @@ impl Route {
         let names = Names {
             socket: profile.socket,
             first_port: profile.first_port,
+            is_quic: false,
             listener: Arc::new(profile.listener.clone()),
             route: profile.route.as_str().into(),
         };

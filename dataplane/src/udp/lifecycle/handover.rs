@@ -28,6 +28,7 @@ use crate::telemetry::EndpointCounters;
 use crate::udp::Flows;
 use crate::udp::driver::POLL_INTERVAL;
 use crate::udp::listener_socket::UdpListenerState;
+use crate::udp::quic::QuicFlow;
 use crate::udp::record::{Pin, Record};
 
 impl Flows {
@@ -125,6 +126,7 @@ impl Flows {
                     record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
                 }
                 record.refresh_pin(None, &self.state.shared);
+                record.publish(&self.state.shared, self.state.worker_index, key);
             }
             self.driver.register_flow(&mut self.state, ring, key);
         }
@@ -171,7 +173,7 @@ impl Flows {
 
     /// `None` if another worker has opened the flow meanwhile.
     fn restore(&self, saved: &format::Flow, listener: Key, socket: OwnedFd) -> Option<Record> {
-        let listener_state = Rc::clone(&self.state.listeners.get(listener)?.listener_state);
+        let (listener_state, quic) = self.restore_route(saved, listener)?;
         let mut client = saved.client;
         if let SocketAddr::V6(client) = &mut client {
             client.set_scope_id(saved.scope_id);
@@ -207,7 +209,6 @@ impl Flows {
         Some(Record {
             id,
             client_prefix: listener_state.limits.client,
-            hash,
             flow,
             listener,
             attempt,
@@ -229,8 +230,25 @@ impl Flows {
             saved: Last::default(),
             proxy_header: None,
             guard: self.restore_guard(saved, &listener_state),
+            quic,
             listener_state,
         })
+    }
+
+    /// `None` if the route of a QUIC flow is gone.
+    fn restore_route(
+        &self,
+        saved: &format::Flow,
+        listener: Key,
+    ) -> Option<(Rc<UdpListenerState>, Option<Box<QuicFlow>>)> {
+        let listener = self.state.listeners.get(listener)?;
+        let listener_state = match &saved.quic {
+            Some((pool, quic)) => listener.route_of_pool(&self.state.shared, *pool, quic.name.as_deref())?,
+            None => Rc::clone(&listener.listener_state),
+        };
+        let state = saved.quic.as_ref().map(|(_, quic)| quic.clone()).unwrap_or_default();
+        let quic = listener.reads_quic().then(|| Box::new(QuicFlow::new(listener, state)));
+        Some((listener_state, quic))
     }
 
     fn restore_held(&self, saved: &format::Flow, listener_state: &UdpListenerState) -> Option<Box<AffinityRef>> {
@@ -292,6 +310,8 @@ impl Record {
             is_held: self.affinity_ref.is_some(),
             needs_header: self.proxy_header.is_some(),
             amplification: self.guard.as_ref().and_then(|guard| guard.amplification_counters()),
+            quic: (self.listener_state.base.pool().zip(self.quic.as_ref()))
+                .map(|(pool, quic)| (pool.number, quic.state.clone())),
         }
     }
 }

@@ -28,15 +28,7 @@ impl Flows {
         listener_state: &Rc<UdpListenerState>,
     ) {
         for range in send_batch::datagrams(arrival.range.clone(), arrival.segment) {
-            let mut single = Arrival {
-                listener: arrival.listener,
-                id: arrival.id,
-                range,
-                segment: None,
-                handed: arrival.handed,
-                is_retry: arrival.is_retry,
-                guard: None,
-            };
+            let mut single = arrival.part(arrival.id, range);
             if let Some(flow) = self.next_flow(ring, &mut single, listener_state) {
                 self.sender.queue(flow, single.range, None);
             }

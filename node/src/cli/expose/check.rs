@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 /// Values of `healthCheck.active.type` that need no settings.
-const PLAIN: [&str; 9] = [
+const PLAIN: [&str; 10] = [
     "TCP",
     "HTTP",
     "GRPC",
@@ -13,6 +13,7 @@ const PLAIN: [&str; 9] = [
     "Redis",
     "MQTT",
     "SMTP",
+    "QUIC",
 ];
 
 /// A health check.
@@ -56,7 +57,7 @@ pub(super) fn parse(text: &str) -> Result<Check, String> {
             .find(|known| known.eq_ignore_ascii_case(name))
             .map(Check::Plain),
     };
-    let rule = "must be tcp, tls, http, http:/PATH, https, https:/PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, passive or none";
+    let rule = "must be tcp, tls, http, http:/PATH, https, https:/PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, quic, passive or none";
     check.ok_or_else(|| rule.to_owned())
 }
 

@@ -3,6 +3,7 @@
 //! Server-side apply removes the fields that their manager omits, so this command's fields are sent again. Those of other
 //! managers stay without that.
 
+use guideway_model::resource::Listener;
 use serde_json::Value;
 
 use super::check::Check;
@@ -20,6 +21,9 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
         args.udp = !find(client, &args, &args.route(Protocol::Udp)).await?.is_null();
         args.sni.clone_from(&hostnames);
     }
+    let had_quic = items(&own_spec(&gateway)["listeners"])
+        .any(|listener| listener["protocol"] == Listener::QUIC && listener["name"] == "quic-1");
+    args.quic |= had_quic && !args.reset.contains(&Setting::Quic);
     if args.standbys.is_empty() && !args.reset.contains(&Setting::Standby) {
         let is_promoted = |stored: &Value| args.endpoints.iter().any(|given| is_same_endpoint(given, stored));
         let standbys = items(&backend["spec"]["endpoints"]).filter(|one| one["backup"] == true && !is_promoted(one));

@@ -18,7 +18,7 @@ use crate::controllers::leader::LeaderTask;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
-use crate::controllers::{bans, change_log, cluster_limits, confirmations, forwarding};
+use crate::controllers::{bans, change_log, cluster_limits, confirmations, flow_replication, forwarding};
 use crate::rpc::{Phase, RpcClient};
 
 pub(super) fn start(
@@ -90,7 +90,17 @@ pub(super) fn start(
         readiness: telemetry.readiness.clone(),
     };
     workers.running.spawn(draining.run(workers.stop.subscribe()));
+    start_flow_replication(startup, member, planes);
     start_endpoint_controllers(startup, telemetry, member, planes);
+}
+
+fn start_flow_replication(startup: &mut Startup<'_>, member: &Member, planes: &Planes) {
+    if startup.parts.replicates_proxied_flows() {
+        let replicas = planes.data_path.flow_replicas().clone();
+        startup
+            .servers
+            .spawn(flow_replication::run(member.consensus.clone(), replicas));
+    }
 }
 
 /// Starts health checks and DNS resolution.

@@ -1,0 +1,14 @@
+//! What a load balancer can read of QUIC: headers, connection IDs, and the ClientHello in Initial packets.
+
+mod flow_ids;
+mod handshakes;
+mod header;
+mod initial;
+
+pub use self::flow_ids::FlowIds;
+pub use self::handshakes::{Abandoned, Handshakes, Progress};
+pub use self::header::{ConnectionId, Header, LongHeader, MIN_INITIAL_BYTES, PacketType};
+pub use self::initial::{CryptoStream, InitialError, crypto_frames, payload_frames};
+
+#[cfg(test)]
+mod tests;

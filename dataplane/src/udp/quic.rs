@@ -1,0 +1,296 @@
+//! Routes QUIC datagrams to flows.
+//!
+//! A flow joins one client socket to one endpoint of one route, and may carry several connections. A datagram goes by the
+//! first rule that applies:
+//!
+//! 1. A flow of its client socket has its connection ID.
+//! 2. A flow of any client and node has it: the datagram opens another flow to that endpoint ([`affinity`]).
+//! 3. It starts a connection, whose ClientHello selects the route ([`handshake`]).
+//! 4. Its ID is new. It follows the server ID, or else the client's address, and the flow learns the ID.
+
+mod affinity;
+mod handshake;
+pub(super) mod port;
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use guideway_accounting::TlsInfo;
+use guideway_plan::plan::Choice;
+
+use self::port::QuicPort;
+use super::{Arrival, Flows};
+use crate::core::client_hello::Version;
+use crate::core::drops::DropReason;
+use crate::core::flow_id::FlowId;
+use crate::core::quic::{FlowIds, Header};
+use crate::core::slab::Key;
+use crate::io::send_batch;
+use crate::io::uring::reactor::Reactor;
+use crate::state::Shared;
+use crate::state::flows::replicas::QuicState;
+use crate::udp::listener_socket::{ListenerSocket, UdpListenerState};
+use crate::udp::record::Record;
+
+/// Flows of one client socket. Beyond it, connections to further routes or endpoints are refused.
+const MAX_FLOWS_PER_SOCKET: u16 = 16;
+
+/// The QUIC part of a flow.
+#[derive(Clone, Debug)]
+pub(super) struct QuicFlow {
+    pub(super) state: QuicState,
+    /// The port as of the last refresh; `None` on a UDP listener.
+    port: Option<Rc<QuicPort>>,
+}
+
+/// A QUIC flow that is about to open.
+#[derive(Debug)]
+pub(super) struct Opening {
+    pub(super) listener_state: Rc<UdpListenerState>,
+    pub(super) flow: QuicFlow,
+    /// The endpoint, unless the connection is new.
+    pub(super) choice: Option<Choice>,
+}
+
+impl Flows {
+    /// Queues an arrival on a socket that reads QUIC. Its bytes are in `copy`, or else in the receive buffers.
+    pub(super) fn handle_quic(&mut self, ring: &mut Option<Reactor>, mut arrival: Arrival, copy: Option<&[u8]>) {
+        arrival.id = arrival.id.unsplit();
+        if let Some(key) = self.established_flow(&arrival, self.received(ring, copy)) {
+            if let Some(key) = self.continue_flow(ring, &mut arrival, key) {
+                self.sender.queue(key, arrival.range, arrival.segment);
+            }
+            return;
+        }
+        let mut datagram = std::mem::take(&mut self.quic_datagram);
+        for range in send_batch::datagrams(arrival.range.clone(), arrival.segment) {
+            datagram.clear();
+            datagram.extend_from_slice(&self.received(ring, copy)[range.clone()]);
+            self.route_datagram(ring, &arrival.part(arrival.id, range), &datagram, copy);
+        }
+        self.quic_datagram = datagram;
+    }
+
+    fn received<'a>(&'a self, ring: &'a Option<Reactor>, copy: Option<&'a [u8]>) -> &'a [u8] {
+        copy.unwrap_or_else(|| {
+            ring.as_ref()
+                .map_or(self.recv_batch.bytes(), |reactor| reactor.ring.bytes())
+        })
+    }
+
+    /// The fast path: the only flow of the client socket, if it knows the ID of every datagram.
+    #[inline]
+    fn established_flow(&self, arrival: &Arrival, bytes: &[u8]) -> Option<Key> {
+        let records = &self.state.records;
+        let key = records.find(arrival.id, arrival.id.hash(self.state.shared.udp.seed))?;
+        let record = records.get(key)?;
+        let ids = &record.quic.as_ref()?.state.ids;
+        let is_established = record.listener == arrival.listener
+            && self.state.is_current(record)
+            && !records.has_siblings(arrival.id)
+            && send_batch::datagrams(arrival.range.clone(), arrival.segment)
+                .all(|range| ids.is_established(&bytes[range]));
+        is_established.then_some(key)
+    }
+
+    /// Applies the rules of this module to one datagram.
+    #[inline(never)]
+    fn route_datagram(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, datagram: &[u8], copy: Option<&[u8]>) {
+        let Some(listener) = self.state.listeners.get(arrival.listener) else {
+            return;
+        };
+        let (unrouted, is_by_name) = (Rc::clone(&listener.listener_state), listener.quic_port.is_some());
+        let header = match Header::parse(datagram) {
+            Some(header) => header,
+            None if is_by_name => return self.state.stats.dropped(&unrouted, DropReason::MalformedPacket, 1),
+            None => Header::Short(&[]),
+        };
+        let flows = self.current_flows(ring, arrival);
+        let known = self.flows_where(&flows, |ids| ids.matches(header));
+        if !known.is_empty() {
+            self.count_copies(known.len());
+            return known.into_iter().for_each(|key| self.deliver(ring, arrival, key));
+        }
+        if flows.is_empty() && !self.takes_new_client(ring, arrival, &unrouted) {
+            return;
+        }
+        let by_id = self.targets_by_connection_id(arrival, header);
+        let first_flight = header.first_flight().filter(|_| by_id.is_empty());
+        match first_flight {
+            Some(long) if !is_by_name => return self.start_unnamed(ring, arrival, unrouted, long.destination),
+            Some(long) if self.read_hello(ring, arrival, &long, datagram, copy) => return,
+            Some(_) | None => {}
+        }
+        if self.follow_connection(ring, arrival, header, &flows, by_id) {
+            return;
+        }
+        match first_flight {
+            _ if !is_by_name => self.start_unnamed(ring, arrival, unrouted, &[]),
+            Some(_) => self.state.stats.dropped(&unrouted, DropReason::MalformedPacket, 1),
+            None => self.state.stats.dropped(&unrouted, DropReason::UnknownConnectionId, 1),
+        }
+    }
+
+    /// Whether this worker routes a datagram of a client socket that has no flow here.
+    fn takes_new_client(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, unrouted: &UdpListenerState) -> bool {
+        let udp = &self.state.shared.udp;
+        match udp.directory.owner(arrival.id, arrival.id.hash(udp.seed)) {
+            Some(owner) if owner != self.state.worker_index => {
+                self.hand_over(ring, arrival, unrouted, owner);
+                false
+            }
+            Some(_) | None => unrouted.serves(arrival, &mut self.state),
+        }
+    }
+
+    /// The flows of a client socket.
+    fn flows_of(&self, id: FlowId) -> Vec<Key> {
+        let first = self.state.records.find(id, id.hash(self.state.shared.udp.seed));
+        first.into_iter().chain(self.state.records.siblings(id)).collect()
+    }
+
+    /// The flows of an arrival's client socket that go on under the current plan.
+    fn current_flows(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival) -> Vec<Key> {
+        let mut flows = self.flows_of(arrival.id);
+        flows.retain(|key| {
+            let record = self.state.records.get(*key);
+            record.is_some_and(|record| record.listener == arrival.listener && self.state.is_current(record))
+                || self.refresh(ring, *key, arrival.listener)
+        });
+        flows
+    }
+
+    fn flows_where(&self, flows: &[Key], is_wanted: impl Fn(&FlowIds) -> bool) -> Vec<Key> {
+        let quic = |key: Key| self.state.records.get(key)?.quic.as_deref();
+        let flows = flows.iter().copied();
+        flows
+            .filter(|key| quic(*key).is_some_and(|quic| is_wanted(&quic.state.ids)))
+            .collect()
+    }
+
+    /// Queues a datagram for an existing flow.
+    fn deliver(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, key: Key) {
+        let Some(record) = self.state.records.get(key) else {
+            return;
+        };
+        let mut arrival = arrival.part(record.id, arrival.range.clone());
+        if let Some(key) = self.continue_flow(ring, &mut arrival, key) {
+            self.sender.queue(key, arrival.range, None);
+        }
+    }
+
+    /// Opens another flow of a client socket, and queues a datagram for it.
+    fn open_and_deliver(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, opening: Opening) {
+        let further = (0..MAX_FLOWS_PER_SOCKET - 1).map(|number| arrival.id.split(number));
+        let is_free = |id: &FlowId| {
+            self.state
+                .records
+                .find(*id, id.hash(self.state.shared.udp.seed))
+                .is_none()
+        };
+        let Some(id) = std::iter::once(arrival.id).chain(further).find(is_free) else {
+            return self
+                .state
+                .stats
+                .dropped(&opening.listener_state, DropReason::FlowLimit, 1);
+        };
+        let mut arrival = arrival.part(id, arrival.range.clone());
+        arrival.quic = Some(Box::new(opening));
+        if let Some(key) = self.open_quic(ring, &mut arrival) {
+            self.sender.queue(key, arrival.range, None);
+        }
+    }
+
+    /// Counts a datagram that goes to this many flows.
+    fn count_copies(&self, flows: usize) {
+        if flows > 1 {
+            self.state
+                .shared
+                .metrics
+                .quic_datagrams_copied
+                .increment(flows as u64 - 1);
+        }
+    }
+}
+
+impl QuicFlow {
+    pub(super) fn new(listener: &ListenerSocket, state: QuicState) -> QuicFlow {
+        QuicFlow {
+            state,
+            port: listener.quic_port.clone(),
+        }
+    }
+
+    /// The fields for the access log, on a QUIC listener.
+    pub(super) fn hello(&self) -> Option<TlsInfo> {
+        self.port.is_some().then(|| TlsInfo {
+            name: self.state.name.clone(),
+            protocols: self.state.protocols.clone(),
+            version: Version::Tls13.word(),
+        })
+    }
+}
+
+impl Arrival {
+    /// The server name of the flow that it opens.
+    pub(super) fn server_name(&self) -> Option<Arc<str>> {
+        self.quic.as_ref()?.flow.state.name.clone()
+    }
+}
+
+impl Record {
+    pub(super) fn server_name(&self) -> Option<Arc<str>> {
+        self.quic.as_ref()?.state.name.clone()
+    }
+
+    pub(super) fn quic_port(&self) -> Option<&Rc<QuicPort>> {
+        self.quic.as_ref()?.port.as_ref()
+    }
+
+    /// Learns connection IDs from the endpoint's datagrams in `range`. Returns whether the replica needs an update.
+    #[inline]
+    pub(super) fn learn_from_replies(&mut self, bytes: &[u8], range: &Range<usize>, segment: Option<u16>) -> bool {
+        let Some(quic) = &mut self.quic else { return false };
+        let server_id_length = self
+            .listener_state
+            .base
+            .pool()
+            .and_then(|pool| pool.quic?.server_id_length);
+        let mut has_changed = false;
+        for range in send_batch::datagrams(range.clone(), segment) {
+            has_changed |= quic.state.ids.on_reply(&bytes[range], server_id_length);
+        }
+        has_changed
+    }
+
+    /// The state that a listener socket now has for this flow. On a QUIC port the flow keeps its route, even if its name
+    /// would select another.
+    pub(super) fn route_on(&self, listener: &ListenerSocket, shared: &Shared) -> Option<Rc<UdpListenerState>> {
+        let Some(port) = &listener.quic_port else {
+            return Some(Rc::clone(&listener.listener_state));
+        };
+        let (pool, name) = (self.listener_state.base.pool()?.number, self.server_name());
+        port.route_of_pool(shared, pool, name.as_deref(), Some(&self.listener_state))
+    }
+
+    /// Follows the listener socket's current port, and whether it reads QUIC.
+    pub(super) fn update_quic(&mut self, listener: &ListenerSocket) {
+        match &mut self.quic {
+            _ if !listener.reads_quic() => self.quic = None,
+            Some(quic) => quic.port.clone_from(&listener.quic_port),
+            None => self.quic = Some(Box::new(QuicFlow::new(listener, QuicState::default()))),
+        }
+    }
+
+    /// The flow that replaces this one at another endpoint, if it is a QUIC flow.
+    pub(super) fn reopening(&self) -> Option<Box<Opening>> {
+        let mut flow = QuicFlow::clone(self.quic.as_ref()?);
+        flow.state.ids.forget_server_id();
+        Some(Box::new(Opening {
+            listener_state: Rc::clone(&self.listener_state),
+            flow,
+            choice: None,
+        }))
+    }
+}
