@@ -19,7 +19,7 @@ import { useGroups, useHealths, usePools } from "../state/live";
 import { useNamespace, useObjects } from "../state/objects";
 import { useMay, useMayWrite } from "../state/rights";
 import { formatPlace } from "../state/route";
-import { type AnyRoute, type GatewayNode, type ListenerNode, type RouteNode, endpointShares, groupsOf, protocolOf, routeConditions, topology } from "../state/topology";
+import { type AnyRoute, type GatewayNode, type ListenerNode, type RouteNode, KIND_OF, endpointShares, groupsOf, protocolOf, routeConditions, topology } from "../state/topology";
 import { type Serving, combined, indexStats, listenerKey, routeKey, serving } from "../state/serving";
 import { scope } from "../state/shell";
 import { useAllStats } from "../state/stats";
@@ -203,7 +203,7 @@ function ListenerBox({ listener, around }: { listener: ListenerNode; around: Sur
         {listener.routes.length === 0 && (
           <p className="quiet small">
             No route is attached, so each connection is closed with the reason <code>no_route</code>. Apply a{" "}
-            {listener.protocol === "UDP" ? "UDPRoute" : listener.protocol === "TLS" ? "TLSRoute" : "TCPRoute"} whose <code>parentRefs</code> name this{" "}
+            {KIND_OF[listener.protocol] ?? "TCPRoute"} whose <code>parentRefs</code> name this{" "}
             {listener.set ? "ListenerSet" : "Gateway"}.
           </p>
         )}
@@ -241,7 +241,7 @@ function RouteBox({ node, around }: { node: RouteNode; around: Surroundings }) {
         <ServingBadges state={serving(stats)} conditions={conditions} of={`${resource.kind} ${name}`} />
         <SurvivalBadge survival={survival} />
         <span className="grow" />
-        <a className="small" href={formatPlace(["sessions"], { filter: `route=${name} protocol=${protocolOf(resource)}` })}>
+        <a className="small" href={formatPlace(["sessions"], { filter: resource.kind === "TLSRoute" ? `route=${name}` : `route=${name} protocol=${protocolOf(resource)}` })}>
           {told(sessions, around.groups, count)} {sessions === 1 ? "session" : "sessions"}
         </a>
         {mayChange && refs.length > 1 && (

@@ -4,7 +4,7 @@ import { type Field, type Spec, type Values, choiceField, get, numberField, set,
 import { socket } from "./topology";
 
 const ACTIVE = "healthCheck.active";
-const PROBES = ["TCP", "TLS", "HTTP", "GRPC", "DNS", "UDP", "PostgreSQL", "MySQL", "Redis", "MQTT", "SMTP"];
+const PROBES = ["TCP", "TLS", "HTTP", "GRPC", "DNS", "UDP", "QUIC", "PostgreSQL", "MySQL", "Redis", "MQTT", "SMTP"];
 /** The types that `tls` makes run over TLS. */
 const OVER_TLS = ["TCP", "HTTP", "GRPC", "Redis", "MQTT", "SMTP"];
 

@@ -59,7 +59,8 @@ export function groupByRoute(items: TrafficStats[], order: Order, search = ""): 
 /** Selects the closed sessions behind a counter. */
 export function sessionsBehind({ spec }: TrafficStats, show: string): ClosedFilter {
   if (spec?.listener) return { gateway: `${spec.listener.namespace}/${spec.listener.gateway}`, listener: spec.listener.name, show };
-  const route = { route: spec?.route, protocol: spec?.protocol };
+  // A TLSRoute also has QUIC sessions, which are UDP flows.
+  const route = { route: spec?.route, protocol: spec?.routeKind === "TLSRoute" ? undefined : spec?.protocol };
   if (!spec?.endpoint) return { ...route, show };
   // A session that failed at this endpoint may have succeeded at another, so it need not be an error.
   if (show === "errors") return { ...route, failed: spec.endpoint };

@@ -101,7 +101,9 @@ const nameOf = ({ metadata }: Thing): string => `${metadata?.namespace}/${metada
  * their listener do. A listener that carries the route no longer may still have sessions of it, so those count too.
  */
 export function groupsOf({ route, resource, foreign }: RouteNode, groups: SessionGroup[]): SessionGroup[] {
-  return groups.filter(({ spec }) => spec?.route === nameOf(route) && spec.protocol === protocolOf(resource) && !foreign.includes(spec.listener ?? ""));
+  // A TLSRoute also has QUIC sessions, which are UDP flows.
+  const fits = (protocol?: string): boolean => resource.kind === "TLSRoute" || protocol === protocolOf(resource);
+  return groups.filter(({ spec }) => spec?.route === nameOf(route) && fits(spec.protocol) && !foreign.includes(spec.listener ?? ""));
 }
 
 /** What the sessions of a route are called. */
@@ -115,7 +117,8 @@ interface Door {
   protocol: string;
 }
 
-const KIND_OF: Record<string, string> = { TCP: "TCPRoute", UDP: "UDPRoute", TLS: "TLSRoute" };
+/** The kind of route that a listener protocol carries. */
+export const KIND_OF: Record<string, string> = { TCP: "TCPRoute", UDP: "UDPRoute", TLS: "TLSRoute", "guideway.dev/QUIC": "TLSRoute" };
 
 function refersTo(route: AnyRoute, owner: { kind: Owner; namespace: string; name: string }, listener: Door): boolean {
   const refs = route.spec?.parentRefs ?? [];
