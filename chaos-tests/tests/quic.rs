@@ -5,4 +5,5 @@
 
 mod affinity;
 mod fixture;
+mod http3;
 mod names;

@@ -88,12 +88,14 @@ fn refusals_are_counted_and_never_amplified() {
     let cluster = Cluster::start_single();
     let (port, addresses) = (cluster.free_port(), cluster.addresses());
     let endpoint = UdpSocket::bind((addresses.endpoint(0), 0)).expect("a free port");
-    expose(
-        &cluster.api(0),
-        port,
-        &[("a", &[endpoint.local_addr().expect("bound")])],
-        Vec::new(),
+    let denied = UdpSocket::bind((addresses.client(1), 0)).expect("a free port");
+    let rule = json!({"action": "Deny", "principal": {"clientCIDRs": [format!("{}/32", addresses.client(1))]}});
+    let acl = json!({"authorization": {"defaultAction": "Allow", "rules": [rule]}});
+    let (endpoints, policy) = (
+        [endpoint.local_addr().expect("bound")],
+        manifest::client_traffic_policy("edge", "quic", acl),
     );
+    expose(&cluster.api(0), port, &[("a", &endpoints)], vec![policy]);
     let (listener, from, mut client) = (cluster.listener(0, port), addresses.client(0), Client::start());
     client.run(&format!("bind s {from} {listener}"));
     for hello in ["1 s a.example.test large partial", "2 s other.test", "3 s -"] {
@@ -115,6 +117,7 @@ fn refusals_are_counted_and_never_amplified() {
     ] {
         socket.send_to(&datagram, listener).expect("sent");
     }
+    denied.send_to(&packet(9, b"unserved", 1200), listener).expect("sent");
     let mut reply = [0; 2048];
     socket
         .set_read_timeout(Some(Duration::from_secs(60)))
@@ -127,6 +130,7 @@ fn refusals_are_counted_and_never_amplified() {
     for (reason, least) in [
         ("no_sni_match", 1.0),
         ("no_sni", 1.0),
+        ("acl_denied", 1.0),
         ("unknown_connection_id", 2.0),
         ("initial_too_small", 2.0),
         ("malformed_packet", 1.0),
@@ -138,7 +142,7 @@ fn refusals_are_counted_and_never_amplified() {
     cluster.wait_sample(&[0], "guideway_dataplane_quic_hello_buffer_bytes", &[], |bytes| {
         bytes == 0.0
     });
-    for silent in [socket, endpoint] {
+    for silent in [socket, denied, endpoint] {
         silent.set_nonblocking(true).expect("O_NONBLOCK");
         silent.recv(&mut reply).expect_err("nothing else is sent");
     }

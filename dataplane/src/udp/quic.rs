@@ -22,6 +22,7 @@ use guideway_plan::plan::Choice;
 use self::port::QuicPort;
 use super::{Arrival, Flows};
 use crate::core::client_hello::Version;
+use crate::core::close_reason::CloseReason;
 use crate::core::drops::DropReason;
 use crate::core::flow_id::FlowId;
 use crate::core::quic::{FlowIds, Header};
@@ -134,6 +135,19 @@ impl Flows {
 
     /// Whether this worker routes a datagram of a client socket that has no flow here.
     fn takes_new_client(&mut self, ring: &mut Option<Reactor>, arrival: &Arrival, unrouted: &UdpListenerState) -> bool {
+        // A client that no listener would serve gets neither buffer space nor Version Negotiation.
+        let port = self
+            .state
+            .listeners
+            .get(arrival.listener)
+            .and_then(|listener| listener.quic_port.as_ref());
+        if port.is_some_and(|port| !port.admits(arrival.id.client().ip())) {
+            self.state.stats.dropped(unrouted, DropReason::AclDenied, 1);
+            self.state
+                .stats
+                .rejected(unrouted, arrival.id, None, CloseReason::AclDenied);
+            return false;
+        }
         let udp = &self.state.shared.udp;
         match udp.directory.owner(arrival.id, arrival.id.hash(udp.seed)) {
             Some(owner) if owner != self.state.worker_index => {

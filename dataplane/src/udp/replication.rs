@@ -9,7 +9,7 @@ use guideway_plan::plan::{Choice, KeyKind, Why};
 
 use super::Flows;
 use crate::core::close_reason::CloseReason;
-use crate::core::flow::Event;
+use crate::core::flow::{Event, State};
 use crate::core::flow_id::FlowId;
 use crate::core::selection::Attempt;
 use crate::core::slab::Key;
@@ -77,6 +77,7 @@ impl Flows {
                 let pinned = record.pinned();
                 record.flow.on(Event::Removed, self.state.clock.now());
                 record.refresh_pin(pinned, &self.state.shared);
+                record.withdraw(&self.state.shared, self.state.worker_index, key);
             }
         }
     }
@@ -101,6 +102,9 @@ impl Record {
         let (Some((idle, _)), Some(pool)) = (self.replicated_settings(shared), self.listener_state.base.pool()) else {
             return;
         };
+        if self.flow.state() == State::Removed {
+            return;
+        }
         let replica = Replica {
             pool: pool.number,
             endpoint: self.endpoint.address,

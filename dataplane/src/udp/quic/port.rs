@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -67,6 +68,16 @@ impl QuicPort {
             route: None,
         };
         UdpListenerState::of(shared, (self.socket, true), &listener, self.seed, previous)
+    }
+
+    /// Whether the ACL of any listener allows a client.
+    pub(super) fn admits(&self, client: IpAddr) -> bool {
+        let mut filters = self
+            .port
+            .listeners
+            .iter()
+            .map(|listener| &listener.settings.guard.sources);
+        filters.any(|filter| filter.as_ref().is_none_or(|filter| filter.admits(client)))
     }
 
     /// The route for a server name. The error has the listener that matches it, if any.
