@@ -1,4 +1,4 @@
-//! UDP clients: udp-rr (closed loop over many flows), udp-flood (fixed offered load), check-udp.
+//! UDP clients: udp-rr (closed loop over many flows), udp-crr (a flow per request), udp-flood (fixed offered load), check-udp.
 use crate::args::Args;
 use crate::meter::{now_ns, Hist, Meter};
 use crate::socket::*;
@@ -23,7 +23,8 @@ fn sock(dst: SocketAddrV4, i: usize) -> i32 {
 }
 
 /// --flows sockets, --window datagrams in flight in all; a flow carries at most one at a time, flows are
-/// taken round-robin. A datagram unanswered after 500 ms is lost.
+/// taken round-robin. A datagram unanswered after 500 ms is lost. With --initial, each flow first sends the
+/// datagram of that corpus file of the fuzz target `quic_initial`; its echo gives the proxy a connection ID length.
 pub fn rr(a: &Args) {
     let dst = a.addr("dst");
     let flows = a.n("flows", 100.0) as usize;
@@ -31,6 +32,12 @@ pub fn rr(a: &Args) {
     let (secs, warm) = ((a.n("secs", 3.0) * 1e9) as u64, (a.n("warm", 0.5) * 1e9) as u64);
     let mut ep = Ep::new();
     let fds: Vec<i32> = (0..flows).map(|i| sock(dst, i)).collect();
+    if let Some(path) = a.opt("initial") {
+        let initial = std::fs::read(path).unwrap();
+        for &fd in &fds {
+            exchange(fd, &initial[2..]);
+        }
+    }
     let mut t0 = vec![0u64; flows]; // 0 = nothing outstanding
     let mut seq = vec![0u64; flows];
     for (i, &fd) in fds.iter().enumerate() {
@@ -58,8 +65,9 @@ pub fn rr(a: &Args) {
             let i = cur;
             cur = (cur + 1) % flows;
             seq[i] += 1;
-            msg[8..16].copy_from_slice(&seq[i].to_le_bytes());
-            msg[16..24].copy_from_slice(&(i as u64).to_le_bytes());
+            // To a QUIC listener this is a short header, with a connection ID for each flow.
+            msg[1..9].copy_from_slice(&(i as u64).to_le_bytes());
+            msg[32..40].copy_from_slice(&seq[i].to_le_bytes());
             t0[i] = now_ns();
             send(fds[i], &msg);
             sent += 1;
@@ -72,8 +80,8 @@ pub fn rr(a: &Args) {
             if n < 0 {
                 continue; // an ICMP error: the sweep will count it lost
             }
-            let s = u64::from_le_bytes(buf[8..16].try_into().unwrap());
-            let f = u64::from_le_bytes(buf[16..24].try_into().unwrap());
+            let s = u64::from_le_bytes(buf[32..40].try_into().unwrap());
+            let f = u64::from_le_bytes(buf[1..9].try_into().unwrap());
             if n != 64 || f != i as u64 {
                 wrong += 1;
                 continue;
@@ -121,6 +129,49 @@ pub fn rr(a: &Args) {
         h.n as f64 / wall,
         h.json()
     ));
+}
+
+/// Sends a datagram and waits for its echo.
+fn exchange(fd: i32, datagram: &[u8]) {
+    send(fd, datagram);
+    wait_echo(fd);
+}
+
+fn wait_echo(fd: i32) {
+    let mut poll = libc::pollfd {
+        fd,
+        events: libc::POLLIN,
+        revents: 0,
+    };
+    unsafe { libc::poll(&mut poll, 1, 5000) };
+    assert!(recv(fd, &mut [0u8; 2048], 0) > 0, "no echo");
+}
+
+/// DNS-like traffic: --rate flows per second, each with one request and one reply, 16 at a time.
+pub fn crr(a: &Args) {
+    let (dst, rate) = (a.addr("dst"), a.n("rate", 5000.0));
+    let run = |seconds: f64| {
+        let (begin, mut flows) = (now_ns(), 0usize);
+        while (flows as f64) < seconds * rate {
+            let fds: Vec<i32> = (0..16).map(|i| sock(dst, i)).collect();
+            for &fd in &fds {
+                send(fd, &[b'e'; 64]);
+            }
+            for &fd in &fds {
+                wait_echo(fd);
+                close(fd);
+            }
+            flows += fds.len();
+            let due = begin + (flows as f64 / rate * 1e9) as u64;
+            std::thread::sleep(std::time::Duration::from_nanos(due.saturating_sub(now_ns())));
+        }
+        flows
+    };
+    run(a.n("warm", 0.5));
+    let meter = Meter::start(a);
+    let flows = run(a.n("secs", 3.0));
+    let (_, m) = meter.stop();
+    say(&format!("{{\"flows\":{flows},{m}}}"));
 }
 
 fn stats(a: &Args) -> u64 {
