@@ -380,5 +380,5 @@ fn apply_names_the_importer_and_either_importer_takes_the_pair() {
                 .args(arguments),
         )
     });
-    assert!(one.contains("value: 192.0.2.9") && one == other, "{one}\n{other}");
+    assert!(one.contains("value: \"192.0.2.9\"") && one == other, "{one}\n{other}");
 }
