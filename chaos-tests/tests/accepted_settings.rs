@@ -64,6 +64,14 @@ fn service_endpoints_and_affinity_take_effect() {
     reaches("one endpoint", 1);
 }
 
+fn wait_for_last_cells(kubectl: &Kubectl, object: &str, expected: &[&str]) {
+    wait::until(&format!("{object} shows {expected:?}"), || {
+        let row = kubectl.must(&["get", "--no-headers", object]);
+        let cells: Vec<&str> = row.split_whitespace().collect();
+        cells.ends_with(expected).then_some(()).ok_or_else(|| row.clone())
+    });
+}
+
 #[test]
 fn warnings_and_columns_say_why_traffic_fails() {
     let cluster = Cluster::start();
@@ -76,16 +84,7 @@ fn warnings_and_columns_say_why_traffic_fails() {
         kubectl.shell(lines, &variables)
     };
     let apply = |objects: &[Value]| run("kubectl apply -f - <<<$OBJECTS", objects).expect("applied");
-    let shows = |object: &str, expected: &[&str]| {
-        wait::until(&format!("{object} shows {expected:?}"), || {
-            let row = kubectl.must(&["get", "--no-headers", object]);
-            row.split_whitespace()
-                .collect::<Vec<_>>()
-                .ends_with(expected)
-                .then_some(())
-                .ok_or(row)
-        });
-    };
+    let shows = |object: &str, expected: &[&str]| wait_for_last_cells(&kubectl, object, expected);
     let mut foreign = manifest::gateway("foreign", &[("a", cluster.free_port())]);
     foreign["spec"]["gatewayClassName"] = "envoy-gateway".into();
     let mut selecting = manifest::service("pods", 80);

@@ -131,6 +131,15 @@ fn endpoints_see_clients_with_ecmp() {
     survives_a_power_cut(&mut site, &nat, &proxied);
 }
 
+fn cut_the_owner(site: &mut Site) {
+    // The site's waits expect its IPv6 address to be in use too.
+    Route::new(site, "TCP", Mode::Nat).apply(site);
+    site.wait_for_members();
+    site.gather_on(3);
+    site.lab.cut_power(3);
+    site.wait_for_takeover(&[1, 2]);
+}
+
 #[test]
 fn real_servers_see_clients() {
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
@@ -164,12 +173,7 @@ fn real_servers_see_clients() {
     ];
     for (flags, mode) in rounds {
         if flags.is_empty() {
-            // The site's waits expect its IPv6 address to be in use too.
-            Route::new(&site, "TCP", Mode::Nat).apply(&site);
-            site.wait_for_members();
-            site.gather_on(3);
-            site.lab.cut_power(3);
-            site.wait_for_takeover(&[1, 2]);
+            cut_the_owner(&mut site);
         }
         for (name, port, to, protocol) in services.into_iter().filter(|_| !flags.is_empty()) {
             let line =

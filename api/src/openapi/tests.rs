@@ -156,7 +156,7 @@ fn derived_schemas_are_inlined_and_optional() {
         json!(["Draining", "Closing", "Drained", "Kept"])
     );
     let review = &fields("RouteReview")["spec"]["properties"];
-    assert_eq!(review["protocol"]["enum"], json!(["TCP", "TLS", "UDP"]));
+    assert_eq!(review["protocol"]["enum"], json!(["TCP", "TLS", "UDP", "QUIC"]));
     assert_eq!(review["withObject"]["x-kubernetes-preserve-unknown-fields"], true);
     assert_eq!(fields("AuditRecord")["time"]["format"], "date-time");
 }
