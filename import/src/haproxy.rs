@@ -21,7 +21,7 @@ mod untranslated;
 use std::collections::BTreeSet;
 use std::ops::Deref;
 
-use self::config::{Config, Proxy};
+use self::config::{Config, Proxy, Statement};
 use crate::report::{Problem, Report, Source};
 use crate::service;
 
@@ -55,9 +55,13 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut servi
 impl<'a> Context<'a> {
     /// The value of a directive of the `global` section.
     fn global(&self, keyword: &str) -> Option<&'a str> {
+        Some(self.global_statement(keyword)?.value())
+    }
+
+    fn global_statement(&self, keyword: &str) -> Option<Statement<'a>> {
         let config = self.config;
         let mut sections = config.sections.iter().rev().filter(|section| section.kind == "global");
-        sections.find_map(|section| Some(config.proxy(section).last(keyword)?.value()))
+        sections.find_map(|section| config.proxy(section).last(keyword))
     }
 }
 

@@ -104,6 +104,21 @@ fn pools_follow_their_advertisements() {
 }
 
 #[test]
+fn nginx_server_that_refuses_tls_1_2_is_left_out() {
+    for (versions, left_out) in [("TLSv1.2 TLSv1.3", 0), ("TLSv1.3", 1)] {
+        let text = format!(
+            "stream {{ server {{ listen 443 ssl; ssl_protocols {versions}; ssl_certificate /certs/split.crt; \
+             ssl_certificate_key /certs/split.crt.key; proxy_pass 10.0.0.1:80; }} }}"
+        );
+        assert_eq!(
+            import(Format::Nginx, text.as_bytes()).left_out.len(),
+            left_out,
+            "{versions}"
+        );
+    }
+}
+
+#[test]
 fn untranslatable_setting_omits_service() {
     for (format, text, from, to) in [
         (Format::Keepalived, KEEPALIVED, "DR", "TUN"),

@@ -17,6 +17,11 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
             "`ssl` needs `ssl_certificate` and `ssl_certificate_key` in pairs",
         ));
     }
+    if let Some(versions) = scope.last("ssl_protocols")
+        && !versions.args().contains(&"TLSv1.2")
+    {
+        return Err(Problem::access(versions.line, "refusing TLS 1.2"));
+    }
     let mut references = Vec::new();
     for (certificate, key) in certificates.into_iter().zip(keys) {
         let name = pem::secret(

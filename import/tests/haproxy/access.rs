@@ -112,6 +112,8 @@ fn untranslatable_access_rule_omits_service() {
         "bind :2 interface eth1",
         "bind :2 ssl crt /certs strict-sni",
         "bind :2 ssl crt /certs verify required",
+        "bind :2 ssl crt /certs ssl-min-ver TLSv1.3",
+        "bind :2 ssl crt /certs force-tlsv13",
         "server b 10.0.0.2:1 ssl verify none",
         "use_backend other if { src 10.0.0.0/8 }",
     ] {

@@ -82,6 +82,11 @@ fn certificates_become_secrets_and_a_missing_ca_omits_service() {
     let missing =
         crate::translate("listen db\nbind :1 ssl crt /certs verify required ca-file ca.pem\nserver a 10.0.0.1:1\n");
     assert_eq!(missing.left_out, ["listen db"]);
+    let strict = crate::translate(
+        "global\nssl-default-bind-options ssl-min-ver TLSv1.3\nlisten db\nbind :1 ssl crt /certs\nserver a 10.0.0.1:1\n\
+         listen older\nbind :2 ssl crt /certs ssl-min-ver TLSv1.2\nserver a 10.0.0.1:1\n",
+    );
+    assert_eq!(strict.left_out, ["listen db"]);
 }
 
 #[test]
