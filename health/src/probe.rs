@@ -80,6 +80,8 @@ enum Failure {
     },
     #[error("the response of {target} does not meet http.expect[{index}]")]
     Body { target: SocketAddr, index: usize },
+    #[error("the response body of {target} has the MD5 digest {found}, not http.expectedMD5")]
+    Digest { target: SocketAddr, found: String },
     #[error("the Secret for the header {name} has a line break or a control character in its value")]
     HeaderValue { name: String },
     #[error("the response of {target} contains what must be absent")]
@@ -109,6 +111,7 @@ impl Failure {
             | Failure::NotMySql { .. }
             | Failure::MySql { .. }
             | Failure::Body { .. }
+            | Failure::Digest { .. }
             | Failure::HeaderValue { .. }
             | Failure::Forbidden { .. }
             | Failure::Step { .. }

@@ -174,6 +174,22 @@ async fn http_check_matches_status_and_body() {
 }
 
 #[tokio::test]
+async fn http_check_compares_the_digest() {
+    let good = server(answers_http).await;
+    let digest = "918654a7e8aa13684f1353345aa38d11";
+    let targets = [digest, &digest.replace('9', "0")].map(|expected| {
+        let mut probe = http("/primary", &[200], "");
+        if let Probe::Http(http) = &mut probe {
+            http.md5 = Some(expected.to_owned());
+        }
+        watched(good, probe)
+    });
+    let result = opinions(&targets).await;
+    assert!(result[0].up && !result[1].up, "{result:#?}");
+    assert!(result[1].reason.contains(digest), "{:?}", result[1]);
+}
+
+#[tokio::test]
 async fn udp_and_dns_checks() {
     let server = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = server.local_addr().expect("its address");

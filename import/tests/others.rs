@@ -119,12 +119,21 @@ fn nginx_server_that_refuses_tls_1_2_is_left_out() {
 }
 
 #[test]
+fn keepalived_digest_becomes_the_expected_md5() {
+    let digest = "ff00ff00ff00ff00ff00ff00ff00ff00";
+    let text = KEEPALIVED.replace("status_code 200", &format!("digest {digest}"));
+    let import = import(Format::Keepalived, text.as_bytes());
+    assert!(import.left_out.is_empty(), "{:?}", import.diagnostics);
+    let objects = json!(import.objects).to_string();
+    assert!(objects.contains(&format!(r#""expectedMD5":"{digest}""#)), "{objects}");
+}
+
+#[test]
 fn untranslatable_setting_omits_service() {
     for (format, text, from, to) in [
         (Format::Keepalived, KEEPALIVED, "DR", "TUN"),
         (Format::Keepalived, KEEPALIVED, "wrr", "lblc"),
         (Format::Keepalived, KEEPALIVED, "SSL_GET", "MISC_CHECK"),
-        (Format::Keepalived, KEEPALIVED, "status_code", "digest"),
         (Format::Keepalived, KEEPALIVED, "weight 2", "uthreshold 2"),
         (Format::Keepalived, KEEPALIVED, "weight 2", "notify_down /stop.sh"),
         (

@@ -56,7 +56,16 @@ fn judge(cx: Context<'_>, probe: &HttpProbe, response: &Response, is_whole: bool
             (false, _, false) => is_met = false,
         }
     }
-    Ok(is_met)
+    match &probe.md5 {
+        Some(expected) if is_whole => {
+            let (target, found) = (cx.target, format!("{:x}", md5::compute(&response.body)));
+            (found == *expected)
+                .then_some(is_met)
+                .ok_or(Failure::Digest { target, found })
+        }
+        Some(_) => Ok(false),
+        None => Ok(is_met),
+    }
 }
 
 fn request(cx: Context<'_>, probe: &HttpProbe) -> Result<Vec<u8>, Failure> {

@@ -179,12 +179,7 @@ impl Scope<'_> {
                     http["expect"] =
                         json!([{ "regex": setting.value(), "invert": url.last("regex_no_match").is_some() }])
                 }
-                "digest" => {
-                    return Err(Problem::new(
-                        setting.line,
-                        "a `digest` cannot be translated; use `status_code` or `regex`",
-                    ));
-                }
+                "digest" => http["expectedMD5"] = json!(setting.value()),
                 other => return Err(Problem::unsupported(setting.line, &format!("`{other}`"))),
             }
         }

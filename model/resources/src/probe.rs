@@ -187,6 +187,9 @@ pub struct HttpProbe {
     /// Further conditions on the response's body.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expect: Vec<Expectation>,
+    /// The MD5 digest of the response's body, in lower-case hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub md5: Option<String>,
 }
 
 /// A TLS handshake and its certificate verification.

@@ -267,6 +267,11 @@ fn invalid_checks_report_the_field() {
             "active.http.expectedStatusRanges[0].max",
             "less than min",
         ),
+        (
+            "active: {type: HTTP, http: {expectedMD5: abc}}",
+            "active.http.expectedMD5",
+            "32 hexadecimal",
+        ),
         ("agent: {port: 1, ip: 224.0.0.1}", "agent.ip", "multicast"),
         ("panicThreshold: 101", "panicThreshold", "101: must be"),
         (

@@ -2140,6 +2140,8 @@ export interface components {
             expectedStatusRanges?: components["schemas"]["dev.guideway.v1alpha1.HttpStatusRange"][];
             /** @description Conditions that the first 64 KiB of the response body must all meet. */
             expect?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckMatch"][];
+            /** @description The MD5 digest of the whole response body, in hexadecimal. The response must fit into 64 KiB. Default: none. */
+            expectedMD5?: string;
             /** @description Further request headers. `User-Agent` and `Accept` replace the probe's own. */
             headers?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckHeader"][];
             /** @description The request body. Default: none. */

@@ -81,6 +81,7 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
     applies("active.dns", "name"),
     applies("active", "retryInterval unhealthyInterval initialState proxyProtocol"),
     applies("active.grpc", "service authority"),
+    applies("active.http", "expectedMD5"),
     applies("active.http.expectedStatusRanges[]", "min max"),
     applies("active.http.expect[]", "text binary regex invert"),
     applies("active.http.headers[]", "name value"),

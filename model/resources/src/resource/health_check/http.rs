@@ -49,6 +49,9 @@ pub struct HttpActiveHealthCheck {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub expect: Vec<HealthCheckMatch>,
+    /// The MD5 digest of the whole response body, in hexadecimal. The response must fit into 64 KiB. Default: none.
+    #[serde(rename = "expectedMD5", skip_serializing_if = "Option::is_none")]
+    pub expected_md5: Option<String>,
     /// Further request headers. `User-Agent` and `Accept` replace the probe's own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
@@ -88,6 +91,7 @@ pub struct HttpStatusRange {
 impl HttpActiveHealthCheck {
     pub(super) fn is_extended(&self) -> bool {
         self.body.is_some()
+            || self.expected_md5.is_some()
             || !(self.expected_status_ranges.is_empty() && self.expect.is_empty() && self.headers.is_empty())
     }
 
@@ -108,6 +112,7 @@ impl HttpActiveHealthCheck {
             headers: self.headers.iter().map(HealthCheckHeader::header).collect(),
             request_body: self.body.as_ref().map(HealthCheckData::data),
             expect: self.expect.iter().map(HealthCheckMatch::expectation).collect(),
+            md5: self.expected_md5.as_deref().map(str::to_ascii_lowercase),
             body: bytes(self.expected_response.as_ref()),
         }
     }
@@ -147,6 +152,12 @@ impl HttpActiveHealthCheck {
             &format!("{path}.expectedResponse"),
             errors,
         );
+        if let Some(digest) = self.expected_md5.as_deref()
+            && !(digest.len() == 32 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        {
+            let rule = "must be 32 hexadecimal digits, as md5sum prints them";
+            errors.invalid_text(format!("{path}.expectedMD5"), digest, rule);
+        }
         for (index, range) in self.expected_status_ranges.iter().enumerate() {
             if range.max < range.min {
                 let path = format!("{path}.expectedStatusRanges[{index}].max");
