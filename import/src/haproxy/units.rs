@@ -15,9 +15,11 @@ pub(crate) struct Time {
 }
 
 impl Time {
-    /// A number with an optional unit; the default is milliseconds.
+    /// A number with an optional unit; the default is milliseconds. HAProxy 2.6 ignores what follows the unit, as in `5min`.
     pub(crate) fn parse(line: usize, text: &str) -> Result<Time, Problem> {
         let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+        let known = ["us", "ms", "s", "m", "h", "d"];
+        let unit = known.into_iter().find(|known| unit.starts_with(known)).unwrap_or(unit);
         let ms = digits.parse::<u64>().ok().and_then(|number| match unit {
             "us" => Some(number.div_ceil(1000)),
             "" | "ms" => Some(number),

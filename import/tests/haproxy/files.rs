@@ -23,6 +23,15 @@ listen stats
 ";
 
 #[test]
+fn units_may_be_spelled_out() {
+    let spelled = FILE
+        .replace("5000", "5sec")
+        .replace("30m", "30min")
+        .replace("inter 500", "inter 500msec");
+    assert_eq!(complete(&spelled).objects, complete(FILE).objects);
+}
+
+#[test]
 fn defaults_apply_and_the_rest_is_reported_by_line() {
     let import = complete(FILE);
     assert_eq!(
