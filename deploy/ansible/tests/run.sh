@@ -95,7 +95,7 @@ play() { ansible-playbook --inventory "$work/inventory.yml" deploy/ansible/site.
 fails() { ! "$@"; }
 logged() { grep --quiet "$@" "$work/play.log"; }
 changed_nothing() { logged 'changed=0' && ! logged 'changed=[1-9]'; }
-pids() { for number in 1 2 3; do on "$number" 'systemctl show --value --property MainPID guideway'; done; }
+pids() { for number in 1 2 3; do echo "box-$number $(on "$number" 'systemctl show --value --property MainPID guideway')"; done; }
 live_nodes() { on 1 'guideway status --output json' | grep --count '"live": true'; }
 
 connections_echo() {
@@ -137,7 +137,8 @@ upgrades_in_place() {
   source+=", guideway_repository_key: $work/packages/repository/guideway.asc"
   inventory 3 "$source"
   play
-  [[ $(on 3 'dpkg-query --show guideway') == *"$version" && $(sort <(pids) - <<<"$before" | uniq --repeated) == '' ]]
+  [[ $(on 3 'dpkg-query --show guideway') == *"$version" ]]
+  fails grep --line-regexp --fixed-strings "$before" <<<"$(pids)"
   connections_echo
   echo 'ok: apt refuses another key, and an upgrade from the repository keeps the connections'
 }
