@@ -25,7 +25,7 @@ pub struct Reconnecting {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What one client has seen.
+/// One client's connection history.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
     /// The label of its connection; `None` while it has none.
@@ -39,7 +39,7 @@ pub struct Client {
 pub struct Busy {
     /// So many of the first clients, which have the oldest connections.
     pub clients: usize,
-    /// What each of them sends several times a second. Replies are discarded.
+    /// The keep-alive message that each sends several times a second. Replies are discarded.
     pub ping: &'static [u8],
 }
 

@@ -17,7 +17,7 @@ pub(super) const TOKEN: &str = "provider-token";
 /// From an accepted request to the change of the route.
 const DELAY: Duration = Duration::from_millis(300);
 
-/// What happens to a node's PUT.
+/// The provider's handling of a node's PUT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Behaviour {
     Works,

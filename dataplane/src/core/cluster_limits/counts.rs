@@ -1,4 +1,4 @@
-//! What each client uses of one limit on this node.
+//! Per-client usage of one limit on this node.
 //!
 //! A token bucket is counted like connections: a session adds one, and the count leaks. Each node leaks at the part of
 //! the rate that its claim is of the burst, so dividing the burst also divides the rate.

@@ -26,7 +26,7 @@ pub struct Limit {
     counts: Counts,
     /// The clients for which some node needs more than its base share.
     shares: BTreeMap<IpAddr, Share>,
-    /// What this node and the peers with a lease may use together.
+    /// The combined budget of this node and the peers with a lease.
     capacity: u32,
     base_share: u32,
     /// The base share is usable once this round is confirmed, since the peers may have taken it.

@@ -176,7 +176,7 @@ impl Peers {
 }
 
 impl<'a> Member<'a> {
-    /// What it reports of a limit, by client.
+    /// Its reported usage of a limit, by client.
     pub(super) fn usages(&self, key: &LimitKey) -> Option<&'a BTreeMap<IpAddr, Usage>> {
         self.report?.limits.get(key)
     }
@@ -201,7 +201,7 @@ impl View<'_> {
         }
     }
 
-    /// What a member claims without saying so.
+    /// A member's implicit share, which needs no report.
     pub(super) fn base_share(&self, limit: u32, member: &Member<'_>) -> u32 {
         let members = narrow(self.members);
         limit / members + u32::from(narrow(member.rank) < limit % members)

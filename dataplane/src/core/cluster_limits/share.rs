@@ -13,7 +13,7 @@ pub(super) struct Share {
     pub(super) awaited_round: u64,
     pub(super) attempts: u32,
     pub(super) refusals: u32,
-    /// What the other nodes use, as of the last update.
+    /// The other nodes' usage, as of the last update.
     pub(super) used_elsewhere: u32,
     /// Whether sessions wait or are refused on another node.
     pub(super) is_contended: bool,
@@ -33,7 +33,7 @@ pub(super) struct Situation<'a> {
     /// Every node with a lease.
     pub(super) nodes: &'a [Usage],
     pub(super) own: usize,
-    /// What those nodes may use together.
+    /// The combined budget of those nodes.
     pub(super) capacity: u32,
     /// The base share, if that is enough for every node.
     pub(super) resting_share: Option<u32>,
