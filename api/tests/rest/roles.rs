@@ -59,6 +59,7 @@ const ROWS: &[Row] = &[
     // `operator` may change them, which moves them, and neither create nor delete them.
     row("floatingaddresses.guideway.dev", "caevo", "c"),
     row("apitokens.guideway.dev", "c", "c"),
+    row("oidcproviders.guideway.dev", "c", "c"),
     row("nodes.guideway.dev", "caevo", ""),
     row("auditrecords.guideway.dev", "c", ""),
     row("sessions.guideway.dev", "caevo", "cao"),

@@ -124,6 +124,7 @@ impl Affected {
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
             | Object::KubernetesSource(_)
+            | Object::OidcProvider(_)
             | Object::FloatingAddress(_)
             | Object::Ban(_)
             | Object::Rebalance(_)

@@ -124,6 +124,7 @@ fn groups(kind: Kind) -> &'static [Group] {
         Kind::Drain => &[("spec", guideway::DRAIN)],
         Kind::Rebalance => &[("spec", guideway::REBALANCE)],
         Kind::ApiToken => &[("spec", guideway::API_TOKEN)],
+        Kind::OidcProvider => &[("spec", guideway::OIDC_PROVIDER)],
         Kind::KubernetesSource => &[("spec", guideway::KUBERNETES_SOURCE)],
         Kind::IpAddressPool => &[("spec", guideway::IP_ADDRESS_POOL)],
         Kind::FloatingAddress => &[("spec", guideway::FLOATING_ADDRESS)],

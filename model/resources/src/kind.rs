@@ -72,6 +72,9 @@ pub enum Kind {
     Ban,
     /// guideway.dev/v1alpha1 Rebalance
     Rebalance,
+    /// guideway.dev/v1alpha1 OIDCProvider
+    #[serde(rename = "OIDCProvider")]
+    OidcProvider,
 }
 
 /// How the API names a kind.
@@ -460,6 +463,18 @@ const KINDS: &[KindInfo] = &[
         namespaced: true,
         has_status: false,
     },
+    KindInfo {
+        kind: Kind::OidcProvider,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "OIDCProvider",
+        plural: "oidcproviders",
+        singular: "oidcprovider",
+        short_names: &[],
+        namespaced: false,
+        has_status: false,
+    },
 ];
 
 impl Kind {
@@ -494,6 +509,7 @@ impl Kind {
         match self {
             Kind::IpAddressPool | Kind::FloatingAddress => level::FLOATING_ADDRESSES,
             Kind::ResourceQuota | Kind::ExposurePolicy => level::TENANCY,
+            Kind::OidcProvider => level::SINGLE_SIGN_ON,
             Kind::KubernetesSource => level::KUBERNETES_SOURCES,
             Kind::Endpoints => level::ENFORCED_SETTINGS,
             Kind::Ban => level::BANS,

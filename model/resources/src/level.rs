@@ -39,6 +39,8 @@ pub const MONITORING: u32 = 7;
 pub const QUIC: u32 = 8;
 /// Introduced Rebalances.
 pub const REBALANCES: u32 = 8;
+/// Introduced OIDCProviders.
+pub const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced ResourceQuotas and ExposurePolicies.
 pub const TENANCY: u32 = 7;
 /// Introduced restrictions on endpoints, forwarding modes and address sharing, the address quota, and allocation within

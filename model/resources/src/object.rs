@@ -16,8 +16,9 @@ use crate::resource::rules::{IMMUTABLE, Rules};
 use crate::resource::{
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, Ban, ClientTrafficPolicy,
     ClusterRole, ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress,
-    Gateway, GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, PolicyStatus, Rebalance,
-    ReferenceGrant, ResourceQuota, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute, UdpRoute,
+    Gateway, GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, OidcProvider, PolicyStatus,
+    Rebalance, ReferenceGrant, ResourceQuota, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute,
+    UdpRoute,
 };
 use crate::validation::{Cause, FieldErrors};
 
@@ -103,6 +104,9 @@ pub enum Object {
     Ban(Arc<Ban>),
     /// guideway.dev/v1alpha1
     Rebalance(Arc<Rebalance>),
+    /// guideway.dev/v1alpha1
+    #[serde(rename = "OIDCProvider")]
+    OidcProvider(Arc<OidcProvider>),
 }
 
 /// How to handle unknown and duplicate fields (Kubernetes `fieldValidation`).
@@ -152,6 +156,7 @@ impl Object {
             Object::RoleBinding(_) => Kind::RoleBinding,
             Object::ClusterRoleBinding(_) => Kind::ClusterRoleBinding,
             Object::ApiToken(_) => Kind::ApiToken,
+            Object::OidcProvider(_) => Kind::OidcProvider,
             Object::IpAddressPool(_) => Kind::IpAddressPool,
             Object::FloatingAddress(_) => Kind::FloatingAddress,
             Object::KubernetesSource(_) => Kind::KubernetesSource,

@@ -29,6 +29,7 @@ mod kubernetes_source;
 mod listener;
 mod listener_set;
 mod namespace;
+mod oidc_provider;
 mod policy;
 mod rebalance;
 mod reference;
@@ -114,6 +115,7 @@ pub use self::listener::{
 };
 pub use self::listener_set::{ListenerSet, ListenerSetSpec, ListenerSetStatus};
 pub use self::namespace::{Namespace, NamespacePhase, NamespaceSpec, NamespaceStatus};
+pub use self::oidc_provider::{ClientSecretRef, OidcProvider, OidcProviderSpec};
 pub use self::policy::{AnyPolicy, PolicyAncestorStatus, PolicyStatus, PolicyTarget};
 pub use self::rebalance::{
     Rebalance, RebalanceEndpoint, RebalancePace, RebalancePhase, RebalanceSpec, RebalanceStatus, RebalanceTarget,

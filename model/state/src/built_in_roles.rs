@@ -154,6 +154,7 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::RoleBinding
         | Kind::ClusterRoleBinding
         | Kind::ApiToken
+        | Kind::OidcProvider
         | Kind::IpAddressPool
         | Kind::KubernetesSource
         | Kind::ResourceQuota

@@ -39,6 +39,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "IPAddressPool") => addresses::POOL,
         ("guideway.dev", "KubernetesSource") => super::kubernetes::SOURCE,
         ("guideway.dev", "Node") => NODE,
+        ("guideway.dev", "OIDCProvider") => OIDC_PROVIDER,
         ("guideway.dev", "Pin") => live::PIN,
         ("guideway.dev", "Rebalance") => super::rebalances::REBALANCE,
         ("guideway.dev", "Revision") => super::revisions::REVISION,
@@ -359,6 +360,17 @@ static API_TOKEN: &[Column] = &[
     wide("Groups", "Groups of the token's user.", |object| {
         all(items(object, "/spec/groups").map(plain))
     }),
+];
+
+static OIDC_PROVIDER: &[Column] = &[
+    NAME,
+    column("Issuer", "URL of the provider.", |object| {
+        text(object, "/spec/issuerURL")
+    }),
+    column("Client", "The dashboard's client ID.", |object| {
+        text(object, "/spec/clientID")
+    }),
+    AGE,
 ];
 
 static BAN: &[Column] = &[

@@ -159,6 +159,9 @@ impl Plan {
         if key.kind == Kind::ApiToken {
             return self.skip(key, "a rollback neither restores nor revokes tokens");
         }
+        if key.kind == Kind::OidcProvider && original.is_some() {
+            return self.skip(key, "a rollback does not restore OIDCProviders");
+        }
         if current.is_some_and(|current| !is_recorded(current)) {
             return self.skip(key, "it is now generated, or mirrored from Kubernetes");
         }

@@ -92,6 +92,7 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::Ban
             | Kind::Rebalance
             | Kind::ApiToken
+            | Kind::OidcProvider
             | Kind::IpAddressPool
             | Kind::KubernetesSource
             | Kind::FloatingAddress

@@ -229,6 +229,13 @@ pub(super) const REBALANCE: &[Row] = &[
 
 pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expirationTimestamp")];
 
+pub(super) const OIDC_PROVIDER: &[Row] = &[
+    applies("", "issuerURL certificateAuthority displayName sessionLifetime"),
+    applies("", "clientID cliClientID audiences scopes requiredClaims"),
+    applies("", "usernameClaim usernamePrefix groupsClaim groupsPrefix"),
+    applies("clientSecretRef", "namespace name"),
+];
+
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[
     applies(
         "",

@@ -26,6 +26,7 @@ macro_rules! for_each_variant {
             $crate::object::Object::RoleBinding($inner) => $body,
             $crate::object::Object::ClusterRoleBinding($inner) => $body,
             $crate::object::Object::ApiToken($inner) => $body,
+            $crate::object::Object::OidcProvider($inner) => $body,
             $crate::object::Object::IpAddressPool($inner) => $body,
             $crate::object::Object::KubernetesSource($inner) => $body,
             $crate::object::Object::FloatingAddress($inner) => $body,
@@ -75,6 +76,7 @@ macro_rules! for_each_pair {
                 $crate::object::Object::ClusterRoleBinding($second),
             ) => $body,
             ($crate::object::Object::ApiToken($first), $crate::object::Object::ApiToken($second)) => $body,
+            ($crate::object::Object::OidcProvider($first), $crate::object::Object::OidcProvider($second)) => $body,
             ($crate::object::Object::IpAddressPool($first), $crate::object::Object::IpAddressPool($second)) => $body,
             ($crate::object::Object::KubernetesSource($first), $crate::object::Object::KubernetesSource($second)) => {
                 $body
@@ -184,6 +186,10 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::ApiToken;
                 $body
             }
+            $crate::kind::Kind::OidcProvider => {
+                type $inner = $crate::resource::OidcProvider;
+                $body
+            }
             $crate::kind::Kind::KubernetesSource => {
                 type $inner = $crate::resource::KubernetesSource;
                 $body
@@ -256,6 +262,7 @@ impl_from_each! {
     ApiToken
     IpAddressPool
     KubernetesSource
+    OidcProvider
     FloatingAddress
     Endpoints
     ResourceQuota

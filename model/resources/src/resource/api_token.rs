@@ -28,7 +28,7 @@ pub struct ApiTokenSpec {
     pub user: String,
     /// Groups of that user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 32), inner(length(min = 1, max = 253)))]
+    #[schemars(length(max = 256), inner(length(min = 1, max = 253)))]
     pub groups: Vec<String>,
     /// SHA-256 of the secret part, as 64 lower-case hexadecimal digits. The secret itself is not stored.
     #[schemars(regex(pattern = format::SHA256))]

@@ -82,6 +82,13 @@ impl DurationBounds {
         whole_seconds: false,
         rule: "must be between 1s and 168h; leave it out for 60s",
     };
+    /// For dashboard sessions, which the API ends after 12 hours in any case.
+    pub(in crate::resource) const SESSION: DurationBounds = DurationBounds {
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(12 * 3600),
+        whole_seconds: true,
+        rule: "must be whole seconds between 1s and 12h; leave it out for 8h",
+    };
     /// For `TCP_USER_TIMEOUT`, which the kernel keeps as a signed number of milliseconds.
     pub(in crate::resource) const USER_TIMEOUT: DurationBounds = DurationBounds {
         min: Duration::from_millis(1),

@@ -58,7 +58,12 @@ impl State {
 pub(super) fn affects_access(kind: Kind) -> bool {
     matches!(
         kind,
-        Kind::Role | Kind::ClusterRole | Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::ApiToken
+        Kind::Role
+            | Kind::ClusterRole
+            | Kind::RoleBinding
+            | Kind::ClusterRoleBinding
+            | Kind::ApiToken
+            | Kind::OidcProvider
     )
 }
 

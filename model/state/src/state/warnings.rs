@@ -5,7 +5,8 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::quota::RuntimeMeasure;
 use guideway_resources::resource::{
-    AnyPolicy, AnyRoute, BackendTrafficPolicy, ClientTrafficPolicy, Gateway, IpProtocol, Listener, SessionAffinity,
+    AnyPolicy, AnyRoute, BackendTrafficPolicy, ClientTrafficPolicy, Gateway, IpProtocol, Listener, OidcProvider,
+    SessionAffinity,
 };
 use guideway_status::index::{backend_key, parent_key, parent_of_set, target_key};
 use guideway_status::listener::terminates;
@@ -47,6 +48,7 @@ impl State {
                 warnings.extend(error.map(|error| format!("spec.parentRef: {error}")));
             }
             Object::Secret(_) | Object::ConfigMap(_) => warnings.extend(self.unusable_input_warnings(object, together)),
+            Object::OidcProvider(provider) => warnings.extend(context.missing_client_secret(provider)),
             Object::Ban(ban) => {
                 for (index, gateway) in ban.spec.gateways.iter().enumerate() {
                     let key = Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway);
@@ -140,6 +142,14 @@ impl State {
 }
 
 impl Context<'_> {
+    fn missing_client_secret(&self, provider: &OidcProvider) -> Option<String> {
+        let reference = provider.spec.client_secret_ref.as_ref()?;
+        let key = Name::new(&reference.namespace, &reference.name).key(Kind::Secret);
+        self.get(&key).is_none().then(|| {
+            format!("spec.clientSecretRef: there is no {key}, so nobody can sign in to the dashboard; create it or correct the name")
+        })
+    }
+
     fn get(&self, key: &ObjectKey) -> Option<&Object> {
         let is_match = |object: &&Object| {
             object.kind() == key.kind && object.meta().name == key.name && object.meta().namespace == key.namespace

@@ -83,6 +83,7 @@ impl PortRanges {
                 | Kind::Secret
                 | Kind::ConfigMap
                 | Kind::ApiToken
+                | Kind::OidcProvider
                 | Kind::Ban
                 | Kind::Rebalance
         )

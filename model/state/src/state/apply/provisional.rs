@@ -57,6 +57,9 @@ impl State {
                     "its change in revision {number} awaits confirmation; first run `guideway confirm {number}` or `guideway \
                      rollback --only {number}`"
                 ),
+                None if key.kind == Kind::OidcProvider && action != Action::Created => {
+                    "a rollback does not restore OIDCProviders; change it without confirmWithin".to_owned()
+                }
                 None if key.kind == Kind::Ban || (grants_access && action != Action::Created) => {
                     "a rollback does not restore Bans, tokens or role bindings; change it without confirmWithin"
                         .to_owned()

@@ -79,6 +79,7 @@ impl State {
             Object::Secret(_)
             | Object::ConfigMap(_)
             | Object::KubernetesSource(_)
+            | Object::OidcProvider(_)
             | Object::EndpointSlice(_)
             | Object::Endpoints(_)
             | Object::ExposurePolicy(_)

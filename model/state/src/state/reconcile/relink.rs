@@ -97,7 +97,7 @@ impl State {
             // The leader reports the status, and `Affected` follows the steering.
             Kind::Rebalance => {}
             // Its objects are written by commands of their own.
-            Kind::KubernetesSource => {}
+            Kind::KubernetesSource | Kind::OidcProvider => {}
             // Admission, allocation and `Affected` deal with them.
             Kind::ResourceQuota | Kind::ExposurePolicy => {}
         }
