@@ -1,5 +1,6 @@
 //! State that all requests share: the cluster, limits and per-object write locks.
 
+pub(crate) mod oidc_providers;
 pub(crate) mod pollers;
 pub(crate) mod session_cache;
 
@@ -12,6 +13,7 @@ use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::audit::AuditLog;
+use crate::context::oidc_providers::OidcProviders;
 use crate::context::pollers::Pollers;
 use crate::context::session_cache::SessionCache;
 use crate::http::errors::read_failed;
@@ -36,6 +38,7 @@ pub(crate) struct Server {
     pub(crate) login_throttle: LoginThrottle,
     /// The signing key of dashboard cookies.
     pub(crate) cookie_key: CookieKey,
+    pub(crate) oidc_providers: OidcProviders,
     /// The cached snapshot of all nodes' sessions, for session groups.
     pub(crate) session_cache: SessionCache,
     /// Pollers of the computed resources that are being watched.
@@ -66,6 +69,7 @@ impl Server {
             audit: options.audit,
             login_throttle: LoginThrottle::new(options.limits.failed_sign_ins, options.limits.failed_sign_in_memory),
             cookie_key: options.cookie_key,
+            oidc_providers: OidcProviders::new(),
             session_cache: SessionCache::default(),
             pollers: Pollers::new(),
             metrics: options.metrics,

@@ -3,6 +3,7 @@
 pub(crate) mod caller;
 pub(crate) mod cookie;
 pub(crate) mod credential;
+pub(crate) mod oidc;
 pub(crate) mod selection;
 pub(crate) mod table;
 pub(crate) mod target;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 28] = [
+const MAY_SEE: [(&str, &[&str]); 29] = [
     ("maglev", &[]),
     ("resources", &["maglev"]),
     ("plan", &["maglev", "resources"]),
@@ -29,7 +29,8 @@ const MAY_SEE: [(&str, &[&str]); 28] = [
     ("import", &["plan"]),
     ("haproxy", &["import"]),
     ("duties", &["model"]),
-    ("api", &["identity", "model"]),
+    ("oidc", &["model", "x509"]),
+    ("api", &["identity", "model", "oidc"]),
     (
         "node",
         &[
@@ -45,6 +46,7 @@ const MAY_SEE: [(&str, &[&str]); 28] = [
             "maglev",
             "model",
             "netlink",
+            "oidc",
             "vip",
         ],
     ),

@@ -77,6 +77,7 @@ fn in_force(object: &Value) -> Result<(), String> {
         "BackendTrafficPolicy" | "ClientTrafficPolicy" | "BackendTLSPolicy" => {
             (&object["status"]["ancestors"][0]["conditions"], &["Accepted"])
         }
+        "OIDCProvider" => return Ok(()),
         "Drain" => (&object["status"]["conditions"], &["Accepted"]),
         "IPAddressPool" | "Ban" | "Backend" | "Service" | "EndpointSlice" | "ExposurePolicy" | "ResourceQuota" => {
             return Ok(());

@@ -17,6 +17,7 @@ mod get;
 mod history;
 mod import;
 mod kubernetes;
+mod login;
 mod maintenance;
 mod manifest;
 mod markdown;
@@ -133,6 +134,8 @@ enum Command {
     Stats(Box<StatsArgs>),
     /// Create, list and revoke API tokens
     Token(TokenArgs),
+    #[command(flatten)]
+    Login(login::Task),
     /// Print firewall rules that allow traffic from the nodes to the endpoints
     EgressPolicy(Box<EgressPolicyArgs>),
     /// Print a shell script that configures a Linux host as a DirectReturn endpoint
@@ -384,6 +387,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         }
         Command::Sessions(args) => Ok(sessions::execute(access(&args.server)?, args.task).await?),
         Command::Token(args) => Ok(tokens::execute(access(&args.server)?, args.task).await?),
+        Command::Login(task) => print(&login::execute(task).await?),
         Command::EgressPolicy(args) => print(&egress_policy::print(access(&args.server)?, &args.policy).await?),
         Command::EndpointConfig(args) => endpoint_config::execute(args).await,
         Command::Demo(options) => Ok(demo::run(options).await?),

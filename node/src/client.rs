@@ -17,6 +17,7 @@ mod connection;
 pub(crate) mod discovery;
 pub(crate) mod list;
 pub(crate) mod nodes;
+pub(crate) mod token_cache;
 pub(crate) mod tokens;
 
 pub use self::access::{Access, AccessError};
@@ -248,16 +249,17 @@ impl Client {
             .header(HOST, authority)
             .header(ACCEPT, self.accept)
             .header(CONTENT_TYPE, content_type);
-        if let Some(token) = &self.access.token {
+        let unreachable = |problem| RequestError::Unreachable {
+            url: url.to_owned(),
+            problem,
+        };
+        let token = self.access.bearer_token().await;
+        if let Some(token) = token.map_err(|error| unreachable(error.to_string()))? {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request
             .body(Full::new(body))
             .map_err(|error| unusable(error.to_string()))?;
-        let unreachable = |problem| RequestError::Unreachable {
-            url: url.to_owned(),
-            problem,
-        };
         let result = async {
             let stream = connection::connect(&target, self.access.tls.as_ref());
             let stream = stream.await.map_err(|error| unreachable(root_cause(&error)))?;

@@ -43,7 +43,7 @@ const TRIES = 5;
 const START_DEADLINE = 90_000;
 
 const target = process.env.CARGO_TARGET_DIR ?? fileURLToPath(new URL("../../target", import.meta.url));
-const binary = process.env.GUIDEWAY ?? `${target}/debug/guideway`;
+export const binary = process.env.GUIDEWAY ?? `${target}/debug/guideway`;
 
 export async function startDemo(): Promise<Demo> {
   let said = "";
@@ -110,7 +110,7 @@ async function stop(child: ChildProcess, folder: string): Promise<void> {
 export async function signIn(page: Page, demo: Pick<Demo, "dashboard" | "token">, token = demo.token): Promise<void> {
   await page.goto(demo.dashboard);
   await page.getByLabel("API token").fill(token);
-  await page.getByRole("button", { name: "Sign in" }).click();
+  await page.getByRole("button", { name: "Sign in", exact: true }).click();
   await expect(page.getByRole("heading", { name: "Cluster" })).toBeVisible({ timeout: 60_000 });
 }
 

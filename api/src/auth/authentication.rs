@@ -6,6 +6,7 @@ pub(crate) mod origin;
 use axum::http::{HeaderMap, Method, Uri};
 use guideway_model::State;
 
+use crate::auth::oidc::bearer;
 use crate::context::Server;
 use crate::http::clock::now;
 use crate::http::metrics::AuthFailureKind;
@@ -20,7 +21,7 @@ use crate::request::credential::{self, Credential};
 ///
 /// A client certificate takes precedence over a token, as in Kubernetes. A token takes precedence over a cookie,
 /// because it is sent deliberately.
-pub(crate) fn authenticate(
+pub(crate) async fn authenticate(
     server: &Server,
     peer: Option<&Peer>,
     (method, uri, headers): (&Method, &Uri, &HeaderMap),
@@ -28,7 +29,10 @@ pub(crate) fn authenticate(
     let state = server.cluster.watch().borrow().state.clone();
     let credential = match peer.and_then(|peer| peer.certificate.clone()) {
         Some(certificate) => Credential::Certificate(certificate),
-        None => by_token_or_cookie(server, peer, &state, headers)?,
+        None => match Box::pin(bearer::authenticate(server, &state, headers)).await {
+            Some(verified) => throttled(server, peer, || verified)?,
+            None => by_token_or_cookie(server, peer, &state, headers)?,
+        },
     };
     check_origin(&credential, method, Origin::of(uri, headers), headers)?;
     let user = credential.user(&state, now())?;
@@ -103,15 +107,16 @@ fn validated(state: &State, credential: Credential) -> Result<Credential, Refuse
 }
 
 /// Applies the per-address throttle to failed attempts. Valid credentials always pass: they cannot be guessed, and many
-/// users may share a proxy's address. A request without credentials is not an attempt.
-fn throttled<T>(
+/// users may share a proxy's address. A request without credentials is not an attempt, and a provider's outage is no failure of
+/// the client.
+pub(crate) fn throttled<T>(
     server: &Server,
     peer: Option<&Peer>,
     sign_in: impl FnOnce() -> Result<T, Refused>,
 ) -> Result<T, Refused> {
     let address = peer.map(|peer| peer.address.ip());
     sign_in().or_else(|refused| {
-        if refused.kind != AuthFailureKind::Nothing {
+        if !matches!(refused.kind, AuthFailureKind::Nothing | AuthFailureKind::Provider) {
             server.login_throttle.check(address)?;
             server.login_throttle.failed(address);
         }

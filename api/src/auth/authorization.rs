@@ -3,6 +3,7 @@
 mod watch;
 
 use guideway_model::rbac::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
+use guideway_model::resource::OidcProvider;
 use guideway_model::{Kind, Object, State};
 
 use crate::catalog::{Resource, Source, Verb};
@@ -81,7 +82,7 @@ pub(crate) fn check_path(server: &Server, caller: &Caller, verb: &str, path: &st
     )))
 }
 
-/// Prevents privilege escalation through a role's rules, a binding's role, a token's user, or a request for an address
+/// Prevents privilege escalation through a role's rules, a binding's role, a token's user, an OIDCProvider, or a request for an address
 /// that the namespace may not have.
 pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Result<(), Status> {
     state.check_address_requests(object).map_err(errors::refused)?;
@@ -97,6 +98,9 @@ pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Re
     };
     rbac::check_rules(state, user, object).map_err(refused)?;
     rbac::check_binding(state, user, object).map_err(refused)?;
+    if let Object::OidcProvider(provider) = object {
+        return check_provider(state, target, provider);
+    }
     let Object::ApiToken(token) = object else { return Ok(()) };
     let others = std::iter::once(("users", &token.spec.user))
         .filter(|(_, name)| **name != user.name)
@@ -120,6 +124,35 @@ pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Re
         }
     }
     Ok(())
+}
+
+/// Whoever chooses the issuer can sign in as any of its users, and receives the client secret.
+fn check_provider(state: &State, target: &Target, provider: &OidcProvider) -> Result<(), Status> {
+    let any = |resource| ResourceAttributes {
+        resource,
+        ..ResourceAttributes::default()
+    };
+    let mut needed = vec![("impersonate", any("users")), ("impersonate", any("groups"))];
+    if let Some(secret) = &provider.spec.client_secret_ref {
+        let on = ResourceAttributes {
+            namespace: &secret.namespace,
+            name: &secret.name,
+            ..any("secrets")
+        };
+        needed.push(("get", on));
+    }
+    needed.into_iter().try_for_each(|(verb, on)| {
+        let attributes = Attributes::resource(verb, on);
+        if authorize(state, &target.caller.user, &attributes).allowed {
+            return Ok(());
+        }
+        Err(forbidden(
+            &target.resource,
+            &provider.metadata.name,
+            &target.caller,
+            &attributes,
+        ))
+    })
 }
 
 /// Checks that the caller may update an object of another kind that is embedded in the request.

@@ -34,6 +34,10 @@ use crate::request::credential::Credential;
 pub(crate) const PATH: &str = "/sign-in";
 /// The path that issues hand-off tickets.
 pub(crate) const TICKET_PATH: &str = "/sign-in/pass";
+/// The path that lists the OIDC providers and starts a single sign-on.
+pub(crate) const OIDC_PATH: &str = "/sign-in/oidc";
+/// The path that finishes a single sign-on.
+pub(crate) const OIDC_CALLBACK_PATH: &str = "/sign-in/oidc/callback";
 
 /// Token annotation with the time and `resourceVersion` of the last sign-out.
 const SIGNED_OUT: &str = "guideway.dev/signed-out";
@@ -52,12 +56,13 @@ pub(crate) async fn sign_in(State(server): State<Arc<Server>>, request: Request)
         Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
     let secure = peer.is_some_and(|peer| peer.tls) || origin::is_https(&head.headers);
-    begin(&server, caller, secure)
+    begin(&server, caller, secure, PATH)
         .await
         .unwrap_or_else(IntoResponse::into_response)
 }
 
-async fn begin(server: &Server, caller: Caller, secure: bool) -> Result<Response<Body>, Status> {
+/// Issues the cookie of the caller's token, in response to a request to `path`.
+pub(super) async fn begin(server: &Server, caller: Caller, secure: bool, path: &str) -> Result<Response<Body>, Status> {
     let _permit = server.admit_request(&caller)?;
     let slot = server.audit.admit().await?;
     let state = server.cluster.watch().borrow().state.clone();
@@ -71,7 +76,7 @@ async fn begin(server: &Server, caller: Caller, secure: bool) -> Result<Response
         _ => Cookie::begin(token, now(), &server.limits),
     };
     metrics::signed_in();
-    let line = Record::of(Event::SignIn, &caller).on_path("post", PATH);
+    let line = Record::of(Event::SignIn, &caller).on_path("post", path);
     slot.write(line.done(StatusCode::OK));
     Ok(with_cookie(server, user_info(&caller, Some(&cookie)), &cookie, secure))
 }
@@ -80,7 +85,7 @@ async fn begin(server: &Server, caller: Caller, secure: bool) -> Result<Response
 pub(crate) async fn show(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
-    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)).await {
         Ok(caller) => caller,
         Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
@@ -94,7 +99,7 @@ pub(crate) async fn show(State(server): State<Arc<Server>>, request: Request) ->
 pub(crate) async fn issue_ticket(State(server): State<Arc<Server>>, request: Request) -> Response<Body> {
     let (head, _body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
-    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)).await {
         Ok(caller) => caller,
         Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
@@ -132,7 +137,7 @@ pub(crate) async fn sign_out(State(server): State<Arc<Server>>, request: Request
         )
         .into_response();
     };
-    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)).await {
         Ok(caller) => Arc::new(caller),
         Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
@@ -146,7 +151,8 @@ pub(crate) async fn sign_out(State(server): State<Arc<Server>>, request: Request
     no_store(response)
 }
 
-/// Bumps the token's `resourceVersion`, which invalidates cookies issued for older versions.
+/// Bumps the token's `resourceVersion`, which invalidates cookies issued for older versions. A token from single sign-on
+/// has no other use, and is deleted.
 async fn revoke_cookies(server: &Server, caller: &Arc<Caller>) -> Result<(), Status> {
     let Some(Credential::Cookie { cookie, .. }) = &caller.credential else {
         return Err(Status::bad_request(
@@ -164,11 +170,20 @@ async fn revoke_cookies(server: &Server, caller: &Arc<Caller>) -> Result<(), Sta
     let mut changed = token.clone();
     let annotation = format!("{} {before}", now());
     changed.metadata.annotations.insert(SIGNED_OUT.to_owned(), annotation);
-    let command = Command::Replace {
-        uid: Some(changed.metadata.uid.clone()),
-        object: Object::ApiToken(Arc::new(changed)),
-        part: Part::Main,
-        expected: None,
+    let uid = Some(changed.metadata.uid.clone());
+    let object = Object::ApiToken(Arc::new(changed));
+    let command = match crate::request::oidc::session_version(token) {
+        Some(_) => Command::Delete {
+            key: object.key(),
+            expected: None,
+            uid,
+        },
+        None => Command::Replace {
+            uid,
+            object,
+            part: Part::Main,
+            expected: None,
+        },
     };
     let line = Record::of(Event::SignOut, caller).on_path("delete", PATH);
     slot.begin(caller, [line.clone().versions(Some(before), None)]);
@@ -241,7 +256,7 @@ fn header(server: &Server, cookie: &Cookie, secure: bool) -> Option<HeaderValue>
 }
 
 /// Responses may hold secrets, so forbid caching.
-fn no_store(mut response: Response<Body>) -> Response<Body> {
+pub(super) fn no_store(mut response: Response<Body>) -> Response<Body> {
     response
         .headers_mut()
         .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));

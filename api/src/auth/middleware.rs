@@ -20,7 +20,12 @@ use crate::request::caller::{Caller, Peer};
 /// Paths that need no credentials. The dashboard's files hold no secrets, and are needed to sign in.
 const ANONYMOUS: [&str; 5] = ["/healthz", "/livez", "/readyz", "/version", login::BARE_PATH];
 /// Paths whose handlers do their own authentication.
-const SIGN_IN: [&str; 2] = [login::PATH, login::TICKET_PATH];
+const SIGN_IN: [&str; 4] = [
+    login::PATH,
+    login::TICKET_PATH,
+    login::OIDC_PATH,
+    login::OIDC_CALLBACK_PATH,
+];
 
 /// Authenticates a request and attaches its [`Caller`], or rejects it.
 pub(crate) async fn admit(State(server): State<Arc<Server>>, request: Request, next: Next) -> Response<Body> {
@@ -30,7 +35,7 @@ pub(crate) async fn admit(State(server): State<Arc<Server>>, request: Request, n
     }
     let (mut head, body) = request.into_parts();
     let peer = head.extensions.get::<Peer>();
-    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)) {
+    let caller = match authentication::authenticate(&server, peer, (&head.method, &head.uri, &head.headers)).await {
         Ok(caller) => Arc::new(caller),
         Err(refused) => return reject(&server, &head, refused).await,
     };

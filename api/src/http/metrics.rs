@@ -12,6 +12,7 @@ const REFUSED: &str = "guideway_api_requests_refused_total";
 const DRY_RUNS_WAITING: &str = "guideway_api_rehearsals_waiting";
 const SIGN_INS: &str = "guideway_api_sign_ins_total";
 const SIGN_INS_FAILED: &str = "guideway_api_sign_ins_failed_total";
+const OIDC_DISCOVERIES: &str = "guideway_api_oidc_discoveries_total";
 const HANDSHAKES_FAILED: &str = "guideway_api_handshakes_failed_total";
 const AUDIT_LINES: &str = "guideway_api_audit_lines_total";
 const AUDIT_LOST: &str = "guideway_api_audit_lines_lost_total";
@@ -61,6 +62,8 @@ pub(crate) enum AuthFailureKind {
     Impersonation,
     /// A CSRF check failed.
     CrossSite,
+    /// The OIDC provider is unreachable or misconfigured.
+    Provider,
     /// Too many failures from the address.
     Limited,
 }
@@ -110,7 +113,12 @@ pub fn describe() {
         SIGN_INS_FAILED,
         Unit::Count,
         "Authentication failures, by reason (nothing, malformed, unknown, expired, certificate, impersonation, \
-         cross-site, limited)"
+         cross-site, provider: the OIDC provider is unavailable, limited)"
+    );
+    describe_counter!(
+        OIDC_DISCOVERIES,
+        Unit::Count,
+        "Fetches of an OIDC provider's metadata and signing keys, by result (success, failure)"
     );
     describe_counter!(
         HANDSHAKES_FAILED,
@@ -169,9 +177,15 @@ pub(crate) fn sign_in_failed(kind: AuthFailureKind) {
         AuthFailureKind::Certificate => "certificate",
         AuthFailureKind::Impersonation => "impersonation",
         AuthFailureKind::CrossSite => "cross-site",
+        AuthFailureKind::Provider => "provider",
         AuthFailureKind::Limited => "limited",
     };
     counter!(SIGN_INS_FAILED, "reason" => reason).increment(1);
+}
+
+/// Counts a fetch of an OIDC provider's metadata and keys.
+pub(crate) fn oidc_discovery(succeeded: bool) {
+    counter!(OIDC_DISCOVERIES, "result" => if succeeded { "success" } else { "failure" }).increment(1);
 }
 
 /// A TLS handshake failed.

@@ -1,4 +1,4 @@
-//! Credentials: client certificates, bearer tokens and dashboard cookies.
+//! Credentials: client certificates, API tokens, ID tokens and dashboard cookies.
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
@@ -9,6 +9,7 @@ use guideway_model::rbac::User;
 use guideway_model::{Kind, Object, State, resource};
 
 use super::cookie::Cookie;
+use super::oidc;
 use crate::http::auth_failure::Refused;
 use crate::http::metrics::AuthFailureKind;
 
@@ -22,6 +23,13 @@ pub(crate) enum Credential {
         id: String,
         /// UID of the `ApiToken` object.
         uid: Uid,
+    },
+    /// An ID token whose signature and claims were verified.
+    IdToken {
+        /// The [`oidc::version`] of the provider whose rules it met.
+        provider_version: String,
+        user: User,
+        expires: Timestamp,
     },
     /// A cookie that a member has signed.
     Cookie {
@@ -50,9 +58,16 @@ impl Credential {
                 Ok(User::authenticated(&certificate.user, certificate.groups.clone()))
             }
             Credential::Token { id, uid } => match record(state, id) {
-                Some(token) if token.metadata.uid == *uid => user_of(token, now),
+                Some(token) if token.metadata.uid == *uid => user_of(state, token, now),
                 _ => Err(unknown(id, "it has been revoked")),
             },
+            Credential::IdToken { user, expires, .. } if now >= *expires => Err(Refused::unauthorized(
+                AuthFailureKind::Expired,
+                format!("the ID token of {:?} expired at {expires}", user.name),
+            )),
+            Credential::IdToken {
+                provider_version, user, ..
+            } => oidc::current(state, provider_version).map(|_| user.clone()),
             Credential::Cookie { cookie, .. } => match record(state, &cookie.token) {
                 None => Err(unknown(
                     &cookie.token,
@@ -70,7 +85,7 @@ impl Credential {
                     AuthFailureKind::Expired,
                     format!("a cookie of token {} expired at {}", cookie.token, cookie.expires),
                 )),
-                Some(token) => user_of(token, now),
+                Some(token) => user_of(state, token, now),
             },
         }
     }
@@ -80,6 +95,7 @@ impl Credential {
         match self {
             Credential::Certificate(certificate) => Some(expiry_of(certificate)),
             Credential::Token { id, .. } => Some(record(state, id)?.spec.expiration_timestamp),
+            Credential::IdToken { expires, .. } => Some(*expires),
             Credential::Cookie { cookie, .. } => Some(cookie.expires),
         }
     }
@@ -87,7 +103,7 @@ impl Credential {
     /// ID of the underlying token.
     pub(crate) fn token(&self) -> Option<&str> {
         match self {
-            Credential::Certificate(_) => None,
+            Credential::Certificate(_) | Credential::IdToken { .. } => None,
             Credential::Token { id, .. } => Some(id),
             Credential::Cookie { cookie, .. } => Some(&cookie.token),
         }
@@ -97,7 +113,7 @@ impl Credential {
     pub(crate) fn is_ambient(&self) -> bool {
         match self {
             Credential::Certificate(_) | Credential::Cookie { .. } => true,
-            Credential::Token { .. } => false,
+            Credential::Token { .. } | Credential::IdToken { .. } => false,
         }
     }
 }
@@ -108,14 +124,16 @@ pub(crate) fn ticket(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("guideway-pass").then_some(ticket.trim())
 }
 
+/// The bearer token in the `Authorization` header, if any.
+pub(crate) fn bearer_text(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}
+
 /// Verifies the bearer token in the `Authorization` header; `None` without that header.
 pub(crate) fn bearer(state: &State, headers: &HeaderMap) -> Option<Result<Credential, Refused>> {
-    let value = headers.get(AUTHORIZATION)?;
-    let text = value.to_str().unwrap_or_default();
-    let bearer = text
-        .split_once(' ')
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let token = bearer.and_then(|(_, token)| ApiToken::parse(token.trim()).ok());
+    headers.get(AUTHORIZATION)?;
+    let token = bearer_text(headers).and_then(|token| ApiToken::parse(token).ok());
     let Some(token) = token else {
         return Some(Err(Refused::unauthorized(
             AuthFailureKind::Malformed,
@@ -148,7 +166,10 @@ pub(crate) fn record<'a>(state: &'a State, id: &str) -> Option<&'a resource::Api
     }
 }
 
-fn user_of(token: &resource::ApiToken, now: Timestamp) -> Result<User, Refused> {
+fn user_of(state: &State, token: &resource::ApiToken, now: Timestamp) -> Result<User, Refused> {
+    if let Some(version) = oidc::session_version(token) {
+        oidc::current(state, version)?;
+    }
     let end = token.spec.expiration_timestamp;
     if now >= end {
         return Err(Refused::unauthorized(

@@ -15,6 +15,7 @@ use futures_util::stream;
 use serde_json::Value;
 
 use crate::audit::{Event, Record};
+use crate::auth::oidc::sign_in;
 use crate::auth::{login, middleware};
 use crate::context::{Options, Server};
 use crate::http::errors::read_failed;
@@ -61,6 +62,8 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
             get(login::show).post(login::sign_in).delete(login::sign_out),
         )
         .route(login::TICKET_PATH, post(login::issue_ticket))
+        .route(login::OIDC_PATH, get(sign_in::list).post(sign_in::start))
+        .route(login::OIDC_CALLBACK_PATH, post(sign_in::finish))
         .route(login::BARE_PATH, get(ui::redirect))
         .route(login::UI_PATH, get(ui::page))
         .route("/ui/{*name}", get(ui::file))
@@ -208,7 +211,8 @@ async fn no_such_path(uri: Uri) -> Status {
 async fn method_not_allowed(method: Method, uri: Uri) -> Status {
     let allowed: &[&str] = match uri.path() {
         login::PATH => &["GET", "POST", "DELETE"],
-        login::TICKET_PATH => &["POST"],
+        login::OIDC_PATH => &["GET", "POST"],
+        login::TICKET_PATH | login::OIDC_CALLBACK_PATH => &["POST"],
         _ => &["GET"],
     };
     Status::method_not_allowed(method.as_str(), uri.path(), allowed)

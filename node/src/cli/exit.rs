@@ -22,6 +22,7 @@ use crate::cli::get::GetError;
 use crate::cli::history::HistoryError;
 use crate::cli::import::ImportError;
 use crate::cli::kubernetes::{ConnectError, DisconnectError};
+use crate::cli::login::LoginError;
 use crate::cli::rebalance::RebalanceError;
 use crate::cli::recover::RecoverCommandError;
 use crate::cli::rollout::RolloutError;
@@ -147,6 +148,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Tokens(#[from] TokensError),
     #[error(transparent)]
+    Login(#[from] LoginError),
+    #[error(transparent)]
     Host(#[from] HostError),
     #[error(transparent)]
     EgressPolicy(#[from] PolicyError),
@@ -176,6 +179,7 @@ impl Failure {
             Failure::Connect(_) => CONFIGURATION,
             Failure::Bgp(BgpError::NoPool) | Failure::EndpointConfig(EndpointConfigError::NoRoute) => FAILED,
             Failure::Bgp(_) => USAGE,
+            Failure::Login(error) => login_code(error),
             Failure::Access(_) => CONFIGURATION,
             Failure::Backup(BackupCommandError::Request(_)) => CLUSTER,
             Failure::Backup(BackupCommandError::Directory(_) | BackupCommandError::Restore(_)) => DATA_DIRECTORY,
@@ -222,6 +226,16 @@ impl Failure {
             Failure::Demo(DemoError::Busy(_)) => ADDRESS,
             Failure::Demo(_) => FAILED,
         }
+    }
+}
+
+fn login_code(error: &LoginError) -> u8 {
+    match error {
+        LoginError::Missing(_) | LoginError::NotHttps(_) | LoginError::WhichProvider(_) => USAGE,
+        LoginError::File { .. } | LoginError::ForeignKubeconfig(_) | LoginError::Access(_) => CONFIGURATION,
+        LoginError::Listen(_) => ADDRESS,
+        LoginError::NoProvider | LoginError::NoClient(_) | LoginError::Rejected | LoginError::Request(_) => CLUSTER,
+        LoginError::Timeout | LoginError::Provider(_) | LoginError::IdToken(_) | LoginError::Cache(_) => FAILED,
     }
 }
 

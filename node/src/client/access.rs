@@ -12,6 +12,8 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Deserialize;
 
+use super::token_cache::{self, PLUGIN_COMMAND, TokenCacheError};
+
 /// An API server and the credentials for it.
 #[derive(Clone, Debug)]
 pub struct Access {
@@ -20,7 +22,9 @@ pub struct Access {
     /// The TLS configuration; `None` only for an `http:` URL.
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// The bearer token, if any.
-    pub(super) token: Option<String>,
+    token: Option<String>,
+    /// The token cache of `guideway login`, if that wrote the kubeconfig.
+    token_cache: Option<PathBuf>,
 }
 
 /// Why a kubeconfig could not be loaded.
@@ -89,6 +93,13 @@ struct User {
     client_key: Option<PathBuf>,
     client_key_data: Option<String>,
     token: Option<String>,
+    exec: Option<Exec>,
+}
+
+/// A credential plugin. Only that of `guideway login` is supported, and it runs in this process.
+#[derive(Deserialize)]
+struct Exec {
+    args: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -133,6 +144,7 @@ impl Access {
             server: server.trim_end_matches('/').to_owned(),
             tls: None,
             token: None,
+            token_cache: None,
         }
     }
 
@@ -141,6 +153,14 @@ impl Access {
         Access {
             server: server.trim_end_matches('/').to_owned(),
             ..self.clone()
+        }
+    }
+
+    /// The bearer token, if any. One from `guideway login` is refreshed as needed.
+    pub(super) async fn bearer_token(&self) -> Result<Option<String>, TokenCacheError> {
+        match &self.token_cache {
+            Some(path) if self.token.is_none() => Box::pin(token_cache::id_token(path)).await.map(Some),
+            _ => Ok(self.token.clone()),
         }
     }
 
@@ -162,7 +182,12 @@ impl Access {
         let certificate = pem(&user.client_certificate_data, &user.client_certificate)?;
         let key = pem(&user.client_key_data, &user.client_key)?;
         let tls = client_config(authority, certificate, key)?;
+        let token_cache = match user.exec.and_then(|exec| exec.args).as_deref() {
+            Some([command, cache]) if command == PLUGIN_COMMAND => Some(directory.join(cache)),
+            _ => None,
+        };
         Ok(Access {
+            token_cache,
             server: server.unwrap_or(&cluster.server).trim_end_matches('/').to_owned(),
             tls: Some(Arc::new(tls)),
             token: user.token,

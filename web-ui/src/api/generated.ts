@@ -3730,6 +3730,63 @@ export interface components {
              */
             steeringWeight: number;
         };
+        /**
+         * @description guideway.dev/v1alpha1 OIDCProvider: an OpenID Connect provider whose users may sign in to the dashboard, and whose ID tokens
+         *     the API accepts. Changing its spec or deleting it ends its dashboard sessions.
+         */
+        "dev.guideway.v1alpha1.OIDCProvider": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Desired state. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.OIDCProviderSpec"];
+        };
+        /** @description `spec` of an OIDCProvider. */
+        "dev.guideway.v1alpha1.OIDCProviderSpec": {
+            /** @description The provider's `https` URL, exactly as in the `iss` claim of its tokens. */
+            issuerURL: string;
+            /** @description PEM certificates of the CAs that may sign the provider's TLS certificate. Default: the system's. */
+            certificateAuthority?: string;
+            /** @description The name on the dashboard's sign-in button. Default: the object's name. */
+            displayName?: string;
+            /** @description The dashboard's client at the provider. */
+            clientID: string;
+            /** @description The Secret that has that client's secret under the key `clientSecret`. Leave it out for a public client. */
+            clientSecretRef?: components["schemas"]["dev.guideway.v1alpha1.ClientSecretRef"];
+            /** @description The public client that `guideway login` uses. Default: `clientID`, if that has no secret. */
+            cliClientID?: string;
+            /** @description Audiences that a bearer token may have, besides the two client IDs. */
+            audiences?: string[];
+            /** @description Scopes to request besides `openid`. Default: `email` and `profile`. */
+            scopes?: string[];
+            /** @description The claim that has the user name. Default `email`, for which `email_verified` must be true or absent. */
+            usernameClaim?: string;
+            /** @description Prepended to user names. It must end in `:` or `#`. Default: the object's name and `:`. */
+            usernamePrefix?: string;
+            /** @description The claim that has the user's groups, as a string or a list of strings. Default `groups`. */
+            groupsClaim?: string;
+            /** @description Prepended to group names. It must end in `:` or `#`. Default: the object's name and `:`. */
+            groupsPrefix?: string;
+            /** @description Claims that an ID token must have, each with exactly this string value. */
+            requiredClaims?: {
+                [key: string]: string;
+            };
+            /** @description How long a dashboard session lasts before the user must sign in at the provider again. Default 8h, at most 12h. */
+            sessionLifetime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+        };
+        /** @description A Secret with an OAuth client secret. */
+        "dev.guideway.v1alpha1.ClientSecretRef": {
+            /** @description Namespace of the Secret. */
+            namespace: string;
+            /** @description Name of the Secret. */
+            name: string;
+        };
         /** @description A member of the cluster, as observed at the time of the request. */
         "dev.guideway.v1alpha1.Node": {
             /** @description Group and version of the object's schema. */

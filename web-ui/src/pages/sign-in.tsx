@@ -1,8 +1,9 @@
-// Shows a token to the node, once.
+// Signs in through an OIDCProvider, or with an API token.
 import { type FormEvent, useState } from "react";
 import { ApiError } from "../api/http";
 import { Command } from "../parts/basics";
 import { Mark } from "../parts/icon";
+import { ProviderButtons } from "../parts/sso";
 import { signIn } from "../state/account";
 
 export function SignInPage({ why }: { why?: string | undefined }) {
@@ -29,12 +30,13 @@ export function SignInPage({ why }: { why?: string | undefined }) {
           <Mark />
           <h1>Sign in to Guideway</h1>
         </div>
+        <ProviderButtons onError={setFault} />
         <form className="stack tight" onSubmit={(event) => void submit(event)}>
           <input type="text" name="username" autoComplete="username" defaultValue="guideway" hidden readOnly />
           <label className="field">
             API token
             <input
-              className={fault ? "input mono bad" : "input mono"}
+              className={fault && token ? "input mono bad" : "input mono"}
               type="password"
               autoComplete="current-password"
               placeholder="gwt_…"

@@ -1,6 +1,7 @@
 // Who is signed in. The token is shown to the node once, and a cookie that no script can read stands for it from then on.
 import { ApiError, ask } from "../api/http";
 import { chooseNamespace } from "./objects";
+import { finishSignIn } from "./sso";
 import { Store } from "./store";
 import { formatPlace, parsePlace } from "./route";
 
@@ -31,6 +32,12 @@ export const currentPass = (): string | undefined => pass;
 
 /** Finds out who is signed in; a page that has come from another node signs in with its pass. */
 export async function begin(): Promise<void> {
+  try {
+    // Reload, because the Content Security Policy names the other nodes only to a signed-in user.
+    if (await finishSignIn()) return location.reload();
+  } catch (error) {
+    return account.set({ state: "out", why: error instanceof Error ? error.message : String(error) });
+  }
   const place = parsePlace(location.hash);
   const brought = place.query.get("pass");
   const from = place.query.get("from");
@@ -102,7 +109,7 @@ export function cameFrom(): string | undefined {
 }
 
 export function unauthorized(): void {
-  if (account.get().state === "in") account.set({ state: "out", why: "Your sign-in has expired or was revoked. Enter your token again." });
+  if (account.get().state === "in") account.set({ state: "out", why: "Your sign-in has expired or was revoked. Sign in again." });
 }
 
 async function renew(): Promise<void> {

@@ -1,0 +1,16 @@
+//! An OpenID Connect relying party: discovery, the authorization code, device and refresh grants, verification of ID
+//! tokens, and the mapping of their claims to a user. `openidconnect` implements the protocol.
+#![forbid(unsafe_code)]
+
+mod cache;
+mod claims;
+mod error;
+mod grants;
+mod http;
+mod provider;
+
+pub use crate::cache::CachedProvider;
+pub use crate::claims::{Claims, Identity};
+pub use crate::error::{IdTokenError, ProviderError};
+pub use crate::grants::{Authorization, Client, Tokens};
+pub use crate::provider::Provider;
