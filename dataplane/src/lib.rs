@@ -29,7 +29,7 @@ pub use crate::io::memory;
 pub use crate::io::host;
 
 pub use crate::config::error::StartError;
-pub use crate::config::{AccessLogConfig, AccessLogTarget, Config, Driver};
+pub use crate::config::{AccessLogConfig, AccessLogSink, AccessLogTarget, Config, Driver};
 pub use crate::control::plane::{Answer, DataPlane, Figures, Observer, ShutdownReport};
 pub use crate::control::plane::{ClusterLimits, ExternalReporter};
 pub use crate::core::close_reason::CloseReason;

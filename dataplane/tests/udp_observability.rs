@@ -31,6 +31,7 @@ impl Watched {
             access_log: AccessLogConfig {
                 target: AccessLogTarget::File(log.path().into()),
                 open_lines: false,
+                sink: None,
             },
             ..config(driver)
         });

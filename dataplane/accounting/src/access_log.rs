@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use metrics::Counter;
 
-use crate::access_log::config::{AccessLogConfig, AccessLogTarget};
+use crate::access_log::config::{AccessLogConfig, AccessLogSink, AccessLogTarget};
 use crate::access_log::line::Line;
 use crate::access_log::output::{LogFile, Output};
 
@@ -55,7 +55,8 @@ impl AccessLog {
     /// Opens the output and starts the writer; `None` if the log is off.
     pub(crate) fn open(config: &AccessLogConfig, dropped: Counter) -> Result<Option<AccessLog>, AccessLogError> {
         let output = match &config.target {
-            AccessLogTarget::Off => return Ok(None),
+            AccessLogTarget::Off if config.sink.is_none() => return Ok(None),
+            AccessLogTarget::Off => Output::None,
             AccessLogTarget::Stdout => Output::Stdout(io::stdout()),
             AccessLogTarget::File(path) => {
                 Output::File(LogFile::open(path).map_err(|source| AccessLogError::Open {
@@ -64,10 +65,11 @@ impl AccessLog {
                 })?)
             }
         };
+        let sink = config.sink.clone();
         let (sender, receiver) = sync_channel(QUEUE);
         let writer = std::thread::Builder::new()
             .name("access-log".into())
-            .spawn(move || write_lines(&receiver, output, &dropped))
+            .spawn(move || write_lines(&receiver, output, sink.as_deref(), &dropped))
             .map_err(AccessLogError::Spawn)?;
         Ok(Some(AccessLog {
             queue: Mutex::new(Some(sender)),
@@ -132,7 +134,7 @@ impl Batch {
     }
 }
 
-fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, dropped: &Counter) {
+fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, sink: Option<&dyn AccessLogSink>, dropped: &Counter) {
     let mut text = Vec::new();
     let mut failing = false;
     let mut follow_at = Instant::now() + FOLLOW_INTERVAL;
@@ -149,6 +151,9 @@ fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, dropped: &Counte
         text.clear();
         for line in &lines {
             line.write(&mut text);
+        }
+        if let Some(sink) = sink.filter(|_| !text.is_empty()) {
+            sink.send(&text);
         }
         match output.write(&text) {
             Ok(()) => failing = failing && lines.is_empty(),

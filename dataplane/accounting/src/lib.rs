@@ -21,7 +21,7 @@ mod side;
 mod traffic;
 mod watch;
 
-pub use crate::access_log::config::{AccessLogConfig, AccessLogTarget};
+pub use crate::access_log::config::{AccessLogConfig, AccessLogSink, AccessLogTarget};
 pub use crate::access_log::line::{Closing, Line, TlsInfo};
 pub use crate::access_log::{AccessLogError, Batch};
 pub use crate::close_reason::CloseReason;

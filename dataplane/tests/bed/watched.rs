@@ -26,6 +26,7 @@ pub(crate) fn logged(driver: Driver, change: impl FnOnce(&mut Config)) -> (Confi
         access_log: AccessLogConfig {
             target: AccessLogTarget::File(log.path().into()),
             open_lines: false,
+            sink: None,
         },
         ..config(driver)
     };

@@ -1,6 +1,8 @@
 //! Access log settings.
 
+use std::fmt::Debug;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// Settings of the access log, which has one JSON object per line.
 #[derive(Clone, Debug, Default)]
@@ -9,6 +11,14 @@ pub struct AccessLogConfig {
     pub target: AccessLogTarget,
     /// Also one line when a session has reached its endpoint.
     pub open_lines: bool,
+    /// Receives every line too, even if `target` is [`AccessLogTarget::Off`].
+    pub sink: Option<Arc<dyn AccessLogSink>>,
+}
+
+/// A further destination of the access log, such as syslog.
+pub trait AccessLogSink: Debug + Send + Sync {
+    /// Takes whole lines, each with its newline. It runs on the writer thread, and must not block.
+    fn send(&self, lines: &[u8]);
 }
 
 /// Where access log lines go.

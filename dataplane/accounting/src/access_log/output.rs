@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
 pub(super) enum Output {
+    None,
     Stdout(io::Stdout),
     File(LogFile),
 }
@@ -24,6 +25,7 @@ pub(super) struct LogFile {
 impl Output {
     pub(super) fn write(&mut self, text: &[u8]) -> io::Result<()> {
         match self {
+            Output::None => Ok(()),
             Output::Stdout(stdout) => stdout.write_all(text).and_then(|()| stdout.flush()),
             Output::File(log) => log.file.write_all(text),
         }
@@ -32,7 +34,7 @@ impl Output {
     /// Reopens the file if it has been rotated.
     pub(super) fn follow(&mut self) {
         match self {
-            Output::Stdout(_) => {}
+            Output::None | Output::Stdout(_) => {}
             Output::File(log) => log.follow(),
         }
     }

@@ -122,6 +122,7 @@ fn data_plane_config(config: &Config, identity: (NodeId, Incarnation)) -> guidew
         access_log: guideway_dataplane::AccessLogConfig {
             target,
             open_lines: config.access_log.open_lines,
+            sink: None,
         },
         identity,
         ..guideway_dataplane::Config::default()
