@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::CredentialsError;
 use super::directory::{self, IdentityDirectory};
+use crate::identity::encryption::Sealing;
 
 /// One node's copy of the shared keys.
 #[derive(Clone, Debug)]
@@ -89,6 +90,11 @@ impl Keyring {
     /// Whether a rotation has ever changed it.
     pub fn is_rotated(&self) -> bool {
         self.step > 0
+    }
+
+    /// Encrypts and decrypts Secrets with these keys.
+    pub fn sealer(&self) -> Sealing {
+        Sealing::shared(self.sealing().clone())
     }
 
     pub(crate) fn trusted(&self) -> impl Iterator<Item = &Authority> {
