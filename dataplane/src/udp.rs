@@ -573,6 +573,9 @@ impl Flows {
             let Some(key) = self.state.records.key(index) else {
                 continue;
             };
+            if let Some(reason) = self.poll_handover(key) {
+                self.close(ring, key, reason);
+            }
             let Some(record) = self.state.records.get_mut(key) else {
                 continue;
             };

@@ -29,7 +29,7 @@ GLOBAL int is_source_taken(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
 	CONFIG(0);
-	if (!(c->flags & HAS_HANDOVERS) || s->mapping.reply.protocol != TCP)
+	if (!(c->flags & HAS_HANDOVERS))
 		return 0;
 	s->packet.tuple = s->mapping.reply;
 	int state = socket_state(skb);

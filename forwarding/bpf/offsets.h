@@ -17,7 +17,9 @@
  * | initial           | what is added to the client's sequence numbers                                      |
  * | id, bits 0 to 15  | four window scales: of the client as sent and as read, then those of the endpoint   |
  * | id, bits 16 to 23 | the high byte of what is added to the client's timestamps                           |
- * | client.padding[2] | SPLICED, HANDED_OVER and HIDES_ECN                                                  | */
+ * | client.padding[2] | SPLICED, HANDED_OVER and HIDES_ECN                                                  |
+ *
+ * src/quic.rs describes what a UDP flow has in these places. */
 #pragma once
 #include "maps.h"
 

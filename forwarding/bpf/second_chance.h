@@ -9,7 +9,8 @@ INLINE int deliver(struct __sk_buff *skb, u32 address_flags)
 	return TC_ACT_UNSPEC;
 }
 
-/* The state of the local socket that would receive `scratch.packet`, or 0 if there is none. A UDP socket counts as listening. */
+/* The state of the local socket that would receive `scratch.packet`, or 0 if there is none. A UDP socket is established if it is
+ * connected, and listening otherwise. */
 GLOBAL int socket_state(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
@@ -27,8 +28,9 @@ GLOBAL int socket_state(struct __sk_buff *skb)
 		struct bpf_sock *bound = sk_lookup_udp(skb, s->buffer.words, size, BPF_F_CURRENT_NETNS, 0);
 		if (!bound)
 			return 0;
+		int is_connected = bound->state == BPF_TCP_ESTABLISHED;
 		sk_release(bound);
-		return BPF_TCP_LISTEN;
+		return is_connected ? BPF_TCP_ESTABLISHED : BPF_TCP_LISTEN;
 	}
 	struct bpf_sock *socket = skc_lookup_tcp(skb, s->buffer.words, size, BPF_F_CURRENT_NETNS, 0);
 	if (!socket)

@@ -294,6 +294,12 @@ shared! {
         ifindex: u32,
     }
 
+    /// The short headers that the program forwards for a QUIC flow: those whose first bytes, masked, equal one of `ids`.
+    struct QuicIds {
+        mask: [u8; QUIC_HEADER_BYTES],
+        ids: [[u8; QUIC_HEADER_BYTES]; QUIC_IDS],
+    }
+
     /// A packet that user space must count or answer.
     struct Event {
         tuple: Tuple,
@@ -324,6 +330,9 @@ pub(crate) const MAX_ROUTES: usize = 16_384;
 pub(crate) const WINDOW: usize = 1024;
 pub(crate) const CHUNK_BYTES: usize = 4096;
 pub(crate) const OPERATIONS: usize = 32;
+pub(crate) const QUIC_IDS: usize = 4;
+pub(crate) const QUIC_HEADER_BYTES: usize = 24;
+pub(crate) const RECENT_CLIENTS: u32 = 1 << 16;
 pub(crate) const MARK_LOCAL: u32 = 0x6777_0003;
 pub(crate) const MARK_TRANSPARENT: u32 = 0x6777_0020;
 pub(crate) const FIRST_PORT: u32 = 1024;
@@ -401,6 +410,8 @@ pub(crate) mod cookie {
     pub(crate) const HANDED_OVER: u8 = 0x10;
     /// Only with [`HANDED_OVER`].
     pub(crate) const HIDES_ECN: u8 = 1;
+    /// Only in a UDP flow: the proxy has handed it over, and has its session.
+    pub(crate) const QUIC_FLOW: u8 = 2;
     pub(crate) const NO_SCALE: u8 = 15;
     pub(crate) const COOKIE_MSS: u8 = 3;
     pub(crate) const COOKIE_SCALE_SHIFT: u8 = 2;
@@ -603,6 +614,14 @@ impl Tuple {
         }
     }
 
+    /// The tuple of a UDP datagram.
+    pub(crate) fn udp(source: SocketAddr, destination: SocketAddr) -> Tuple {
+        Tuple {
+            protocol: UDP,
+            ..Tuple::tcp(source, destination)
+        }
+    }
+
     #[inline]
     pub(crate) fn source(&self) -> SocketAddr {
         SocketAddr::new(ip(self.source), u16::from_be_bytes(self.source_port))
@@ -690,6 +709,10 @@ impl Flow {
 
     pub(crate) fn is_handed_over(&self) -> bool {
         self.has_cookie_flag(cookie::HANDED_OVER)
+    }
+
+    pub(crate) fn is_quic(&self) -> bool {
+        !self.is_tcp() && self.has_cookie_flag(cookie::QUIC_FLOW)
     }
 
     /// Whether the client has completed its handshake by a cookie, and the endpoint has not answered yet.

@@ -19,6 +19,7 @@ mod probes;
 mod problems;
 mod program;
 mod proxy_sources;
+mod quic;
 mod routes;
 mod second_chance;
 mod services;
@@ -33,7 +34,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use guideway_plan::NodeId;
 use guideway_plan::ban::BanTable;
-use guideway_plan::node::SocketKey;
+use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
@@ -369,6 +370,7 @@ impl Engine {
         running.programmed.has_failed |= running.renew(&self.inputs).is_err();
         running.log.trim(now());
         if !self.is_standing_by {
+            running.close_quic_flows(&self.inputs);
             running.probe(&self.inputs);
             running.probe_from_sources(&self.inputs);
             running.probe_return_paths(&self.inputs);
@@ -452,8 +454,9 @@ impl Running {
         self.attachments.update(&mut self.kernel, netlink, host)?;
         let mut used = self.routes.used_interfaces().into_keys();
         used.try_for_each(|index| self.attachments.mark_used(&mut self.kernel, netlink, index))?;
-        self.attachments
-            .set_egress(&mut self.kernel, inputs.handed_over().next().is_some());
+        let mut handed_over = inputs.handed_over();
+        let has_tcp = handed_over.any(|(service, _)| service.names.socket.protocol == Protocol::Tcp);
+        self.attachments.set_egress(&mut self.kernel, has_tcp);
         Ok(())
     }
 }

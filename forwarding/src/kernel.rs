@@ -49,6 +49,8 @@ const INNER_MAP: u32 = 1 << 12;
 pub(crate) const MAX_PORTS: u32 = 131_072;
 /// Clients whose rate is tracked, sockets that may be handed over, and fragmented packets in flight. The least recently used is forgotten.
 const RECENT: u32 = 65_536;
+/// QUIC flows whose connection IDs the program has. The proxy relays the client's datagrams of further ones.
+const MAX_QUIC_FLOWS: u32 = 65_536;
 
 pub(crate) type Chunk = [u8; CHUNK_BYTES];
 
@@ -138,7 +140,7 @@ fn program_error(error: &ProgramError) -> String {
 
 pub(crate) struct Kernel {
     object: Ebpf,
-    pub(crate) slots: Slots,
+    pub(crate) slots: Arc<Slots>,
     pub(crate) config: Array<MapData, abi::Config>,
     pub(crate) sources: Array<MapData, abi::Sources>,
     pub(crate) local_endpoints: Array<MapData, abi::Sources>,
@@ -187,6 +189,8 @@ impl Kernel {
             .map_max_entries("usages", scaled(abi::MAX_TABLES))
             .map_max_entries("rates", scaled(RECENT))
             .map_max_entries("last_segments", scaled(RECENT))
+            .map_max_entries("connection_ids", scaled(MAX_QUIC_FLOWS))
+            .map_max_entries("recent_clients", scaled(abi::RECENT_CLIENTS))
             .map_max_entries("fragments", RECENT / 8)
             .load(OBJECT)
             .map_err(Box::new)?;
@@ -197,8 +201,9 @@ impl Kernel {
         let Map::Array(flows) = take("flows")? else {
             return Err(LoadError::Missing("flows"));
         };
+        let slots = Arc::new(Slots::map(flows.fd().as_fd().try_clone_to_owned()?)?);
         Ok(Kernel {
-            slots: Slots::map(flows.fd().as_fd().try_clone_to_owned()?)?,
+            slots: Arc::clone(&slots),
             config: take("config")?.try_into()?,
             sources: take("sources")?.try_into()?,
             local_endpoints: take("local_endpoints")?.try_into()?,
@@ -217,7 +222,7 @@ impl Kernel {
             allowances: Mirror::new(take("allowances")?)?,
             usages: Mirror::new(take("usages")?)?,
             cookie_keys: take("cookie_keys")?.try_into()?,
-            lookups: Arc::new(Lookups::new(take("flow_index")?, take("last_segments")?)?),
+            lookups: Arc::new(Lookups::new(slots, &mut take)?),
             events: take("events")?.try_into()?,
             oversized: take("oversized")?.try_into()?,
             tables: take("tables")?.try_into()?,

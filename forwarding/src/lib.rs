@@ -17,6 +17,7 @@ pub mod metrics;
 mod offsets;
 mod packets;
 mod problem;
+mod quic;
 mod samples;
 mod session;
 mod settings;

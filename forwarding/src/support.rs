@@ -58,10 +58,14 @@ pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
 /// A listener's settings, and how it handles TLS if it is a TLS listener.
 pub(crate) type Front<'a> = (&'a ClientSettings, Option<&'a TlsHandling>);
 
-/// Whether a route's connections begin in the proxy, which hands them over once it has read the ClientHello or passed the PROXY header.
+/// Whether a route's connections begin in the proxy, which hands them over once it has read the ClientHello, passed the PROXY header, or
+/// learned the QUIC connection IDs.
 pub(crate) fn starts_in_proxy(listener: &Listener, (settings, tls): Front<'_>, route: &Route) -> bool {
     let sends_header = endpoints(&route.pool).any(|(_, upstream)| upstream.settings.proxy.is_some());
-    listener.socket.protocol == Protocol::Tcp && (tls.is_some() || settings.proxy.is_some() || sends_header)
+    match listener.socket.protocol {
+        Protocol::Tcp => tls.is_some() || settings.proxy.is_some() || sends_header,
+        Protocol::Udp => tls.is_some() || route.pool.quic.is_some(),
+    }
 }
 
 /// [`obstacle`] on one of the listeners of a port, for a route that does not ask for the proxy.
@@ -70,21 +74,18 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     if matches!(tls, Some(TlsHandling::Terminate { .. })) {
         return Some("TLS termination needs the proxy; use tls.mode Passthrough".to_owned());
     }
-    if listener.socket.protocol == Protocol::Udp && (tls.is_some() || route.pool.quic.is_some()) {
-        return Some("QUIC routing needs the proxy; set forwarding.mode to Proxy or Auto".to_owned());
-    }
+    let setting = match (listener.socket.protocol, tls) {
+        (Protocol::Udp, _) => "QUIC routing",
+        (Protocol::Tcp, Some(_)) => "a TLS listener",
+        (Protocol::Tcp, None) => "proxyProtocol",
+    };
     if starts_in_proxy && mode == ForwardingMode::DirectReturn {
-        let setting = if tls.is_some() {
-            "a TLS listener"
-        } else {
-            "proxyProtocol"
-        };
         return Some(format!("{setting} does not work with DirectReturn; use NAT"));
     }
     if starts_in_proxy && listener.ports().len() > PortRange::MAX_PROXIED {
         let most = PortRange::MAX_PROXIED;
         return Some(format!(
-            "proxyProtocol needs a socket for each port; use at most {most} ports"
+            "{setting} needs a socket for each port; use at most {most} ports"
         ));
     }
     if !matches!(listener.socket.address, BindAddress::Exactly(address) if !address.is_loopback() && !address.is_unspecified())

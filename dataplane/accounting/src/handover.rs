@@ -1,7 +1,9 @@
 //! The interface through which the proxy hands a TCP connection over to kernel forwarding.
 //!
 //! The proxy reads the ClientHello or the PROXY header, and connects from a NAT source address. Once both sockets have empty queues, one
-//! flow with sequence offsets replaces them.
+//! flow with sequence offsets replaces them. [`quic`] has the part for QUIC.
+
+pub mod quic;
 
 use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
@@ -13,6 +15,8 @@ use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{ListenerName, Why};
 use guideway_plan::session::{HandoverFailure, LocalSessionId};
 use serde::{Deserialize, Serialize};
+
+use self::quic::{KernelFlow, QuicPath, Traffic};
 
 /// The socket priority that has the egress program remove options from a SYN: this, with the bits of the options.
 pub const OMIT_OPTIONS: i32 = 0x6777_0000;
@@ -36,6 +40,19 @@ pub trait KernelForwarding: Send + Sync {
     /// # Errors
     /// The connection stays with the proxy, which keeps `permits`.
     fn hand_over(&self, connection: &Connection, permits: &mut Option<Permits>) -> Result<(), HandoverError>;
+    /// The source address and port of the flow that the kernel has for a QUIC path, which any node may have handed over.
+    fn quic_source(&self, path: &QuicPath) -> Option<SocketAddr>;
+    /// Creates the flow of a QUIC path from `source`, or takes over the one that exists. Returns it with its traffic so far. The kernel ends
+    /// it if it has been idle for longer than `idle_timeout`.
+    ///
+    /// # Errors
+    /// The proxy continues to relay all datagrams.
+    fn hand_over_quic(
+        &self,
+        path: &QuicPath,
+        source: SocketAddr,
+        idle_timeout: Duration,
+    ) -> Result<(Box<dyn KernelFlow>, Traffic), HandoverError>;
 }
 
 /// The result of [`KernelForwarding::source`].

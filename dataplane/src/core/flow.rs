@@ -153,6 +153,12 @@ impl Flow {
         (self.heard, self.datagrams) = (heard, datagrams);
     }
 
+    /// Counts datagrams of the client that the kernel has forwarded, which it does whatever the state.
+    pub(crate) fn count_forwarded(&mut self, count: u32, now: Micros) {
+        (self.touched, self.heard) = (now, now);
+        self.datagrams[0] += u64::from(count);
+    }
+
     /// When the client last sent.
     pub(crate) fn heard(&self) -> Micros {
         self.heard

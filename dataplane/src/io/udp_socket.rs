@@ -62,6 +62,13 @@ pub(crate) fn connect_transparent(endpoint: SocketAddr, local: SocketAddr) -> Re
     bind_and_connect(socket, endpoint, local, false)
 }
 
+/// [`connect`] from a NAT source address, which this host need not hold. The caller keeps the port unique toward the endpoint.
+pub(crate) fn connect_nat(endpoint: SocketAddr, local: SocketAddr) -> Result<OwnedFd, Errno> {
+    let socket = datagram(endpoint)?;
+    crate::io::transparent::enable(&socket, local.ip())?;
+    bind_and_connect(socket, endpoint, local, true)
+}
+
 fn bind_and_connect(socket: OwnedFd, endpoint: SocketAddr, local: SocketAddr, share: bool) -> Result<OwnedFd, Errno> {
     if endpoint.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;

@@ -32,6 +32,7 @@ use crate::state::flows::handover::Handed;
 use crate::state::flows::ports::Lease;
 use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
+use crate::udp::quic::kernel_handover::QuicHandover;
 use crate::udp::record::{Pin, Record};
 use crate::udp::replication::overridden;
 
@@ -41,6 +42,7 @@ struct Connected {
     endpoint: Rc<EndpointCounters>,
     socket: OwnedFd,
     lease: Lease,
+    handover: Option<Box<QuicHandover>>,
 }
 
 /// The endpoint selection for a new flow.
@@ -118,16 +120,18 @@ impl Flows {
     }
 
     pub(crate) fn close(&mut self, ring: &mut Option<Reactor>, key: Key, reason: CloseReason) {
+        self.count_forwarded(key);
         self.listing().publish_closed(key, reason);
 
-        let Some(record) = self.state.records.remove(key) else {
+        let Some(mut record) = self.state.records.remove(key) else {
             return;
         };
 
         self.state.stats.closed(&record, reason);
-        // After a shutdown the flow continues through another node, which needs the pin and the replica.
+        // After a shutdown the flow continues through another node, which needs the pin, the replica and the kernel's flow.
         if reason != CloseReason::NodeShutdown {
             record.unpin(&self.state.shared);
+            record.close_kernel_flow();
             record.withdraw(&self.state.shared, self.state.worker_index, key);
         }
         self.forget(&record);
@@ -276,7 +280,7 @@ impl Flows {
             mut affinity_ref,
             ..
         } = chosen.first;
-        let connected = match self.connect(&listener_state, arrival.id.client(), chosen.hash, hash, attempt) {
+        let connected = match self.connect(&listener_state, arrival, chosen.hash, hash, attempt) {
             Ok(connected) => connected,
             Err((tries, reason)) => {
                 self.state.stats.failed(&listener_state, arrival, tries, reason);
@@ -318,7 +322,7 @@ impl Flows {
             saved: Last::default(),
             proxy_header: None,
             guard,
-            quic: arrival.quic.take().map(|opening| Box::new(opening.flow)),
+            quic: (arrival.quic.take()).map(|opening| opening.into_flow(connected.handover)),
         };
         Ok(self.insert(ring, record))
     }
@@ -342,7 +346,8 @@ impl Flows {
         if let Some(record) = self.state.records.get_mut(key) {
             record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
             record.publish(&self.state.shared, self.state.worker_index, key);
-            if let Some(deadline) = record.pin_opened(&self.state.shared, self.state.clock.now()) {
+            let deadline = record.pin_opened(&self.state.shared, self.state.clock.now());
+            if let Some(deadline) = deadline.or_else(|| record.handover()?.due) {
                 self.state.records.rearm(key, deadline);
             }
         }
@@ -355,7 +360,7 @@ impl Flows {
     fn connect(
         &mut self,
         listener_state: &UdpListenerState,
-        client: SocketAddr,
+        arrival: &Arrival,
         choice: u64,
         hash: u64,
         first: Attempt,
@@ -368,9 +373,22 @@ impl Flows {
             let source = sources.choose(endpoint.address, choice, attempt.sources_tried);
             self.state.stats.attempted(listener_state, &endpoint, attempt.number);
             let (ports, pool) = (&self.state.shared.udp.ports, listener_state.base.pool());
-            let opened = match pool.is_some_and(|pool| pool.preserves_client_address(attempt.entry)) {
-                true => ports.connect_transparent(endpoint.target(), client, hash),
-                false => ports.connect(endpoint.target(), source, hash),
+            let is_transparent = pool.is_some_and(|pool| pool.preserves_client_address(attempt.entry));
+            let (target, now) = (endpoint.target(), self.state.clock.now());
+            let (from_nat, handover) = match arrival.quic {
+                Some(_) => QuicHandover::connect(
+                    &self.state.shared,
+                    listener_state,
+                    (arrival.id, target),
+                    is_transparent,
+                    now,
+                ),
+                None => (None, None),
+            };
+            let opened = match from_nat {
+                Some(connected) => Ok(connected),
+                None if is_transparent => ports.connect_transparent(target, arrival.id.client(), hash),
+                None => ports.connect(target, source, hash),
             };
             let errno = match opened {
                 Ok((socket, lease)) => {
@@ -379,6 +397,7 @@ impl Flows {
                         endpoint,
                         socket,
                         lease,
+                        handover,
                     });
                 }
                 Err(errno) => errno,

@@ -125,7 +125,7 @@ impl Record {
     /// Counts replies from the endpoint.
     pub(super) fn count_replies(&mut self, datagrams: u32, bytes: usize, stats: &mut UdpStats) {
         let [_, replies] = self.flow.datagrams();
-        if replies == u64::from(datagrams) {
+        if replies == u64::from(datagrams) && datagrams > 0 {
             stats.report_outcome(&self.endpoint, Event::Accepted);
         }
         self.bytes[Side::Endpoint.index()] += bytes as u64;

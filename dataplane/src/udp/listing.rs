@@ -49,7 +49,7 @@ impl Listing<'_> {
             idle: self.state.clock.now().since(record.flow.touched()),
             bytes: record.bytes,
             packets: record.flow.datagrams(),
-            handover: None,
+            handover: record.handover().map(|handover| handover.status),
         })
     }
 

@@ -70,13 +70,15 @@ impl Record {
         }
     }
 
-    /// The next timer deadline: the idle timeout, or an earlier deferred pin decision.
+    /// The next timer deadline: the idle timeout, or an earlier deferred pin decision or poll of its handover.
     pub(super) fn next_deadline(&self, now: Micros) -> Micros {
         let idle = self.flow.deadline();
         let proven = self.opened.after(PROVEN);
         match self.pin {
             Pin::Later if now < proven => idle.min(proven),
-            Pin::Later | Pin::None | Pin::Needed => idle,
+            Pin::Later | Pin::None | Pin::Needed => {
+                idle.min(self.handover().and_then(|handover| handover.due).unwrap_or(idle))
+            }
         }
     }
 

@@ -10,6 +10,7 @@
 
 mod affinity;
 mod handshake;
+pub(super) mod kernel_handover;
 pub(super) mod port;
 
 use std::ops::Range;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use guideway_accounting::TlsInfo;
 use guideway_plan::plan::Choice;
 
+use self::kernel_handover::QuicHandover;
 use self::port::QuicPort;
 use super::{Arrival, Flows};
 use crate::core::client_hello::Version;
@@ -38,11 +40,13 @@ use crate::udp::record::Record;
 const MAX_FLOWS_PER_SOCKET: u16 = 16;
 
 /// The QUIC part of a flow.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct QuicFlow {
     pub(super) state: QuicState,
     /// The port as of the last refresh; `None` on a UDP listener.
     port: Option<Rc<QuicPort>>,
+    /// `None` unless its route was in mode NAT when it opened.
+    pub(super) handover: Option<Box<QuicHandover>>,
 }
 
 /// A QUIC flow that is about to open.
@@ -92,6 +96,9 @@ impl Flows {
             && !records.has_siblings(arrival.id)
             && send_batch::datagrams(arrival.range.clone(), arrival.segment)
                 .all(|range| ids.is_established(&bytes[range]));
+        if is_established && let Some(handover) = record.handover() {
+            handover.confirm();
+        }
         is_established.then_some(key)
     }
 
@@ -111,6 +118,10 @@ impl Flows {
         let known = self.flows_where(&flows, |ids| ids.matches(header));
         if !known.is_empty() {
             self.count_copies(known.len());
+            if matches!(header, Header::Short(_)) {
+                let handovers = known.iter().filter_map(|key| self.state.records.get(*key)?.handover());
+                handovers.for_each(QuicHandover::confirm);
+            }
             return known.into_iter().for_each(|key| self.deliver(ring, arrival, key));
         }
         if flows.is_empty() && !self.takes_new_client(ring, arrival, &unrouted) {
@@ -233,6 +244,7 @@ impl QuicFlow {
         QuicFlow {
             state,
             port: listener.quic_port.clone(),
+            handover: None,
         }
     }
 
@@ -243,6 +255,13 @@ impl QuicFlow {
             protocols: self.state.protocols.clone(),
             version: Version::Tls13.word(),
         })
+    }
+}
+
+impl Opening {
+    pub(super) fn into_flow(mut self, handover: Option<Box<QuicHandover>>) -> Box<QuicFlow> {
+        self.flow.handover = handover;
+        Box::new(self.flow)
     }
 }
 
@@ -291,7 +310,10 @@ impl Record {
     /// Follows the listener socket's current port, and whether it reads QUIC.
     pub(super) fn update_quic(&mut self, listener: &ListenerSocket) {
         match &mut self.quic {
-            _ if !listener.reads_quic() => self.quic = None,
+            _ if !listener.reads_quic() => {
+                self.close_kernel_flow();
+                self.quic = None;
+            }
             Some(quic) => quic.port.clone_from(&listener.quic_port),
             None => self.quic = Some(Box::new(QuicFlow::new(listener, QuicState::default()))),
         }
@@ -299,7 +321,12 @@ impl Record {
 
     /// The flow that replaces this one at another endpoint, if it is a QUIC flow.
     pub(super) fn reopening(&self) -> Option<Box<Opening>> {
-        let mut flow = QuicFlow::clone(self.quic.as_ref()?);
+        let quic = self.quic.as_ref()?;
+        let mut flow = QuicFlow {
+            state: quic.state.clone(),
+            port: quic.port.clone(),
+            handover: None,
+        };
         flow.state.ids.forget_server_id();
         Some(Box::new(Opening {
             listener_state: Rc::clone(&self.listener_state),

@@ -10,6 +10,7 @@ use guideway_plan::plan::{ClientSettings, Pool};
 use guideway_plan::session::{Handover, HandoverFailure, LocalSessionId, SessionRow};
 
 use super::proxy_sources::Cursors;
+use super::quic::ClosedFlows;
 use super::services::{Names, Service};
 use super::tracked::Tracked;
 use super::{Engine, Inputs, Running, now, number, random};
@@ -39,10 +40,11 @@ pub(crate) struct Handovers {
     /// Connections that netfilter saw begin, but will not see end, by source and destination.
     pub(crate) stale_conntrack: Vec<(SocketAddr, SocketAddr)>,
     pub(super) cursors: Arc<Cursors>,
+    pub(super) closed_quic: ClosedFlows,
     /// Whether the proxy may have connected from a NAT source address.
     pub(super) is_used: bool,
     /// Set once the labels have gone to the next process.
-    is_suspended: bool,
+    pub(super) is_suspended: bool,
 }
 
 struct Session {

@@ -92,7 +92,8 @@ impl Running {
 
     fn open_flow(&self, slot: u32) -> Option<Flow> {
         let flow = self.kernel.slots.get(slot)?.read();
-        (is_open(&flow) && !flow.is_affinity_entry() && lifetime::ending(&flow).is_none()).then_some(flow)
+        let is_session = !flow.is_affinity_entry() && !flow.is_quic();
+        (is_open(&flow) && is_session && lifetime::ending(&flow).is_none()).then_some(flow)
     }
 
     fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow) -> SessionRow {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use guideway_accounting::handover::Source;
-use guideway_plan::node::SocketKey;
+use guideway_accounting::handover::quic::QuicPath;
+use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use siphasher::sip::SipHasher13;
 
 use super::{Inputs, Running, random};
-use crate::abi::{FIRST_PORT, PortSpan, Tuple};
+use crate::abi::{self, FIRST_PORT, PortSpan, Tuple};
 use crate::kernel::Lookups;
 
 /// Ports that are tried in turn, and in all. The others are random, to get past a long run of ports in use.
@@ -110,11 +111,21 @@ impl ProxySources {
         };
         let source = address
             .filter(is_usable)
-            .and_then(|address| self.free_port(address, sources.ports, endpoint));
+            .and_then(|address| self.free_port(route.0.protocol, address, sources.ports, endpoint));
         source.map_or(Source::Unavailable, Source::Address)
     }
 
-    fn free_port(&self, address: IpAddr, ports: PortSpan, endpoint: SocketAddr) -> Option<SocketAddr> {
+    pub(crate) fn of_quic_flow(&self, path: &QuicPath) -> Option<SocketAddr> {
+        super::quic::source(&self.lookups, &self.index_key, path)
+    }
+
+    fn free_port(
+        &self,
+        protocol: Protocol,
+        address: IpAddr,
+        ports: PortSpan,
+        endpoint: SocketAddr,
+    ) -> Option<SocketAddr> {
         let cursor = &self.cursors.0[hash((address, endpoint)) % self.cursors.0.len()];
         (0..PORT_TRIES).find_map(|attempt| {
             let turn = match attempt < PORTS_IN_ORDER {
@@ -125,7 +136,11 @@ impl ProxySources {
                 address,
                 u16::try_from(ports.first + turn.checked_rem(ports.count)?).ok()?,
             );
-            (!self.lookups.has_flow(&self.index_key, &Tuple::tcp(endpoint, source))).then_some(source)
+            let reply = Tuple {
+                protocol: abi::protocol_number(protocol),
+                ..Tuple::tcp(endpoint, source)
+            };
+            (!self.lookups.has_flow(&self.index_key, &reply)).then_some(source)
         })
     }
 }

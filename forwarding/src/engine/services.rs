@@ -57,7 +57,7 @@ pub(crate) struct Services {
     pub(crate) seed: [u8; 16],
     /// By protocol, address and first port.
     all: BTreeMap<SocketKey, Service>,
-    /// The routes of TLS passthrough listeners.
+    /// The routes of TLS passthrough and QUIC listeners.
     by_name: BTreeMap<(SocketKey, Arc<ListenerName>, Arc<str>), Service>,
     /// The routes that cannot have the mode that they ask for, with the reason.
     pub(crate) refused: BTreeMap<(SocketKey, Subject), String>,
@@ -254,7 +254,6 @@ impl Services {
         match (mode, attachment.tls) {
             // The status says so without a report, of which a shared port would need thousands.
             (ForwardingMode::Auto, Some(TlsHandling::Terminate { .. })) => None,
-            (ForwardingMode::Auto, Some(_)) if listener.socket.protocol == Protocol::Udp => None,
             (ForwardingMode::Auto, _) => self.proxied.insert(subject, obstacle),
             _ => self.refused.insert((listener.socket, subject), obstacle),
         };
@@ -267,10 +266,6 @@ impl Services {
         else {
             return;
         };
-        // The kernel has no flows of a QUIC listener.
-        if attachment.tls.is_some() && listener.socket.protocol == Protocol::Udp {
-            return;
-        }
         let pool = attachment.route.map(|route| Arc::clone(&route.pool));
         let front = (&**attachment.settings, attachment.tls);
         let starts_in_proxy = (attachment.route).is_some_and(|route| support::starts_in_proxy(listener, front, route));
@@ -415,6 +410,9 @@ impl Inputs {
             gone: None,
             follows_table: false,
         };
+        if flow.is_quic() {
+            return terms;
+        }
         if flow.is_affinity_entry() {
             let kept = self
                 .services

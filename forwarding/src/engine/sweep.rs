@@ -155,6 +155,9 @@ impl Running {
         }
         let kind = match tracked.names {
             _ if flags & (flag::CLOSED | flag::UNLINKED) != 0 => 2,
+            None if tracked.due != 0 && cell.read().is_quic() => {
+                usize::from(cell.carrier.load(Relaxed) != number(inputs.config.node))
+            }
             None if tracked.due != 0 => 3,
             _ => usize::from(!tracked.has(state::OPEN)),
         };
@@ -201,11 +204,13 @@ impl Running {
         let service = self
             .handovers
             .service(inputs, &flow)
-            .filter(|_| !flow.is_affinity_entry());
+            .filter(|_| !flow.is_affinity_entry() && !flow.is_quic());
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
         if flow.is_affinity_entry() {
             self.affinity_pins.update(inputs, slot, &flow);
+        } else if flow.is_quic() {
+            self.ensure_hop(&flow);
         } else {
             self.account(slot, &flow, service, is_carrier, operations);
         }
@@ -322,7 +327,12 @@ impl Running {
         if !is_carrier && self.set_open(slot, false) {
             self.report(slot, flow, service, Event::Released);
         }
-        // The endpoint of a replica may have left the plan before this node started.
+        self.ensure_hop(flow);
+    }
+
+    /// The endpoint of a replica may have left the plan before this node started.
+    fn ensure_hop(&mut self, flow: &Flow) {
+        let endpoint = flow.mapping.reply.source();
         if self.kernel.hops.get(&flow.mapping.reply.source).is_none() {
             let hop = self.routes.endpoint_path(endpoint.ip()).map(|path| path.hop);
             self.programmed.has_failed |= self.program_local_endpoints().is_err();

@@ -2,7 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, TryLockError, Weak};
+use std::time::Duration;
 
+use guideway_accounting::handover::quic::{KernelFlow, QuicPath, Traffic};
 use guideway_accounting::handover::{Connection, HandoverError, KernelForwarding, Permits, SessionLabels, Source};
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::PoolNumber;
@@ -75,5 +77,19 @@ impl KernelForwarding for Shared {
             Ok(mut engine) => engine.hand_over(connection, permits),
             Err(TryLockError::WouldBlock | TryLockError::Poisoned(_)) => Err(HandoverError::Busy),
         }
+    }
+
+    fn quic_source(&self, path: &QuicPath) -> Option<SocketAddr> {
+        self.proxy_sources.load().as_ref()?.of_quic_flow(path)
+    }
+
+    fn hand_over_quic(
+        &self,
+        path: &QuicPath,
+        source: SocketAddr,
+        idle_timeout: Duration,
+    ) -> Result<(Box<dyn KernelFlow>, Traffic), HandoverError> {
+        let mut engine = self.engine.try_lock().map_err(|_| HandoverError::Busy)?;
+        engine.hand_over_quic(path, source, idle_timeout)
     }
 }

@@ -1,34 +1,75 @@
-//! The maps that the proxy's workers read without the forwarder's lock.
+//! The maps that the proxy's workers use without the forwarder's lock.
 
-use aya::maps::{HashMap, Map, MapData, MapError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::abi::{LastSegment, Tuple};
+use aya::maps::{Array, HashMap, Map, MapData, MapError};
+
+use super::{LoadError, Slots};
+use crate::abi::{Flow, LastSegment, QuicIds, Tuple};
 
 pub(crate) struct Lookups {
+    pub(crate) slots: Arc<Slots>,
     flow_index: HashMap<MapData, u64, u32>,
     last_segments: HashMap<MapData, Tuple, LastSegment>,
+    recent_clients: Array<MapData, u64>,
+    /// Locked for one system call at a time.
+    connection_ids: Mutex<HashMap<MapData, u64, QuicIds>>,
 }
 
 impl Lookups {
-    pub(super) fn new(flow_index: Map, last_segments: Map) -> Result<Lookups, MapError> {
+    pub(super) fn new(
+        slots: Arc<Slots>,
+        mut take: impl FnMut(&'static str) -> Result<Map, LoadError>,
+    ) -> Result<Lookups, LoadError> {
         Ok(Lookups {
-            flow_index: flow_index.try_into()?,
-            last_segments: last_segments.try_into()?,
+            slots,
+            flow_index: take("flow_index")?.try_into()?,
+            last_segments: take("last_segments")?.try_into()?,
+            recent_clients: take("recent_clients")?.try_into()?,
+            connection_ids: Mutex::new(take("connection_ids")?.try_into()?),
         })
     }
 
-    /// Whether a flow has this tuple. The hash is that of `index_key` in `bpf/flows.h`.
+    /// Whether a flow has this tuple.
     pub(crate) fn has_flow(&self, index_key: &[u64; 10], tuple: &Tuple) -> bool {
-        let mut words: [u32; 10] = bytemuck::cast(*tuple);
-        words[9] = tuple.protocol.into();
-        let products = words
-            .iter()
-            .zip(index_key)
-            .map(|(word, key)| key.wrapping_mul((*word).into()));
-        self.flow_index.get(&products.fold(0, u64::wrapping_add), 0).is_ok()
+        self.flow_index.get(&hash(index_key, tuple), 0).is_ok()
+    }
+
+    /// The flow that has this tuple, with its slot.
+    pub(crate) fn flow(&self, index_key: &[u64; 10], tuple: &Tuple) -> Option<(u32, Flow)> {
+        let slot = self.flow_index.get(&hash(index_key, tuple), 0).ok()? / 2;
+        Some((slot, self.slots.get(slot)?.read()))
     }
 
     pub(crate) fn last_segment(&self, tuple: &Tuple) -> Option<LastSegment> {
         self.last_segments.get(tuple, 0).ok()
     }
+
+    /// The interface on which the program has lately passed a datagram with this tuple to the proxy (`note_client` in `bpf/quic.h`).
+    pub(crate) fn client_interface(&self, index_key: &[u64; 10], tuple: &Tuple) -> Option<u32> {
+        let hash = hash(index_key, tuple);
+        let entry = self.recent_clients.get(&u32::try_from(hash >> 48).ok()?, 0).ok()?;
+        u32::try_from(entry ^ (hash >> 16 << 32))
+            .ok()
+            .filter(|ifindex| *ifindex != 0)
+    }
+
+    pub(crate) fn set_connection_ids(&self, flow_id: u64, ids: Option<QuicIds>) -> Result<(), MapError> {
+        let mut map = self.connection_ids.lock().unwrap_or_else(PoisonError::into_inner);
+        match ids {
+            Some(ids) => map.insert(flow_id, ids, 0),
+            None => map.remove(&flow_id),
+        }
+    }
+}
+
+/// `index_key` in `bpf/flows.h`.
+fn hash(index_key: &[u64; 10], tuple: &Tuple) -> u64 {
+    let mut words: [u32; 10] = bytemuck::cast(*tuple);
+    words[9] = tuple.protocol.into();
+    let products = words
+        .iter()
+        .zip(index_key)
+        .map(|(word, key)| key.wrapping_mul((*word).into()));
+    products.fold(0, u64::wrapping_add)
 }

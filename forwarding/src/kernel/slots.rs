@@ -72,6 +72,8 @@ pub(crate) struct Slots {
 
 // SAFETY: the mapping belongs to no thread, and is only reached through atomics.
 unsafe impl Send for Slots {}
+// SAFETY: for the same reason.
+unsafe impl Sync for Slots {}
 
 impl Slots {
     /// Maps a flow table; an in-place upgrade also maps that of the previous process.

@@ -34,13 +34,6 @@ pub(crate) fn of_route(
             "a listener that terminates TLS needs the proxy",
         ));
     }
-    if mode == ForwardingMode::Auto && listeners.iter().all(|(listener, _)| listener.is_quic()) {
-        return Some(Derived::fails(
-            SURVIVES_NODE_LOSS,
-            "Proxy",
-            "a QUIC listener needs the proxy",
-        ));
-    }
     let mut is_probing = false;
     for (listener, _) in listeners {
         let subject = Subject {
@@ -76,8 +69,11 @@ pub(crate) fn of_route(
     } else {
         "NAT"
     };
-    let message = if listeners.iter().any(|(listener, _)| listener.is_quic()) {
-        "new TLS connections are handed over to the kernel after the ClientHello; QUIC connections are proxied"
+    let has_quic_affinity =
+        backend_traffic::of_rule(state, route).is_some_and(|policy| policy.spec.affinity.quic_settings().is_some());
+    let mut protocols = listeners.iter().map(|(listener, _)| listener);
+    let message = if protocols.any(|listener| listener.is_quic() || (has_quic_affinity && listener.protocol == "UDP")) {
+        "new connections are handed over to the kernel after the handshake, and then any other node can continue them"
     } else if listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
         "new connections are handed over to the kernel after the ClientHello, and then any other node can continue them"
     } else {

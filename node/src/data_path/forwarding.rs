@@ -93,7 +93,9 @@ impl Forwarding {
             {
                 listeners.push(&**listener);
                 pools.push(Arc::clone(&route.pool));
-                let udp = (listener.socket.protocol == Protocol::Udp).then(|| (address, opaque.name.clone()));
+                // QUIC flows reach the proxy in any mode.
+                let is_plain_udp = listener.socket.protocol == Protocol::Udp && route.pool.quic.is_none();
+                let udp = is_plain_udp.then(|| (address, opaque.name.clone()));
                 match support::mode(route) {
                     ForwardingMode::Auto => auto_udp.extend(udp.map(|udp| (listener.socket, udp))),
                     _ => udp_listeners.extend(udp),

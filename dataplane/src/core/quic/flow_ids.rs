@@ -46,6 +46,12 @@ impl FlowIds {
         &self.issued
     }
 
+    /// Those of the IDs that short headers can have, newest first. The ID of a Retry may have another length.
+    pub fn of_short_headers(&self) -> impl Iterator<Item = &[u8]> {
+        let ids = self.issued.iter().map(ConnectionId::as_bytes);
+        ids.filter(|id| Some(id.len()) == self.length.map(usize::from))
+    }
+
     /// The endpoint's QUIC-LB server ID, as [`ConnectionId::server_id`] returns it.
     pub fn server_id(&self) -> Option<ConnectionId> {
         self.server_id

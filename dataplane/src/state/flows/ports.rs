@@ -5,6 +5,7 @@
 //! flow binds a port exclusively, which fails if another process has it, and enables sharing afterwards for this
 //! process's flows.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -41,6 +42,8 @@ pub(crate) struct Ports {
     /// Leases of each port, whatever the endpoint.
     leases: Box<[AtomicU32]>,
     shards: [Mutex<BTreeMap<Route, PortSet>>; SHARDS],
+    /// The leases of ports that kernel forwarding has allocated, which need not be in the range.
+    nat: Mutex<BTreeMap<u16, BTreeSet<Route>>>,
 }
 
 /// A leased port; given back with [`Ports::release`].
@@ -49,6 +52,15 @@ pub(crate) struct Lease {
     /// Unspecified if the kernel chooses the address.
     pub(crate) source: IpAddr,
     pub(crate) port: u16,
+    /// Whether it is from [`Ports::connect_nat`].
+    pub(crate) is_nat: bool,
+}
+
+impl Lease {
+    fn new(source: IpAddr, port: u16) -> Lease {
+        let is_nat = false;
+        Lease { source, port, is_nat }
+    }
 }
 
 impl Ports {
@@ -65,6 +77,7 @@ impl Ports {
             reserved,
             barred: (0..PORTS / 64).map(|_| AtomicU64::new(0)).collect(),
             shards: Default::default(),
+            nat: Mutex::default(),
         }
     }
 
@@ -86,7 +99,7 @@ impl Ports {
             let Some(port) = self.lease(source, endpoint, hash) else {
                 break;
             };
-            let lease = Lease { source, port };
+            let lease = Lease::new(source, port);
             match self.open(endpoint, lease) {
                 Ok(socket) => {
                     outcome = Ok((socket, lease));
@@ -125,7 +138,7 @@ impl Ports {
             match udp_socket::connect_transparent(endpoint, SocketAddr::new(source, port)) {
                 Err(Errno::ADDRINUSE) => {}
                 outcome => {
-                    let (socket, lease) = (outcome?, Lease { source, port });
+                    let (socket, lease) = (outcome?, Lease::new(source, port));
                     self.adopt(endpoint, lease);
                     return Ok((socket, lease));
                 }
@@ -134,8 +147,37 @@ impl Ports {
         Err(Errno::ADDRINUSE)
     }
 
+    /// Connects from a NAT source address and port. After a failover another node may hold that address.
+    pub(crate) fn connect_nat(&self, endpoint: SocketAddr, source: SocketAddr) -> Result<(OwnedFd, Lease), Errno> {
+        let lease = Lease {
+            is_nat: true,
+            ..Lease::new(source.ip(), source.port())
+        };
+        if !self.lease_nat(endpoint, lease) {
+            return Err(Errno::ADDRINUSE);
+        }
+        let socket = udp_socket::connect_nat(endpoint, source).inspect_err(|_| self.release(endpoint, lease))?;
+        Ok((socket, lease))
+    }
+
+    /// Returns whether the port was free toward this endpoint.
+    fn lease_nat(&self, endpoint: SocketAddr, lease: Lease) -> bool {
+        self.nat()
+            .entry(lease.port)
+            .or_default()
+            .insert((lease.source, endpoint))
+    }
+
+    fn nat(&self) -> MutexGuard<'_, BTreeMap<u16, BTreeSet<Route>>> {
+        self.nat.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Leases the port of an inherited socket.
     pub(crate) fn adopt(&self, endpoint: SocketAddr, lease: Lease) {
+        if lease.is_nat {
+            self.lease_nat(endpoint, lease);
+            return;
+        }
         let Some(count) = self.leases(lease.port) else { return };
         count.fetch_add(1, Ordering::AcqRel);
         let route = (lease.source, endpoint);
@@ -146,6 +188,15 @@ impl Ports {
 
     /// Releases a port. Its socket must be closed already.
     pub(crate) fn release(&self, endpoint: SocketAddr, lease: Lease) {
+        if lease.is_nat {
+            if let Entry::Occupied(mut routes) = self.nat().entry(lease.port) {
+                routes.get_mut().remove(&(lease.source, endpoint));
+                if routes.get().is_empty() {
+                    routes.remove();
+                }
+            }
+            return;
+        }
         let Some(count) = self.leases(lease.port) else { return };
         let route = (lease.source, endpoint);
         let mut shard = self.shard(route);
@@ -174,7 +225,7 @@ impl Ports {
 
     /// Whether a flow has this port, toward whichever endpoint.
     pub(crate) fn is_leased(&self, port: u16) -> bool {
-        self.leases(port).is_some_and(|count| count.load(Ordering::Acquire) > 0)
+        self.leases(port).is_some_and(|count| count.load(Ordering::Acquire) > 0) || self.nat().contains_key(&port)
     }
 
     /// Ports that flows may have toward one endpoint, from one source address.
@@ -282,7 +333,7 @@ mod tests {
         assert!(ports.is_leased(40_000) && !ports.is_leased(40_001) && !ports.is_leased(9));
         // Another source address has ports of its own.
         assert!(ports.lease([192, 0, 2, 2].into(), endpoints[0], 0).is_some());
-        let lease = Lease { source, port: 40_000 };
+        let lease = Lease::new(source, 40_000);
         ports.release(endpoints[0], lease);
         assert!(ports.is_leased(40_000), "the other endpoint's flow has it still");
         assert_eq!(ports.lease(source, endpoints[0], 3), Some(40_000));

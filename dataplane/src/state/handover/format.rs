@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
+use guideway_accounting::handover::quic::Traffic;
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{ListenerName, Why};
@@ -209,9 +210,21 @@ pub(crate) struct Flow {
     /// Its next datagram needs a PROXY protocol header.
     pub(crate) needs_header: bool,
     pub(crate) amplification: Option<(u64, u64, u32, bool)>,
-    /// Its pool and QUIC state, which came with cluster level 8 and so follow the released fields of all flows.
+    /// It came with cluster level 8, and so follows the released fields of all flows.
     #[serde(skip)]
-    pub(crate) quic: Option<(PoolNumber, QuicState)>,
+    pub(crate) quic: Option<QuicFlow>,
+}
+
+/// The QUIC part of a [`Flow`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct QuicFlow {
+    pub(crate) pool: PoolNumber,
+    pub(crate) state: QuicState,
+    /// Whether it is to be handed over to the kernel, or has been.
+    pub(crate) is_for_kernel: bool,
+    pub(crate) has_nat_port: bool,
+    /// The part of the kernel's counters that its own include.
+    pub(crate) counted: Option<Traffic>,
 }
 
 impl WorkerState {
@@ -228,7 +241,7 @@ impl WorkerState {
     /// Decodes the bytes that follow its [`Payload::Worker`].
     pub(crate) fn read_trailer(&mut self, trailer: &[u8]) -> postcard::Result<()> {
         if !trailer.is_empty() {
-            let quic: Vec<Option<(PoolNumber, QuicState)>> = postcard::from_bytes(trailer)?;
+            let quic: Vec<Option<QuicFlow>> = postcard::from_bytes(trailer)?;
             self.flows
                 .iter_mut()
                 .zip(quic)

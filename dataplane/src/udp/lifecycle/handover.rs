@@ -29,6 +29,7 @@ use crate::udp::Flows;
 use crate::udp::driver::POLL_INTERVAL;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::quic::QuicFlow;
+use crate::udp::quic::kernel_handover::QuicHandover;
 use crate::udp::record::{Pin, Record};
 
 impl Flows {
@@ -127,6 +128,9 @@ impl Flows {
                 }
                 record.refresh_pin(None, &self.state.shared);
                 record.publish(&self.state.shared, self.state.worker_index, key);
+                if let Some(due) = record.handover().and_then(|handover| handover.due) {
+                    self.state.records.rearm(key, due);
+                }
             }
             self.driver.register_flow(&mut self.state, ring, key);
         }
@@ -205,7 +209,6 @@ impl Flows {
         if saved.is_removed || entry.is_none() {
             flow.on(Event::Removed, self.state.clock.now());
         }
-        let (source, port) = saved.source;
         Some(Record {
             id,
             client_prefix: listener_state.limits.client,
@@ -215,7 +218,7 @@ impl Flows {
             table_position: saved.place,
             endpoint,
             socket,
-            lease: Lease { source, port },
+            lease: saved.lease(),
             link: Link::default(),
             opened: Micros(saved.opened),
             bytes: saved.bytes,
@@ -243,12 +246,14 @@ impl Flows {
     ) -> Option<(Rc<UdpListenerState>, Option<Box<QuicFlow>>)> {
         let listener = self.state.listeners.get(listener)?;
         let listener_state = match &saved.quic {
-            Some((pool, quic)) => listener.route_of_pool(&self.state.shared, *pool, quic.name.as_deref())?,
+            Some(quic) => listener.route_of_pool(&self.state.shared, quic.pool, quic.state.name.as_deref())?,
             None => Rc::clone(&listener.listener_state),
         };
-        let state = saved.quic.as_ref().map(|(_, quic)| quic.clone()).unwrap_or_default();
-        let quic = listener.reads_quic().then(|| Box::new(QuicFlow::new(listener, state)));
-        Some((listener_state, quic))
+        let state = saved.quic.as_ref().map(|quic| quic.state.clone()).unwrap_or_default();
+        let mut quic = QuicFlow::new(listener, state);
+        let for_kernel = saved.quic.as_ref().filter(|quic| quic.is_for_kernel);
+        quic.handover = for_kernel.map(|quic| QuicHandover::imported(quic.counted, self.state.clock.now()));
+        Some((listener_state, listener.reads_quic().then(|| Box::new(quic))))
     }
 
     fn restore_held(&self, saved: &format::Flow, listener_state: &UdpListenerState) -> Option<Box<AffinityRef>> {
@@ -276,6 +281,14 @@ impl Flows {
             guard.restore_amplification(counters);
         }
         Some(guard)
+    }
+}
+
+impl format::Flow {
+    fn lease(&self) -> Lease {
+        let (source, port) = self.source;
+        let is_nat = self.quic.as_ref().is_some_and(|quic| quic.has_nat_port);
+        Lease { source, port, is_nat }
     }
 }
 
@@ -310,8 +323,13 @@ impl Record {
             is_held: self.affinity_ref.is_some(),
             needs_header: self.proxy_header.is_some(),
             amplification: self.guard.as_ref().and_then(|guard| guard.amplification_counters()),
-            quic: (self.listener_state.base.pool().zip(self.quic.as_ref()))
-                .map(|(pool, quic)| (pool.number, quic.state.clone())),
+            quic: (self.listener_state.base.pool().zip(self.quic.as_ref())).map(|(pool, quic)| format::QuicFlow {
+                pool: pool.number,
+                state: quic.state.clone(),
+                is_for_kernel: self.handover().is_some_and(|handover| handover.due.is_some()),
+                has_nat_port: self.lease.is_nat,
+                counted: self.handover().and_then(|handover| handover.counted),
+            }),
         }
     }
 }

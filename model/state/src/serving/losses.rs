@@ -167,10 +167,6 @@ fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
     if state.level() < State::AUTO_FORWARDING {
         return Some("a TLS listener needs the proxy; set forwarding.mode to Proxy");
     }
-    let quic = guideway_status::attach::quic_attachments(state, route);
-    if !quic.is_empty() && !quic.contains(&false) {
-        return Some("a QUIC listener needs the proxy; set forwarding.mode to Proxy or Auto");
-    }
     let points = state.index().attachments_of(route);
     let is_terminated = points.iter().all(|(point, _)| {
         let listeners = Owner::of(state, &point.owner).map_or(&[][..], |owner| owner.listeners);
@@ -180,7 +176,7 @@ fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
         return Some("a listener that terminates TLS needs the proxy; set forwarding.mode to Proxy");
     }
     has_mode(state, route, ForwardingMode::DirectReturn)
-        .then_some("DirectReturn cannot serve a TLS listener; set forwarding.mode to NAT or Proxy")
+        .then_some("DirectReturn cannot serve a TLS or QUIC listener; set forwarding.mode to NAT or Proxy")
 }
 
 fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem> {
