@@ -11,6 +11,7 @@ mod origins;
 pub(crate) mod stream;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -60,13 +61,15 @@ type Shard = BTreeMap<RecordKey, Record>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct RecordKey {
+    /// Of `flow`. It comes first, so that a search compares one integer for each key that it passes.
+    hash: u64,
     flow: FlowKey,
     origin: u32,
     slot: Slot,
 }
 
 /// Identifies a flow within its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Slot {
     worker: u16,
     index: u32,
@@ -134,27 +137,19 @@ impl FlowReplicas {
 
     /// Adds or updates a flow of this node.
     pub(crate) fn publish(&self, flow: FlowKey, slot: Slot, mut replica: Replica) {
-        let key = RecordKey {
-            flow,
-            origin: OWN,
-            slot,
-        };
-        let mut shard = self.shard(&flow);
+        let key = self.key(flow, OWN, slot);
+        let mut shard = self.shard(&key);
         self.ids.add(&flow, &replica);
-        match shard.get_mut(&key) {
-            Some(record) => {
+        match shard.entry(key) {
+            Entry::Occupied(mut entry) => {
+                let record = entry.get_mut();
                 self.ids.remove(&flow, &record.replica);
                 replica.selected = replica.selected.max(record.replica.selected);
                 record.replica = replica;
             }
-            None => {
-                shard.insert(
-                    key,
-                    Record {
-                        replica,
-                        is_sent: false,
-                    },
-                );
+            Entry::Vacant(entry) => {
+                let is_sent = false;
+                entry.insert(Record { replica, is_sent });
                 self.own_flows.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -164,11 +159,8 @@ impl FlowReplicas {
 
     /// Removes a flow of this node, if it is published.
     pub(crate) fn withdraw(&self, flow: FlowKey, slot: Slot) {
-        let Some(record) = self.shard(&flow).remove(&RecordKey {
-            flow,
-            origin: OWN,
-            slot,
-        }) else {
+        let key = self.key(flow, OWN, slot);
+        let Some(record) = self.shard(&key).remove(&key) else {
             return;
         };
         self.ids.remove(&flow, &record.replica);
@@ -183,8 +175,9 @@ impl FlowReplicas {
         if !self.has_records_of_peers() {
             return Vec::new();
         }
-        let shard = self.shard(&flow);
-        let records = shard.range(RecordKey::range(flow, OWN + 1..=u32::MAX));
+        let key = self.key(flow, OWN, Slot::default());
+        let shard = self.shard(&key);
+        let records = shard.range(key.range(OWN + 1..=u32::MAX));
         let mut replicas: Vec<Replica> = records.map(|(_, record)| record.replica.clone()).collect();
         replicas.sort_by_key(|replica| std::cmp::Reverse(replica.selected));
         replicas
@@ -204,37 +197,39 @@ impl FlowReplicas {
 
     /// Adds, updates or removes a record of a peer.
     fn store(&self, key: RecordKey, replica: Option<Replica>) {
-        let mut shard = self.shard(&key.flow);
-        let before = shard.get(&key).map_or(0, |record| record.replica.weight());
+        let mut shard = self.shard(&key);
         let Some(replica) = replica else {
             return self.remove(&mut shard, &key);
         };
-        if self.used.load(Ordering::Relaxed) + replica.weight() > CAPACITY + before {
+        let needed = self.used.load(Ordering::Relaxed) + replica.weight();
+        if needed > CAPACITY && needed > CAPACITY + shard.get(&key).map_or(0, |record| record.replica.weight()) {
             return self.metrics.flow_replicas_shed.increment(1);
         }
         self.used.fetch_add(replica.weight(), Ordering::Relaxed);
         self.ids.add(&key.flow, &replica);
-        self.remove(&mut shard, &key);
-        for (own, record) in shard.range(RecordKey::range(key.flow, OWN..=OWN)) {
-            if replica.contradicts(&record.replica) {
-                self.supersede(own.slot, replica.selected);
-            }
+        // With Layer 2 addresses, most nodes have no flow of their own.
+        if self.own_flows.load(Ordering::Relaxed) > 0 {
+            let own = shard.range(key.range(OWN..=OWN));
+            own.filter(|(_, record)| replica.contradicts(&record.replica))
+                .for_each(|(own, _)| self.supersede(own.slot, replica.selected));
         }
-        shard.insert(
-            key,
-            Record {
-                replica,
-                is_sent: false,
-            },
-        );
+        let is_sent = false;
+        if let Some(earlier) = shard.insert(key, Record { replica, is_sent }) {
+            self.release(&key, &earlier);
+        }
     }
 
     /// Removes a record of a peer.
     fn remove(&self, shard: &mut Shard, key: &RecordKey) {
         if let Some(record) = shard.remove(key) {
-            self.ids.remove(&key.flow, &record.replica);
-            self.used.fetch_sub(record.replica.weight(), Ordering::Relaxed);
+            self.release(key, &record);
         }
+    }
+
+    /// Frees the IDs and the capacity of a peer's record that has left its shard.
+    fn release(&self, key: &RecordKey, record: &Record) {
+        self.ids.remove(&key.flow, &record.replica);
+        self.used.fetch_sub(record.replica.weight(), Ordering::Relaxed);
     }
 
     fn supersede(&self, slot: Slot, selected: Micros) {
@@ -249,8 +244,18 @@ impl FlowReplicas {
         }
     }
 
-    fn shard(&self, flow: &FlowKey) -> MutexGuard<'_, Shard> {
-        lock(&self.shards[shard_index(flow.hash(self.seed))])
+    fn key(&self, flow: FlowKey, origin: u32, slot: Slot) -> RecordKey {
+        let hash = flow.hash(self.seed);
+        RecordKey {
+            hash,
+            flow,
+            origin,
+            slot,
+        }
+    }
+
+    fn shard(&self, key: &RecordKey) -> MutexGuard<'_, Shard> {
+        lock(&self.shards[shard_index(key.hash)])
     }
 
     fn report_usage(&self) {
@@ -271,16 +276,16 @@ impl Slot {
 }
 
 impl RecordKey {
-    /// The keys of a flow's records from these origins.
-    fn range(flow: FlowKey, origins: RangeInclusive<u32>) -> RangeInclusive<RecordKey> {
+    /// The keys of the same flow's records from these origins.
+    fn range(self, origins: RangeInclusive<u32>) -> RangeInclusive<RecordKey> {
         let key = |origin, worker, index| RecordKey {
-            flow,
             origin,
             slot: Slot {
                 worker,
                 index,
                 generation: index,
             },
+            ..self
         };
         key(*origins.start(), 0, 0)..=key(*origins.end(), u16::MAX, u32::MAX)
     }

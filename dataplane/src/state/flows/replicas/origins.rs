@@ -133,7 +133,7 @@ fn has_resumed(shard: &Shard, key: &RecordKey, is_lost: impl Fn(u32) -> bool) ->
     let Some(orphan) = shard.get(key).map(|record| &record.replica) else {
         return false;
     };
-    let mut records = shard.range(RecordKey::range(key.flow, OWN..=u32::MAX));
+    let mut records = shard.range(key.range(OWN..=u32::MAX));
     records.any(|(other, record)| {
         let replica = &record.replica;
         // An earlier record may be one that the client left behind on its way to the lost node.

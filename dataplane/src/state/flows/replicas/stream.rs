@@ -1,7 +1,7 @@
 //! The replication stream of proxied UDP flows: the batches that a node pushes to each peer, in postcard.
 //!
 //! A session starts with a snapshot of the node's flows, interleaved with the log of changes. The log holds only keys, and
-//! a batch has each flow's state at the time of sending, so the order of the two does not matter, and a flow that ends
+//! a batch has each open flow's state at the time of sending, so the order of the two does not matter, and a flow that ends
 //! before it is sent costs nothing. A peer that restarts, or falls behind the log, gets a new session.
 
 use std::collections::VecDeque;
@@ -27,6 +27,8 @@ const UNKNOWN_SESSION: &[u8] = &[VERSION, 1];
 pub(super) const LOG_CAPACITY: usize = 1 << 17;
 /// Changes per batch from the log, and from the snapshot. One has less than 1 KiB, and a peer request at most 1 MiB.
 const BATCH: [usize; 2] = [768, 256];
+/// Enough for a change without QUIC state.
+const TYPICAL_CHANGE_BYTES: usize = 64;
 
 /// The recent changes of this node's flows.
 #[derive(Default)]
@@ -159,17 +161,14 @@ impl FlowReplicas {
         let entries: Vec<_> = log.entries.iter().skip(skipped).take(BATCH[0]).copied().collect();
         drop(log);
         end.log += entries.len() as u64;
-        let (now, mut changes) = (self.clock.now(), Vec::new());
+        let (now, mut changes) = (self.clock.now(), Vec::with_capacity(entries.len()));
         for (flow, slot, is_removal) in entries {
-            let key = RecordKey {
-                flow,
-                origin: OWN,
-                slot,
-            };
-            let mut shard = self.shard(&flow);
-            let record = shard.get_mut(&key);
-            if record.is_some() || is_removal {
-                changes.push(Change::of(&key, record, now));
+            let key = self.key(flow, OWN, slot);
+            // A flow that is published again has a later entry.
+            if is_removal {
+                changes.push(Change::of(&key, None, now));
+            } else if let Some(record) = self.shard(&key).get_mut(&key) {
+                changes.push(Change::of(&key, Some(record), now));
             }
         }
         self.continue_snapshot(&mut end, &mut changes, now);
@@ -184,7 +183,9 @@ impl FlowReplicas {
         let keepalive = keepalive && self.own_flows.load(Ordering::Relaxed) > 0;
         let request = if message.starts_session || keepalive || !message.changes.is_empty() {
             // These types have no value that postcard rejects.
-            postcard::to_extend(&message, vec![VERSION]).unwrap_or_default()
+            let mut request = Vec::with_capacity(TYPICAL_CHANGE_BYTES * (message.changes.len() + 1));
+            request.push(VERSION);
+            postcard::to_extend(&message, request).unwrap_or_default()
         } else {
             cursor.position = Some(end);
             Vec::new()
@@ -227,7 +228,7 @@ impl FlowReplicas {
                 ..replica
             });
             if let Some(flow) = FlowKey::from_bytes(flow) {
-                self.store(RecordKey { flow, origin, slot }, replica);
+                self.store(self.key(flow, origin, slot), replica);
             }
         }
         self.report_usage();
