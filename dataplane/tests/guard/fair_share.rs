@@ -68,7 +68,9 @@ fn udp_loop_leaves_room_for_another_listener() {
         let (echo, udp_port) = (Endpoint::echo(), UdpPort::reserve());
         let looping = plans::listener(udp_port.key(), Some(&[plans::endpoint(udp_port.address())]));
         let (bed, other) = start(driver, looping, &echo);
-        client().send_to(b"around", udp_port.address()).expect("send");
+        // A flow that got this socket's port would send into the first flow, and the loop would stop growing.
+        let first = client();
+        first.send_to(b"around", udp_port.address()).expect("send");
         eventually("the loop to reach its limit", || {
             let mut counts = bed.plane.symptoms().into_values();
             let is_refused = counts.any(|counts| counts.seen[Cause::SessionLimit.index()] > 0);
