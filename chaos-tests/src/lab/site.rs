@@ -320,24 +320,31 @@ impl Site {
         });
     }
 
-    /// Waits until no node proxies a connection, and all that run have the same flows.
+    /// Waits until no node proxies a connection, and all that run have the flows of all sessions.
     pub fn wait_for_handovers(&self) {
         let running = self.lab.running();
         wait::until("every connection is handed over and replicated", || {
+            // The gauges lag, so by themselves they may all describe the time before the latest connections.
+            let answer = self.lab.api(running[0]).get("/apis/guideway.dev/v1alpha1/sessions");
+            let list = answer.map_err(|error| error.to_string())?.json();
+            let sessions = list["items"].as_array().ok_or_else(|| list.to_string())?;
+            let is_proxied = |session: &Value| {
+                !Mode::FORWARDED
+                    .iter()
+                    .any(|mode| session["spec"]["forwarding"] == mode.name())
+            };
+            if let Some(proxied) = sessions.iter().find(|session| is_proxied(session)) {
+                return Err(format!("{proxied} is proxied"));
+            }
             let flows = |node, state| self.sample(&[node], "guideway_forwarding_flows", &[("state", state)]);
-            let proxied = self.sample(&running, "guideway_dataplane_local_ports_used", &[]);
             let carried: f64 = running.iter().map(|node| flows(*node, "carried")).sum();
             let known: Vec<f64> = running
                 .iter()
                 .map(|node| flows(*node, "carried") + flows(*node, "replica"))
                 .collect();
-            let is_done = proxied == 0.0 && carried > 0.0 && known.iter().all(|known| *known == carried);
-            is_done.then_some(()).ok_or_else(|| {
-                let failures = self.sample(&running, "guideway_dataplane_kernel_handover_failures_total", &[]);
-                format!(
-                    "{proxied} are proxied, {failures} handovers failed, {carried} flows are carried, {known:?} known"
-                )
-            })
+            let count = sessions.len() as f64;
+            let is_done = count > 0.0 && carried == count && known.iter().all(|known| *known == count);
+            (is_done.then_some(())).ok_or_else(|| format!("{count} sessions, {carried} flows carried, {known:?} known"))
         });
     }
 
