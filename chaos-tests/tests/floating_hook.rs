@@ -3,6 +3,7 @@
 //!
 //! Needs root, systemd and the tools: curl, ip, nft.
 
+mod modes;
 mod provider;
 
 use std::net::{IpAddr, SocketAddr};
@@ -29,10 +30,14 @@ struct Scene {
 impl Scene {
     /// Starts the nodes with the manual's script, and creates the pool `rented` with further flags.
     fn start(setup: &Setup, addresses: &[&str], flags: &str) -> Scene {
-        let mut layout = Layout {
+        let layout = Layout {
             boxes: ENDPOINT,
             ..Layout::default()
         };
+        Scene::start_with(setup, layout, addresses, flags)
+    }
+
+    fn start_with(setup: &Setup, mut layout: Layout, addresses: &[&str], flags: &str) -> Scene {
         layout.settings.extend([
             ("failover.hooks", "{ provider = \"/etc/guideway/move-address\" }"),
             ("failover.hook_timeout", "\"5s\""),
@@ -112,17 +117,7 @@ impl Scene {
 
     /// Waits until each address is on one of `among` and on no other, and routed there. Returns the first one's node.
     fn wait_until_routed(&self, among: &[u8]) -> u8 {
-        let routed = |address: &IpAddr| {
-            wait::until(
-                &format!("{address} is routed to its only holder among {among:?}"),
-                || {
-                    let route = self.provider.state().routes.get(address).map(|route| route.node);
-                    let holders = self.lab.holders(*address);
-                    let found = route.filter(|node| among.contains(node) && holders == [*node]);
-                    found.ok_or_else(|| format!("routed to {route:?}, held by {holders:?}\n{}", self.lab.output()))
-                },
-            )
-        };
+        let routed = |address: &IpAddr| self.provider.wait_until_routed(&self.lab, *address, among);
         self.addresses.iter().map(routed).collect::<Vec<u8>>()[0]
     }
 

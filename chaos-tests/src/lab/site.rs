@@ -99,6 +99,18 @@ impl Site {
         site
     }
 
+    /// A site on a running lab, whose pool gives each of these addresses one owner.
+    pub fn with_addresses(lab: Lab, addresses: [IpAddr; 2]) -> Site {
+        Site {
+            is_auto: false,
+            addresses,
+            next_port: AtomicU16::new(6000),
+            topology: Topology::Layer2,
+            speakers: None,
+            lab,
+        }
+    }
+
     fn start_nodes(topology: Topology, setup: &Setup, layout: &Layout, is_auto: bool) -> Site {
         descriptors::allow_all();
         let mut lab = Lab::start_with(setup, layout);

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use guideway_chaos_tests::lab::{Lab, NODES, OUTSIDE, name};
-use guideway_chaos_tests::program;
+use guideway_chaos_tests::{program, wait};
 
 pub(super) const TOKEN: &str = "provider-token";
 
@@ -78,6 +78,19 @@ impl Provider {
 
     pub(super) fn set(&self, nodes: &[u8], behaviour: Behaviour) {
         (self.state().behaviours).extend(nodes.iter().map(|node| (*node, behaviour)));
+    }
+
+    /// Waits until an address is on one of `among` and on no other node, and routed there. Returns that node.
+    pub(super) fn wait_until_routed(&self, lab: &Lab, address: IpAddr, among: &[u8]) -> u8 {
+        wait::until(
+            &format!("{address} is routed to its only holder among {among:?}"),
+            || {
+                let route = self.state().routes.get(&address).map(|route| route.node);
+                let holders = lab.holders(address);
+                let found = route.filter(|node| among.contains(node) && holders == [*node]);
+                found.ok_or_else(|| format!("routed to {route:?}, held by {holders:?}\n{}", lab.output()))
+            },
+        )
     }
 
     /// Carries out and answers the late requests.
