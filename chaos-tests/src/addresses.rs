@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
+
+use crate::random::Random;
 
 /// A /24 reserved for one test: a block of 127.0.0.0/8, or a network in the test's own namespaces.
 ///
@@ -21,6 +24,10 @@ pub struct Addresses {
 
 /// Arbitrary, because only locks use .254.
 const CLAIM_PORT: u16 = 19_999;
+
+/// The ports allocated on loopback. They are below the ephemeral range, so a socket that binds port 0 cannot get one that is
+/// allocated and unbound, or that a test expects to be closed.
+const LOOPBACK_PORTS: Range<u16> = 21_000..30_000;
 
 /// The first port allocated in a private network; below the ephemeral range.
 const FIRST_PRIVATE_PORT: u16 = 10_000;
@@ -73,23 +80,23 @@ impl Addresses {
         self.host(200 + number)
     }
 
-    /// Allocates a port that is free on all `addresses`. Never returns the same port twice.
+    /// Allocates a port that is free for TCP and UDP on all `addresses`. Never returns the same port twice.
     pub fn free_port(&self, addresses: &[IpAddr]) -> u16 {
+        let mut allocated = self.allocated.lock().unwrap_or_else(PoisonError::into_inner);
         if self.claim.is_none() {
-            let mut allocated = self.allocated.lock().unwrap_or_else(PoisonError::into_inner);
             let port = allocated.last().map_or(FIRST_PRIVATE_PORT, |last| last + 1);
             allocated.insert(port);
             return port;
         }
+        let mut random = Random::new(RandomState::new().hash_one(self.network));
         for _ in 0..100 {
-            let first = TcpListener::bind((addresses[0], 0)).expect("a loopback address has free ports");
-            let port = first.local_addr().expect("a bound socket has an address").port();
-            let rest: Result<Vec<TcpListener>, _> = addresses[1..]
-                .iter()
-                .map(|address| TcpListener::bind((*address, port)))
-                .collect();
-            let mut allocated = self.allocated.lock().unwrap_or_else(PoisonError::into_inner);
-            if rest.is_ok() && allocated.insert(port) {
+            let offset = u16::try_from(random.below(LOOPBACK_PORTS.len())).expect("it is within the range");
+            let port = LOOPBACK_PORTS.start + offset;
+            let is_free = |address: &IpAddr| {
+                TcpListener::bind((*address, port)).is_ok() && UdpSocket::bind((*address, port)).is_ok()
+            };
+            if !allocated.contains(&port) && addresses.iter().all(is_free) {
+                allocated.insert(port);
                 return port;
             }
         }

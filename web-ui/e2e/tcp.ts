@@ -10,11 +10,23 @@ export async function greeter(host: string, greeting = "hello"): Promise<Server>
   return server;
 }
 
+/** Below the ephemeral range, so that a server or client that binds port 0 cannot get a port that was allocated. */
+let nextPort = 21_000;
+
+/** Never returns the same port twice. */
 export async function freePort(host: string): Promise<number> {
-  const server = await greeter(host);
-  const port = portOf(server);
-  await once(server.close(), "close");
-  return port;
+  for (;;) {
+    const port = nextPort++;
+    const server = createServer();
+    try {
+      await once(server.listen(port, host), "listening");
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === "EADDRINUSE") continue;
+      throw error;
+    }
+    await once(server.close(), "close");
+    return port;
+  }
 }
 
 /** What the server sends until the connection ends. */

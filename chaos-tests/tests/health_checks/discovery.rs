@@ -13,8 +13,9 @@ fn srv_records_and_external_names_are_followed_across_a_failover() {
     let servers = format!("dns.servers=[\"{}\"]", named.address());
     let mut cluster = Cluster::start_with(&[&servers, "dns.keep=\"1s\""]);
     let ips = [0, 1].map(|number| cluster.addresses().endpoint(number));
-    // `a` and `b` are two ports of one host.
-    let [a, b, c] = [("a", 0), ("b", 0), ("c", 1)].map(|(label, host)| Endpoint::start(label, ips[host]));
+    // `a` and `b` are two ports of one host. The ports all differ, so that `d` can have that of `a` on the host of `c`.
+    let [a, b, c] = [("a", 0), ("b", 0), ("c", 1)]
+        .map(|(label, host)| Endpoint::start_at(label, (ips[host], cluster.free_port()).into()));
     let publish = |records: &[(u16, &Endpoint)], alias: usize| {
         let mut lines = format!("h0 1 A {}\nh1 1 A {}\nalias 1 CNAME h{alias}\n", ips[0], ips[1]);
         for (priority, endpoint) in records {
