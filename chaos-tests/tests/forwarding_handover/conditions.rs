@@ -92,6 +92,29 @@ fn hand_over_a_stream(site: &Site, route: &Route, family: usize, what: &str) {
     stream.finish(what);
 }
 
+/// Starts a stream that cannot be handed over, because it reads nothing until the returned flag is set.
+fn start_stalled(site: &Site, route: &Route) -> (Stream, Arc<AtomicBool>) {
+    // On a slow machine the handover may come before the client has filled its window.
+    wait::until("a stream with a zero window", || {
+        let is_reading = Arc::new(AtomicBool::new(false));
+        let signal = is_reading.clone();
+        let stream = Stream::start(route.connect(IPV4), move || signal.load(Ordering::Relaxed));
+        let has_failed = wait::until("the handover or its failure", || {
+            let session = route.session(site, route.reported(stream.client));
+            let has_failed = session["status"]["survival"]["reason"] == "HandoverFailed";
+            (has_failed || session["spec"]["forwarding"] == "NAT")
+                .then_some(has_failed)
+                .ok_or_else(|| session.to_string())
+        });
+        if has_failed {
+            return Ok((stream, is_reading));
+        }
+        is_reading.store(true, Ordering::Relaxed);
+        stream.finish("after an early handover");
+        Err("it was handed over".to_owned())
+    })
+}
+
 #[test]
 fn streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade() {
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
@@ -99,9 +122,7 @@ fn streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade() {
     let [by_name, by_header] = &routes;
     hand_over_a_stream(&site, by_name, IPV4, "without a pause");
 
-    let is_reading = Arc::new(AtomicBool::new(false));
-    let signal = is_reading.clone();
-    let stalled = Stream::start(by_header.connect(IPV4), move || signal.load(Ordering::Relaxed));
+    let (stalled, is_reading) = start_stalled(&site, by_header);
     site.wait_sample(&[1], FAILURES, &[("reason", "not_drained")], 1.0);
     // The next process has to find out that the connection still waits, and to ask both sides for their timestamps.
     site.lab.upgrade(1);
