@@ -9,6 +9,7 @@ use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
 use guideway_chaos_tests::lab::{NODES, Setup};
+use guideway_chaos_tests::wait;
 use serde_json::json;
 
 const SURVIVES: &str = "guideway.dev/SurvivesNodeLoss";
@@ -22,8 +23,11 @@ pub(crate) fn wait_for_mode(site: &Site, route: &Route, mode: Mode, detail: &str
         site.lab.api(site.lab.running()[0]),
         if mode == Mode::Nat { "True" } else { "False" },
     );
-    let found = api.wait_parent_condition(&route.object(), SURVIVES, status, mode.name());
-    assert!(found.message.contains(detail), "no {detail:?} in {found:?}");
+    // A node that has the route before its address reports another cause at first.
+    wait::until(&format!("{detail:?} in the condition of {}", route.name), || {
+        let found = api.wait_parent_condition(&route.object(), SURVIVES, status, mode.name());
+        found.message.contains(detail).then_some(()).ok_or(found.message)
+    });
     route.wait_for_all(IPV4, mode.name(), |greeting| Mode::of(greeting.peer.ip()) == mode);
 }
 
