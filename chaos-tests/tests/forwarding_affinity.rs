@@ -17,9 +17,9 @@ fn sticky_route(site: &Site, protocol: &'static str, mode: Mode, replication: &s
     route
 }
 
-/// Adds an endpoint that gets nearly all rows of the table.
+/// Adds an endpoint that gets all rows of the table but one.
 fn add_heavy_endpoint(site: &Site, route: &mut Route) {
-    route.endpoints.push((site.backend_host(ENDPOINTS[1])[IPV4], 10_000));
+    route.endpoints.push((site.backend_host(ENDPOINTS[1])[IPV4], 1_000_000));
     route.apply(site);
 }
 
