@@ -55,7 +55,8 @@ shared_files() {
   "$binary" completions bash >"$share/bash-completion/completions/guideway"
   "$binary" completions zsh >"$share/zsh/site-functions/_guideway"
   "$binary" completions fish >"$share/fish/vendor_completions.d/guideway.fish"
-  "$binary" check-config --explain | sed 's#^to = "stdout"$#to = "/var/log/guideway/access.log"#' >"$doc/examples/guideway.toml"
+  "$binary" check-config --explain | sed -e 's#^to = "stdout"$#to = "/var/log/guideway/access.log"#' \
+    -e 's#^to = "data_dir"$#to = "/var/log/guideway/audit.log"#' >"$doc/examples/guideway.toml"
   python3 -B scripts/package_manual.py "$doc"
   install -D -m 644 -t "$share/guideway/prometheus" deploy/prometheus/{prometheus,guideway-rules}.yml
   install -D -m 644 -t "$share/guideway/grafana" deploy/grafana/guideway.json

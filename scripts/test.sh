@@ -13,7 +13,7 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
 packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr haproxy iproute2 keepalived libnginx-mod-stream mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
   ngtcp2-client ngtcp2-server
-  postfix postgresql prometheus python3 python3-grpcio python3-venv redis-server shellcheck
+  postfix postgresql prometheus python3 python3-grpcio python3-venv redis-server rsyslog rsyslog-gnutls shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
   busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
 
@@ -40,6 +40,7 @@ declare -A programs=(
   [Prometheus]='prometheus promtool'
   [QEMU]='busybox cpio depmod mke2fs qemu-system-x86_64 xzcat'
   [Redis]='redis-server redis-cli'
+  [rsyslog]=rsyslogd
   [shellcheck]=shellcheck
   [systemd]=systemd-analyze
   [tools]='curl ethtool ip nc nft openssl ss tcpdump'
@@ -68,9 +69,13 @@ have_grpc() {
   /usr/bin/python3 -c 'import grpc' 2>/dev/null
 }
 
+have_rsyslog_tls() {
+  compgen -G '/usr/lib/*/rsyslog/lmnsd_gtls.so' >/dev/null
+}
+
 have_packages() {
   local need
-  python3 -c 'import ensurepip, venv' 2>/dev/null && have_grpc || return 1
+  python3 -c 'import ensurepip, venv' 2>/dev/null && have_grpc && have_rsyslog_tls || return 1
   for need in "${!programs[@]}"; do
     [[ -z $(lacking "$need") ]] || return 1
   done
@@ -179,6 +184,7 @@ look_around() {
     lacks=$(lacking "$need")
     [[ -z $lacks ]] || leave_out "$need" "tests that need $need (not there: ${lacks% })"
   done
+  have_rsyslog_tls || ! have rsyslogd || leave_out rsyslog "tests that need Debian's rsyslog-gnutls"
   have_grpc || leave_out gRPC "tests that need Debian's python3-grpcio"
   [[ -z $(lacking Python) ]] || left_out+=('all but the unit tests: the test runner needs Python')
 }

@@ -49,6 +49,10 @@ pub struct AuditConfig {
     pub node: String,
 }
 
+/// Gets a copy of what is written to the file: one or more lines, separated by newlines. It runs on the writer thread,
+/// and must not block.
+pub type AuditSink = Box<dyn Fn(&str) + Send>;
+
 /// The audit log cannot be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot open the audit log {}: {source}", path.display())]
@@ -88,6 +92,14 @@ impl AuditLog {
     /// # Errors
     /// The file cannot be opened, or no thread can be started.
     pub fn open(config: AuditConfig) -> Result<AuditLog, AuditError> {
+        AuditLog::open_with_sink(config, None)
+    }
+
+    /// [`AuditLog::open`], with a further destination such as syslog.
+    ///
+    /// # Errors
+    /// The file cannot be opened, or no thread can be started.
+    pub fn open_with_sink(config: AuditConfig, sink: Option<AuditSink>) -> Result<AuditLog, AuditError> {
         let failed = |source| AuditError {
             path: config.path.clone(),
             source,
@@ -95,7 +107,7 @@ impl AuditLog {
         let file = RotatedFile::open(&config.path, config.max_bytes, config.kept_files).map_err(failed)?;
         let (lines, queue) = mpsc::channel(config.queue.max(1));
         let limiter = Arc::new(RateLimiter::default());
-        let writer = Writer::new(file, queue, Arc::clone(&limiter), config.node.clone());
+        let writer = Writer::new(file, sink, queue, Arc::clone(&limiter), config.node.clone());
         let writer = std::thread::Builder::new()
             .name("audit".to_owned())
             .spawn(move || writer.run())

@@ -18,7 +18,7 @@ mod rest;
 mod server;
 mod ui;
 
-pub use crate::audit::{AuditConfig, AuditError, AuditLog};
+pub use crate::audit::{AuditConfig, AuditError, AuditLog, AuditSink};
 pub use crate::context::{MetricsText, Options};
 pub use crate::http::body::read_body;
 pub use crate::http::limits::Limits;

@@ -13,6 +13,7 @@ use guideway_model::{Command, Outcome};
 use tokio::sync::watch;
 
 mod audit;
+mod diagnostics;
 mod probes;
 mod rollouts;
 mod sessions;
@@ -20,6 +21,7 @@ mod traffic;
 mod user_events;
 
 pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPlace, AuditQuery, AuditTest, FoundAuditLines};
+pub use self::diagnostics::{DiagnosticFiles, NodeDiagnostics};
 pub use self::probes::{FoundProbes, Probes};
 pub use self::rollouts::{FoundRollout, RolloutQuery, RouteObservation};
 pub use self::sessions::{
@@ -54,6 +56,11 @@ pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
     /// The traffic statistics of every live node. The default is that of a cluster without a data plane.
     fn traffic_stats(&self, _query: StatsQuery) -> BoxFuture<'_, FoundStats> {
         Box::pin(ready(FoundStats::default()))
+    }
+
+    /// Every member's part of a support bundle; needs no quorum. The default is that of a cluster without nodes.
+    fn diagnostics(&self) -> BoxFuture<'_, Vec<NodeDiagnostics>> {
+        Box::pin(ready(Vec::new()))
     }
 
     /// Whether every live node serves a change. The default is that of a cluster without a data plane.

@@ -129,6 +129,15 @@ pub(crate) fn reported_pid(output: &str) -> u32 {
 fn prepare(folder: &Path, name: &str, address: Ipv4Addr, settings: &[&str]) -> Member {
     let mut member = Member::prepare(folder, name, address);
     let quiet = ["access_log.to = \"off\"", "data.udp_idle_timeout = \"1h\""];
-    quiet.iter().chain(settings).for_each(|line| member.set(line));
+    let is_unset = |line: &&&str| {
+        !settings
+            .iter()
+            .any(|own| own.split(' ').next() == line.split(' ').next())
+    };
+    quiet
+        .iter()
+        .filter(is_unset)
+        .chain(settings)
+        .for_each(|line| member.set(line));
     member
 }

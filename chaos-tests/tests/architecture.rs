@@ -48,6 +48,7 @@ const MAY_SEE: [(&str, &[&str]); 29] = [
             "netlink",
             "oidc",
             "vip",
+            "x509",
         ],
     ),
     ("chaos-tests", &[]),
@@ -124,7 +125,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "node",
-        "admin_kubeconfig fixture parts text client config data_path system telemetry rpc controllers \
+        "admin_kubeconfig fixture parts text client config host_check data_path system telemetry rpc controllers \
          lifecycle compat demo cli",
     ),
 ];

@@ -334,6 +334,55 @@ tests:
               summary: Route shop/db fails some or all clients (ClientsDenied).
               runbook_url: docs/runbook.md#guidewayroutedegraded
 
+  # Node a backs up every hour, b has stopped doing so, and c has never succeeded.
+  - interval: 1m
+    input_series:
+      - series: 'guideway_node_backup_age_seconds{job="guideway",instance="a"}'
+        values: 0+60x59 0+60x59 0+60x59
+      - series: 'guideway_node_backup_age_seconds{job="guideway",instance="b"}'
+        values: 0+60x179
+      - series: 'guideway_node_backup_age_seconds{job="guideway",instance="c"}'
+        values: Inf+0x179
+      - series: 'guideway_node_backup_interval_seconds{job="guideway",instance="a"}'
+        values: 3600x179
+      - series: 'guideway_node_backup_interval_seconds{job="guideway",instance="b"}'
+        values: 3600x179
+      - series: 'guideway_node_backup_interval_seconds{job="guideway",instance="c"}'
+        values: 3600x179
+    alert_rule_test:
+      - {eval_time: 5m, alertname: GuidewayBackupTooOld, exp_alerts: []}
+      - eval_time: 115m
+        alertname: GuidewayBackupTooOld
+        exp_alerts:
+          - &no-backup
+            exp_labels: {severity: warning, job: guideway, instance: c}
+            exp_annotations:
+              summary: Node c has missed its scheduled backups.
+              runbook_url: docs/runbook.md#guidewaybackuptooold
+      - eval_time: 135m
+        alertname: GuidewayBackupTooOld
+        exp_alerts:
+          - *no-backup
+          - exp_labels: {severity: warning, job: guideway, instance: b}
+            exp_annotations:
+              summary: Node b has missed its scheduled backups.
+              runbook_url: docs/runbook.md#guidewaybackuptooold
+
+  - interval: 1m
+    input_series:
+      - series: 'guideway_node_syslog_messages_lost_total{job="guideway",instance="a",log="audit",reason="queue"}'
+        values: 0x10 3x30
+    alert_rule_test:
+      - {eval_time: 10m, alertname: GuidewaySyslogMessagesLost, exp_alerts: []}
+      - eval_time: 13m
+        alertname: GuidewaySyslogMessagesLost
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, instance: a, log: audit}
+            exp_annotations:
+              summary: Node a dropped syslog messages of its audit log.
+              runbook_url: docs/runbook.md#guidewaysyslogmessageslost
+      - {eval_time: 30m, alertname: GuidewaySyslogMessagesLost, exp_alerts: []}
+
   - interval: 1m
     input_series:
       - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="namespace",name="shop",reason="FrontendRemoved",state="degraded"}'

@@ -173,6 +173,21 @@ groups:
           summary: Node {{ $labels.instance }} has less than 512 MiB free in its data directory.
           runbook_url: docs/runbook.md#guidewaydiskspacelow
 
+      - alert: GuidewayBackupTooOld
+        expr: guideway_node_backup_age_seconds > 2 * guideway_node_backup_interval_seconds
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} has missed its scheduled backups.
+          runbook_url: docs/runbook.md#guidewaybackuptooold
+
+      - alert: GuidewaySyslogMessagesLost
+        expr: sum by (job, instance, log) (increase(guideway_node_syslog_messages_lost_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.instance }} dropped syslog messages of its {{ $labels.log }} log.
+          runbook_url: docs/runbook.md#guidewaysyslogmessageslost
+
       - alert: GuidewayStoreFailed
         expr: guideway_consensus_store_healthy == 0
         for: 1m

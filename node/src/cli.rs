@@ -34,6 +34,7 @@ mod sessions;
 mod setup;
 mod stats;
 pub(crate) mod status;
+mod support_bundle;
 mod survival;
 mod tenant;
 mod tokens;
@@ -59,6 +60,7 @@ use crate::cli::check_host::CheckHostArgs;
 use crate::client::Access;
 use crate::config::{self, Config, LoadError};
 use crate::demo::{self, DemoOptions};
+use crate::host_check;
 use crate::lifecycle::{membership, run};
 use crate::parts::{Parts, Product};
 use crate::system::file_owner;
@@ -356,7 +358,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
         Command::Run(args) if args.handover => {
             Ok(run::run_successor(&args.config.config, args.stop_with, parts).await?)
         }
-        Command::Run(args) => Ok(run::run(load(&args.config.config)?, args.stop_with, parts).await?),
+        Command::Run(args) => Ok(run::run(Config::load(&args.config.config)?, args.stop_with, parts).await?),
         Command::Init(args) => init(args).await,
         Command::Join(args) => join(args).await,
         Command::Invite(args) => {
@@ -397,9 +399,9 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             let file = args.config.config.display();
             print(&format!("# {file} is valid. Effective configuration:\n{effective}"))
         }
-        Command::CheckHost(args) if args.host.explain => print(&check_host::explain()),
+        Command::CheckHost(args) if args.host.explain => print(&host_check::explain()),
         Command::CheckHost(args) => {
-            let report = check_host::Report::of(&config_or_default(args.config.as_deref())?).await;
+            let report = host_check::Report::of(&config_or_default(args.config.as_deref())?).await;
             print(&if args.host.json { report.json() } else { report.text() })?;
             Ok(report.result()?)
         }

@@ -3,12 +3,14 @@
 //! Every error is reported, with file, line, column, key and rule. Nothing is bound or written until the whole file is
 //! valid.
 
+mod backup;
 mod effective;
 mod environment;
 mod error;
 pub(crate) mod keys;
 mod raft;
 mod reader;
+mod syslog;
 mod value;
 
 use std::collections::BTreeMap;
@@ -20,10 +22,12 @@ use std::time::Duration;
 use guideway_dataplane::Driver;
 use tracing_subscriber::filter::Targets;
 
+pub use self::backup::BackupSchedule;
 pub use self::effective::{Effective, explain};
 pub use self::error::{Fault, Faults};
 pub use self::raft::Raft;
 use self::reader::Reader;
+pub use self::syslog::{Syslog, SyslogCollector, SyslogTransport};
 
 /// A valid configuration of one node.
 #[derive(Clone, Debug, PartialEq)]
@@ -60,6 +64,10 @@ pub struct Config {
     pub dns: Dns,
     /// Access log settings.
     pub access_log: AccessLog,
+    /// Settings of the logs that go to syslog.
+    pub syslog: Syslog,
+    /// Scheduled backups, if any.
+    pub backup: Option<BackupSchedule>,
     /// Process log settings.
     pub log: Log,
     /// How long a start waits for a leader before it serves the last plan known committed.
@@ -146,6 +154,8 @@ pub struct AccessLog {
     pub target: AccessLogTarget,
     /// Whether a session's start is written too, not only its end.
     pub open_lines: bool,
+    /// The collector that gets every line too.
+    pub syslog: Option<SyslogCollector>,
 }
 
 /// Where access log lines go.
@@ -172,6 +182,8 @@ pub struct Audit {
     pub queue: u32,
     /// How long an API write waits for room in the queue.
     pub patience: Duration,
+    /// The collector that gets every line too.
+    pub syslog: Option<SyslogCollector>,
 }
 
 /// Where audit lines go.
@@ -243,7 +255,8 @@ impl Config {
     pub fn parse(file: &Path, text: &str) -> Result<(Config, Effective), Faults> {
         let mut reader = Reader::new(file, text)?;
         let config = read(&mut reader);
-        if config.is_some() {
+        if let Some(valid) = &config {
+            syslog::refuse_unused(&mut reader, valid);
             refuse_shared_addresses(&mut reader, config.as_ref());
             refuse_plain_http_off_loopback(&mut reader, config.as_ref());
         }
@@ -287,9 +300,10 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let forwarding_max_flows = reader.read(&keys::FORWARDING_MAX_FLOWS, value::forwarded_flows);
     let name_servers = reader.read(&keys::DNS_SERVERS, value::name_servers);
     let keep_names = reader.read(&keys::DNS_KEEP, value::keep_names);
-    let access_target = reader.read(&keys::ACCESS_LOG_TO, value::access_log_target);
-    let open_lines = reader.read(&keys::ACCESS_LOG_OPEN_LINES, value::boolean);
+    let access_log = read_access_log(reader);
     let audit = read_audit(reader);
+    let syslog = Syslog::read(reader);
+    let backup = BackupSchedule::read(reader);
     let level = reader.read(&keys::LOG_LEVEL, value::log_level);
     let format = reader.read(&keys::LOG_FORMAT, value::log_format);
     let start_wait = reader.read(&keys::START_WAIT, value::start_wait);
@@ -319,10 +333,9 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
             servers: name_servers?,
             keep: keep_names?,
         },
-        access_log: AccessLog {
-            target: access_target?,
-            open_lines: open_lines?,
-        },
+        access_log: access_log?,
+        syslog: syslog?,
+        backup: backup?,
         log: Log {
             level: level?,
             format: format?,
@@ -391,18 +404,31 @@ fn read_data(reader: &mut Reader<'_>) -> Option<Data> {
     })
 }
 
+fn read_access_log(reader: &mut Reader<'_>) -> Option<AccessLog> {
+    let target = reader.read(&keys::ACCESS_LOG_TO, value::access_log_target);
+    let open_lines = reader.read(&keys::ACCESS_LOG_OPEN_LINES, value::boolean);
+    let syslog = reader.read(&keys::ACCESS_LOG_SYSLOG, syslog::collector);
+    Some(AccessLog {
+        target: target?,
+        open_lines: open_lines?,
+        syslog: syslog?,
+    })
+}
+
 fn read_audit(reader: &mut Reader<'_>) -> Option<Audit> {
     let target = reader.read(&keys::AUDIT_TO, value::audit_target);
     let max_bytes = reader.read(&keys::AUDIT_MAX_BYTES, value::audit_bytes);
     let kept_files = reader.read(&keys::AUDIT_KEPT_FILES, value::audit_files);
-    let queue = reader.read(&keys::AUDIT_QUEUE, value::audit_queue);
+    let queue = reader.read(&keys::AUDIT_QUEUE, value::queue_length);
     let patience = reader.read(&keys::AUDIT_PATIENCE, value::audit_patience);
+    let syslog = reader.read(&keys::AUDIT_SYSLOG, syslog::collector);
     Some(Audit {
         target: target?,
         max_bytes: max_bytes?,
         kept_files: kept_files?,
         queue: queue?,
         patience: patience?,
+        syslog: syslog?,
     })
 }
 

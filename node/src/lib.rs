@@ -14,6 +14,7 @@ mod data_path;
 mod demo;
 #[cfg(test)]
 mod fixture;
+mod host_check;
 pub mod lifecycle;
 pub mod parts;
 mod rpc;

@@ -33,6 +33,7 @@ use crate::data_path::DataPath;
 use crate::data_path::forwarding::Forwarding;
 use crate::telemetry::exporter::ExporterError;
 use crate::telemetry::readiness::Readiness;
+use crate::telemetry::syslog::{SyslogError, SyslogSinks};
 
 pub use self::stop::StopReport;
 pub use self::upgrade::take_over::TakeOverError;
@@ -47,6 +48,7 @@ pub struct Node {
     forwarding: Arc<Forwarding>,
     data_path: DataPath,
     readiness: Readiness,
+    syslog: SyslogSinks,
     workers: Tasks,
     servers: Tasks,
     shutdown_deadline: Duration,
@@ -80,6 +82,9 @@ pub enum StartError {
     /// The audit log cannot be opened.
     #[error(transparent)]
     Audit(#[from] guideway_api::AuditError),
+    /// Syslog failed to start.
+    #[error(transparent)]
+    Syslog(#[from] SyslogError),
     /// The API's address cannot be bound.
     #[error("cannot bind api.listen {address}: {source}")]
     ApiBind {

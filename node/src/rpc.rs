@@ -5,6 +5,7 @@
 //! in time, and lists the missing nodes.
 
 mod client;
+pub(crate) mod diagnostics;
 mod phase;
 mod rebalance;
 mod rollout;
@@ -15,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use guideway_api::ports::{AuditPage, AuditQuery, RolloutQuery, RouteObservation};
+use guideway_api::ports::{AuditPage, AuditQuery, DiagnosticFiles, RolloutQuery, RouteObservation};
 use guideway_consensus::Consensus;
 use guideway_duties::rebalance::{Closes, NodeCount};
 use guideway_model::health::{Met, Watched};
@@ -72,6 +73,8 @@ pub(crate) enum RpcRequest {
     Deeds,
     /// Lines of its audit log.
     AuditLines(AuditQuery),
+    /// Its part of a support bundle.
+    Diagnostics,
     /// The last probe result and the ejections of an endpoint.
     Met(Watched),
     /// Its traffic statistics.
@@ -113,6 +116,7 @@ pub(crate) enum RpcResponse {
     Deeds(Vec<Deed>),
     /// Lines of its audit log; `None` if it keeps none.
     AuditLines(Option<AuditPage>),
+    Diagnostics(DiagnosticFiles),
     /// The last probe result and the ejections of an endpoint.
     Met(Met),
     /// One element for each key of the query.

@@ -9,6 +9,7 @@ pub(crate) mod notify;
 pub(crate) mod old_processes;
 pub(crate) mod parent_watch;
 pub(crate) mod process;
+pub(crate) mod recent_log;
 pub(crate) mod routing;
 pub(crate) mod sections;
 pub(crate) mod signals;

@@ -1,9 +1,11 @@
-//! Metrics, readiness, and reports to the cluster.
+//! Metrics, readiness, syslog, and reports to the cluster.
 
+pub(crate) mod backup_metrics;
 pub(crate) mod collector;
 pub(crate) mod exporter;
 pub(crate) mod metrics;
 pub(crate) mod readiness;
 pub(crate) mod reference;
 pub(crate) mod reporter;
+pub(crate) mod syslog;
 pub(crate) mod user_events;

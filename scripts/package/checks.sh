@@ -53,6 +53,12 @@ route() {
   echo 'ok: a route carries traffic'
 }
 
+audit_log() {
+  eventually 30 grep '"event":"write"' /var/log/guideway/audit.log
+  [[ ! -e /var/lib/guideway/audit.log ]]
+  echo 'ok: the audit log is apart from the keys'
+}
+
 purge() {
   dpkg --purge guideway
   [[ ! -e /usr/bin/guideway && -e $config && -e /var/lib/guideway/admin.kubeconfig ]]
@@ -78,6 +84,7 @@ in_chroot() {
   eventually 30 grep '"event":"close"' /var/log/guideway/access.log
   [[ $(</test/node.log) != *'"event":"close"'* ]]
   echo 'ok: the access log goes to its file'
+  audit_log
   purge
 }
 
@@ -118,6 +125,15 @@ watchdog() {
   echo 'ok: the watchdog restarts a frozen node'
 }
 
+backup_and_support_bundle() {
+  printf '\n[backup]\ninterval = "1h"\n' >>"$config"
+  systemctl reload guideway
+  eventually 30 guideway backup verify /var/lib/guideway-backups --identity /var/lib/guideway/identity
+  guideway support-bundle --to /test/bundle.tar.gz
+  tar -xzOf /test/bundle.tar.gz guideway-support/nodes/box-1/{check-host.txt,network/interfaces.txt} >/dev/null
+  echo 'ok: scheduled backups and support bundles work in the sandbox'
+}
+
 under_systemd() {
   install_and_init
   [[ $(</proc/sys/net/ipv4/ip_local_port_range) == 10240*65535 ]]
@@ -137,6 +153,8 @@ under_systemd() {
   hands_over dpkg --install /test/2.deb
   failed_upgrade
   exec 3>&-
+  audit_log
+  backup_and_support_bundle
   watchdog
   purge
   [[ $(property ActiveState) == inactive ]]

@@ -90,6 +90,7 @@ pub(crate) enum EntryType {
     SignOut,
     SignInFailed,
     LeftOut,
+    SupportBundle,
 }
 
 /// Outcome of an audited request.

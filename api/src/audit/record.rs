@@ -24,6 +24,8 @@ pub(crate) enum Event {
     Write,
     /// A backup, which reads all data.
     Backup,
+    /// A support bundle, which reads all logs.
+    SupportBundle,
     /// Authorization was denied.
     Refused,
     /// A dashboard signed in.
@@ -53,13 +55,14 @@ impl Record {
                 address: caller.source.map(|source| limit_key(source.ip())),
             },
             droppable: match event {
-                Event::Write | Event::Backup => false,
+                Event::Write | Event::Backup | Event::SupportBundle => false,
                 Event::Refused | Event::SignIn | Event::SignOut | Event::SignInFailed => true,
             },
         };
         record.entry.event = Some(match event {
             Event::Write => EntryType::Write,
             Event::Backup => EntryType::Backup,
+            Event::SupportBundle => EntryType::SupportBundle,
             Event::Refused => EntryType::Refused,
             Event::SignIn => EntryType::SignIn,
             Event::SignOut => EntryType::SignOut,

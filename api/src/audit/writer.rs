@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
+use super::AuditSink;
 use super::file::RotatedFile;
 use super::rate_limit::RateLimiter;
 use super::record::Record;
@@ -18,6 +19,7 @@ const WINDOW: Duration = Duration::from_secs(600);
 /// Writes queued lines to the file, and the drop counts after each window.
 pub(super) struct Writer {
     file: RotatedFile,
+    sink: Option<AuditSink>,
     queue: mpsc::Receiver<String>,
     limiter: Arc<RateLimiter>,
     node: String,
@@ -36,12 +38,14 @@ impl Wake for Unpark {
 impl Writer {
     pub(super) fn new(
         file: RotatedFile,
+        sink: Option<AuditSink>,
         queue: mpsc::Receiver<String>,
         limiter: Arc<RateLimiter>,
         node: String,
     ) -> Writer {
         Writer {
             file,
+            sink,
             queue,
             limiter,
             node,
@@ -78,6 +82,9 @@ impl Writer {
     }
 
     fn write(&mut self, line: &str) {
+        if let Some(sink) = &self.sink {
+            sink(line);
+        }
         match self.file.append(line) {
             Ok(()) => {
                 metrics::audit_written(line.lines().count());

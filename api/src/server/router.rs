@@ -18,6 +18,7 @@ use crate::audit::{Event, Record};
 use crate::auth::oidc::sign_in;
 use crate::auth::{login, middleware};
 use crate::context::{Options, Server};
+use crate::http::blocking::blocking;
 use crate::http::errors::read_failed;
 use crate::http::query::Parameters;
 use crate::http::status::Status;
@@ -29,6 +30,7 @@ use crate::server::{dispatch, health};
 use crate::ui;
 
 const BACKUP: &str = "/backup";
+const SUPPORT_BUNDLE: &str = "/support-bundle";
 
 type Shared = State<Arc<Server>>;
 
@@ -69,6 +71,7 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
         .route("/ui/{*name}", get(ui::file))
         .route("/metrics", get(metrics_text))
         .route(BACKUP, get(backup))
+        .route(SUPPORT_BUNDLE, get(support_bundle))
         .fallback(no_such_path)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(axum::middleware::from_fn_with_state(
@@ -181,6 +184,20 @@ async fn backup(State(server): Shared, Extension(caller): Extension<Arc<Caller>>
     let binary = HeaderValue::from_static("application/octet-stream");
     response.headers_mut().insert(CONTENT_TYPE, binary);
     Ok(response)
+}
+
+/// Returns every node's diagnostics. Of the built-in roles only `cluster-admin` may, because logs cover all namespaces.
+async fn support_bundle(
+    State(server): Shared,
+    Extension(caller): Extension<Arc<Caller>>,
+) -> Result<Response<Body>, Status> {
+    let _permit = server.admit_request(&caller)?;
+    let slot = server.audit.admit().await?;
+    let nodes = server.cluster.diagnostics().await;
+    let body = blocking(move || serde_json::to_vec(&nodes).unwrap_or_default()).await?;
+    let record = Record::of(Event::SupportBundle, &caller).on_path("get", SUPPORT_BUNDLE);
+    slot.write(record.done(StatusCode::OK));
+    Ok(response::stream(Body::from(body)))
 }
 
 async fn alive(uri: Uri) -> Response<Body> {

@@ -1,4 +1,4 @@
-//! Backup authorization and contents.
+//! Backup contents, and the authorization of backups and support bundles.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::client::Client;
 use crate::cluster::{MemoryCluster, Server};
 
 #[tokio::test]
-async fn backup_requires_cluster_admin() {
+async fn backup_and_support_bundle_require_cluster_admin() {
     let cluster = Arc::new(MemoryCluster::new());
     let server = Server::serving(Arc::clone(&cluster), Limits::default()).await;
     let root = Client::new(server.address);
@@ -25,10 +25,16 @@ async fn backup_requires_cluster_admin() {
         });
         let bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
         root.post(bindings, &binding).await.expect(201);
-        let code = Client::signed_in(server.address, &token).get("/backup").await.status;
-        assert_eq!(code, if role == "cluster-admin" { 200 } else { 403 }, "{role}");
+        for path in ["/backup", "/support-bundle"] {
+            let code = Client::signed_in(server.address, &token).get(path).await.status;
+            assert_eq!(code, if role == "cluster-admin" { 200 } else { 403 }, "{role} {path}");
+        }
     }
     Client::anonymous(server.address).get("/backup").await.expect(401);
+    Client::anonymous(server.address)
+        .get("/support-bundle")
+        .await
+        .expect(401);
     root.send(Method::POST, "/backup", &[], "").await.expect(405);
 }
 

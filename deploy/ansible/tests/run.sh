@@ -114,6 +114,7 @@ forms_a_cluster() {
   play -vvv
   [[ $(live_nodes) == 3 ]]
   fails logged gwj1_
+  on 1 'test -s /var/log/guideway/audit.log && test ! -e /var/lib/guideway/audit.log'
   for number in 1 2 3; do
     exec {descriptor}<>"/dev/tcp/192.0.2.$number/7"
     connections+=("$descriptor")

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use guideway_model::meta::{Condition, ConditionStatus};
+use guideway_model::meta::Condition;
 use guideway_model::resource::{AddressUserKind, FloatingAddress};
 use hyper::StatusCode;
 use serde_json::Value;
 
-use crate::client::addresses::{GROUP, list};
+use crate::client::addresses::{GROUP, failures, list};
 use crate::client::{self, Access, Client, RequestError};
 use crate::text::columns;
 
@@ -63,12 +63,6 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<String, Addres
         }),
         Task::Move { address, to, dry_run } => move_address(&client, address.to_canonical(), to, dry_run).await,
     }
-}
-
-/// The conditions of an address that are not True.
-pub(crate) fn failures(address: &FloatingAddress) -> impl Iterator<Item = &Condition> {
-    let conditions = address.status.conditions.iter();
-    conditions.filter(|condition| condition.status != ConditionStatus::True)
 }
 
 /// One row for each address, then their problems.

@@ -1,5 +1,7 @@
 //! `guideway backup` and `guideway restore`.
 
+pub(super) mod verify;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

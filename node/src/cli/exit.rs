@@ -10,9 +10,9 @@ use crate::admin_kubeconfig::AdminError;
 use crate::cli::address::AddressError;
 use crate::cli::apply::ApplyError;
 use crate::cli::backup::BackupCommandError;
+use crate::cli::backup::verify::VerifyError;
 use crate::cli::ban::BanError;
 use crate::cli::bgp_config::BgpError;
-use crate::cli::check_host::HostError;
 use crate::cli::delete::DeleteError;
 use crate::cli::drain::DrainError;
 use crate::cli::egress_policy::PolicyError;
@@ -30,6 +30,7 @@ use crate::cli::selection::SelectionError;
 use crate::cli::sessions::SessionsError;
 use crate::cli::setup::SetupError;
 use crate::cli::status::StatusError;
+use crate::cli::support_bundle::SupportBundleError;
 use crate::cli::tenant::TenantError;
 use crate::cli::tokens::TokensError;
 use crate::cli::upgrade::UpgradeError;
@@ -37,11 +38,13 @@ use crate::client::AccessError;
 use crate::client::RequestError;
 use crate::config::LoadError;
 use crate::demo::DemoError;
+use crate::host_check::HostError;
 use crate::lifecycle::StartError;
 use crate::lifecycle::membership::{InitError, JoinError, KubeconfigError};
 use crate::lifecycle::run::RunError;
 use crate::system::file_owner::OwnerError;
 use crate::telemetry::exporter::ExporterError;
+use crate::telemetry::syslog::SyslogError;
 
 const FAILED: u8 = 1;
 const USAGE: u8 = 2;
@@ -88,6 +91,10 @@ pub(super) enum Failure {
     Beside(#[from] BesideError),
     #[error(transparent)]
     Backup(#[from] BackupCommandError),
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
+    #[error(transparent)]
+    SupportBundle(#[from] SupportBundleError),
     #[error(transparent)]
     Recover(#[from] RecoverCommandError),
     #[error(transparent)]
@@ -181,9 +188,10 @@ impl Failure {
             Failure::Bgp(_) => USAGE,
             Failure::Login(error) => login_code(error),
             Failure::Access(_) => CONFIGURATION,
-            Failure::Backup(BackupCommandError::Request(_)) => CLUSTER,
+            Failure::Backup(BackupCommandError::Request(_))
+            | Failure::SupportBundle(SupportBundleError::Request(_)) => CLUSTER,
             Failure::Backup(BackupCommandError::Directory(_) | BackupCommandError::Restore(_)) => DATA_DIRECTORY,
-            Failure::Backup(_) => FAILED,
+            Failure::Backup(_) | Failure::Verify(_) | Failure::SupportBundle(_) => FAILED,
             Failure::Recover(RecoverCommandError::NotConfirmed) => FAILED,
             Failure::Recover(RecoverCommandError::Directory(_) | RecoverCommandError::Stopped(_)) => DATA_DIRECTORY,
             Failure::Recover(RecoverCommandError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => {
@@ -242,6 +250,7 @@ fn login_code(error: &LoginError) -> u8 {
 fn start_code(error: &StartError) -> u8 {
     match error {
         StartError::ApiBind { .. } | StartError::Metrics(ExporterError::Bind { .. }) => ADDRESS,
+        StartError::Syslog(SyslogError::Tls(_)) => CONFIGURATION,
         StartError::Consensus(error) => match error {
             ConsensusStartError::Bind { .. } => ADDRESS,
             ConsensusStartError::NotInitialised { .. }

@@ -1,4 +1,4 @@
-//! Maintenance commands: backup, recovery, certificates and kubeconfigs.
+//! Maintenance commands: backup, recovery, certificates, kubeconfigs and support bundles.
 
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,7 @@ use super::output::{self, print};
 use super::{ConfigArg, DEFAULT_CONFIG, ServerArgs, access, load, with_owner_restored};
 use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
 use crate::cli::recover::{RecoverCommandError, Survivor};
+use crate::cli::support_bundle::{self, SupportBundleArgs};
 use crate::cli::{backup, recover};
 use crate::config::Config;
 use crate::lifecycle::membership;
@@ -31,18 +32,31 @@ pub(super) enum Task {
     },
     /// Regenerate admin.kubeconfig with a context for each node; run it on the host of a running member
     Kubeconfig(KubeconfigArgs),
+    /// Collect the configuration, status, logs and network state of all nodes, without credentials; requires the
+    /// cluster-admin role
+    SupportBundle(SupportBundleArgs),
 }
 
 #[derive(Debug, Args)]
+// The flags that select a node are global elsewhere, but `verify` would ignore them.
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, mut_args = |flag| flag.global(false))]
 pub(super) struct BackupArgs {
+    #[command(subcommand)]
+    task: Option<BackupTask>,
     #[command(flatten)]
     server: ServerArgs,
     /// Output file, created with mode 0600
-    #[arg(long, value_name = "FILE")]
-    to: PathBuf,
+    #[arg(long, value_name = "FILE", required = true)]
+    to: Option<PathBuf>,
     /// Read the data directory of the stopped node given by --config instead of calling the API
     #[arg(long)]
     stopped: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupTask {
+    /// Prove that a backup restores, by restoring it into a temporary directory; contacts no node
+    Verify(backup::verify::VerifyArgs),
 }
 
 #[derive(Debug, Args)]
@@ -81,15 +95,8 @@ pub(super) enum CertsTask {
 
 pub(super) async fn execute(task: Task) -> Result<(), Failure> {
     match task {
-        Task::Backup(args) => {
-            let header = if args.stopped {
-                let config = load(args.server.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG)))?;
-                with_owner_restored(&config, backup::of_stopped(&config, &args.to).await)?
-            } else {
-                backup::of_running(access(&args.server)?, &args.to).await?
-            };
-            print(&output::backed_up(&args.to, &header))
-        }
+        Task::Backup(args) => back_up(args).await,
+        Task::SupportBundle(args) => support_bundle::execute(args).await,
         Task::Restore(args) => {
             let config = load(&args.config.config)?;
             let (node, header) = with_owner_restored(&config, backup::restore(&config, &args.restore).await)?;
@@ -129,6 +136,21 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
             print(&format!("wrote {} with a context for each node\n", path.display()))
         }
     }
+}
+
+async fn back_up(args: BackupArgs) -> Result<(), Failure> {
+    if let Some(BackupTask::Verify(args)) = args.task {
+        return print(&Box::pin(backup::verify::verify(args)).await?);
+    }
+    // Required without a subcommand.
+    let to = args.to.unwrap_or_default();
+    let header = if args.stopped {
+        let config = load(args.server.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG)))?;
+        with_owner_restored(&config, backup::of_stopped(&config, &to).await)?
+    } else {
+        backup::of_running(access(&args.server)?, &to).await?
+    };
+    print(&output::backed_up(&to, &header))
 }
 
 /// Prints the recovery preview, and recovers if `--yes` was given.

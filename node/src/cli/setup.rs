@@ -19,6 +19,10 @@ use crate::config::{Config, keys};
 const API_PORT: u16 = 7443;
 const PEER_PORT: u16 = 7444;
 
+/// The directories that the systemd unit provides for data and for logs.
+const SYSTEM_DATA_DIR: &str = "/var/lib/guideway";
+const SYSTEM_AUDIT_LOG: &str = "/var/log/guideway/audit.log";
+
 /// Where the configuration of a new node comes from.
 #[derive(Debug, Args)]
 pub(super) struct SetupArgs {
@@ -33,6 +37,10 @@ pub(super) struct SetupArgs {
     /// Data directory to write into the configuration file. Default: /var/lib/guideway
     #[arg(long, value_name = "DIRECTORY", requires = "name")]
     data_dir: Option<String>,
+    /// Audit log to write into the configuration file. Default: /var/log/guideway/audit.log, or with another data
+    /// directory audit.log in that
+    #[arg(long, value_name = "FILE", requires = "name")]
+    audit_log: Option<String>,
 }
 
 /// Why the flags give no configuration file.
@@ -64,12 +72,13 @@ impl SetupArgs {
             None => (load(&path)?, None),
             Some((name, address)) => {
                 let address = address.to_canonical();
-                let text = file_text(&name, address, self.data_dir.as_deref());
+                let text = file_text(&name, address, self.data_dir.as_deref(), self.audit_log.as_deref());
                 let wanted = validate(&path, &text)?;
                 UdpSocket::bind((address, 0)).map_err(|source| SetupError::NotLocal { address, source })?;
                 if path.exists() {
                     let existing = load(&path)?;
-                    if let Some(flag) = difference(&existing, &wanted, self.data_dir.is_some()) {
+                    let given = (self.data_dir.is_some(), self.audit_log.is_some());
+                    if let Some(flag) = difference(&existing, &wanted, given) {
                         return Err(SetupError::Conflict { path, flag }.into());
                     }
                     (existing, None)
@@ -95,12 +104,17 @@ impl Setup {
     }
 }
 
-fn file_text(name: &str, address: IpAddr, data_dir: Option<&str>) -> String {
+fn file_text(name: &str, address: IpAddr, data_dir: Option<&str>, audit_log: Option<&str>) -> String {
     let quoted = |text: &str| toml::Value::String(text.to_owned()).to_string();
+    // Whoever collects the audit log should not need access to the CA key. With another data directory the node may be
+    // unable to write to /var/log.
+    let is_system = data_dir.is_none_or(|path| Path::new(path) == Path::new(SYSTEM_DATA_DIR));
+    let audit_log = audit_log.or(is_system.then_some(SYSTEM_AUDIT_LOG));
+    let audit = audit_log.map_or_else(String::new, |path| format!("\n[audit]\nto = {}\n", quoted(path)));
     let data_dir = data_dir.map_or_else(String::new, |path| format!("data_dir = {}\n", quoted(path)));
     format!(
         "# `guideway check-config --explain` describes every key.\n\
-         name = {name}\n{data_dir}\n[peer]\nlisten = \"{peer}\"\n\n[api]\nlisten = \"{api}\"\n",
+         name = {name}\n{data_dir}\n[peer]\nlisten = \"{peer}\"\n\n[api]\nlisten = \"{api}\"\n{audit}",
         name = quoted(name),
         peer = SocketAddr::new(address, PEER_PORT),
         api = SocketAddr::new(address, API_PORT),
@@ -122,6 +136,7 @@ fn validate(path: &Path, text: &str) -> Result<Config, SetupError> {
     let flags = [
         (keys::NAME.name, "--name"),
         (keys::DATA_DIR.name, "--data-dir"),
+        (keys::AUDIT_TO.name, "--audit-log"),
         (keys::PEER_LISTEN.name, "--address"),
         (keys::API_LISTEN.name, "--address"),
     ];
@@ -131,13 +146,15 @@ fn validate(path: &Path, text: &str) -> Result<Config, SetupError> {
 }
 
 /// The first flag that an existing file contradicts.
-fn difference(existing: &Config, wanted: &Config, has_data_dir: bool) -> Option<&'static str> {
+fn difference(existing: &Config, wanted: &Config, (has_data_dir, has_audit_log): (bool, bool)) -> Option<&'static str> {
     if existing.name != wanted.name {
         Some("--name")
     } else if existing.peer_listen.ip() != wanted.peer_listen.ip() {
         Some("--address")
     } else if has_data_dir && existing.data_dir != wanted.data_dir {
         Some("--data-dir")
+    } else if has_audit_log && existing.audit.target != wanted.audit.target {
+        Some("--audit-log")
     } else {
         None
     }
@@ -163,5 +180,26 @@ fn write_error(path: &Path, source: io::Error) -> SetupError {
     SetupError::Write {
         path: path.to_owned(),
         source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::AuditTarget;
+
+    #[test]
+    fn new_system_installation_keeps_audit_log_apart_from_keys() {
+        let file = |path: &str| AuditTarget::File(path.into());
+        for (data_dir, audit_log, expected) in [
+            (None, None, file(SYSTEM_AUDIT_LOG)),
+            (Some("/var/lib/guideway/"), None, file(SYSTEM_AUDIT_LOG)),
+            (Some("/srv/data"), None, AuditTarget::DataDir),
+            (Some("/srv/data"), Some("/srv/audit.log"), file("/srv/audit.log")),
+        ] {
+            let text = file_text("a", IpAddr::from([192, 0, 2, 1]), data_dir, audit_log);
+            let config = validate(Path::new("node.toml"), &text).expect("valid");
+            assert_eq!(config.audit.target, expected, "{text}");
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Reads floating addresses and their pools.
 
+use guideway_model::meta::{Condition, ConditionStatus};
 use guideway_model::resource::FloatingAddress;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
@@ -24,6 +25,12 @@ pub(crate) async fn visible(client: &Client) -> Result<Vec<FloatingAddress>, Req
         }) => Ok(Vec::new()),
         listed => listed,
     }
+}
+
+/// The conditions of an address that are not True.
+pub(crate) fn failures(address: &FloatingAddress) -> impl Iterator<Item = &Condition> {
+    let conditions = address.status.conditions.iter();
+    conditions.filter(|condition| condition.status != ConditionStatus::True)
 }
 
 /// The objects of a cluster-scoped kind of Guideway's own group.

@@ -1,6 +1,13 @@
 //! The default, rule and description of every configuration key. The parser, its errors and `check-config --explain`
 //! all use this list.
 
+mod export;
+
+pub(crate) use self::export::{
+    ACCESS_LOG_SYSLOG, AUDIT_SYSLOG, BACKUP_DIRECTORY, BACKUP_INTERVAL, BACKUP_KEPT_FILES, SYSLOG_CA_FILE,
+    SYSLOG_CERTIFICATE_FILE, SYSLOG_FACILITY, SYSLOG_KEY_FILE, SYSLOG_QUEUE,
+};
+
 /// One key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Key {
@@ -107,7 +114,8 @@ pub(crate) const AUDIT_TO: Key = Key {
     default: Some("\"data_dir\""),
     rule: "\"off\", \"data_dir\" for audit.log in data_dir, or the absolute path of a file",
     meaning: "Destination of the audit log: one JSON line for each write, session close and drain through the API \
-        and, rate-limited, for failed authentication and denied requests.",
+        and, rate-limited, for failed authentication and denied requests. `guideway init` and `guideway join` \
+        set it to /var/log/guideway/audit.log.",
 };
 
 pub(crate) const AUDIT_MAX_BYTES: Key = Key {
@@ -423,11 +431,21 @@ pub(crate) const ALL: &[&Key] = &[
     &DNS_KEEP,
     &ACCESS_LOG_TO,
     &ACCESS_LOG_OPEN_LINES,
+    &ACCESS_LOG_SYSLOG,
     &AUDIT_TO,
     &AUDIT_MAX_BYTES,
     &AUDIT_KEPT_FILES,
     &AUDIT_QUEUE,
     &AUDIT_PATIENCE,
+    &AUDIT_SYSLOG,
+    &SYSLOG_FACILITY,
+    &SYSLOG_QUEUE,
+    &SYSLOG_CA_FILE,
+    &SYSLOG_CERTIFICATE_FILE,
+    &SYSLOG_KEY_FILE,
+    &BACKUP_INTERVAL,
+    &BACKUP_DIRECTORY,
+    &BACKUP_KEPT_FILES,
     &LOG_LEVEL,
     &LOG_FORMAT,
     &START_WAIT,

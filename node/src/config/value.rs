@@ -85,12 +85,23 @@ pub(super) fn audit_files(value: &DeValue<'_>) -> Option<u32> {
     number(value, 0, 1000)
 }
 
-pub(super) fn audit_queue(value: &DeValue<'_>) -> Option<u32> {
+pub(super) fn queue_length(value: &DeValue<'_>) -> Option<u32> {
     number(value, 1, 1_000_000)
 }
 
 pub(super) fn audit_patience(value: &DeValue<'_>) -> Option<Duration> {
     duration(value, Duration::from_millis(1), MINUTE)
+}
+
+pub(super) fn backup_interval(value: &DeValue<'_>) -> Option<Option<Duration>> {
+    match value.as_str()? {
+        "off" => Some(None),
+        _ => duration(value, Duration::from_secs(1), 30 * DAY).map(Some),
+    }
+}
+
+pub(super) fn backup_files(value: &DeValue<'_>) -> Option<u32> {
+    number(value, 1, 10_000)
 }
 
 pub(super) fn reachable(value: &DeValue<'_>) -> Option<SocketAddr> {

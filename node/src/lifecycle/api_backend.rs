@@ -9,7 +9,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundClosed, FoundDeeds,
-    FoundProbes, FoundRollout, FoundStats, Probes, ProposeFailure, ReadFailure, ReadinessCheck, RolloutQuery,
+    FoundProbes, FoundRollout, FoundStats, NodeDiagnostics, Probes, ProposeFailure, ReadFailure, ReadinessCheck,
+    RolloutQuery,
 };
 use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
 use guideway_model::health::Watched;
@@ -25,7 +26,7 @@ use tokio::sync::watch;
 use crate::controllers::rebalances;
 use crate::data_path::DataPath;
 use crate::parts::Parts;
-use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
+use crate::rpc::{RpcClient, RpcRequest, RpcResponse, diagnostics};
 use crate::telemetry::readiness::Readiness;
 use crate::telemetry::user_events::UserEventLog;
 
@@ -180,6 +181,10 @@ impl Cluster for ConsensusCluster {
 
     fn traffic_stats(&self, query: StatsQuery) -> BoxFuture<'_, FoundStats> {
         traffic::stats(&self.rpc, query).boxed()
+    }
+
+    fn diagnostics(&self) -> BoxFuture<'_, Vec<NodeDiagnostics>> {
+        diagnostics::of_all_nodes(&self.consensus).boxed()
     }
 
     fn preview_rebalance(&self, rebalance: Rebalance) -> BoxFuture<'_, RebalanceStatus> {

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use guideway_dataplane::DataPlane;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::config::{Config, LoadError};
+use crate::config::{Config, Effective, LoadError};
 use crate::lifecycle::node_info::VERSION;
 use crate::lifecycle::upgrade::CONTROL_SOCKET;
 use crate::lifecycle::upgrade::control::{self, ControlSocket, Request, Response};
@@ -57,7 +57,11 @@ struct StopTriggers {
 }
 
 /// Runs a node until SIGTERM or SIGINT; a second one ends the shutdown at once.
-pub(crate) async fn run(config: Config, stop_with: Option<i32>, parts: Arc<dyn Parts>) -> Result<(), RunError> {
+pub(crate) async fn run(
+    config: (Config, Effective),
+    stop_with: Option<i32>,
+    parts: Arc<dyn Parts>,
+) -> Result<(), RunError> {
     Box::pin(run_after(config, stop_with, parts, None)).await
 }
 
@@ -69,14 +73,14 @@ pub(crate) async fn run_successor(
 ) -> Result<(), RunError> {
     let channel = take_over::channel().map_err(StartError::from)?;
     let result = match Config::load(config) {
-        Ok((config, _)) => Box::pin(run_after(config, stop_with, parts, Some(&channel))).await,
+        Ok(config) => Box::pin(run_after(config, stop_with, parts, Some(&channel))).await,
         Err(error) => Err(error.into()),
     };
     result.inspect_err(|error| take_over::report(&channel, error.to_string()))
 }
 
 async fn run_after(
-    config: Config,
+    (config, effective): (Config, Effective),
     stop_with: Option<i32>,
     parts: Arc<dyn Parts>,
     old_process: Option<&Channel>,
@@ -98,7 +102,7 @@ async fn run_after(
     let predecessor = old_process.map(|channel| Predecessor::handshake(channel, &config, parts.clone()));
     let mut predecessor = predecessor.transpose().map_err(StartError::from)?;
     let mut node = tokio::select! {
-        node = Box::pin(Node::start_after(&config, parts, predecessor.as_mut())) => node?,
+        node = Box::pin(Node::start_after(&config, Some(&effective), parts, predecessor.as_mut())) => node?,
         signal = triggers.stop.next() => {
             tracing::info!(signal, "stopped during startup");
             return Ok(());

@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::upgrade::take_over::Predecessor;
 use super::upgrade::{API_SOCKET, METRICS_SOCKET, PEER_SOCKET};
 use super::{Node, StartError, Tasks, api};
-use crate::config::Config;
+use crate::config::{Config, Effective};
 use crate::lifecycle::api_backend::ConsensusCluster;
 use crate::parts::Parts;
 use crate::rpc::Phase;
@@ -43,13 +43,14 @@ impl Node {
     /// # Errors
     /// A component failed to start. Those started before it have been dropped.
     pub async fn start(config: &Config, parts: Arc<dyn Parts>) -> Result<Node, StartError> {
-        Box::pin(Node::start_after(config, parts, None)).await
+        Box::pin(Node::start_after(config, None, parts, None)).await
     }
 
     /// [`Node::start`], taking over from the old process of an upgrade if there is one. Until that has committed, this
     /// one accepts no connection and runs no controller but the planner.
     pub(super) async fn start_after(
         config: &Config,
+        effective: Option<&Effective>,
         parts: Arc<dyn Parts>,
         mut predecessor: Option<&mut Predecessor<'_>>,
     ) -> Result<Node, StartError> {
@@ -59,14 +60,14 @@ impl Node {
         let old_peer = inherit(PEER_SOCKET, config.peer_listen);
         let mut startup = Startup::new(config, parts, predecessor.as_deref());
 
-        let telemetry = telemetry::start(&mut startup, old_metrics).await?;
+        let telemetry = telemetry::start(&mut startup, effective, old_metrics).await?;
         let member = consensus::start(&mut startup, &telemetry, old_peer, predecessor.as_deref()).await?;
         let api_listener = match old_api {
             Some(listener) => TcpListener::from_std(listener).map_err(StartError::Socket)?,
             None => api::bind(config).await?,
         };
         startup.keep_for_upgrade(API_SOCKET, &api_listener)?;
-        let (planes, import) = data_path::start(&startup, &member, predecessor.as_deref_mut())?;
+        let (planes, import) = data_path::start(&startup, &telemetry, &member, predecessor.as_deref_mut())?;
         let traffic = traffic::start(&mut startup, &telemetry, &member, &planes, predecessor.zip(import)).await?;
         controllers::start(&mut startup, &telemetry, &member, &planes, &traffic);
         let cluster = ConsensusCluster::new(
@@ -93,6 +94,7 @@ impl Node {
             forwarding: planes.data_path.forwarding().clone(),
             data_path: planes.data_path,
             readiness: telemetry.readiness,
+            syslog: telemetry.syslog,
             workers: startup.workers,
             servers: startup.servers,
             shutdown_deadline: config.shutdown_deadline,

@@ -57,6 +57,7 @@ impl Node {
         }
         self.servers.end(SERVERS_DEADLINE, "servers").await;
         close_consensus(self.consensus).await;
+        self.syslog.flush().await;
         StopReport {
             sessions_ended: drained.ended,
             sessions_closed: drained.closed,

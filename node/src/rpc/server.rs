@@ -19,6 +19,7 @@ use guideway_model::{Command, Incarnation, Proposal, State, plan};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::diagnostics::Diagnostics;
 use super::session_events::EventBuffer;
 use super::{Phase, RpcRequest, RpcResponse, encode, rebalance, rollout};
 use crate::data_path::DataPath;
@@ -34,11 +35,18 @@ pub(crate) struct RpcServer {
     incarnation: Incarnation,
     events: EventBuffer,
     user_events: UserEventLog,
+    diagnostics: Diagnostics,
 }
 
 impl RpcServer {
-    pub(crate) fn new(phase: watch::Receiver<Phase>, incarnation: Incarnation, user_events: UserEventLog) -> RpcServer {
+    pub(crate) fn new(
+        phase: watch::Receiver<Phase>,
+        incarnation: Incarnation,
+        user_events: UserEventLog,
+        diagnostics: Diagnostics,
+    ) -> RpcServer {
         RpcServer {
+            diagnostics,
             user_events,
             phase,
             incarnation,
@@ -83,6 +91,7 @@ impl RpcServer {
                     None => None,
                 },
                 Ok(RpcRequest::AuditLines(query)) => server.audit_lines(query).await,
+                Ok(RpcRequest::Diagnostics) => Some(server.diagnostics().await),
                 Ok(RpcRequest::Rollout(query)) => server.rollout(&query).await,
                 Ok(request) => server.dispatch_blocking(request).await,
                 Err(error) => {
@@ -118,6 +127,11 @@ impl RpcServer {
         let read = tokio::task::spawn_blocking(move || audit.newest(&query)).await.ok()?;
         let lines = read.inspect_err(|error| tracing::warn!(%error, "failed to read the audit log"));
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
+    }
+
+    async fn diagnostics(&self) -> Bytes {
+        let audit = self.phase.borrow().replica().map(|replica| replica.audit.clone());
+        encode(&RpcResponse::Diagnostics(self.diagnostics.collect(audit).await))
     }
 
     async fn rollout(&self, query: &RolloutQuery) -> Option<Bytes> {
@@ -175,6 +189,7 @@ impl RpcServer {
             // Handled earlier, without the data plane.
             RpcRequest::RebalanceClose { .. }
             | RpcRequest::AuditLines(_)
+            | RpcRequest::Diagnostics
             | RpcRequest::AddressFaults
             | RpcRequest::Rollout(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),

@@ -3,17 +3,19 @@
 //! Levels: `error` needs an operator now, `warn` needs one soon, `info` records normal operation, `debug` explains
 //! decisions, and `trace` may follow single sessions.
 
-use std::io::{self, IsTerminal, StderrLock};
+use std::io::{self, IsTerminal, StderrLock, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tracing::{Level, Metadata};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
-use tracing_subscriber::fmt::writer::OptionalWriter;
+use tracing_subscriber::fmt::writer::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use crate::config::{Log, LogFormat};
+use crate::system::recent_log;
 use crate::text::terminal;
 
 /// Read and set under the lock of standard error.
@@ -33,7 +35,7 @@ pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
                     .flatten_event(true)
                     .with_current_span(false)
                     .with_span_list(false)
-                    .with_writer(writer),
+                    .with_writer(Output),
             )
             .try_init(),
         LogFormat::Text => {
@@ -43,7 +45,7 @@ pub(crate) fn start(log: &Log) -> Result<(), TryInitError> {
                     fmt::layer()
                         .fmt_fields(EscapedFields)
                         .with_ansi(terminal)
-                        .with_writer(writer),
+                        .with_writer(Output),
                 )
                 .try_init()
         }
@@ -68,8 +70,46 @@ impl<'a> FormatFields<'a> for EscapedFields {
     }
 }
 
+/// Standard error, and the copy for support bundles.
+struct Output;
+
 /// The writer for one line; discards it after [`end`].
-fn writer() -> OptionalWriter<StderrLock<'static>> {
-    let stderr = io::stderr().lock();
-    (!HAS_ENDED.load(Ordering::Relaxed)).then_some(stderr).into()
+struct Line {
+    stderr: StderrLock<'static>,
+    is_copied: bool,
+}
+
+impl MakeWriter<'_> for Output {
+    type Writer = Line;
+
+    fn make_writer(&self) -> Line {
+        Line {
+            stderr: io::stderr().lock(),
+            is_copied: false,
+        }
+    }
+
+    /// The verbose levels of libraries print Raft entries and HTTP headers, so support bundles go without them.
+    fn make_writer_for(&self, metadata: &Metadata<'_>) -> Line {
+        Line {
+            is_copied: metadata.target().starts_with("guideway") || *metadata.level() <= Level::WARN,
+            ..self.make_writer()
+        }
+    }
+}
+
+impl Write for Line {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.is_copied {
+            recent_log::append(bytes);
+        }
+        if !HAS_ENDED.load(Ordering::Relaxed) {
+            self.stderr.write_all(bytes)?;
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stderr.flush()
+    }
 }

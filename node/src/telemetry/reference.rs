@@ -22,7 +22,9 @@ pub(crate) fn metrics_page() -> String {
         guideway_health::metrics::describe_metrics();
         guideway_kubernetes::describe_metrics();
         guideway_vip::metrics::describe_metrics();
+        crate::telemetry::backup_metrics::describe();
         crate::telemetry::metrics::describe();
+        crate::telemetry::syslog::describe();
     });
     for metric in guideway_dataplane::metrics::ALL
         .iter()

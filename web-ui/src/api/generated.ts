@@ -3937,7 +3937,7 @@ export interface components {
              * @description Type of the event.
              * @enum {string}
              */
-            event?: "write" | "refused" | "backup" | "membership" | "sign-in" | "sign-out" | "sign-in-failed" | "left-out";
+            event?: "write" | "refused" | "backup" | "membership" | "sign-in" | "sign-out" | "sign-in-failed" | "left-out" | "support-bundle";
             /** @description Name of the user. */
             user?: string;
             /** @description Groups of the user. */

@@ -1,10 +1,13 @@
 //! Startup phase 2: consensus, the audit log, and catching up with the committed log.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_api::{AuditConfig, AuditLog};
+use guideway_api::{AuditConfig, AuditError, AuditLog, AuditSink};
 use guideway_consensus::{Consensus, Tuning};
+use guideway_dataplane::AccessLogSink;
 use tokio::sync::watch;
 
 use super::Startup;
@@ -16,6 +19,7 @@ use crate::lifecycle::{StartError, TakeOverError, Tasks, node_info};
 use crate::rpc::{Phase, Replica, RpcServer};
 use crate::system::old_processes;
 use crate::telemetry::readiness::Readiness;
+use crate::telemetry::syslog::SyslogSink;
 use crate::telemetry::user_events::UserEventLog;
 
 /// Timeout of each catch-up attempt after a stale start.
@@ -40,11 +44,11 @@ pub(super) async fn start(
 ) -> Result<Member, StartError> {
     let config = startup.config;
     let user_events = UserEventLog::new(startup.incarnation);
-    let settings = consensus_config(startup, user_events.clone());
+    let settings = consensus_config(startup, telemetry, user_events.clone());
     let consensus = Consensus::start_with(settings, inherited, startup.serving.subscribe()).await?;
     // After consensus, so that a node that never joined reports that, and not a missing audit log directory.
     let replica = Replica {
-        audit: audit(config)?,
+        audit: audit(config, telemetry.syslog.audit.clone())?,
         applied: consensus.watch(),
     };
     startup.phase.send_replace(Phase::Consensus(replica.clone()));
@@ -64,9 +68,18 @@ pub(super) async fn start(
     })
 }
 
-fn consensus_config(startup: &Startup<'_>, user_events: UserEventLog) -> guideway_consensus::Config {
+fn consensus_config(
+    startup: &Startup<'_>,
+    telemetry: &Telemetry,
+    user_events: UserEventLog,
+) -> guideway_consensus::Config {
     let (config, incarnation, parts) = (startup.config, startup.incarnation, startup.parts.clone());
-    let server = RpcServer::new(startup.phase.subscribe(), incarnation, user_events);
+    let server = RpcServer::new(
+        startup.phase.subscribe(),
+        incarnation,
+        user_events,
+        telemetry.diagnostics.clone(),
+    );
     let (stats_phase, audit_phase) = (startup.phase.subscribe(), startup.phase.subscribe());
     let (data_dir, sources) = (config.data_dir.clone(), config.data.source_addresses.clone());
     guideway_consensus::Config {
@@ -157,18 +170,26 @@ async fn retry_catch_up(consensus: Consensus, readiness: Readiness, mut stop: wa
     }
 }
 
-fn audit(config: &Config) -> Result<AuditLog, StartError> {
+fn audit(config: &Config, syslog: Option<Arc<SyslogSink>>) -> Result<AuditLog, StartError> {
     let path = match &config.audit.target {
         AuditTarget::Off => return Ok(AuditLog::off()),
         AuditTarget::DataDir => config.data_dir.join("audit.log"),
         AuditTarget::File(path) => path.clone(),
     };
-    Ok(AuditLog::open(AuditConfig {
+    // Without systemd, nothing else creates /var/log/guideway.
+    if let Some(directory) = path.parent() {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        let path = path.clone();
+        created.map_err(|source| AuditError { path, source })?;
+    }
+    let sink = syslog.map(|syslog| -> AuditSink { Box::new(move |lines: &str| syslog.send(lines.as_bytes())) });
+    let settings = AuditConfig {
         path,
         max_bytes: config.audit.max_bytes,
         kept_files: config.audit.kept_files,
         queue: usize::try_from(config.audit.queue).unwrap_or(usize::MAX),
         patience: config.audit.patience,
         node: config.name.clone(),
-    })?)
+    };
+    Ok(AuditLog::open_with_sink(settings, sink)?)
 }

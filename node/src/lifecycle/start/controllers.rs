@@ -10,6 +10,7 @@ use super::data_path::Planes;
 use super::telemetry::Telemetry;
 use super::traffic::Traffic;
 use crate::config::Config;
+use crate::controllers::backups::BackupTask;
 use crate::controllers::binds::BindReporter;
 use crate::controllers::diagnosis::Diagnosis;
 use crate::controllers::drains::DrainTask;
@@ -90,8 +91,21 @@ pub(super) fn start(
         readiness: telemetry.readiness.clone(),
     };
     workers.running.spawn(draining.run(workers.stop.subscribe()));
+    start_backups(startup, member);
     start_flow_replication(startup, member, planes);
     start_endpoint_controllers(startup, telemetry, member, planes);
+}
+
+fn start_backups(startup: &mut Startup<'_>, member: &Member) {
+    if let Some(schedule) = startup.config.backup.clone() {
+        let task = BackupTask {
+            consensus: member.consensus.clone(),
+            node: startup.config.name.clone(),
+            schedule,
+            free_space_mark: startup.config.store.free_space_mark,
+        };
+        startup.workers.spawn(task.run());
+    }
 }
 
 fn start_flow_replication(startup: &mut Startup<'_>, member: &Member, planes: &Planes) {

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::DataPlane;
 use guideway_dataplane::plane::handover::Import;
+use guideway_dataplane::{AccessLogSink, DataPlane};
 use guideway_model::{Incarnation, NodeId};
 
 use super::Startup;
 use super::consensus::Member;
+use super::telemetry::Telemetry;
 use crate::config::{AccessLogTarget, Config};
 use crate::controllers::observer::{WakeUps, Wakes};
 use crate::controllers::pins::{PinPublisher, Pinned};
@@ -33,12 +34,14 @@ pub(super) struct Planes {
 /// In an upgrade the proxy starts on standby, and the returned [`Import`] takes the old process's sessions.
 pub(super) fn start(
     startup: &Startup<'_>,
+    telemetry: &Telemetry,
     member: &Member,
     predecessor: Option<&mut Predecessor<'_>>,
 ) -> Result<(Planes, Option<Import>), StartError> {
     let (config, parts, consensus) = (startup.config, &startup.parts, &member.consensus);
     let (observer, wakes) = WakeUps::new();
-    let settings = data_plane_config(config, (consensus.node_id(), startup.incarnation));
+    let mut settings = data_plane_config(config, (consensus.node_id(), startup.incarnation));
+    settings.access_log.sink = (telemetry.syslog.access.clone()).map(|sink| -> Arc<dyn AccessLogSink> { sink });
     let (data_plane, import) = match predecessor.as_deref().map(Predecessor::clock_origin) {
         Some(origin) => {
             let (data_plane, import) = DataPlane::start_standby(settings, Arc::new(observer), origin)?;

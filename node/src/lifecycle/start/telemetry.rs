@@ -1,25 +1,31 @@
-//! Startup phase 1: the metrics server and readiness.
+//! Startup phase 1: the metrics server, readiness and syslog.
 
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
 
 use super::Startup;
+use crate::config::Effective;
 use crate::lifecycle::StartError;
 use crate::lifecycle::upgrade::METRICS_SOCKET;
+use crate::rpc::diagnostics::Diagnostics;
 use crate::telemetry::exporter;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::readiness::Readiness;
+use crate::telemetry::syslog::SyslogSinks;
 
 pub(super) struct Telemetry {
     pub(super) metrics: NodeMetrics,
     pub(super) readiness: Readiness,
     /// Renders all metrics in the Prometheus text format.
     pub(super) render: Arc<dyn Fn() -> String + Send + Sync>,
+    pub(super) syslog: SyslogSinks,
+    pub(super) diagnostics: Diagnostics,
 }
 
 pub(super) async fn start(
     startup: &mut Startup<'_>,
+    effective: Option<&Effective>,
     inherited: Option<std::net::TcpListener>,
 ) -> Result<Telemetry, StartError> {
     let recorder = exporter::recorder()?;
@@ -37,9 +43,14 @@ pub(super) async fn start(
         metrics.clone(),
         startup.servers.stop.subscribe(),
     );
+    let rendered = metrics.clone();
+    let render: Arc<dyn Fn() -> String + Send + Sync> = Arc::new(move || exporter::render(&recorder, &rendered));
+    let effective = effective.map(Effective::to_string);
     Ok(Telemetry {
-        metrics: metrics.clone(),
+        metrics,
         readiness,
-        render: Arc::new(move || exporter::render(&recorder, &metrics)),
+        syslog: SyslogSinks::start(startup.config)?,
+        diagnostics: Diagnostics::new(startup.config, effective.as_deref(), &render),
+        render,
     })
 }

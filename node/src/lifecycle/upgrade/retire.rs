@@ -52,6 +52,7 @@ impl Node {
             () = interrupted => {}
         }
         let report = stop::drain(data_plane, Duration::ZERO).await;
+        self.syslog.flush().await;
         tracing::info!(sessions_closed = report.closed, "the old process exits");
     }
 }

@@ -17,6 +17,12 @@
         state: directory
         mode: "0755"
 
+    - name: Look for an audit log in the data directory, which stays there
+      ansible.builtin.stat:
+        path: /var/lib/guideway/audit.log
+        get_checksum: false
+      register: guideway_old_audit_log
+
     - name: Write the configuration file
       ansible.builtin.template:
         src: guideway.toml.j2

@@ -43,11 +43,18 @@ pub(super) fn items() -> [Item; 2] {
 /// The verifier applies other rules to root, and a node may run either way.
 fn load() -> Result<String, LoadError> {
     let cost = |count: Option<u32>| count.map_or(String::new(), |count| format!(" ({count} verified instructions)"));
+    let is_root = rustix::process::geteuid().is_root();
+    // The systemd unit forbids capset, so a node could not drop to the capabilities that it already has.
+    let privileges = if is_root {
+        Privileges::Service
+    } else {
+        Privileges::Process
+    };
     let mut found = format!(
         "the program loads with the service's capabilities{}",
-        cost(probe(Privileges::Service)?)
+        cost(probe(privileges)?)
     );
-    if rustix::process::geteuid().is_root() {
+    if is_root {
         found += &format!(" and as root{}", cost(probe(Privileges::Process)?));
     }
     Ok(found)

@@ -8,8 +8,7 @@ use guideway_model::resource::{Announce, FloatingAddress};
 
 use super::item::{Item, Subject, Verdict};
 use crate::admin_kubeconfig::ADMIN_KUBECONFIG;
-use crate::cli::address;
-use crate::client::{Access, Client};
+use crate::client::{Access, Client, addresses};
 use crate::config::Config;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,7 +35,7 @@ pub(super) async fn items(config: &Config) -> [Item; 2] {
     let addresses = from_node(config).await.unwrap_or_default();
     let own = format!("{:?}", config.name);
     let failure = |reason: &str| {
-        let mut failures = addresses.iter().flat_map(address::failures);
+        let mut failures = addresses.iter().flat_map(addresses::failures);
         let found = failures.find(|failure| failure.reason == reason && failure.message.contains(&own));
         found.map(|failure| failure.message.replace(char::is_control, " "))
     };
@@ -65,5 +64,5 @@ pub(super) async fn items(config: &Config) -> [Item; 2] {
 
 async fn from_node(config: &Config) -> Option<Vec<FloatingAddress>> {
     let access = Access::from_kubeconfig(&config.data_dir.join(ADMIN_KUBECONFIG), Some(&config.api_url())).ok()?;
-    crate::client::addresses::list(&Client::new(access, TIMEOUT)).await.ok()
+    addresses::list(&Client::new(access, TIMEOUT)).await.ok()
 }
