@@ -48,6 +48,7 @@ mod forwarding_local_endpoints;
 mod forwarding_packets;
 mod forwarding_parity;
 mod forwarding_policies;
+mod forwarding_quic;
 mod forwarding_rebalance;
 mod forwarding_second_chance;
 mod forwarding_sessions;

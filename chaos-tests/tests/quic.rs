@@ -4,6 +4,6 @@
 //! Needs Python, ngtcp2 and the tools: openssl, and access to PyPI once. See docs/quic.md.
 
 mod affinity;
-mod fixture;
-mod http3;
+pub(crate) mod fixture;
+pub(crate) mod http3;
 mod names;

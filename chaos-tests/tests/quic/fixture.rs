@@ -1,7 +1,7 @@
 //! Servers and clients on aioquic, and the objects in front of them.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use guideway_chaos_tests::certificate::Certificate;
@@ -14,25 +14,26 @@ pub(super) const DROPPED: &str = "guideway_dataplane_datagrams_dropped_total";
 const PEER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/quic/peer.py");
 
 /// A server that answers every stream with its label.
-pub(super) struct Server {
-    pub(super) address: SocketAddr,
+pub(crate) struct Server {
+    pub(crate) address: SocketAddr,
     _process: Process,
 }
 
 /// Any number of sockets and connections; `peer.py` has the commands.
-pub(super) struct Client {
+pub(crate) struct Client {
     child: Child,
     output: BufReader<ChildStdout>,
 }
 
-fn python() -> String {
+pub(crate) fn python() -> String {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/aioquic.sh");
     program::must(&mut Command::new(script)).trim().to_owned()
 }
 
 impl Server {
     /// `arguments` are its label and options.
-    pub(super) fn start(ip: Ipv4Addr, certificate: &Certificate, arguments: &str) -> Server {
+    pub(crate) fn start(ip: impl Into<IpAddr>, certificate: &Certificate, arguments: &str) -> Server {
+        let ip: IpAddr = ip.into();
         let [chain, key] = [&certificate.certificate, &certificate.key].map(|path| path.display().to_string());
         let host = ip.to_string();
         let fixed = [PEER, "serve", &host, &chain, &key];
@@ -49,7 +50,7 @@ impl Server {
 }
 
 impl Client {
-    pub(super) fn start() -> Client {
+    pub(crate) fn start() -> Client {
         let mut command = Command::new(python());
         command
             .args([PEER, "client"])
@@ -61,7 +62,7 @@ impl Client {
     }
 
     /// Runs a command and returns its result.
-    pub(super) fn run(&mut self, command: &str) -> String {
+    pub(crate) fn run(&mut self, command: &str) -> String {
         writeln!(self.child.stdin.as_mut().expect("a pipe"), "{command}").expect("the client runs");
         let mut line = String::new();
         self.output.read_line(&mut line).expect("text");
@@ -91,7 +92,7 @@ pub(super) fn expose(api: &Api, port: u16, routes: &[(&str, &[SocketAddr])], mut
     api.wait_condition(&gateway, "Programmed", "True");
 }
 
-pub(super) fn list(api: &Api, plural: &str) -> Result<Vec<Value>, String> {
+pub(crate) fn list(api: &Api, plural: &str) -> Result<Vec<Value>, String> {
     api.list(&format!("/apis/guideway.dev/v1alpha1/{plural}"), 500)
 }
 

@@ -1,6 +1,6 @@
 //! An HTTP/3 download between ngtcp2's client and servers.
 
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -15,15 +15,32 @@ use super::fixture::{NODES, expose, list, wait_replicated};
 const FILE_BYTES: usize = 4 << 20;
 
 /// A NAT in front of the client, which relays only while the test calls it.
-struct Nat {
+pub(crate) struct Nat {
     inside: UdpSocket,
-    outside: UdpSocket,
+    pub(crate) outside: UdpSocket,
     client: Option<SocketAddr>,
     downloaded: usize,
 }
 
 impl Nat {
-    fn outside(from: Ipv4Addr, listener: SocketAddr) -> UdpSocket {
+    /// Both of its sockets are on `home`.
+    pub(crate) fn new(home: IpAddr, listener: SocketAddr) -> Nat {
+        let inside = UdpSocket::bind((home, 0)).expect("a free port");
+        inside.set_nonblocking(true).expect("O_NONBLOCK");
+        Nat {
+            inside,
+            outside: Nat::outside(home, listener),
+            client: None,
+            downloaded: 0,
+        }
+    }
+
+    /// The address that the client sends to.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.inside.local_addr().expect("bound")
+    }
+
+    pub(crate) fn outside(from: IpAddr, listener: SocketAddr) -> UdpSocket {
         let socket = UdpSocket::bind((from, 0)).expect("a free port");
         socket.connect(listener).expect("a route");
         socket
@@ -34,7 +51,7 @@ impl Nat {
 
     /// Relays until `is_done`, which gets the bytes downloaded and whether a datagram of the client is waiting. That datagram
     /// is the first through the next mapping.
-    fn relay(&mut self, mut is_done: impl FnMut(usize, bool) -> bool) {
+    pub(crate) fn relay(&mut self, mut is_done: impl FnMut(usize, bool) -> bool) {
         let (mut buffer, began) = (vec![0; 65_536], Instant::now());
         loop {
             assert!(
@@ -57,11 +74,20 @@ impl Nat {
     }
 }
 
-fn serve(address: SocketAddr, certificate: &Certificate, root: &Path) -> Process {
+pub(crate) fn serve(address: SocketAddr, certificate: &Certificate, root: &Path) -> Process {
     let (key, chain) = (certificate.key.display(), certificate.certificate.display());
     let (root, ip, port) = (root.display(), address.ip(), address.port());
     Process::start_shell(&format!(
         "/usr/sbin/gtlsserver --quiet --timeout=300s --htdocs={root} {ip} {port} {key} {chain}"
+    ))
+}
+
+/// Saves `/file` in a directory.
+pub(crate) fn download(server: SocketAddr, directory: &Path) -> Process {
+    let (directory, ip, port) = (directory.display(), server.ip(), server.port());
+    Process::start_shell(&format!(
+        "gtlsclient --quiet --timeout=300s --handshake-timeout=60s --exit-on-all-streams-close \
+         --download={directory} {ip} {port} https://localhost/file"
     ))
 }
 
@@ -97,20 +123,9 @@ fn download_survives_rebinding_and_node_loss() {
     });
     wait_settled(&cluster, &NODES);
 
-    let [home, away] = [0, 1].map(|number| cluster.addresses().client(number));
-    let mut nat = Nat {
-        inside: UdpSocket::bind((home, 0)).expect("a free port"),
-        outside: Nat::outside(home, cluster.listener(0, port)),
-        client: None,
-        downloaded: 0,
-    };
-    nat.inside.set_nonblocking(true).expect("O_NONBLOCK");
-    let mut client = Process::start_shell(&format!(
-        "gtlsclient --quiet --timeout=300s --handshake-timeout=60s --exit-on-all-streams-close \
-         --download={} {home} {} https://localhost/file",
-        saved.display(),
-        nat.inside.local_addr().expect("bound").port(),
-    ));
+    let [home, away] = [0, 1].map(|number| IpAddr::from(cluster.addresses().client(number)));
+    let mut nat = Nat::new(home, cluster.listener(0, port));
+    let mut client = download(nat.address(), &saved);
     nat.relay(|downloaded, waiting| waiting && downloaded > FILE_BYTES / 4);
     wait_replicated(&cluster, 1, 2);
     nat.outside = Nat::outside(away, cluster.listener(1, port));

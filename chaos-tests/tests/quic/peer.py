@@ -107,15 +107,15 @@ class Client:
     def bind(self, sock: str, source: str, target: str) -> str:
         """Creates a socket, or replaces it as a NAT would. The old one stays bound, so its port is not reused."""
         self.closed += [self.sockets[sock]] if sock in self.sockets else []
-        self.sockets[sock] = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self.sockets[sock] = socket.socket(socket.AF_INET6 if ":" in source else socket.AF_INET, socket.SOCK_DGRAM)
         self.sockets[sock].bind((source, 0))
         return self.via(sock, target)
 
     def via(self, sock: str, target: str) -> str:
         """Sends a socket's datagrams to another node."""
-        host, _, port = target.partition(":")
-        self.targets[sock] = (host, int(port))
-        return "{}:{}".format(*self.sockets[sock].getsockname())
+        host, _, port = target.rpartition(":")
+        self.targets[sock] = (host.strip("[]"), int(port))
+        return ("[{}]:{}" if ":" in host else "{}:{}").format(*self.sockets[sock].getsockname())
 
     def hello(self, key: str, sock: str, name: str, *options: str) -> str:
         """Sends a first flight, last datagram first. With `partial`, its first datagram is lost."""
