@@ -50,7 +50,7 @@ pub(crate) const MAX_PORTS: u32 = 131_072;
 /// Clients whose rate is tracked, sockets that may be handed over, and fragmented packets in flight. The least recently used is forgotten.
 const RECENT: u32 = 65_536;
 /// QUIC flows whose connection IDs the program has. The proxy relays the client's datagrams of further ones.
-const MAX_QUIC_FLOWS: u32 = 65_536;
+const MAX_QUIC_FLOWS: u32 = 32_768;
 
 pub(crate) type Chunk = [u8; CHUNK_BYTES];
 

@@ -72,3 +72,22 @@ pub(crate) fn encode_ids(ids: &[&[u8]]) -> Option<QuicIds> {
     }
     Some(encoded)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_match_only_their_short_headers() {
+        let encoded = encode_ids(&[&[1; 20], &[2; 20], &[3; 8]]).expect("usable IDs");
+        let matches = |first: u8, id: u8| {
+            let mut header = [id; QUIC_HEADER_BYTES];
+            (header[0], header[QUIC_HEADER_BYTES - 1]) = (first, 0x5a);
+            let masked: [u8; QUIC_HEADER_BYTES] = std::array::from_fn(|index| header[index] & encoded.mask[index]);
+            encoded.ids.contains(&masked)
+        };
+        assert!(matches(0x40, 1) && matches(0x7f, 2));
+        assert!(!matches(0xc0, 1) && !matches(0x40, 3) && !matches(0x40, 0));
+        assert_eq!((encode_ids(&[]), encode_ids(&[&[1; 3]])), (None, None));
+    }
+}
