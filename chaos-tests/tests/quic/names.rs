@@ -189,13 +189,13 @@ fn expose_serves_and_checks_quic() {
     cli.must(&format!("{command} --reset quic --no-wait"));
     assert_eq!(protocols(), ["TLS"]);
 
-    let fields = json!({"affinity": {"type": "QUIC"}, "forwarding": {"mode": "NAT"}});
+    let fields = json!({"affinity": {"type": "QUIC"}, "forwarding": {"mode": "DirectReturn"}});
     let terminating =
         json!([{"name": "q", "protocol": "guideway.dev/QUIC", "port": port, "tls": {"mode": "Terminate"}}]);
     for (object, message) in [
         (
             manifest::backend_traffic_policy("nat", "TLSRoute", "web", fields),
-            "must be Proxy or Auto with QUIC affinity",
+            "must be Proxy, NAT or Auto with QUIC affinity",
         ),
         (
             manifest::gateway_with("terminating", terminating),

@@ -169,9 +169,9 @@ impl BackendTrafficPolicySpec {
         }
         for (is_broken, path, rule) in [
             (
-                matches!(self.forwarding.mode, ForwardingMode::Nat | ForwardingMode::DirectReturn),
+                matches!(self.forwarding.mode, ForwardingMode::DirectReturn),
                 "spec.forwarding.mode",
-                "must be Proxy or Auto with QUIC affinity, because only the proxy reads connection IDs",
+                "must be Proxy, NAT or Auto with QUIC affinity, because connection IDs are learned from replies",
             ),
             (
                 self.udp.mode == UdpMode::OneWay,
