@@ -71,6 +71,9 @@ export async function startIdp(directory: string, redirectUris: string[]): Promi
   let provider = create();
   server.on("request", (request: IncomingMessage, response: ServerResponse) => {
     if (idp.down) request.socket.destroy();
+    // Two broken issuers.
+    else if (request.url?.startsWith("/moved/")) response.writeHead(302, { Location: `${idp.issuer}/.well-known/openid-configuration` }).end();
+    else if (request.url?.startsWith("/huge/")) response.end(Buffer.alloc(2 << 20, " "));
     else if (request.url?.startsWith("/interaction/")) void interact(provider, request, response);
     else void provider.callback()(request, response);
   });

@@ -88,7 +88,8 @@ async function status(request: APIRequestContext, headers: Record<string, string
 /** Waits for an audit record with all these texts. */
 async function audited(...texts: string[]): Promise<void> {
   const records = () => (JSON.parse(demo.kubectl(["get", "auditrecords", "-o", "json"])) as { items: object[] }).items.map((item) => JSON.stringify(item));
-  await expect.poll(() => records().some((record) => texts.every((text) => record.includes(text))), texts.join(", ")).toBe(true);
+  const isFound = () => records().some((record) => texts.every((text) => record.includes(text)));
+  await expect.poll(isFound, texts.join(", ")).toBe(true);
 }
 
 const sessions = () => demo.kubectl(["get", "apitokens", "-l", "guideway.dev/oidc-provider=corp", "-o", "name"]).split("\n").filter(Boolean);
@@ -172,6 +173,8 @@ test("the sign-in page says why a sign-in failed", async ({ page }) => {
   for (const [changes, reason] of [
     [{ certificateAuthority: undefined }, "invalid peer certificate"],
     [{ issuerURL: `${idp.issuer}/` }, "unexpected issuer"],
+    [{ issuerURL: `${idp.issuer}/moved` }, "302"],
+    [{ issuerURL: `${idp.issuer}/huge` }, "length limit exceeded"],
     [{ clientSecretRef: { namespace: "default", name: "missing" } }, "spec.clientSecretRef"],
   ] as const) {
     configure(changes);
@@ -215,8 +218,10 @@ test("bearer ID tokens are checked as kube-apiserver checks them", async ({ requ
   for (const [token, reason] of rejected) {
     // An address with many recent failures gets 429.
     await expect.poll(() => status(request, bearer(token)), reason).toBe(401);
-    await audited(reason);
   }
+  for (const [, reason] of rejected) await audited(reason);
+  const watch = await request.get(`${api}${ROUTES}?watch=true`, { headers: bearer(mint({ exp: Math.floor(Date.now() / 1000) + 3 })) });
+  expect(await watch.text(), "a watch ends with its token").toContain('"code":401');
 });
 
 test("rotated keys work at once, and withdrawn ones stop", async ({ page, request }) => {
@@ -238,6 +243,20 @@ test("a session ends when it expires, and when the provider's spec changes", asy
   expect((await finished).status()).toBe(200);
   expect(sessions(), "a sign-in deletes the sessions that have ended").toHaveLength(1);
   await expect(ssoButton(page)).toBeVisible();
+});
+
+test("a user has at most 16 sessions, and an administrator can revoke one", async ({ page }) => {
+  await signInAsJane(page);
+  const [oldest = ""] = sessions();
+  const { metadata, ...token } = JSON.parse(demo.kubectl(["get", oldest, "-o", "json"])) as { metadata: { labels: object; annotations: object } };
+  const items = Array.from({ length: 15 }, (_, index) => ({ ...token, metadata: { name: `copy${index}`, labels: metadata.labels, annotations: metadata.annotations } }));
+  demo.kubectl(["--server", api, "create", "-f", "-"], JSON.stringify({ apiVersion: "v1", kind: "List", items }));
+  await signInAsJane(page);
+  const kept = sessions();
+  expect(kept).toHaveLength(16);
+  expect(kept).not.toContain(oldest);
+  demo.guideway(["token", "revoke", ...kept.map((name) => name.slice(name.indexOf("/") + 1))]);
+  await expect(page.getByRole("alert")).toContainText("Your sign-in has expired or was revoked");
 });
 
 test("guideway login gives guideway and kubectl a kubeconfig that refreshes itself", async ({ page }) => {

@@ -48,7 +48,7 @@ pub(super) struct LoginArgs {
     /// Print a code to enter on another device, for a host without a browser
     #[arg(long, conflicts_with_all = ["port", "no_browser"])]
     device: bool,
-    /// Port of the redirect URI http://127.0.0.1:PORT/callback. Default: any free port
+    /// Port of the redirect URI `http://127.0.0.1:PORT/callback`. Default: any free port
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
     /// Only print the URL to open
