@@ -45,13 +45,13 @@ const START_DEADLINE = 90_000;
 const target = process.env.CARGO_TARGET_DIR ?? fileURLToPath(new URL("../../target", import.meta.url));
 export const binary = process.env.GUIDEWAY ?? `${target}/debug/guideway`;
 
-export async function startDemo(): Promise<Demo> {
+export async function startDemo({ traffic = true } = {}): Promise<Demo> {
   let said = "";
   for (let round = 0; round < TRIES; round += 1) {
     const base = `127.${100 + Math.floor(Math.random() * 100)}.${1 + Math.floor(Math.random() * 250)}.1`;
     const folder = mkdtempSync(join(tmpdir(), "guideway-e2e-"));
     const ready = join(folder, "ready.json");
-    const child = spawn(binary, ["demo", "--traffic", "--base-address", base, "--ready-file", ready], { stdio: ["ignore", "pipe", "pipe"] });
+    const child = spawn(binary, ["demo", ...(traffic ? ["--traffic"] : []), "--base-address", base, "--ready-file", ready], { stdio: ["ignore", "pipe", "pipe"] });
     const output = collect(child);
     if (await until(() => existsSync(ready) && output().includes("gwt_"), () => child.exitCode !== null)) {
       const { dashboard, kubeconfig, nodes } = JSON.parse(readFileSync(ready, "utf8")) as { dashboard: string | null; kubeconfig: string; nodes: DemoNode[] };

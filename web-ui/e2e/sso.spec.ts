@@ -1,15 +1,19 @@
 // Single sign-on against a real provider: the dashboard, bearer ID tokens, and `guideway login` with kubectl.
 // The provider runs in this process, so commands that reach it must not block.
 import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { createConnection, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { promisify } from "node:util";
 import { type APIRequestContext, type Page, expect, test } from "@playwright/test";
 import { parse } from "yaml";
 import { violationsInBothThemes } from "./accessibility";
 import { type Demo, binary, fromDist, signIn, startDemo } from "./demo";
 import { CLIENT_SECRET, type Idp, SCOPES, startIdp } from "./oidc";
+import { freePort, portOf } from "./tcp";
 
 const JANE = "corp:jane@example.com";
 const ROUTES = "/apis/gateway.networking.k8s.io/v1/tcproutes";
@@ -22,7 +26,7 @@ let api: string;
 test.beforeAll(async () => {
   test.setTimeout(180_000);
   directory = mkdtempSync(join(tmpdir(), "guideway-sso-"));
-  demo = await startDemo();
+  demo = await startDemo({ traffic: false });
   api = new URL(demo.dashboard).origin;
   idp = await startIdp(directory, demo.nodes.map((node) => `${node.api}/ui/`));
   demo.kubectl(["create", "secret", "generic", "sso", "-n", "default", `--from-literal=clientSecret=${CLIENT_SECRET}`]);
@@ -60,16 +64,16 @@ async function allow(page: Page, account: string): Promise<void> {
 
 const ssoButton = (page: Page) => page.getByRole("button", { name: "Sign in with Example Corp" });
 
-async function attempt(page: Page, account: string, hash = ""): Promise<void> {
+async function attempt(page: Page, account: string): Promise<void> {
   await page.context().clearCookies();
   await page.goto("about:blank");
-  await page.goto(`${api}/ui/${hash}`);
+  await page.goto(`${api}/ui/#/drains`);
   await ssoButton(page).click();
   await allow(page, account);
 }
 
-async function signInAsJane(page: Page, hash = ""): Promise<void> {
-  await attempt(page, "jane", hash);
+async function signInAsJane(page: Page): Promise<void> {
+  await attempt(page, "jane");
   await expect(page.getByText(JANE, { exact: true }).first()).toBeVisible();
 }
 
@@ -85,11 +89,11 @@ async function status(request: APIRequestContext, headers: Record<string, string
   return (await request.get(`${node}${ROUTES}?resourceVersion=0`, { headers })).status();
 }
 
-/** Waits for an audit record with all these texts. */
-async function audited(...texts: string[]): Promise<void> {
+/** Waits until, for each list of texts, an audit record has all of them. */
+async function audited(...wanted: string[][]): Promise<void> {
   const records = () => (JSON.parse(demo.kubectl(["get", "auditrecords", "-o", "json"])) as { items: object[] }).items.map((item) => JSON.stringify(item));
-  const isFound = () => records().some((record) => texts.every((text) => record.includes(text)));
-  await expect.poll(isFound, texts.join(", ")).toBe(true);
+  const missing = (found: string[]) => wanted.filter((texts) => !found.some((record) => texts.every((part) => record.includes(part))));
+  await expect.poll(() => missing(records())).toEqual([]);
 }
 
 const sessions = () => demo.kubectl(["get", "apitokens", "-l", "guideway.dev/oidc-provider=corp", "-o", "name"]).split("\n").filter(Boolean);
@@ -100,10 +104,10 @@ const run = (command: string, args: string[]) => promisify(execFile)(command, ar
 async function login(...args: string[]) {
   const done = run(binary, ["login", ...args]);
   const instruction = new Promise<string[]>((resolve) => {
-    let text = "";
+    let printed = "";
     done.child.stderr?.on("data", (piece: string) => {
-      text += piece;
-      if (text.includes("\n")) resolve(text.trim().split(" "));
+      printed += piece;
+      if (printed.includes("\n")) resolve(printed.trim().split(" "));
     });
   });
   const words = await Promise.race([instruction, done.then(() => [])]);
@@ -121,12 +125,12 @@ test("a group's member signs in, returns to the page, and signs out on every nod
   await page.goto(`${api}/ui/`);
   await expect(ssoButton(page)).toBeVisible();
   expect(await violationsInBothThemes(page)).toEqual([]);
-  await signInAsJane(page, "#/drains");
+  await signInAsJane(page);
   expect(page.url()).toBe(`${api}/ui/#/drains`);
   const cookie = await cookieOf(page);
   for (const node of demo.nodes) await expect.poll(() => status(request, cookie, node.api)).toBe(200);
   expect((await request.get(`${api}/api/v1/secrets`, { headers: cookie })).status()).toBe(403);
-  await audited(JANE, "corp:operators", "/sign-in/oidc/callback");
+  await audited([JANE, "corp:operators", "/sign-in/oidc/callback"]);
   expect(sessions()).toHaveLength(1);
 
   await page.getByRole("button", { name: "Sign out" }).click();
@@ -219,7 +223,7 @@ test("bearer ID tokens are checked as kube-apiserver checks them", async ({ requ
     // An address with many recent failures gets 429.
     await expect.poll(() => status(request, bearer(token)), reason).toBe(401);
   }
-  for (const [, reason] of rejected) await audited(reason);
+  await audited(...rejected.map(([, reason]) => [reason]));
   const watch = await request.get(`${api}${ROUTES}?watch=true`, { headers: bearer(mint({ exp: Math.floor(Date.now() / 1000) + 3 })) });
   expect(await watch.text(), "a watch ends with its token").toContain('"code":401');
 });
@@ -255,7 +259,8 @@ test("a user has at most 16 sessions, and an administrator can revoke one", asyn
   const kept = sessions();
   expect(kept).toHaveLength(16);
   expect(kept).not.toContain(oldest);
-  demo.guideway(["token", "revoke", ...kept.map((name) => name.slice(name.indexOf("/") + 1))]);
+  const newest = kept.find((name) => !name.includes("/copy")) ?? "";
+  demo.guideway(["token", "revoke", newest.slice(newest.indexOf("/") + 1)]);
   await expect(page.getByRole("alert")).toContainText("Your sign-in has expired or was revoked");
 });
 
@@ -278,7 +283,7 @@ test("guideway login gives guideway and kubectl a kubeconfig that refreshes itse
   expect(routes.stdout).toContain("NAMESPACE");
   expect(readFileSync(cache, "utf8")).not.toBe(before);
   await run(binary, ["ban", "192.0.2.7", "--for", "1m"]);
-  await audited(JANE, "bans");
+  await audited([JANE, "bans"]);
 
   await run(binary, ["logout"]);
   expect(idp.revocations).toBe(1);
@@ -298,10 +303,11 @@ test("guideway login --device needs no local browser", async ({ page }) => {
 });
 
 test("while the provider is down, sessions survive failover and other credentials work", async ({ page, request, browser }) => {
-  await signInAsJane(page, "#/drains");
-  const ticket = page.waitForResponse("**/sign-in/pass");
-  await page.reload();
-  await ticket;
+  const serving = demo.nodes.find((node) => node.api === api);
+  if (!serving) throw new Error(`no node serves ${api}`);
+  await Promise.all([page.waitForResponse("**/sign-in/pass", { timeout: 120_000 }), signInAsJane(page)]);
+  // Now the page has its hand-off ticket, and knows the nodes.
+  await expect(page.getByText(`Served by ${serving.name}`)).toBeVisible();
   idp.down = true;
   expect(await status(request, bearer(idp.mint())), "the keys are cached").toBe(200);
   expect(await status(request, bearer(idp.mint({}, { kid: "unknown" })))).toBe(503);
@@ -312,10 +318,12 @@ test("while the provider is down, sessions survive failover and other credential
   await expect(second.getByRole("alert")).toContainText('OIDCProvider "corp" is unavailable');
   await signIn(second, demo);
   await second.close();
-  (await demo.connect("127.20.9.1")).end();
+  const endpoint = createServer((socket) => socket.on("error", () => undefined).end("hello"));
+  await once(endpoint.listen(0, serving.address).unref(), "listening");
+  const port = await freePort(serving.address);
+  demo.guideway(["expose", "hello", "--port", `${port}`, "--check", "none", "--to", `${serving.address}:${portOf(endpoint)}`]);
+  expect(await text(createConnection(port, serving.address)), "traffic flows").toBe("hello");
 
-  const serving = demo.nodes.find((node) => node.api === api);
-  if (!serving) throw new Error(`no node serves ${api}`);
   process.kill(serving.pid, "SIGKILL");
   await expect(page.getByText(`${serving.name} is unreachable. The dashboard failed over`)).toBeVisible();
   await expect(page.getByText(JANE, { exact: true }).first()).toBeVisible();
