@@ -1,5 +1,5 @@
-//! Session accounting for every data path: metrics, traffic statistics, closed sessions, watch events and the access
-//! log.
+//! Session accounting for every data path: metrics, traffic statistics, closed sessions, watch events, packet traces
+//! and the access log.
 //!
 //! A node has one [`Accounting`]. Each proxy worker counts in its own [`Counters`] and buffers log lines in its own
 //! [`Batch`], and flushes both a few times a second. Other data paths, such as kernel forwarding, pass batches of
@@ -18,6 +18,7 @@ pub mod handover;
 pub mod metrics;
 mod registry;
 mod side;
+mod tracer;
 mod traffic;
 mod watch;
 
@@ -35,5 +36,6 @@ pub use crate::drops::DropReason;
 pub use crate::external::{ExternalEvent, ExternalSession, ExternalSessions};
 pub use crate::registry::Accounting;
 pub use crate::side::Side;
+pub use crate::tracer::{ActiveTrace, Tracer};
 pub use crate::traffic::closed::ClosedRecord;
 pub use crate::watch::{SessionEvent, SessionWatch, Watched};

@@ -215,6 +215,22 @@ metric!(
     "Session open and close events dropped because a watcher fell behind."
 );
 metric!(
+    TRACES_ACTIVE,
+    "traces_active",
+    Gauge,
+    Count,
+    &[],
+    "Packet traces that run on this node."
+);
+metric!(
+    TRACE_EVENTS_LOST,
+    "trace_events_lost_total",
+    Counter,
+    Count,
+    &[],
+    "Events of packet traces dropped because their reader fell behind."
+);
+metric!(
     SUBJECTS_UNWATCHED,
     "subjects_unwatched_total",
     Counter,

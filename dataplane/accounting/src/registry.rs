@@ -19,6 +19,7 @@ use crate::external::{ExternalBatch, ExternalEvent, ExternalSession};
 use crate::failure_counters::FailureRegistry;
 use crate::handover::SessionLabels;
 use crate::metrics::{ACCESS_LOG_LINES_DROPPED, SESSION_EVENTS_MISSED};
+use crate::tracer::Tracer;
 use crate::traffic::{TrafficRegistry, now};
 use crate::watch::{SessionEvent, SessionWatch, Watch};
 
@@ -30,6 +31,7 @@ pub struct Accounting {
     failures: Arc<FailureRegistry>,
     traffic: Arc<TrafficRegistry>,
     watch: Arc<Watch>,
+    tracer: Arc<Tracer>,
     lines_dropped: Counter,
     events_missed: Counter,
 }
@@ -47,6 +49,7 @@ impl Accounting {
             failures: Arc::new(FailureRegistry::new()),
             traffic: Arc::new(TrafficRegistry::new()),
             watch: Arc::default(),
+            tracer: Arc::default(),
             lines_dropped,
             events_missed: metrics::counter!(SESSION_EVENTS_MISSED.name),
         })
@@ -98,6 +101,11 @@ impl Accounting {
     /// Subscribes to open and close events.
     pub fn watch_sessions(&self) -> SessionWatch {
         SessionWatch::new(&self.watch, self.events_missed.clone())
+    }
+
+    /// The node's packet traces.
+    pub fn tracer(&self) -> &Arc<Tracer> {
+        &self.tracer
     }
 
     /// The statistics of each key of the query, as of the last flush; `None` for a key without traffic.

@@ -14,6 +14,7 @@ pub mod node;
 pub mod pin;
 pub mod plan;
 pub mod session;
+pub mod trace;
 pub mod traffic;
 
 pub use guideway_resources::kind::Kind;

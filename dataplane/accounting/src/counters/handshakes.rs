@@ -97,7 +97,7 @@ impl Outcome {
     ];
 
     /// The metric label value.
-    pub(crate) const fn word(self) -> &'static str {
+    pub const fn word(self) -> &'static str {
         match self {
             Outcome::Ok => "ok",
             Outcome::NoCertificate => "no_certificate",

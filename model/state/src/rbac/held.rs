@@ -70,6 +70,13 @@ static BASICS: LazyLock<Vec<PolicyRule>> = LazyLock::new(|| {
             resources: words(&["changesets", "confirmations", "rollbacks", "rolloutreviews"]),
             ..PolicyRule::default()
         },
+        // It takes the permission to watch the sessions that are traced.
+        PolicyRule {
+            verbs: words(&["create"]),
+            api_groups: words(&["guideway.dev"]),
+            resources: words(&["packettraces"]),
+            ..PolicyRule::default()
+        },
         PolicyRule {
             verbs: words(&["get", "list"]),
             api_groups: words(&["guideway.dev"]),
