@@ -38,4 +38,6 @@ pub use crate::state::descriptors::open_descriptors;
 pub use crate::state::flows::replicas::FlowReplicas;
 pub use crate::state::flows::replicas::stream::{ReplicationBatch, ReplicationCursor};
 
-pub use guideway_accounting::{ExternalEvent, ExternalSession, ExternalSessions, SessionEvent, SessionWatch, Watched};
+pub use guideway_accounting::{
+    ExternalEvent, ExternalSession, ExternalSessions, SessionEvent, SessionWatch, Tracer, Watched,
+};

@@ -2,6 +2,7 @@
 
 pub(crate) mod ejections;
 pub mod metrics;
+pub(crate) mod trace;
 
 use std::sync::Arc;
 

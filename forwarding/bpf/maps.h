@@ -192,6 +192,7 @@ struct config {
 	u8 max_tries, flags;
 	u32 first_turn, default_ifindex[2];
 	struct port_span home_ports, borrowed_ports;
+	u64 trace_until;
 };
 
 struct state {

@@ -276,6 +276,8 @@ shared! {
         /// The ports for clients with affinity: on this node's source addresses, and on those of other nodes.
         home_ports: PortSpan,
         borrowed_ports: PortSpan,
+        /// The latest [`TraceFilter::until`]; 0 without a trace.
+        trace_until: i64,
     }
 
     /// The program's own counters.
@@ -313,6 +315,52 @@ shared! {
         /// Zero if the packet must not be answered.
         tcp_flags: u32,
         quote: [u8; 64],
+    }
+
+    /// The packets that one trace follows (`bpf/trace.h`).
+    struct TraceFilter {
+        client: Address,
+        mask: Address,
+        to: Address,
+        id: u64,
+        /// It matches nothing from this time on.
+        until: i64,
+        /// How far [`TraceCount::reported`] may rise.
+        limit: u64,
+        flags: u32,
+        port: Port,
+        padding: [u8; 2],
+    }
+
+    /// The packets that the filters of one index have matched.
+    struct TraceCount {
+        reported: u64,
+        lost: u64,
+    }
+
+    /// A traced packet. It holds no payload.
+    struct TraceEvent {
+        /// That of its flow. Without one, the mode is 0 and the client's tuple is the packet's.
+        mapping: Mapping,
+        /// [`TraceFilter::id`]
+        id: u64,
+        time: i64,
+        /// One bit for each [`Counter`] that it has raised.
+        counters: u64,
+        slot: u32,
+        /// The flow's flags; 0 without a flow.
+        flags_before: u32,
+        flags_after: u32,
+        is_new_flow: u32,
+        direction: u32,
+        kind: u32,
+        tcp_flags: u32,
+        /// The length of its payload.
+        payload: u32,
+        /// Of a GSO packet; otherwise 0.
+        segments: u32,
+        /// The tc action.
+        action: i32,
     }
 
     /// A request to the `control` program, which writes its result to `slot`.
@@ -497,6 +545,21 @@ pub(crate) mod event {
     pub(crate) const PROBE: u32 = 3;
     pub(crate) const PEER_PROBE: u32 = 4;
     pub(crate) const FLOOD: u32 = 5;
+}
+
+/// [`TraceFilter::flags`], [`TraceEvent::kind`] and [`TraceEvent::action`].
+pub(crate) mod trace {
+    pub(crate) const TRACE_TCP: u32 = 1;
+    pub(crate) const TRACE_UDP: u32 = 2;
+    /// Also malformed packets and orphan fragments, by their addresses alone.
+    pub(crate) const TRACE_PORTLESS: u32 = 4;
+    /// Also data and acknowledgements that go their usual way.
+    pub(crate) const TRACE_DATA: u32 = 8;
+    pub(crate) const LATER_FRAGMENT: u32 = 2;
+    pub(crate) const ICMP_ERROR: u32 = 3;
+    pub(crate) const INVALID_HEADERS: u32 = 4;
+    pub(crate) const TC_ACT_UNSPEC: i32 = -1;
+    pub(crate) const TC_ACT_SHOT: i32 = 2;
 }
 
 /// [`Operation::code`]

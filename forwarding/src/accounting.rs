@@ -1,14 +1,18 @@
-//! Reports forwarded sessions to the metrics, statistics, watches and access log that the proxy also uses.
+//! Reports forwarded sessions to the metrics, statistics, watches, traces and access log that the proxy also uses.
 
 use std::sync::Arc;
 
-use guideway_accounting::{Accounting, CloseReason, ConnectFailure, ExternalEvent, ExternalSession};
+use guideway_accounting::{Accounting, CloseReason, ConnectFailure, ExternalEvent, ExternalSession, Tracer};
 use guideway_plan::resource::ForwardingMode;
+use guideway_plan::trace::{Step, TraceEvent};
 
 use crate::session::{Event, Failure, Observer, Reason, Report};
 
 impl Observer for Accounting {
     fn report(&self, reports: &[Report]) {
+        if self.tracer().is_active() {
+            reports.iter().for_each(|report| trace(self.tracer(), report));
+        }
         for report in reports {
             let reason = match report.event {
                 // Watchers know a session that has kept the proxy's ID.
@@ -24,6 +28,36 @@ impl Observer for Accounting {
             .unzip();
         self.report_labeled(&events, &labels);
     }
+}
+
+/// Traces what no packet shows.
+fn trace(tracer: &Tracer, report: &Report) {
+    let row = &report.row;
+    if !tracer.covers(row.id.protocol, row.client.ip(), report.local.port()) {
+        return;
+    }
+    let step = match report.event {
+        Event::Closed(reason) => Step::Closed(close_reason(reason).word().to_owned()),
+        Event::Redispatched(Failure::TimedOut) | Event::AttemptFailed(Failure::TimedOut) => {
+            Step::ConnectFailed(ConnectFailure::TimedOut.word().to_owned())
+        }
+        // The proxy traces its handovers.
+        Event::Resumed if !row.id.is_proxied_connection() => Step::Resumed,
+        Event::Released => Step::Released,
+        _ => return,
+    };
+    tracer.record(&TraceEvent {
+        unix_us: Tracer::unix_us(),
+        protocol: row.id.protocol,
+        client: row.client,
+        to: report.local,
+        listener: Some(Arc::clone(&row.listener)),
+        route: Some(Arc::clone(&row.route)).filter(|route| !route.is_empty()),
+        mode: Some(row.forwarding()),
+        packet: None,
+        endpoint: row.endpoint,
+        step,
+    });
 }
 
 fn session(report: &Report) -> ExternalSession {

@@ -24,6 +24,7 @@ mod routes;
 mod second_chance;
 mod services;
 mod sweep;
+mod traces;
 mod tracked;
 mod transparent;
 
@@ -32,6 +33,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use guideway_accounting::Tracer;
 use guideway_plan::NodeId;
 use guideway_plan::ban::BanTable;
 use guideway_plan::node::{Protocol, SocketKey};
@@ -54,6 +56,7 @@ pub(crate) use self::proxy_sources::ProxySources;
 pub(crate) use self::routes::Routes;
 pub(crate) use self::services::{AutoKey, Services};
 pub(crate) use self::sweep::Sweep;
+use self::traces::Traces;
 use self::tracked::Tracked;
 use self::transparent::ReturnPaths;
 use crate::host::LocalDelivery;
@@ -117,6 +120,7 @@ pub(crate) struct Engine {
     pub(crate) problems: BTreeMap<HostProblem, String>,
     /// Read by the proxy's workers without the lock.
     pub(crate) proxy_sources: Arc<ArcSwapOption<ProxySources>>,
+    pub(crate) tracer: Option<Arc<Tracer>>,
     metrics: Metrics,
 }
 
@@ -152,6 +156,7 @@ pub(crate) struct Running {
     shortages: Shortages,
     pub(crate) affinity_pins: AffinityPins,
     floods: Floods,
+    traces: Traces,
     pub(crate) handovers: Handovers,
     pub(crate) reports: Vec<Report>,
 }
@@ -210,6 +215,7 @@ impl Engine {
             inherited_key: None,
             problems: BTreeMap::new(),
             proxy_sources: Arc::default(),
+            tracer: None,
             metrics: Metrics::register(),
         }
     }
@@ -321,6 +327,7 @@ impl Engine {
             shortages: Shortages::default(),
             affinity_pins: AffinityPins::default(),
             floods: Floods::default(),
+            traces: Traces::default(),
             handovers: Handovers::default(),
             reports: Vec::new(),
         };
@@ -366,6 +373,7 @@ impl Engine {
         }
         self.reconcile(false);
         self.update_problems();
+        self.sync_traces();
         let Some(running) = &mut self.running else { return };
         running.programmed.has_failed |= running.renew(&self.inputs).is_err();
         running.log.trim(now());

@@ -17,6 +17,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
+use guideway_accounting::Tracer;
 use guideway_netlink::Monitor;
 use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Finding, Subject};
@@ -155,6 +156,16 @@ impl Forwarder {
     /// Replaces the clients that get no new flow, and blocks until the kernel has them. Existing flows are unaffected.
     pub fn set_bans(&self, bans: Arc<BanTable>) {
         self.shared.engine().set_bans(bans);
+    }
+
+    /// Reports the packets that this tracer's traces select, and removes its expired traces.
+    pub fn set_tracer(&self, tracer: Arc<Tracer>) {
+        self.shared.engine().tracer = Some(tracer);
+    }
+
+    /// Passes the traced packets so far to the tracer, and its current traces to the kernel. Each sweep does the same.
+    pub fn sync_traces(&self) {
+        self.shared.engine().sync_traces();
     }
 
     /// Replaces the pins that new flows follow, from the next sweep on.

@@ -8,6 +8,7 @@ mod probe;
 mod routes;
 mod slots;
 mod tcx;
+mod traces;
 
 use std::error::Error;
 use std::io;
@@ -27,6 +28,7 @@ pub(crate) use self::mirror::Mirror;
 pub use self::probe::{Privileges, probe};
 use self::routes::RouteTrie;
 pub(crate) use self::slots::{Slot, Slots};
+use self::traces::TraceMaps;
 use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Operation};
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));
@@ -163,6 +165,7 @@ pub(crate) struct Kernel {
     pub(crate) lookups: Arc<Lookups>,
     pub(crate) events: RingBuf<MapData>,
     pub(crate) oversized: RingBuf<MapData>,
+    pub(crate) traces: TraceMaps,
     tables: ArrayOfMaps<MapData, Array<MapData, Chunk>>,
     state: Array<MapData, abi::State>,
     counters: PerCpuArray<MapData, u64>,
@@ -225,6 +228,7 @@ impl Kernel {
             lookups: Arc::new(Lookups::new(slots, &mut take)?),
             events: take("events")?.try_into()?,
             oversized: take("oversized")?.try_into()?,
+            traces: TraceMaps::new(take("trace_filters")?, take("trace_counts")?, take("trace_events")?)?,
             tables: take("tables")?.try_into()?,
             state: take("state")?.try_into()?,
             counters: take("counters")?.try_into()?,

@@ -25,6 +25,7 @@ mod shares;
 mod stream;
 pub mod support;
 mod tables;
+mod verdict;
 
 pub use self::forwarder::{Forwarder, Pull};
 pub use self::host::interfaces_with_lro;

@@ -11,10 +11,12 @@ use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState;
+use guideway_plan::trace::Step;
 
 use crate::bed::frames::{IN, ends, ip, syn};
 use crate::bed::{DROP, Node, REDIRECT, client, host, mode, plan, pool, socket, until, vip};
 use crate::floods::{DENIED, with_acl};
+use crate::traces::Trace;
 
 const REAL: u32 = 500_000;
 /// The endpoint's initial sequence number and timestamp.
@@ -150,6 +152,34 @@ fn get_cookie(node: &Node, is_ipv4: bool) -> (Segment, Segment) {
 fn sent_to(node: &Node, wanted: impl Fn(&Segment) -> bool) -> Segment {
     let frame = node.sent(|frame| Segment::of(frame).is_some_and(|segment| wanted(&segment)));
     Segment::of(&frame).expect("TCP")
+}
+
+#[test]
+fn a_trace_shows_the_handshake_by_cookie() {
+    for is_ipv4 in [true, false] {
+        let node = flooded(is_ipv4);
+        let mut trace = Trace::start(&node, client(is_ipv4, REAL), None);
+        let (_, ack) = get_cookie(&node, is_ipv4);
+        let syn = ack.through(&node);
+        node.run(&ack.frame());
+        segment(
+            syn.back(),
+            "S",
+            (ISN, Some(101)),
+            1000,
+            &all_options(1300, 7, (CLOCK, 5001)),
+        )
+        .through(&node);
+        let steps = trace.steps(&node);
+        assert!(
+            matches!(
+                &steps[..],
+                [Step::CookieSent, Step::CookieAccepted, Step::Selected { .. }, Step::Dropped(reason), Step::Established, ..]
+                    if reason == "handshake_pending"
+            ),
+            "{steps:?}"
+        );
+    }
 }
 
 #[test]

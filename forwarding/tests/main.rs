@@ -18,3 +18,4 @@ mod replication;
 mod resets;
 mod selection;
 mod sources;
+mod traces;

@@ -26,6 +26,7 @@ use crate::tcp::tls_state::Tls;
 impl Sessions {
     /// Starts a session for an accepted connection. The caller has reserved its capacity and file descriptors.
     pub(crate) fn accept(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
+        self.stats.trace_accepted(&service.counters().names, client, &socket);
         // These connections wait for client data before the listener's limits apply.
         let needs_preread = service.proxy_policy().is_some() || service.is_client_first();
         if needs_preread && !fair_share::admits(service.counters(), &self.shared) {

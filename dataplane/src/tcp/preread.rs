@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use guideway_accounting::Outcome;
 use guideway_plan::certificate::ClientIdentity;
+use guideway_plan::trace::Step;
 use guideway_x509::Violation;
 use rustls::ProtocolVersion;
 use rustls::server::Accepted;
@@ -238,6 +239,9 @@ impl Preread<'_> {
         let tls = record.tls.as_mut()?;
         tls.stage = Stage::Settled;
         self.stats.routed(&mut record.stats, &sni_route.listener_state.counters);
+        self.stats.trace(&record.stats, || Step::Routed {
+            sni: tls.hello.as_ref().and_then(|hello| hello.name.clone()),
+        });
         if sni_route.has_start_tls {
             tls.ssl_request = SslRequest::Due;
             // Puts the session under epoll: io_uring would send the ClientHello together with the connect.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use guideway_accounting::HeaderKind;
 use guideway_plan::plan::ProxyIn;
+use guideway_plan::trace::Step;
 
 use crate::core::close_reason::CloseReason;
 use crate::core::proxy_protocol::{Header, HeaderReader, Instead, Reading, Tlvs, Version};
@@ -173,6 +174,7 @@ impl Preread<'_> {
             && (!settings.ignores_untrusted || settings.trusts(record.stats.client.ip()))
         {
             let peer = std::mem::replace(&mut record.stats.client, addresses.source());
+            self.stats.trace(&record.stats, || Step::ProxyHeader { peer });
             proxy_inbound.proxy_header = Some(Arc::new(ProxyHeader {
                 peer,
                 dialled: addresses.destination(),

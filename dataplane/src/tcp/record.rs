@@ -1,7 +1,7 @@
 //! The state of one TCP session.
 
 use std::num::NonZeroU32;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::rc::Rc;
 
 use rustix::event::epoll::EventFlags;
@@ -84,10 +84,11 @@ pub(super) struct Dial {
 impl Record {
     pub(super) fn new(
         machine: Session,
-        stats: SessionStats,
+        mut stats: SessionStats,
         session_settings: &Rc<SessionSettings>,
         client: OwnedFd,
     ) -> Record {
+        stats.socket = Some(client.as_raw_fd());
         Record {
             machine,
             stats,

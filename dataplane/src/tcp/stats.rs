@@ -1,21 +1,23 @@
 //! Per-session statistics, and the worker's metrics and access-log lines for TCP.
 
 mod handover;
+mod trace;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::{NonZeroU16, NonZeroU64};
-use std::os::fd::OwnedFd;
+use std::os::fd::{OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use guideway_accounting::{Batch, ClosedRecord, Closing, HeaderKind, Line, ListenerCounters, Outcome, TlsInfo};
+use guideway_accounting::{Batch, ClosedRecord, Closing, HeaderKind, Line, ListenerCounters, Outcome, TlsInfo, Tracer};
 use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
 use guideway_plan::session::TablePlace;
+use guideway_plan::trace::Step;
 use rustix::io::Errno;
 
 use crate::core::client_hello::Hello;
@@ -30,6 +32,7 @@ use crate::io::clock::CachedClock;
 use crate::io::sockets;
 use crate::state::Shared;
 use crate::telemetry::ejections::Ejections;
+use crate::telemetry::trace::peer;
 use crate::telemetry::{Counters, EndpointCounters};
 
 /// How often counters and log lines are flushed.
@@ -43,6 +46,8 @@ pub(crate) struct SessionStats {
     pub(crate) listener: Rc<ListenerCounters>,
     pub(crate) endpoint: Option<Rc<EndpointCounters>>,
     pub(crate) client: SocketAddr,
+    /// The client socket, once the session has a record. A trace asks it for the local address, which is not kept.
+    pub(super) socket: Option<RawFd>,
     pub(super) opened: Micros,
     /// When the current attempt began.
     pub(super) dialed: Micros,
@@ -161,6 +166,7 @@ pub(crate) struct TcpStats {
     data_address: Option<IpAddr>,
     flushed: Micros,
     ejections: Arc<Ejections>,
+    tracer: Arc<Tracer>,
     /// The endpoints that did not accept a active session, by its client and its start. Few sessions have any, so they
     /// are not part of every session's record. A session's entry goes when it closes.
     failed_attempts: BTreeMap<(SocketAddr, Micros), Vec<SocketAddr>>,
@@ -177,6 +183,7 @@ impl TcpStats {
             data_address: shared.config.data_address,
             flushed: Micros(0),
             ejections: Arc::clone(&shared.ejections),
+            tracer: Arc::clone(shared.accounting.tracer()),
             failed_attempts: BTreeMap::new(),
         }
     }
@@ -207,6 +214,10 @@ impl TcpStats {
     pub(super) fn handshake_finished(&mut self, session: &SessionStats, side: Side, outcome: Outcome, since: Micros) {
         let took = self.clock.now().since(since);
         self.counters.handshake_finished(&session.listener, side, outcome, took);
+        self.trace(session, || Step::TlsHandshake {
+            with: peer(side),
+            outcome: outcome.word().to_owned(),
+        });
     }
 
     fn new_session(&self, listener: &Rc<ListenerCounters>, client: SocketAddr) -> SessionStats {
@@ -214,6 +225,7 @@ impl TcpStats {
             listener: Rc::clone(listener),
             endpoint: None,
             client,
+            socket: None,
             opened: self.clock.now(),
             dialed: self.clock.now(),
             asked: self.clock.now(),
@@ -242,6 +254,11 @@ impl TcpStats {
         session.why = Some(attempt.why);
         session.dialed = self.clock.now();
         session.endpoint = Some(endpoint);
+        self.trace(session, || Step::Selected {
+            why: attempt.why,
+            attempt: attempt.number,
+            source: None,
+        });
     }
 
     /// Counts an ephemeral port as in use.
@@ -262,6 +279,7 @@ impl TcpStats {
         session.connect_errno = errno
             .and_then(|errno| u16::try_from(errno.raw_os_error()).ok())
             .and_then(NonZeroU16::new);
+        self.trace(session, || Step::ConnectFailed(failure.word().to_owned()));
         if let Some(endpoint) = &session.endpoint {
             self.counters.connect_failed(endpoint, failure);
             self.counters.attempt_failed(&session.listener);
@@ -282,6 +300,7 @@ impl TcpStats {
         session.touched = self.clock.now();
         session.asked = self.clock.now();
         session.marks.set(Marks::CONNECTED);
+        self.trace(session, || Step::Established);
         self.counters.served(&session.listener, 1);
         self.counters
             .connected(&session.listener, self.clock.now().since(session.opened));
@@ -330,6 +349,7 @@ impl TcpStats {
         session.bytes[from.index()] += bytes;
         session.touched = self.clock.now();
         self.counters.relayed(&session.listener, from, bytes);
+        self.trace_relayed(session, from, bytes);
         if let Some(endpoint) = &session.endpoint {
             self.counters.relayed_at(endpoint, from, bytes);
         }
@@ -344,6 +364,7 @@ impl TcpStats {
 
     /// A side has ended its stream.
     pub(super) fn ended(&mut self, session: &mut SessionStats, side: Side) {
+        self.trace(session, || Step::HalfClosed(peer(side)));
         if session.quiet_ds.is_none() {
             if side == Side::Endpoint && session.rejected_header(self.clock.now()) {
                 session.marks.set(Marks::HEADER_REFUSED);
@@ -371,6 +392,7 @@ impl TcpStats {
         let duration = self.clock.now().since(session.opened);
         self.counters.closed(&session.listener, reason, duration);
         self.record(session, reason, sockets);
+        self.trace_closed(session, reason, sockets.client);
         self.counters.count_basis(&session.listener, Basis::Sessions);
         if session.marks.any(Marks::CONNECTED) {
             self.counters.served(&session.listener, -1);
@@ -406,6 +428,7 @@ impl TcpStats {
 
     /// Stops counting a session that goes on in the kernel.
     pub(super) fn handed_over(&mut self, session: &SessionStats) {
+        self.trace(session, || Step::HandedOver);
         self.failed_attempts.remove(&(session.client, session.opened));
         self.counters.released(&session.listener);
         self.counters.served(&session.listener, -1);

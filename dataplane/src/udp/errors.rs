@@ -3,7 +3,10 @@
 //! An errno from a send or a receive only signals that the socket's error queue has entries. The entries say what
 //! happened, one for each datagram, so they are what is counted and what moves a flow.
 
+use guideway_plan::trace::Step;
+
 use crate::core::drops::DropReason;
+use crate::core::selection::ConnectFailure;
 use crate::core::session::Side;
 use crate::io::error_queue::{self, QueuedError};
 use crate::io::send_batch::Report;
@@ -23,8 +26,11 @@ impl Record {
             };
             match error {
                 QueuedError::Unreachable => {
+                    stats.trace(&self.listener_state, self.id, Some(self.endpoint.target()), || {
+                        Step::ConnectFailed(ConnectFailure::Refused.word().to_owned())
+                    });
                     if !self.retries_refused() {
-                        stats.dropped(&self.listener_state, DropReason::Refused, 1);
+                        stats.dropped_in(&self.listener_state, self.id, DropReason::Refused, 1);
                     }
                     stats.icmp_error(&self.endpoint);
                     stats.refused(&self.listener_state, &self.endpoint, &mut self.flow);
@@ -32,7 +38,7 @@ impl Record {
                 // The endpoint is fine, so the flow stays.
                 QueuedError::PacketTooBig => {
                     stats.icmp_error(&self.endpoint);
-                    stats.dropped(&self.listener_state, DropReason::TooLong, 1);
+                    stats.dropped_in(&self.listener_state, self.id, DropReason::TooLong, 1);
                 }
                 QueuedError::Local => {}
             }
@@ -49,7 +55,7 @@ impl Record {
                 Report::Icmp => {}
                 Report::GsoRejected => self.no_gso[Side::Endpoint.index()] = true,
                 Report::Failed(errno, count) => {
-                    stats.dropped(&self.listener_state, drop_reason(errno), count);
+                    stats.dropped_in(&self.listener_state, self.id, drop_reason(errno), count);
                     // This node has lost its route, for which there is no ICMP error.
                     if is_unreachable(errno) {
                         stats.refused(&self.listener_state, &self.endpoint, &mut self.flow);

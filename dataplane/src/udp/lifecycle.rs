@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use guideway_plan::plan::Why;
+use guideway_plan::trace::Step as TraceStep;
 
 use super::{Arrival, Flows};
 use crate::admission::flow::FlowGuard;
@@ -115,6 +116,8 @@ impl Flows {
         self.state
             .stats
             .count_requests(&record.listener_state, !record.flow.is_unanswered(), arrival);
+        let size = (arrival.datagrams(), arrival.range.len());
+        (self.state.stats).trace_datagrams(record, Side::Client, size, || TraceStep::Forwarded);
         record.pin_if_proven(&self.state.shared, self.state.clock.now());
         Some(key)
     }
@@ -187,7 +190,7 @@ impl Flows {
                 let datagrams = arrival.datagrams() as usize;
                 self.state
                     .stats
-                    .dropped(&listener_state, DropReason::refused(reason), datagrams);
+                    .dropped_in(&listener_state, arrival.id, DropReason::refused(reason), datagrams);
                 self.state
                     .stats
                     .rejected(&listener_state, arrival.id, arrival.server_name(), reason);
@@ -209,7 +212,7 @@ impl Flows {
         if arrival.handed {
             self.state
                 .stats
-                .dropped(listener_state, DropReason::HandoverLost, datagrams as usize);
+                .dropped_in(listener_state, arrival.id, DropReason::HandoverLost, datagrams as usize);
             return;
         }
         let received = ring
@@ -231,7 +234,7 @@ impl Flows {
         } else {
             self.state
                 .stats
-                .dropped(listener_state, DropReason::HandoverFull, datagrams as usize);
+                .dropped_in(listener_state, arrival.id, DropReason::HandoverFull, datagrams as usize);
         }
     }
 
@@ -404,6 +407,9 @@ impl Flows {
             };
             let failure = sockets::connect_failure(errno, endpoint.address);
             self.state.stats.connect_failed(listener_state, &endpoint, failure);
+            self.state.stats.trace(listener_state, arrival.id, Some(target), || {
+                TraceStep::ConnectFailed(failure.word().to_owned())
+            });
             if let Some(suspect) = listener_state.base.suspect(attempt, failure) {
                 self.state.shared.suspect(suspect);
             }
@@ -457,7 +463,7 @@ impl Flows {
                     let datagrams = arrival.datagrams() as usize;
                     self.state
                         .stats
-                        .dropped(&record.listener_state, DropReason::Refused, datagrams);
+                        .dropped_in(&record.listener_state, record.id, DropReason::Refused, datagrams);
                     return None;
                 }
                 next

@@ -4,6 +4,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use guideway_plan::trace::Step;
+
 use super::Arrival;
 use crate::admission::flow::FlowGuard;
 use crate::core::close_reason::CloseReason;
@@ -31,7 +33,9 @@ impl UdpListenerState {
             return true;
         };
         let datagrams = arrival.datagrams() as usize;
-        state.stats.dropped(self, DropReason::refused(reason), datagrams);
+        state
+            .stats
+            .dropped_in(self, arrival.id, DropReason::refused(reason), datagrams);
         state.stats.rejected(self, arrival.id, arrival.server_name(), reason);
         false
     }
@@ -89,8 +93,9 @@ impl Record {
         match &mut self.guard {
             Some(guard) => {
                 truncate_to_rate(guard, arrival, &self.listener_state, stats, now) || {
-                    stats.dropped(
+                    stats.dropped_in(
                         &self.listener_state,
+                        self.id,
                         DropReason::RateLimited,
                         arrival.datagrams() as usize,
                     );
@@ -117,7 +122,7 @@ impl Record {
             .map_or(0, |passed| send_batch::count(passed.len(), segment));
         let lost = send_batch::count(range.len(), segment) - allowed;
         if lost > 0 {
-            stats.dropped(&self.listener_state, DropReason::Amplification, lost);
+            stats.dropped_in(&self.listener_state, self.id, DropReason::Amplification, lost);
         }
         passed
     }
@@ -128,6 +133,12 @@ impl Record {
         if replies == u64::from(datagrams) && datagrams > 0 {
             stats.report_outcome(&self.endpoint, Event::Accepted);
         }
+        stats.trace_datagrams(self, Side::Endpoint, (datagrams, bytes), || {
+            match replies == u64::from(datagrams) {
+                true => Step::Established,
+                false => Step::Forwarded,
+            }
+        });
         self.bytes[Side::Endpoint.index()] += bytes as u64;
         stats.relayed_at(&self.endpoint, Side::Endpoint, bytes);
         stats.received(&self.listener_state, Side::Endpoint, datagrams, bytes);
@@ -149,7 +160,7 @@ fn truncate_to_rate(
     arrival.range = range;
     let lost = before - arrival.datagrams();
     if lost > 0 {
-        stats.dropped(listener_state, DropReason::RateLimited, lost as usize);
+        stats.dropped_in(listener_state, arrival.id, DropReason::RateLimited, lost as usize);
     }
     true
 }

@@ -111,7 +111,12 @@ impl Flows {
         let (unrouted, is_by_name) = (Rc::clone(&listener.listener_state), listener.quic_port.is_some());
         let header = match Header::parse(datagram) {
             Some(header) => header,
-            None if is_by_name => return self.state.stats.dropped(&unrouted, DropReason::MalformedPacket, 1),
+            None if is_by_name => {
+                return self
+                    .state
+                    .stats
+                    .dropped_in(&unrouted, arrival.id, DropReason::MalformedPacket, 1);
+            }
             None => Header::Short(&[]),
         };
         let flows = self.current_flows(ring, arrival);
@@ -139,8 +144,14 @@ impl Flows {
         }
         match first_flight {
             _ if !is_by_name => self.start_unnamed(ring, arrival, unrouted, &[]),
-            Some(_) => self.state.stats.dropped(&unrouted, DropReason::MalformedPacket, 1),
-            None => self.state.stats.dropped(&unrouted, DropReason::UnknownConnectionId, 1),
+            Some(_) => self
+                .state
+                .stats
+                .dropped_in(&unrouted, arrival.id, DropReason::MalformedPacket, 1),
+            None => self
+                .state
+                .stats
+                .dropped_in(&unrouted, arrival.id, DropReason::UnknownConnectionId, 1),
         }
     }
 
@@ -153,7 +164,9 @@ impl Flows {
             .get(arrival.listener)
             .and_then(|listener| listener.quic_port.as_ref());
         if port.is_some_and(|port| !port.admits(arrival.id.client().ip())) {
-            self.state.stats.dropped(unrouted, DropReason::AclDenied, 1);
+            self.state
+                .stats
+                .dropped_in(unrouted, arrival.id, DropReason::AclDenied, 1);
             self.state
                 .stats
                 .rejected(unrouted, arrival.id, None, CloseReason::AclDenied);
@@ -218,7 +231,7 @@ impl Flows {
             return self
                 .state
                 .stats
-                .dropped(&opening.listener_state, DropReason::FlowLimit, 1);
+                .dropped_in(&opening.listener_state, arrival.id, DropReason::FlowLimit, 1);
         };
         let mut arrival = arrival.part(id, arrival.range.clone());
         arrival.quic = Some(Box::new(opening));

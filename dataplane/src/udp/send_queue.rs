@@ -73,7 +73,7 @@ pub(super) fn shed_unresolved(outbox: &mut Outbox, unresolved: &mut Unresolved, 
         if is_shed {
             state
                 .stats
-                .dropped(&listener.listener_state, DropReason::NoRoom, datagrams);
+                .dropped_in(&listener.listener_state, reply.id, DropReason::NoRoom, datagrams);
         }
         !is_shed
     });

@@ -1,12 +1,15 @@
 //! A worker's metrics and access-log lines for UDP.
 
+mod trace;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use guideway_accounting::{Batch, ClosedRecord, Closing, Line, UdpCounters};
+use guideway_accounting::{Batch, ClosedRecord, Closing, Line, Tracer, UdpCounters};
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
+use guideway_plan::trace::Step;
 use rustix::io::Errno;
 
 use crate::core::close_reason::CloseReason;
@@ -42,6 +45,7 @@ pub(super) struct UdpStats {
     open_lines: bool,
     flushed: Micros,
     ejections: Arc<Ejections>,
+    tracer: Arc<Tracer>,
 }
 
 impl UdpStats {
@@ -55,6 +59,7 @@ impl UdpStats {
             open_lines: shared.config.access_log.open_lines,
             flushed: Micros(0),
             ejections: Arc::clone(&shared.ejections),
+            tracer: Arc::clone(shared.accounting.tracer()),
         }
     }
 
@@ -90,6 +95,15 @@ impl UdpStats {
         self.counters.port_taken(&record.endpoint);
         self.counters
             .relayed_at(&record.endpoint, Side::Client, record.bytes[Side::Client.index()]);
+        let first = (
+            u32::try_from(record.flow.datagrams()[0]).unwrap_or(u32::MAX),
+            usize::try_from(record.bytes[0]).unwrap_or(usize::MAX),
+        );
+        self.trace_datagrams(record, Side::Client, first, || Step::Selected {
+            why: record.attempt.why,
+            attempt: record.attempt.number,
+            source: None,
+        });
         if self.open_lines {
             self.write(record, None);
         }
@@ -161,6 +175,12 @@ impl UdpStats {
 
     /// Counts and logs a closed flow. Its socket must still be open.
     pub(super) fn closed(&mut self, record: &Record, reason: CloseReason) {
+        self.trace(
+            &record.listener_state,
+            record.id,
+            Some(record.endpoint.target()),
+            || Step::Closed(reason.word().to_owned()),
+        );
         let duration = self.clock.now().since(record.opened);
         self.counters
             .closed(&record.listener_state.base.counters, reason, duration);

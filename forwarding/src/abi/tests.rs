@@ -40,6 +40,7 @@ fn layouts_and_constants_match_the_program() {
         cookie: HANDED_OVER HIDES_ECN QUIC_FLOW;
         self: QUIC_IDS RECENT_CLIENTS;
         config_flag: HAS_HANDOVERS;
+        trace: TRACE_TCP TRACE_UDP TRACE_PORTLESS TRACE_DATA LATER_FRAGMENT ICMP_ERROR INVALID_HEADERS TC_ACT_UNSPEC TC_ACT_SHOT;
         address_flag: HANDS_OVER;
         handover: OMIT_OPTIONS OMIT_TIMESTAMPS OMIT_SACK;
         self: MARK_TRANSPARENT;
@@ -62,6 +63,7 @@ fn layouts_and_constants_match_the_program() {
     let udp_ports = guideway_plan::plan::BackendSettings::TRANSPARENT_UDP_PORTS;
     claims.push(format!("FIRST_TRANSPARENT_PORT == {}", udp_ports.start()));
     claims.push(format!("MAX_BANS == 2 * {}", guideway_plan::resource::Ban::MAX_ENTRIES));
+    claims.push(format!("MAX_TRACES == {}", guideway_plan::trace::MAX_TRACES));
     for (counter, _) in Counter::ALL {
         claims.push(format!(
             "{} == {}",

@@ -141,6 +141,7 @@ impl Running {
             first_turn: (self.session >> 32) as u32,
             home_ports,
             borrowed_ports,
+            trace_until: self.traces.until,
         };
         self.kernel.config.set(0, config, 0)?;
         let before = std::mem::replace(&mut self.programmed.pins, Arc::clone(&inputs.pins));

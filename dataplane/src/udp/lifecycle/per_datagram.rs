@@ -49,7 +49,9 @@ impl Flows {
             {
                 Ok(attempt) => attempt,
                 Err(reason) => {
-                    self.state.stats.dropped(listener_state, DropReason::refused(reason), 1);
+                    self.state
+                        .stats
+                        .dropped_in(listener_state, single.id, DropReason::refused(reason), 1);
                     return None;
                 }
             };

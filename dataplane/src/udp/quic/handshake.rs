@@ -148,7 +148,7 @@ impl Flows {
             Some(_) => (DropReason::NoSniMatch, CloseReason::NoSniMatch),
             None => (DropReason::NoSni, CloseReason::NoSni),
         };
-        self.state.stats.dropped(counted, dropped, datagrams);
+        self.state.stats.dropped_in(counted, id, dropped, datagrams);
         self.state.stats.rejected(counted, id, name, closed);
     }
 
@@ -157,7 +157,9 @@ impl Flows {
         let Some(listener) = self.state.listeners.get(listener) else {
             return;
         };
-        self.state.stats.dropped(&listener.listener_state, reason, datagrams);
+        self.state
+            .stats
+            .dropped_in(&listener.listener_state, id, reason, datagrams);
         let closed = match reason {
             DropReason::BadHello => CloseReason::BadHello,
             DropReason::HelloTimeout => CloseReason::HelloTimeout,
