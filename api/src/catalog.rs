@@ -67,6 +67,8 @@ pub(crate) enum Computed {
     RouteReview,
     /// Predicts an object's effect on the tables.
     PoolReview,
+    /// Follows one client's traffic on every node.
+    PacketTrace,
     /// Applies several objects atomically.
     ChangeSet,
     /// The configuration history.
@@ -157,7 +159,7 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 24] = [
+const COMPUTED: [Resource; 25] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -217,6 +219,10 @@ const COMPUTED: [Resource; 24] = [
     ),
     computed(Computed::RouteReview, "RouteReview", "routereviews", "routereview", &[]),
     computed(Computed::PoolReview, "PoolReview", "poolreviews", "poolreview", &[]),
+    Resource {
+        namespaced: false,
+        ..computed(Computed::PacketTrace, "PacketTrace", "packettraces", "packettrace", &[])
+    },
     computed(Computed::ChangeSet, "ChangeSet", "changesets", "changeset", &[]),
     Resource {
         namespaced: false,
@@ -362,6 +368,7 @@ impl Resource {
             Source::Computed(Computed::Revision) => READ_VERBS,
             Source::Computed(Computed::Rollback | Computed::Confirmation | Computed::RolloutReview) => REVIEW_VERBS,
             Source::Computed(Computed::Session) => SESSION_VERBS,
+            Source::Computed(Computed::PacketTrace) => REVIEW_VERBS,
             Source::Computed(
                 Computed::RouteReview | Computed::PoolReview | Computed::ChangeSet | Computed::Access(_),
             ) => REVIEW_VERBS,

@@ -1,6 +1,7 @@
 //! The API's interface to the cluster. `node` implements it over consensus, and tests over an in-memory
 //! [`State`](guideway_model::State).
 
+use std::collections::BTreeMap;
 use std::future::ready;
 
 use futures_util::future::BoxFuture;
@@ -8,8 +9,9 @@ use guideway_model::node::NodeView;
 use guideway_model::resource::{Rebalance, RebalanceStatus};
 use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
+use guideway_model::trace::TraceQuery;
 use guideway_model::traffic::{ClosedQuery, StatsQuery};
-use guideway_model::{Command, Outcome};
+use guideway_model::{Command, NodeId, Outcome};
 use tokio::sync::watch;
 
 mod audit;
@@ -17,6 +19,7 @@ mod diagnostics;
 mod probes;
 mod rollouts;
 mod sessions;
+mod traces;
 mod traffic;
 mod user_events;
 
@@ -27,6 +30,7 @@ pub use self::rollouts::{FoundRollout, RolloutQuery, RouteObservation};
 pub use self::sessions::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
+pub use self::traces::TraceResponse;
 pub use self::traffic::{FoundClosed, FoundStats};
 pub use self::user_events::{Deeds, FoundDeeds};
 
@@ -66,6 +70,11 @@ pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
     /// Whether every live node serves a change. The default is that of a cluster without a data plane.
     fn rollout(&self, _query: RolloutQuery) -> BoxFuture<'_, FoundRollout> {
         Box::pin(ready(FoundRollout::default()))
+    }
+
+    /// Sends each node its query, and returns the responses that arrive in time. The default is that of a cluster without a data plane.
+    fn trace(&self, _queries: Vec<(NodeId, TraceQuery)>) -> BoxFuture<'_, BTreeMap<NodeId, TraceResponse>> {
+        Box::pin(ready(BTreeMap::new()))
     }
 
     /// The status that a new Rebalance would first report. The default is that of a cluster without a data plane.

@@ -11,6 +11,7 @@ mod custom_resources;
 mod endpoint_health;
 mod events;
 mod nodes;
+mod packet_traces;
 mod pins;
 mod pools;
 mod reviews;

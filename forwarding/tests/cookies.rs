@@ -171,14 +171,15 @@ fn a_trace_shows_the_handshake_by_cookie() {
         )
         .through(&node);
         let steps = trace.steps(&node);
+        let start = [Step::CookieSent, Step::CookieAccepted];
         assert!(
-            matches!(
-                &steps[..],
-                [Step::CookieSent, Step::CookieAccepted, Step::Selected { .. }, Step::Dropped(reason), Step::Established, ..]
-                    if reason == "handshake_pending"
-            ),
+            steps.starts_with(&start) && matches!(steps[2], Step::Selected { .. }),
             "{steps:?}"
         );
+        // The node may repeat the SYN in between.
+        for step in [Step::Dropped("handshake_pending".to_owned()), Step::Established] {
+            assert!(steps.contains(&step), "{steps:?}");
+        }
     }
 }
 

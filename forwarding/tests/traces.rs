@@ -80,7 +80,8 @@ fn a_trace_has_only_its_clients_packets_with_their_verdicts() {
         let node = serving(is_ipv4, Protocol::Tcp, ForwardingMode::Nat);
         let (own, to) = (client(is_ipv4, 1), vip(is_ipv4));
         let mut trace = Trace::start(&node, own, None);
-        node.run(&tcp((own, to, IN), "", (101, Some(1)), &[]));
+        // With a TTL of 1 it gets no second chance.
+        node.run(&tcp((own, to, 1), "", (101, Some(1)), &[]));
         node.run(&tcp((own, to, IN), "SF", (100, None), &[]));
         node.forward(&syn(client(is_ipv4, 2), to));
         node.run(&syn(own, SocketAddr::new(to.ip(), 1)));

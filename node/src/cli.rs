@@ -38,6 +38,7 @@ mod support_bundle;
 mod survival;
 mod tenant;
 mod tokens;
+mod trace;
 mod upgrade;
 mod wait;
 
@@ -134,6 +135,8 @@ enum Command {
     Sessions(Box<SessionsArgs>),
     /// Show traffic statistics and failures of routes and endpoints
     Stats(Box<StatsArgs>),
+    /// Follow one client's packets on every node, and print what happens to them
+    Trace(Box<trace::TraceArgs>),
     /// Create, list and revoke API tokens
     Token(TokenArgs),
     #[command(flatten)]
@@ -388,6 +391,7 @@ async fn execute(command: Command, parts: Arc<dyn Parts>) -> Result<(), Failure>
             print(&table.map_err(Failure::Stats)?)
         }
         Command::Sessions(args) => Ok(sessions::execute(access(&args.server)?, args.task).await?),
+        Command::Trace(args) => Ok(trace::execute(access(&args.server)?, &args).await?),
         Command::Token(args) => Ok(tokens::execute(access(&args.server)?, args.task).await?),
         Command::Login(task) => print(&login::execute(task).await?),
         Command::EgressPolicy(args) => print(&egress_policy::print(access(&args.server)?, &args.policy).await?),

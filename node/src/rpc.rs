@@ -11,12 +11,13 @@ mod rebalance;
 mod rollout;
 mod server;
 mod session_events;
+pub(crate) mod trace;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use guideway_api::ports::{AuditPage, AuditQuery, DiagnosticFiles, RolloutQuery, RouteObservation};
+use guideway_api::ports::{AuditPage, AuditQuery, DiagnosticFiles, RolloutQuery, RouteObservation, TraceResponse};
 use guideway_consensus::Consensus;
 use guideway_duties::rebalance::{Closes, NodeCount};
 use guideway_model::health::{Met, Watched};
@@ -25,6 +26,7 @@ use guideway_model::meta::Uid;
 use guideway_model::session::{
     LocalSessionId, Look, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
 };
+use guideway_model::trace::TraceQuery;
 use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
 use guideway_model::user_event::Deed;
 use guideway_model::{Command, Incarnation, NodeId, ObjectKey};
@@ -77,6 +79,8 @@ pub(crate) enum RpcRequest {
     Diagnostics,
     /// The last probe result and the ejections of an endpoint.
     Met(Watched),
+    /// Starts or renews a packet trace, and reads its events.
+    Trace(TraceQuery),
     /// Its traffic statistics.
     TrafficStats(StatsQuery),
     /// A page of its recently closed sessions.
@@ -121,6 +125,7 @@ pub(crate) enum RpcResponse {
     Met(Met),
     /// One element for each key of the query.
     TrafficStats(Vec<Option<Stats>>),
+    Trace(TraceResponse),
     /// Newest first.
     ClosedSessions(Vec<ClosedSession>),
     /// Session counts by predicted effect.

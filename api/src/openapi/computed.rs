@@ -83,6 +83,9 @@ fn body(source: Computed) -> Value {
         Computed::PoolReview => create_only::<pool::PoolReviewSpec, pool::PoolReviewStatus>(
             "Reports how applying an object would change the tables of a namespace. Create-only; not stored.",
         ),
+        Computed::PacketTrace => create_only::<types::packet_trace::TraceSpec, types::packet_trace::TraceStatus>(
+            "Follows one client's traffic on every node, without its payload. Create-only; not stored.",
+        ),
         Computed::Revision => derived::<revision::RevisionBody>(),
         Computed::Rollback => create_only::<revision::RollbackSpec, revision::RollbackStatus>(
             "Restores the configuration of an earlier revision, atomically. Create-only; not stored.",

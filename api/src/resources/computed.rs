@@ -138,6 +138,7 @@ async fn create(
 ) -> Result<Response<Body>, Status> {
     match source {
         Computed::RouteReview => reviews::create(server, target, parameters, payload).await,
+        Computed::PacketTrace => super::packet_traces::create(server, target, parameters, payload).await,
         Computed::PoolReview => reviews::pools::create(server, target, parameters, payload).await,
         Computed::Rollback => rollbacks::create(server, target, parameters, payload).await,
         Computed::Confirmation => confirmations::create(server, target, parameters, payload).await,

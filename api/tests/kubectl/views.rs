@@ -155,6 +155,7 @@ async fn every_kind_supports_get_and_explain() {
         "endpointhealths.guideway.dev",
         "routereviews.guideway.dev",
         "poolreviews.guideway.dev",
+        "packettraces.guideway.dev",
         "changesets.guideway.dev",
         "revisions.guideway.dev",
         "rollbacks.guideway.dev",

@@ -79,6 +79,7 @@ const ROWS: &[Row] = &[
     row("subjectaccessreviews.authorization.k8s.io", "", "c"),
     row("localsubjectaccessreviews.authorization.k8s.io", "", "c"),
     // Open to every authenticated user: self reviews, and kinds that authorize each object separately.
+    row("packettraces.guideway.dev", "", "*"),
     row("changesets.guideway.dev", "", "*"),
     row("revisions.guideway.dev", "*", ""),
     row("rollbacks.guideway.dev", "", "*"),

@@ -33,6 +33,7 @@ use crate::cli::status::StatusError;
 use crate::cli::support_bundle::SupportBundleError;
 use crate::cli::tenant::TenantError;
 use crate::cli::tokens::TokensError;
+use crate::cli::trace::TraceError;
 use crate::cli::upgrade::UpgradeError;
 use crate::client::AccessError;
 use crate::client::RequestError;
@@ -150,6 +151,8 @@ pub(super) enum Failure {
     Sessions(#[from] SessionsError),
     #[error(transparent)]
     Stats(RequestError),
+    #[error(transparent)]
+    Trace(#[from] TraceError),
     #[error("{}", .0.message())]
     Pool(RequestError),
     #[error(transparent)]
@@ -231,6 +234,8 @@ impl Failure {
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,
             Failure::Sessions(SessionsError::AmbiguousSelection) => USAGE,
             Failure::Sessions(SessionsError::Output(_)) => FAILED,
+            Failure::Trace(TraceError::Output(_) | TraceError::Signals(_)) => FAILED,
+            Failure::Trace(_) => CLUSTER,
             Failure::Demo(DemoError::Busy(_)) => ADDRESS,
             Failure::Demo(_) => FAILED,
         }

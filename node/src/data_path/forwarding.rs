@@ -10,7 +10,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use guideway_dataplane::{CloseReason, DataPlane, ExternalReporter, ExternalSessions};
+use guideway_dataplane::{CloseReason, DataPlane, ExternalReporter, ExternalSessions, Tracer};
 use guideway_forwarding::{Forwarder, Reason, support};
 use guideway_model::Plan;
 use guideway_model::diagnosis::{Counts, Subject};
@@ -27,6 +27,8 @@ pub(crate) struct Forwarding {
     pub(crate) forwarder: Forwarder,
     /// The listeners that this node cannot forward, as failed binds.
     pub(crate) failures: watch::Sender<BTreeMap<SocketKey, BindFailure>>,
+    /// The packet traces of both data paths.
+    pub(crate) tracer: Arc<Tracer>,
     reporter: ExternalReporter,
     reports: Arc<Reports>,
     forwarded: Mutex<Forwarded>,
@@ -59,10 +61,12 @@ impl Forwarding {
         let forwarding = Arc::new(Forwarding {
             forwarder: Forwarder::start(config, Arc::new((reports.clone(), data_plane.accounting())))?,
             failures: watch::Sender::default(),
+            tracer: Arc::clone(data_plane.accounting().tracer()),
             reporter,
             reports,
             forwarded: Mutex::default(),
         });
+        forwarding.forwarder.set_tracer(Arc::clone(&forwarding.tracer));
         data_plane.include_sessions(Arc::<Forwarding>::downgrade(&forwarding));
         let reporter = forwarding.reporter.clone();
         data_plane.hand_over_to(

@@ -3,6 +3,7 @@
 mod sessions;
 mod traffic;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -10,7 +11,7 @@ use futures_util::future::BoxFuture;
 use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundClosed, FoundDeeds,
     FoundProbes, FoundRollout, FoundStats, NodeDiagnostics, Probes, ProposeFailure, ReadFailure, ReadinessCheck,
-    RolloutQuery,
+    RolloutQuery, TraceResponse,
 };
 use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
 use guideway_model::health::Watched;
@@ -18,6 +19,7 @@ use guideway_model::node::NodeView;
 use guideway_model::resource::{Rebalance, RebalanceStatus};
 use guideway_model::sealing::Sealer;
 use guideway_model::state::Applied;
+use guideway_model::trace::TraceQuery;
 use guideway_model::traffic::{ClosedQuery, StatsQuery};
 use guideway_model::user_event::{About, Act};
 use guideway_model::{Command, NodeId, State};
@@ -26,7 +28,7 @@ use tokio::sync::watch;
 use crate::controllers::rebalances;
 use crate::data_path::DataPath;
 use crate::parts::Parts;
-use crate::rpc::{RpcClient, RpcRequest, RpcResponse, diagnostics};
+use crate::rpc::{RpcClient, RpcRequest, RpcResponse, diagnostics, trace};
 use crate::telemetry::readiness::Readiness;
 use crate::telemetry::user_events::UserEventLog;
 
@@ -185,6 +187,10 @@ impl Cluster for ConsensusCluster {
 
     fn diagnostics(&self) -> BoxFuture<'_, Vec<NodeDiagnostics>> {
         diagnostics::of_all_nodes(&self.consensus).boxed()
+    }
+
+    fn trace(&self, queries: Vec<(NodeId, TraceQuery)>) -> BoxFuture<'_, BTreeMap<NodeId, TraceResponse>> {
+        trace::fan_out(&self.rpc, queries).boxed()
     }
 
     fn preview_rebalance(&self, rebalance: Rebalance) -> BoxFuture<'_, RebalanceStatus> {

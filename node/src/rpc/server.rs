@@ -21,7 +21,7 @@ use tokio::time::sleep;
 
 use super::diagnostics::Diagnostics;
 use super::session_events::EventBuffer;
-use super::{Phase, RpcRequest, RpcResponse, encode, rebalance, rollout};
+use super::{Phase, RpcRequest, RpcResponse, encode, rebalance, rollout, trace};
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
@@ -80,6 +80,7 @@ impl RpcServer {
                     id,
                     look: Look::Measure,
                 }) if incarnation == server.incarnation => server.measure(id).await,
+                Ok(RpcRequest::Trace(query)) => trace::respond(server.data_path(), query).await.as_ref().map(encode),
                 Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(server.user_events.kept()))),
                 Ok(RpcRequest::AddressFaults) => server
                     .data_path()
@@ -188,6 +189,7 @@ impl RpcServer {
             RpcRequest::Deeds => Some(RpcResponse::Deeds(self.user_events.kept())),
             // Handled earlier, without the data plane.
             RpcRequest::RebalanceClose { .. }
+            | RpcRequest::Trace(_)
             | RpcRequest::AuditLines(_)
             | RpcRequest::Diagnostics
             | RpcRequest::AddressFaults

@@ -1,0 +1,140 @@
+//! Wire types of `PacketTrace`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{ChoiceReason, ListenerRef, TransportProtocol};
+
+/// The traffic to follow. Repeat the request with the same metadata.name within 15 seconds, or the trace ends.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct TraceSpec {
+    /// Address or CIDR of the client.
+    pub(crate) client: String,
+    /// address:port that the client sends to.
+    pub(crate) to: String,
+    /// TCP or UDP; both if absent.
+    pub(crate) protocol: Option<String>,
+    /// Follow only the routes of this namespace. The caller must be allowed to watch sessions there, or in all namespaces if it is absent.
+    pub(crate) namespace: Option<String>,
+    /// Leave out data and acknowledgements that are forwarded as usual.
+    pub(crate) skip_data: bool,
+    /// status.continue of the last response. Without it, its events are returned again.
+    #[serde(rename = "continue")]
+    pub(crate) continue_token: String,
+    /// End the trace after this response.
+    pub(crate) stop: bool,
+}
+
+/// What has happened since the last response.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct TraceStatus {
+    /// The events of all nodes, ordered by time.
+    pub(crate) events: Vec<EventEntry>,
+    /// Every member of the cluster.
+    pub(crate) nodes: Vec<NodeEntry>,
+    /// spec.continue of the next request.
+    #[serde(rename = "continue")]
+    pub(crate) continue_token: String,
+}
+
+/// One node's part in the trace.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct NodeEntry {
+    /// Name of the node.
+    pub(crate) name: String,
+    /// Whether it traces. The events of a node in another state than Tracing are missing or incomplete.
+    pub(crate) state: NodeState,
+    /// Why it is not in the state Tracing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) message: Option<String>,
+    /// Events that it has lost since the last response, because they came faster than they were read.
+    pub(crate) lost: u64,
+}
+
+/// The state of a trace on one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub(crate) enum NodeState {
+    Tracing,
+    Restarted,
+    Refused,
+    Unavailable,
+    Unresponsive,
+    Down,
+}
+
+/// One thing that happened to a packet or a session.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EventEntry {
+    /// RFC 3339 time with microseconds, by the node's clock.
+    pub(crate) time: String,
+    /// Name of the node.
+    pub(crate) node: String,
+    /// TCP or UDP.
+    pub(crate) protocol: TransportProtocol,
+    /// address:port of the client.
+    pub(crate) client: String,
+    /// Proxy, NAT or DirectReturn; absent for a packet on its way to the proxy or to another service of the host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) forwarding: Option<&'static str>,
+    /// The listener, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) listener: Option<ListenerRef>,
+    /// namespace/name of the route, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) route: Option<String>,
+    /// The packet, or the data of one read of the proxy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) packet: Option<PacketEntry>,
+    /// What happened.
+    pub(crate) action: Action,
+    /// The drop reason, close reason, connect failure or TLS outcome, as in the metrics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
+    /// address:port of the endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) endpoint: Option<String>,
+    /// How the endpoint was selected, with the action Selected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) choice: Option<ChoiceReason>,
+    /// The event in words.
+    pub(crate) message: String,
+}
+
+/// The headers of a packet.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct PacketEntry {
+    /// client or endpoint.
+    pub(crate) from: &'static str,
+    /// TCP flags such as SYN,ACK, or data, datagram, fragment, ICMP error or malformed.
+    #[serde(rename = "type")]
+    pub(crate) kind: String,
+    /// Length of the payload.
+    pub(crate) bytes: u64,
+}
+
+/// What happened to a packet or a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+pub(crate) enum Action {
+    Passed,
+    Accepted,
+    ProxyHeader,
+    Routed,
+    TlsHandshake,
+    Selected,
+    ConnectFailed,
+    Established,
+    Forwarded,
+    HalfClosed,
+    Dropped,
+    Refused,
+    Closed,
+    CookieSent,
+    CookieAccepted,
+    Stateless,
+    SecondChance,
+    HandedOver,
+    Resumed,
+    Released,
+}
