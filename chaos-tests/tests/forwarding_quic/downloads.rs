@@ -10,7 +10,9 @@ use guideway_chaos_tests::lab::{OUTSIDE, Setup};
 use guideway_chaos_tests::process::Process;
 use serde_json::json;
 
-use super::fixture::{QUIC, connect, expose, layout, peers, record_peers, settled_session, wait_replicated};
+use super::fixture::{
+    QUIC, connect, expose, layout, peers, record_peers, settled_session, single_stack, wait_replicated,
+};
 use crate::quic::fixture::{Client, Server, python};
 use crate::quic::http3::{self, Nat};
 
@@ -110,7 +112,7 @@ fn endpoint(site: &Site, number: u8, port: u16) -> SocketAddr {
 
 #[test]
 fn http3_survives_rebinding_and_power_cut() {
-    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &layout());
+    let mut site = single_stack(Site::start_auto(Topology::Layer2, &Setup::Plain, &layout()), IPV4);
     let folder = tempfile::tempdir().expect("a directory");
     let (directory, certificate) = (folder.path(), Certificate::make(folder.path(), "example.test"));
     let content: Vec<u8> = (0u32..).flat_map(u32::to_be_bytes).take(FILE_BYTES).collect();

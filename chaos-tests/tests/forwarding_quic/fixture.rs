@@ -19,6 +19,12 @@ pub(super) fn layout() -> Layout {
     layout
 }
 
+/// Leaves the site only its listener address of one family, since the endpoints have no other.
+pub(super) fn single_stack(mut site: Site, family: usize) -> Site {
+    site.addresses = [site.addresses[family]; 2];
+    site
+}
+
 /// Applies a listener with a route for each hostname and its endpoints, all with these policy fields. Returns the first route.
 pub(super) fn expose(
     site: &Site,
@@ -31,7 +37,7 @@ pub(super) fn expose(
         if protocol == QUIC { "TLSRoute" } else { "UDPRoute" },
     );
     let mut gateway = manifest::gateway_with(&name, json!([{"name": name, "protocol": protocol, "port": port}]));
-    gateway["spec"]["addresses"] = json!(site.addresses.map(|address| json!({"value": address})));
+    gateway["spec"]["addresses"] = json!([{"value": site.addresses[0]}]);
     let mut objects = Vec::new();
     for (number, (hostname, endpoints)) in routes.iter().enumerate() {
         let own = format!("{name}-{number}");

@@ -9,7 +9,9 @@ use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup, name};
 use guideway_chaos_tests::{unit, wait};
 use serde_json::{Value, json};
 
-use super::fixture::{QUIC, connect, expose, layout, peers, record_peers, sessions, settled_session, wait_replicated};
+use super::fixture::{
+    QUIC, connect, expose, layout, peers, record_peers, sessions, settled_session, single_stack, wait_replicated,
+};
 use crate::quic::fixture::{Client, Server};
 
 const A: Option<&str> = Some("a.test");
@@ -28,6 +30,7 @@ struct Scenario {
 
 impl Scenario {
     fn start(site: Site, family: usize, forwarding: &Value) -> Scenario {
+        let site = single_stack(site, family);
         let folder = tempfile::tempdir().expect("a directory");
         let certificate = Certificate::make(folder.path(), "example.test");
         let servers = ENDPOINTS.map(|number| {
