@@ -96,7 +96,7 @@ pub(super) enum CertsTask {
 pub(super) async fn execute(task: Task) -> Result<(), Failure> {
     match task {
         Task::Backup(args) => back_up(args).await,
-        Task::SupportBundle(args) => support_bundle::execute(args).await,
+        Task::SupportBundle(args) => Box::pin(support_bundle::execute(args)).await,
         Task::Restore(args) => {
             let config = load(&args.config.config)?;
             let (node, header) = with_owner_restored(&config, backup::restore(&config, &args.restore).await)?;
