@@ -97,9 +97,9 @@ pub mod rbac {
 /// The replicated state.
 pub mod state {
     pub use guideway_state::state::{
-        Applied, BUILT_IN_CLASS, CONTROLLER_NAME, Change, ChangeKind, ChangesExpired, DEFAULT_NAMESPACE, DueFailback,
-        Event, Happening, JoinTokenRecord, RebalanceEvent, RebalancedPool, Renaming, Sighting, SnapshotDecodeError,
-        State,
+        AcmeObstacle, Applied, BUILT_IN_CLASS, CONTROLLER_NAME, Change, ChangeKind, ChangesExpired, DEFAULT_NAMESPACE,
+        DueFailback, Event, Happening, JoinTokenRecord, RebalanceEvent, RebalancedPool, Renaming, Sighting,
+        SnapshotDecodeError, State,
     };
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Cells are read from an object's JSON, as Kubernetes' printer columns are.
 
+mod acme;
 mod addresses;
 mod age;
 mod cells;

@@ -51,6 +51,8 @@ const ROWS: &[Row] = &[
     row("backends.guideway.dev", "caevo", "cae"),
     row("clienttrafficpolicies.guideway.dev", "caevo", "cae"),
     row("backendtrafficpolicies.guideway.dev", "caevo", "cae"),
+    row("acmecertificates.guideway.dev", "caevo", "cae"),
+    row("acmeissuers.guideway.dev", "caevo", "c"),
     row("drains.guideway.dev", "caevo", "co"),
     row("bans.guideway.dev", "caevo", "co"),
     row("rebalances.guideway.dev", "caevo", "cao"),

@@ -236,6 +236,7 @@ impl WriteClass {
             | Command::Pins(_)
             | Command::Expire { .. }
             | Command::ReportDrain { .. }
+            | Command::ReportAcme(_)
             | Command::ReportRebalance { .. }
             | Command::SetResolved { .. }
             | Command::ReportNames { .. }

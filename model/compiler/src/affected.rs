@@ -126,6 +126,8 @@ impl Affected {
             | Object::KubernetesSource(_)
             | Object::OidcProvider(_)
             | Object::FloatingAddress(_)
+            | Object::AcmeIssuer(_)
+            | Object::AcmeCertificate(_)
             | Object::Ban(_)
             | Object::Rebalance(_)
             | Object::ApiToken(_) => {}

@@ -120,6 +120,8 @@ fn groups(kind: Kind) -> &'static [Group] {
             ("spec", guideway::BACKEND_TRAFFIC_POLICY),
             ("spec.healthCheck", guideway::HEALTH_CHECK),
         ],
+        Kind::AcmeIssuer => &[("spec", guideway::ACME_ISSUER)],
+        Kind::AcmeCertificate => &[("spec", guideway::ACME_CERTIFICATE)],
         Kind::Ban => &[("spec", guideway::BAN)],
         Kind::Drain => &[("spec", guideway::DRAIN)],
         Kind::Rebalance => &[("spec", guideway::REBALANCE)],

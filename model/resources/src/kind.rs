@@ -75,6 +75,12 @@ pub enum Kind {
     /// guideway.dev/v1alpha1 OIDCProvider
     #[serde(rename = "OIDCProvider")]
     OidcProvider,
+    /// guideway.dev/v1alpha1 ACMEIssuer
+    #[serde(rename = "ACMEIssuer")]
+    AcmeIssuer,
+    /// guideway.dev/v1alpha1 ACMECertificate
+    #[serde(rename = "ACMECertificate")]
+    AcmeCertificate,
 }
 
 /// How the API names a kind.
@@ -475,6 +481,30 @@ const KINDS: &[KindInfo] = &[
         namespaced: false,
         has_status: false,
     },
+    KindInfo {
+        kind: Kind::AcmeIssuer,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "ACMEIssuer",
+        plural: "acmeissuers",
+        singular: "acmeissuer",
+        short_names: &[],
+        namespaced: false,
+        has_status: false,
+    },
+    KindInfo {
+        kind: Kind::AcmeCertificate,
+        group: "guideway.dev",
+        version: "v1alpha1",
+        accepted_versions: &[],
+        name: "ACMECertificate",
+        plural: "acmecertificates",
+        singular: "acmecertificate",
+        short_names: &[],
+        namespaced: true,
+        has_status: false,
+    },
 ];
 
 impl Kind {
@@ -512,6 +542,7 @@ impl Kind {
             Kind::OidcProvider => level::SINGLE_SIGN_ON,
             Kind::KubernetesSource => level::KUBERNETES_SOURCES,
             Kind::Endpoints => level::ENFORCED_SETTINGS,
+            Kind::AcmeIssuer | Kind::AcmeCertificate => level::ACME,
             Kind::Ban => level::BANS,
             Kind::Rebalance => level::REBALANCES,
             _ => level::OLDEST_LEVEL,

@@ -2,6 +2,8 @@
 
 /// The level of the first release.
 pub const OLDEST_LEVEL: u32 = 6;
+/// Introduced ACMEIssuers and ACMECertificates.
+pub const ACME: u32 = 8;
 /// Introduced `placement` and `announce: Hook` in an IPAddressPool.
 pub const ADDRESS_PLACEMENT: u32 = 8;
 /// Introduced the forwarding mode Auto, and NAT from a listener's own address.

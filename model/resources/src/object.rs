@@ -1,5 +1,6 @@
 //! A stored object of any kind, and its key.
 
+mod acme;
 mod address_user;
 mod rebalance;
 mod variants;
@@ -13,6 +14,7 @@ use crate::kind::Kind;
 use crate::meta::rules::NameRule;
 use crate::meta::{self, ObjectMeta};
 use crate::resource::rules::{IMMUTABLE, Rules};
+use crate::resource::{AcmeCertificate, AcmeIssuer};
 use crate::resource::{
     AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, Ban, ClientTrafficPolicy,
     ClusterRole, ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress,
@@ -107,6 +109,12 @@ pub enum Object {
     /// guideway.dev/v1alpha1
     #[serde(rename = "OIDCProvider")]
     OidcProvider(Arc<OidcProvider>),
+    /// guideway.dev/v1alpha1
+    #[serde(rename = "ACMEIssuer")]
+    AcmeIssuer(Arc<AcmeIssuer>),
+    /// guideway.dev/v1alpha1
+    #[serde(rename = "ACMECertificate")]
+    AcmeCertificate(Arc<AcmeCertificate>),
 }
 
 /// How to handle unknown and duplicate fields (Kubernetes `fieldValidation`).
@@ -163,6 +171,8 @@ impl Object {
             Object::Endpoints(_) => Kind::Endpoints,
             Object::ResourceQuota(_) => Kind::ResourceQuota,
             Object::ExposurePolicy(_) => Kind::ExposurePolicy,
+            Object::AcmeIssuer(_) => Kind::AcmeIssuer,
+            Object::AcmeCertificate(_) => Kind::AcmeCertificate,
             Object::Ban(_) => Kind::Ban,
             Object::Rebalance(_) => Kind::Rebalance,
         }

@@ -3,6 +3,8 @@
 //! The serde attributes define the API's JSON, and the schemars attributes the constraints on single fields. Both the
 //! published schemas and decoding use them. Cross-field validation is in each kind's `Rules` implementation.
 
+mod acme_certificate;
+mod acme_issuer;
 mod address_placement;
 mod address_range;
 mod api_token;
@@ -47,6 +49,13 @@ mod time_span;
 mod tls_route;
 mod udp_route;
 
+pub use self::acme_certificate::{
+    AcmeCertificate, AcmeCertificateSpec, AcmeCertificateStatus, AcmeChallenge, AcmeOrder, AcmeRenewalWindow,
+};
+pub use self::acme_issuer::{
+    AcmeBackoff, AcmeChallengeType, AcmeIssuer, AcmeIssuerSpec, AcmeIssuerStatus, AcmeSolver, ExternalAccountBinding,
+    Rfc2136, TsigAlgorithm,
+};
 pub use self::address_placement::{AddressPlacement, PlacementStatus};
 pub use self::address_range::{AddressRange, InvalidAddressRange};
 pub use self::api_token::{ApiToken, ApiTokenSpec};

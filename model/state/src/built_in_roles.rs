@@ -86,6 +86,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
                 rules.push(rule(READ, &[""], &["resourcequotas"]));
                 rules.push(rule(READ, &[OWN_GROUP], &["exposurepolicies"]));
             }
+            if level >= level::ACME {
+                rules.push(rule(READ, &[OWN_GROUP], &["acmeissuers"]));
+            }
             if level >= level::BANS {
                 rules.push(rule(READ, &[OWN_GROUP], &["bans"]));
             }
@@ -144,10 +147,12 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::TlsRoute
         | Kind::ReferenceGrant
         | Kind::BackendTlsPolicy
+        | Kind::AcmeCertificate
         | Kind::Backend
         | Kind::ClientTrafficPolicy
         | Kind::BackendTrafficPolicy => true,
         Kind::Namespace
+        | Kind::AcmeIssuer
         | Kind::Drain
         | Kind::Role
         | Kind::ClusterRole

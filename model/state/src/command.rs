@@ -12,7 +12,7 @@ use guideway_plan::pin::PinBatch;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::probe::Watched;
-use guideway_resources::resource::{Blob, PlacementStatus, RebalanceStatus};
+use guideway_resources::resource::{AcmeCertificateStatus, AcmeIssuerStatus, Blob, PlacementStatus, RebalanceStatus};
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Author, Safeguards};
@@ -214,6 +214,8 @@ pub enum Command {
         /// The new status. The state machine sets its times and conditions.
         status: Box<RebalanceStatus>,
     },
+    /// The leader's report for an ACMEIssuer or an ACMECertificate. Needs cluster level 8.
+    ReportAcme(Box<AcmeReport>),
     /// Sets the addresses of DNS-named endpoints directly. Nodes use `ReportNames`, which takes a vote.
     SetResolved {
         /// Sorted addresses by lower-case name.
@@ -317,4 +319,27 @@ pub enum Command {
         /// Its number.
         revision: u64,
     },
+}
+
+/// A new status of an ACMEIssuer or an ACMECertificate, and the Secret that is stored with it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AcmeReport {
+    /// The issuer or certificate.
+    pub key: ObjectKey,
+    /// The `resourceVersion` that the report is based on; it is refused for any other.
+    pub expected: u64,
+    /// The new status.
+    pub status: AcmeStatus,
+    /// The encrypted account key, key of an order, or certificate.
+    pub secret: Option<Object>,
+}
+
+/// The status in an [`AcmeReport`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum AcmeStatus {
+    /// Of an ACMEIssuer.
+    Issuer(AcmeIssuerStatus),
+    /// Of an ACMECertificate. Without an order, it deletes the order's key.
+    Certificate(Box<AcmeCertificateStatus>),
 }

@@ -242,9 +242,9 @@ pub fn is_recorded(object: &Object) -> bool {
         && !object.meta().labels.contains_key(MIRROR_LABEL)
 }
 
-/// Whether the cluster creates and deletes an object itself.
+/// Whether the cluster writes an object itself.
 pub fn is_generated(object: &Object) -> bool {
-    object.kind() == Kind::FloatingAddress || generator(object.meta()).is_some()
+    object.kind() == Kind::FloatingAddress || object.is_acme_secret() || generator(object.meta()).is_some()
 }
 
 /// Whether two versions differ at most in status and in the metadata that the server maintains.

@@ -1,5 +1,6 @@
 //! The replicated state and its accessors. [`State::apply`] is the only way to change it.
 
+mod acme;
 pub(crate) mod addresses;
 mod apply;
 mod bans;
@@ -62,6 +63,7 @@ use self::names::Names;
 use self::pools::Pools;
 use crate::history::History;
 
+pub use self::acme::AcmeObstacle;
 pub use self::apply::{BUILT_IN_CLASS, DEFAULT_NAMESPACE};
 pub use self::changes::{Change, ChangeKind, ChangesExpired};
 pub use self::events::{Event, Happening, Renaming, Sighting};

@@ -87,7 +87,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 38] = [
+const COMMANDS: [&str; 39] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -111,6 +111,7 @@ const COMMANDS: [&str; 38] = [
     "Expire",
     "ReportDrain",
     "ReportRebalance",
+    "ReportAcme",
     "SetResolved",
     "ReportHealth",
     "Authored",
@@ -359,6 +360,12 @@ mod tests {
                 expected: 4,
                 status: Box::default(),
             },
+            Command::ReportAcme(Box::new(crate::command::AcmeReport {
+                key: key(Kind::AcmeCertificate, "default", "c"),
+                expected: 4,
+                status: crate::command::AcmeStatus::Certificate(Box::default()),
+                secret: None,
+            })),
             Command::SetResolved {
                 names: BTreeMap::from([("db.test".to_owned(), vec!["10.0.0.1".parse().expect("an address")])]),
             },

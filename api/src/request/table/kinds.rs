@@ -30,6 +30,8 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("gateway.networking.k8s.io", "ReferenceGrant") => REFERENCE_GRANT,
         ("gateway.networking.k8s.io", "BackendTLSPolicy") => BACKEND_TLS_POLICY,
         ("guideway.dev", "ApiToken") => API_TOKEN,
+        ("guideway.dev", "ACMECertificate") => super::acme::CERTIFICATE,
+        ("guideway.dev", "ACMEIssuer") => super::acme::ISSUER,
         ("guideway.dev", "Backend") => BACKEND,
         ("guideway.dev", "Ban") => BAN,
         ("guideway.dev", "AuditRecord") => live::AUDIT_RECORD,

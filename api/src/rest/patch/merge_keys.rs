@@ -89,6 +89,8 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::ClusterRole
             | Kind::RoleBinding
             | Kind::ClusterRoleBinding
+            | Kind::AcmeIssuer
+            | Kind::AcmeCertificate
             | Kind::Ban
             | Kind::Rebalance
             | Kind::ApiToken

@@ -221,6 +221,18 @@ pub(super) const DRAIN: &[Row] = &[
     applies("", "udp force"),
 ];
 
+pub(super) const ACME_ISSUER: &[Row] = &[
+    applies(
+        "",
+        "server termsOfServiceAgreed email caBundle profile secretNamespace trustedNamespaces initialBackoff",
+    ),
+    applies("externalAccountBinding", "keyID secretName"),
+    applies("solver", "type port hook nameservers propagationDelay"),
+    applies("solver.rfc2136", "server tsigKeyName tsigAlgorithm secretName"),
+];
+
+pub(super) const ACME_CERTIFICATE: &[Row] = &[applies("", "dnsNames secretName issuerName renewAt")];
+
 pub(super) const REBALANCE: &[Row] = &[
     applies("targetRef", "kind name"),
     applies("pace", "sessionsPerSecond"),

@@ -33,6 +33,8 @@ macro_rules! for_each_variant {
             $crate::object::Object::Endpoints($inner) => $body,
             $crate::object::Object::ResourceQuota($inner) => $body,
             $crate::object::Object::ExposurePolicy($inner) => $body,
+            $crate::object::Object::AcmeIssuer($inner) => $body,
+            $crate::object::Object::AcmeCertificate($inner) => $body,
             $crate::object::Object::Ban($inner) => $body,
             $crate::object::Object::Rebalance($inner) => $body,
         }
@@ -87,6 +89,10 @@ macro_rules! for_each_pair {
             ($crate::object::Object::Endpoints($first), $crate::object::Object::Endpoints($second)) => $body,
             ($crate::object::Object::ResourceQuota($first), $crate::object::Object::ResourceQuota($second)) => $body,
             ($crate::object::Object::ExposurePolicy($first), $crate::object::Object::ExposurePolicy($second)) => $body,
+            ($crate::object::Object::AcmeIssuer($first), $crate::object::Object::AcmeIssuer($second)) => $body,
+            ($crate::object::Object::AcmeCertificate($first), $crate::object::Object::AcmeCertificate($second)) => {
+                $body
+            }
             ($crate::object::Object::Ban($first), $crate::object::Object::Ban($second)) => $body,
             ($crate::object::Object::Rebalance($first), $crate::object::Object::Rebalance($second)) => $body,
             _ => $otherwise,
@@ -210,6 +216,14 @@ macro_rules! for_each_type {
                 type $inner = $crate::resource::ResourceQuota;
                 $body
             }
+            $crate::kind::Kind::AcmeIssuer => {
+                type $inner = $crate::resource::AcmeIssuer;
+                $body
+            }
+            $crate::kind::Kind::AcmeCertificate => {
+                type $inner = $crate::resource::AcmeCertificate;
+                $body
+            }
             $crate::kind::Kind::Ban => {
                 type $inner = $crate::resource::Ban;
                 $body
@@ -267,6 +281,8 @@ impl_from_each! {
     Endpoints
     ResourceQuota
     ExposurePolicy
+    AcmeIssuer
+    AcmeCertificate
     Ban
     Rebalance
 }

@@ -40,7 +40,7 @@ pub struct ExposurePolicySpec {
     /// With `addresses`: whether a Gateway may also leave its address open, and so may listen on the nodes' own. Default false.
     #[serde(skip_serializing_if = "is_default")]
     pub allow_node_addresses: bool,
-    /// Hostnames of TLS listeners and TLSRoutes, such as `db.example.com` or `*.team.example.com`.
+    /// Hostnames of TLS listeners, TLSRoutes and ACMECertificates, such as `db.example.com` or `*.team.example.com`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256))]
     pub hostnames: Option<Vec<String>>,

@@ -75,6 +75,13 @@ impl DurationBounds {
         whole_seconds: false,
         rule: "must be between 1s and 1h; omit slowStart to disable it",
     };
+    /// For the first wait after a failed ACME order.
+    pub(in crate::resource) const BACKOFF: DurationBounds = DurationBounds {
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(6 * 3600),
+        whole_seconds: true,
+        rule: "must be whole seconds between 1s and 6h; leave it out for 2m",
+    };
     /// For the failback of addresses: the cluster needs about a second to notice a fault.
     pub(in crate::resource) const FAILBACK: DurationBounds = DurationBounds {
         min: Duration::from_secs(1),

@@ -218,6 +218,7 @@ impl State {
             Command::ReportDrain { name, uid, remaining } => self
                 .report_drain(batch, &name, &uid, &remaining)
                 .map(|()| Effect::Nothing),
+            Command::ReportAcme(report) => self.report_acme(batch, *report).map(|()| Effect::Nothing),
             Command::ReportRebalance { key, expected, status } => self
                 .report_rebalance(batch, &key, expected, *status)
                 .map(|()| Effect::Nothing),
@@ -335,6 +336,7 @@ impl State {
         }
         self.admit_drain(&object, None)?;
         self.admit_ban(&object, None)?;
+        self.admit_acme(&object)?;
         self.admit_rebalance(&object)?;
         self.admit_addresses(&object, None)?;
         self.admit_exposure(&object, None)?;
@@ -344,7 +346,7 @@ impl State {
     }
 
     /// A namespaced object needs its namespace; a cluster-scoped one must not name any.
-    fn check_namespace(&self, key: &ObjectKey) -> Result<(), Refusal> {
+    pub(super) fn check_namespace(&self, key: &ObjectKey) -> Result<(), Refusal> {
         if !key.kind.info().namespaced {
             return if key.namespace.is_empty() {
                 Ok(())
@@ -421,6 +423,7 @@ impl State {
             }
         }
         self.record_cancellation(key);
+        self.abandon_acme_order(batch, key);
         self.remove(batch, key);
         Ok(())
     }

@@ -215,6 +215,10 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
             found.extend(ports.map(|port| (Exposed::Port(port), "spec.portRange")));
         }
         Object::BackendTrafficPolicy(policy) => found = forwarding_modes(policy),
+        Object::AcmeCertificate(certificate) => {
+            let names = certificate.spec.dns_names.iter();
+            found.extend(names.map(|name| (Exposed::Hostname(HostKey::of(Some(name))), "spec.dnsNames")));
+        }
         Object::TlsRoute(route) => {
             let hostnames = route.spec.hostnames.iter();
             found.extend(hostnames.map(|name| (Exposed::Hostname(HostKey::of(Some(name))), "spec.hostnames")));

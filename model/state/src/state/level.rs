@@ -189,6 +189,7 @@ impl Command {
             Command::ResealRevision { .. } => State::HISTORY,
             Command::Provisional { command, .. } => command.level().max(State::CONFIRMATIONS),
             Command::Confirm { .. } | Command::RollBack { .. } => State::CONFIRMATIONS,
+            Command::ReportAcme(_) => State::ACME,
             Command::ReportRebalance { .. } => State::REBALANCES,
             Command::ResealLastGood { .. } => State::LAST_GOOD,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,

@@ -64,6 +64,8 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
         Object::IpAddressPool(object) => Arc::make_mut(object).status = Default::default(),
         Object::FloatingAddress(object) => Arc::make_mut(object).status = Default::default(),
         Object::ResourceQuota(object) => Arc::make_mut(object).status = Default::default(),
+        Object::AcmeIssuer(object) => Arc::make_mut(object).status = Default::default(),
+        Object::AcmeCertificate(object) => Arc::make_mut(object).status = Default::default(),
         Object::Drain(object) => Arc::make_mut(object).status = Default::default(),
         Object::Rebalance(object) => Arc::make_mut(object).status = Default::default(),
     }
@@ -102,6 +104,10 @@ fn copy_status(from: &Object, to: &mut Object) {
         (Object::TcpRoute(from), Object::TcpRoute(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::Backend(from), Object::Backend(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::ResourceQuota(from), Object::ResourceQuota(to)) => Arc::make_mut(to).status.clone_from(&from.status),
+        (Object::AcmeIssuer(from), Object::AcmeIssuer(to)) => Arc::make_mut(to).status.clone_from(&from.status),
+        (Object::AcmeCertificate(from), Object::AcmeCertificate(to)) => {
+            Arc::make_mut(to).status.clone_from(&from.status)
+        }
         (Object::Drain(from), Object::Drain(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::Rebalance(from), Object::Rebalance(to)) => Arc::make_mut(to).status.clone_from(&from.status),
         (Object::KubernetesSource(from), Object::KubernetesSource(to)) => {

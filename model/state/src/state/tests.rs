@@ -1,5 +1,6 @@
 //! Scenario and property tests of `State::apply`.
 
+mod acme;
 mod addresses;
 mod bans;
 mod cluster_limits;

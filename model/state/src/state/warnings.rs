@@ -49,6 +49,7 @@ impl State {
             }
             Object::Secret(_) | Object::ConfigMap(_) => warnings.extend(self.unusable_input_warnings(object, together)),
             Object::OidcProvider(provider) => warnings.extend(context.missing_client_secret(provider)),
+            Object::AcmeCertificate(certificate) => warnings.extend(self.acme_warning(certificate, together)),
             Object::Ban(ban) => {
                 for (index, gateway) in ban.spec.gateways.iter().enumerate() {
                     let key = Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway);

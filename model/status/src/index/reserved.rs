@@ -84,6 +84,8 @@ impl PortRanges {
                 | Kind::ConfigMap
                 | Kind::ApiToken
                 | Kind::OidcProvider
+                | Kind::AcmeIssuer
+                | Kind::AcmeCertificate
                 | Kind::Ban
                 | Kind::Rebalance
         )

@@ -68,6 +68,9 @@ impl State {
                     "a rollback cannot reopen connections; create or delete a Rebalance without confirmWithin"
                         .to_owned()
                 }
+                None if action == Action::Configured && before.is_some_and(Object::is_acme_secret) => {
+                    "a rollback does not restore a Secret from ACME; change it without confirmWithin".to_owned()
+                }
                 None => continue,
             };
             let key = key.clone();
@@ -121,6 +124,8 @@ impl State {
     fn restore(&mut self, batch: &mut Batch, change: &ObjectChange, number: u64) -> Result<(), Refusal> {
         let (key, expected, uid) = (change.key.clone(), None, None);
         let commands = match (self.get(&key), change.before.clone()) {
+            // A rollback never replaces a certificate from ACME with an older one.
+            (Some(current), _) if current.is_acme_secret() => return Ok(()),
             (Some(current), Some(object)) if validate_update(current, &object).is_empty() => vec![Command::Replace {
                 object,
                 part: Part::Main,

@@ -89,6 +89,8 @@ impl State {
             | Object::ClusterRole(_)
             | Object::RoleBinding(_)
             | Object::ClusterRoleBinding(_)
+            | Object::AcmeIssuer(_)
+            | Object::AcmeCertificate(_)
             | Object::Ban(_)
             | Object::Rebalance(_)
             | Object::ApiToken(_) => None,

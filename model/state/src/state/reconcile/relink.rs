@@ -96,6 +96,8 @@ impl State {
             Kind::Ban => {}
             // The leader reports the status, and `Affected` follows the steering.
             Kind::Rebalance => {}
+            // The leader reports the status, and listeners refer to the Secret.
+            Kind::AcmeIssuer | Kind::AcmeCertificate => {}
             // Its objects are written by commands of their own.
             Kind::KubernetesSource | Kind::OidcProvider => {}
             // Admission, allocation and `Affected` deal with them.
