@@ -19,7 +19,7 @@ packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr hapr
 
 # What each test says it needs, beside root and kubectl. NEED: the programs that a test has in mind whose first lines say "Needs NEED".
 declare -A programs=(
-  [BIND]='named dig'
+  [BIND]='named dig nsupdate'
   [BIRD]=bird
   [Chromium]=chromium
   [clang]='clang-19 llvm-strip-19'
@@ -148,6 +148,7 @@ build() {
 build_clients() {
   [[ $(id -u) -ne 0 ]] || scripts/aioquic.sh >/dev/null || return
   [[ -n ${GO:-} ]] || return 0
+  scripts/pebble.sh >/dev/null || return
   scripts/gateway-api.sh >/dev/null && (cd api/tests/clients/go && "$GO" build -o /dev/null .) || return
   [[ $(id -u) -ne 0 ]] || scripts/conformance.sh --prepare
 }
@@ -171,7 +172,7 @@ find_tools() {
     export GO
   else
     [[ $(id -u) -ne 0 ]] || return 1
-    leave_out Go "tests with Kubernetes' Go client or the Gateway API's own files"
+    leave_out Go "tests with Pebble, Kubernetes' Go client or the Gateway API's own files"
   fi
 }
 

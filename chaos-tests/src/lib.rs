@@ -42,6 +42,7 @@ pub mod mosquitto;
 pub mod named;
 pub mod nginx;
 pub mod page;
+pub mod pebble;
 pub mod postfix;
 pub mod postgres;
 pub mod process;

@@ -13,6 +13,18 @@ use crate::{program, unprivileged, wait};
 /// The zone.
 pub const ZONE: &str = "example.test";
 
+/// The name of the key that [`Named::accepting_updates`] requires.
+pub const TSIG_KEY_NAME: &str = "updates";
+/// That key, for HMAC-SHA256.
+pub const TSIG_KEY: &str = "VFNJRyBrZXkgb2YgdGhlIHRlc3RzJyBuYW1lIHNlcnZlcg==";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Plain,
+    LogsQueries,
+    AcceptsUpdates,
+}
+
 /// A running server; ends when dropped.
 #[derive(Debug)]
 pub struct Named {
@@ -35,21 +47,38 @@ impl Named {
 
     /// [`Named::start`] on another address. named binds only interface addresses, so on loopback only 127.0.0.1 works.
     pub fn start_on(label: &str, address: Ipv4Addr) -> Named {
-        Named::start_with(label, address, false)
+        Named::start_with(label, address, Mode::Plain)
     }
 
     /// [`Named::start_on`] with a query log in [`Named::log`].
     pub fn logging_queries(label: &str, address: Ipv4Addr) -> Named {
-        Named::start_with(label, address, true)
+        Named::start_with(label, address, Mode::LogsQueries)
     }
 
-    fn start_with(label: &str, address: Ipv4Addr, logs_queries: bool) -> Named {
+    /// Starts a server whose zone changes only by signed dynamic updates.
+    pub fn accepting_updates() -> Named {
+        Named::start_with("dynamic", Ipv4Addr::LOCALHOST, Mode::AcceptsUpdates)
+    }
+
+    /// Sends `nsupdate` commands as one update.
+    pub fn update(&self, commands: &str) {
+        let input = format!(
+            "server {} {}\n{commands}\nsend\n",
+            self.address.ip(),
+            self.address.port()
+        );
+        let mut nsupdate = program::command("nsupdate");
+        nsupdate.args(["-v", "-y", &format!("hmac-sha256:{TSIG_KEY_NAME}:{TSIG_KEY}")]);
+        program::run_with(&mut nsupdate, &input).expect("the update is accepted");
+    }
+
+    fn start_with(label: &str, address: Ipv4Addr, mode: Mode) -> Named {
         let address = SocketAddr::from((address, free_port(address)));
         let folder = tempfile::Builder::new()
             .prefix("guideway-named-")
             .tempdir()
             .expect("a temporary directory can be made");
-        write_configuration(folder.path(), address, logs_queries);
+        write_configuration(folder.path(), address, mode);
         write_zone(folder.path(), label, 1, "");
         // A copy avoids the distribution's path-based confinement of /usr/sbin/named.
         let copy = folder.path().join("named");
@@ -158,9 +187,14 @@ fn free_port(address: Ipv4Addr) -> u16 {
     })
 }
 
-fn write_configuration(folder: &Path, address: SocketAddr, logs_queries: bool) {
+fn write_configuration(folder: &Path, address: SocketAddr, mode: Mode) {
     let path = folder.display();
     let (address, port) = (address.ip(), address.port());
+    let logs_queries = mode == Mode::LogsQueries;
+    let updaters = match mode {
+        Mode::AcceptsUpdates => format!("key {TSIG_KEY_NAME}"),
+        Mode::Plain | Mode::LogsQueries => "none".to_owned(),
+    };
     let configuration = format!(
         "options {{
   directory \"{path}\";
@@ -175,7 +209,8 @@ fn write_configuration(folder: &Path, address: SocketAddr, logs_queries: bool) {
   allow-transfer {{ none; }};
 }};
 controls {{ }};
-zone \"{ZONE}\" {{ type primary; file \"{path}/zone\"; }};
+key {TSIG_KEY_NAME} {{ algorithm hmac-sha256; secret \"{TSIG_KEY}\"; }};
+zone \"{ZONE}\" {{ type primary; file \"{path}/zone\"; allow-update {{ {updaters}; }}; }};
 "
     );
     std::fs::write(folder.join("named.conf"), configuration).expect("the configuration can be written");

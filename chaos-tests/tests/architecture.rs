@@ -26,6 +26,7 @@ const MAY_SEE: [(&str, &[&str]); 29] = [
     ("vip", &["netlink", "plan"]),
     ("forwarding", &["accounting", "netlink", "plan"]),
     ("kubernetes", &["model"]),
+    ("acme", &["model"]),
     ("import", &["plan"]),
     ("haproxy", &["import"]),
     ("duties", &["model"]),
@@ -34,6 +35,7 @@ const MAY_SEE: [(&str, &[&str]); 29] = [
     (
         "node",
         &[
+            "acme",
             "api",
             "consensus",
             "dataplane",

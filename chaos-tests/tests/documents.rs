@@ -25,6 +25,11 @@ fn documented_manifests_take_effect() {
         for block in page::blocks(&path) {
             let place = format!("{}:{}", path.display(), block.line);
             match block.language.as_str() {
+                // Storing an issuer would contact its server.
+                "yaml" if block.text.contains("kind: ACMEIssuer") => {
+                    let script = format!("kubectl apply --dry-run=server -f - <<'END'\n{}\nEND\n", block.text);
+                    (kubectl.shell(&script, &[])).unwrap_or_else(|failure| panic!("{place}: {failure}"));
+                }
                 "yaml" => {
                     apply(&kubectl, &block, &place);
                     *applied.entry(path.display().to_string()).or_default() += 1;
@@ -78,6 +83,7 @@ fn in_force(object: &Value) -> Result<(), String> {
             (&object["status"]["ancestors"][0]["conditions"], &["Accepted"])
         }
         "OIDCProvider" => return Ok(()),
+        "ACMECertificate" => return Ok(()),
         "Drain" => (&object["status"]["conditions"], &["Accepted"]),
         "IPAddressPool" | "Ban" | "Backend" | "Service" | "EndpointSlice" | "ExposurePolicy" | "ResourceQuota" => {
             return Ok(());

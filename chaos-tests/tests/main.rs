@@ -1,6 +1,7 @@
 //! The promises of the product, one module each. They share one binary because each binary costs a link.
 
 mod accepted_settings;
+mod acme;
 mod alpn;
 mod architecture;
 mod backups;

@@ -1,6 +1,7 @@
 //! The sans-I/O core: it takes values and times, and returns operations and deadlines. It uses no socket, clock or
 //! thread.
 
+pub mod acme;
 pub mod affinity;
 pub mod amplification;
 pub mod bucket;

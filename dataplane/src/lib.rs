@@ -34,6 +34,7 @@ pub use crate::control::plane::{Answer, DataPlane, Figures, Observer, ShutdownRe
 pub use crate::control::plane::{ClusterLimits, ExternalReporter};
 pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
+pub use crate::state::acme::{AcmeChallenges, AcmeResponder};
 pub use crate::state::descriptors::open_descriptors;
 pub use crate::state::flows::replicas::FlowReplicas;
 pub use crate::state::flows::replicas::stream::{ReplicationBatch, ReplicationCursor};

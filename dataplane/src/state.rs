@@ -1,5 +1,6 @@
 //! State that the workers and the control thread share.
 
+pub(crate) mod acme;
 pub(crate) mod affinity;
 pub(crate) mod descriptors;
 pub(crate) mod desired_pins;
@@ -17,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use guideway_accounting::handover::KernelForwarding;
 use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_plan::Plan;
@@ -87,6 +88,8 @@ pub(crate) struct Shared {
     pub(crate) pin_conflicts: AtomicU64,
     pub(crate) desired_pins: Needs,
     pub(crate) bans: ArcSwap<BanTable>,
+    /// Set while ACME challenges are pending.
+    pub(crate) acme: ArcSwapOption<acme::AcmeChallenges>,
     /// Locally unhealthy endpoints, which get no new sessions while others are available.
     pub(crate) avoided: ArcSwap<UnhealthySet>,
     /// Endpoints that sessions could not connect to since they were last taken.

@@ -2,6 +2,7 @@
 
 mod accept;
 pub(crate) mod acceptor;
+mod acme;
 mod connect;
 mod handover;
 mod interest;

@@ -266,6 +266,33 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'guideway_cluster_acme_certificate_renewable{job="guideway",instance="a",certificate="shop/db",secret="shop/db-tls"}'
+        values: 1x2 0x40
+      - series: 'guideway_cluster_acme_certificate_lifetime_left_ratio{job="guideway",instance="a",certificate="shop/db",secret="shop/db-tls"}'
+        values: 0.3x19 0.1x20
+      - series: 'guideway_cluster_certificate_expires_seconds{job="guideway",instance="a",secret="shop/db-tls"}'
+        values: 86400x40
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayACMERenewalFailing, exp_alerts: []}
+      - {eval_time: 15m, alertname: GuidewayACMECertificateExpiring, exp_alerts: []}
+      - {eval_time: 35m, alertname: GuidewayCertificateExpiring, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayACMERenewalFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, certificate: "shop/db"}
+            exp_annotations:
+              summary: ACMECertificate shop/db cannot be ordered.
+              runbook_url: docs/runbook.md#guidewayacmerenewalfailing
+      - eval_time: 35m
+        alertname: GuidewayACMECertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, certificate: "shop/db"}
+            exp_annotations:
+              summary: ACMECertificate shop/db has less than an eighth of its lifetime left.
+              runbook_url: docs/runbook.md#guidewayacmecertificateexpiring
+
+  - interval: 1m
+    input_series:
       - series: 'guideway_consensus_certificate_expires_seconds{job="guideway",instance="a"}'
         values: 606000x40
     alert_rule_test:

@@ -197,12 +197,31 @@ groups:
           runbook_url: docs/runbook.md#guidewaystorefailed
 
       - alert: GuidewayCertificateExpiring
-        expr: min by (job, secret) (guideway_cluster_certificate_expires_seconds) - time() < 14 * 86400
+        # A certificate from ACME may live for less than 14 days, and has alerts of its own.
+        expr: >-
+          min by (job, secret) (guideway_cluster_certificate_expires_seconds) - time() < 14 * 86400
+          unless on (job, secret) guideway_cluster_acme_certificate_lifetime_left_ratio
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: The certificate in Secret {{ $labels.secret }} expires within 14 days, or has expired.
           runbook_url: docs/runbook.md#guidewaycertificateexpiring
+
+      - alert: GuidewayACMERenewalFailing
+        expr: max by (job, certificate) (guideway_cluster_acme_certificate_renewable) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: ACMECertificate {{ $labels.certificate }} cannot be ordered.
+          runbook_url: docs/runbook.md#guidewayacmerenewalfailing
+
+      - alert: GuidewayACMECertificateExpiring
+        expr: max by (job, certificate) (guideway_cluster_acme_certificate_lifetime_left_ratio) < 0.125
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: ACMECertificate {{ $labels.certificate }} has less than an eighth of its lifetime left.
+          runbook_url: docs/runbook.md#guidewayacmecertificateexpiring
 
       - alert: GuidewayNodeCertificateExpiring
         expr: guideway_consensus_certificate_expires_seconds - time() < 7 * 86400

@@ -5,6 +5,7 @@
 //! on mutations of it, on the stable toolchain; `libfuzzer/` wraps the same targets for `cargo fuzz`.
 #![forbid(unsafe_code)]
 
+mod acme_opening;
 mod api_body;
 mod bgp_reply;
 mod client_hello;
@@ -27,7 +28,11 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 17] = [
+pub const TARGETS: [Target; 18] = [
+    Target {
+        name: "acme_opening",
+        check: acme_opening::check,
+    },
     Target {
         name: "health_response",
         check: guideway_health::parse_responses,

@@ -56,6 +56,8 @@ pub struct Config {
     pub failover: Failover,
     /// Executables that move floating addresses.
     pub hooks: Hooks,
+    /// Executables that publish the DNS records of ACME challenges.
+    pub acme: Acme,
     /// The BGP daemon to query, if any.
     pub bgp_daemon: Option<BgpDaemon>,
     /// Slots of the flow table of kernel forwarding.
@@ -116,6 +118,15 @@ pub struct Failover {
     pub port: u16,
     /// The interval between heartbeats.
     pub heartbeat_interval: Duration,
+}
+
+/// The executables that ACMEIssuers may name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acme {
+    /// Absolute paths, by name.
+    pub hooks: BTreeMap<String, PathBuf>,
+    /// How long a call may take.
+    pub hook_timeout: Duration,
 }
 
 /// The executables that pools with `announce: Hook` may name.
@@ -296,6 +307,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let failover_port = reader.read(&keys::FAILOVER_PORT, value::port);
     let heartbeat_interval = reader.read(&keys::FAILOVER_INTERVAL, value::heartbeat_interval);
     let hooks = read_hooks(reader);
+    let acme = read_acme(reader);
     let bgp_daemon = read_bgp_daemon(reader);
     let forwarding_max_flows = reader.read(&keys::FORWARDING_MAX_FLOWS, value::forwarded_flows);
     let name_servers = reader.read(&keys::DNS_SERVERS, value::name_servers);
@@ -327,6 +339,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
             heartbeat_interval: heartbeat_interval?,
         },
         hooks: hooks?,
+        acme: acme?,
         bgp_daemon: bgp_daemon?,
         forwarding_max_flows: forwarding_max_flows?,
         dns: Dns {
@@ -358,6 +371,15 @@ fn read_hooks(reader: &mut Reader<'_>) -> Option<Hooks> {
         executables: executables?,
         timeout: timeout?,
         interval: interval?,
+    })
+}
+
+fn read_acme(reader: &mut Reader<'_>) -> Option<Acme> {
+    let hooks = reader.read(&keys::ACME_HOOKS, value::hooks);
+    let hook_timeout = reader.read(&keys::ACME_HOOK_TIMEOUT, value::hook_duration);
+    Some(Acme {
+        hooks: hooks?,
+        hook_timeout: hook_timeout?,
     })
 }
 

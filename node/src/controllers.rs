@@ -1,5 +1,6 @@
 //! The tasks that reconcile this node with the replicated state.
 
+pub(crate) mod acme;
 pub(crate) mod backups;
 pub(crate) mod bans;
 pub(crate) mod binds;

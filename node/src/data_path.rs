@@ -1,5 +1,6 @@
 //! The handle through which controllers and RPC handlers reach the proxy and kernel forwarding.
 
+mod acme;
 mod faults;
 pub(crate) mod forwarding;
 
@@ -9,15 +10,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::{ClusterLimits, DataPlane, FlowReplicas};
+use guideway_dataplane::{AcmeChallenges, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_forwarding::Forwarder;
 use guideway_model::ban::BanTable;
 use guideway_model::node::{DriverFacts, NodeFigures, NodeId};
 use guideway_model::plan::{Route, Standing};
+use guideway_model::resource::AcmeChallenge;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
 use tokio::sync::{Semaphore, watch};
 
+pub(crate) use self::acme::{ChallengeState, ChallengeStates};
 pub(crate) use self::faults::{AddressFaults, Fault};
 use self::forwarding::Forwarding;
 use crate::text::duration;
@@ -39,6 +42,7 @@ pub(crate) struct DataPath {
     cluster_limits: ClusterLimits,
     flow_replicas: Arc<FlowReplicas>,
     address_faults: watch::Sender<AddressFaults>,
+    challenge_states: watch::Sender<ChallengeStates>,
     /// The log index up to which this node serves the state, and has reported the results.
     served: watch::Sender<u64>,
     permits: Arc<Semaphore>,
@@ -79,6 +83,7 @@ impl DataPath {
             data_plane: Arc::new(Mutex::new(Some(data_plane))),
             forwarding,
             address_faults: watch::Sender::default(),
+            challenge_states: watch::Sender::default(),
             served: watch::Sender::default(),
             permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS as usize)),
         }
@@ -150,6 +155,23 @@ impl DataPath {
 
     pub(crate) fn set_address_faults(&self, faults: AddressFaults) {
         self.address_faults.send_replace(faults);
+    }
+
+    /// The worst state among these ACME challenges.
+    pub(crate) fn challenge_state(&self, challenges: &[AcmeChallenge]) -> ChallengeState {
+        let states = self.challenge_states.borrow();
+        let state = |challenge: &AcmeChallenge| states.get(challenge).cloned().unwrap_or(ChallengeState::Unknown);
+        challenges.iter().map(state).max().unwrap_or(ChallengeState::Answered)
+    }
+
+    pub(crate) fn set_challenge_states(&self, states: ChallengeStates) {
+        self.challenge_states.send_replace(states);
+    }
+
+    pub(crate) fn set_acme_challenges(&self, challenges: Option<AcmeChallenges>) {
+        if let Some(data_plane) = self.data_plane().as_ref() {
+            data_plane.set_acme_challenges(challenges);
+        }
     }
 
     /// Gives the Bans in force to the proxy and to the kernel. Blocks.

@@ -23,6 +23,7 @@ use guideway_duties::rebalance::{Closes, NodeCount};
 use guideway_model::health::{Met, Watched};
 use guideway_model::impact::EffectCounts;
 use guideway_model::meta::Uid;
+use guideway_model::resource::AcmeChallenge;
 use guideway_model::session::{
     LocalSessionId, Look, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
 };
@@ -36,6 +37,7 @@ pub(crate) use self::client::RpcClient;
 pub(crate) use self::phase::{Phase, Replica};
 pub(crate) use self::server::RpcServer;
 use crate::data_path::AddressFaults;
+use crate::data_path::ChallengeState;
 
 /// A request to one node. Variant and field names are part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,6 +65,8 @@ pub(crate) enum RpcRequest {
         /// Endpoints to count individually.
         endpoints: Vec<SocketAddr>,
     },
+    /// Whether it answers all of these ACME challenges.
+    AcmeChallenges(Vec<AcmeChallenge>),
     /// A route's connections and errors, for a Rebalance.
     RebalanceCount(ObjectKey),
     /// Closes a route's idlest connections over one round, with the reason `rebalanced`.
@@ -113,6 +117,7 @@ pub(crate) enum RpcResponse {
         /// Per requested endpoint.
         at: Vec<(SocketAddr, u64)>,
     },
+    AcmeChallenges(ChallengeState),
     RebalanceCount(NodeCount),
     /// How many connections were closed.
     RebalanceClosed(u64),

@@ -32,6 +32,7 @@ use crate::core::stale;
 use crate::io::abort::AbortOnPanic;
 use crate::io::clock::Clock;
 use crate::io::driver::{self, Running};
+use crate::state::acme::AcmeChallenges;
 use crate::state::affinity::Affinity;
 use crate::state::descriptors::{Descriptors, PER_SESSION};
 use crate::state::desired_pins::Needs;
@@ -192,6 +193,11 @@ impl DataPlane {
         self.shared.bans.store(bans);
     }
 
+    /// Replaces the ACME validation requests that go to a responder instead of a listener.
+    pub fn set_acme_challenges(&self, challenges: Option<AcmeChallenges>) {
+        self.shared.acme.store(challenges.map(Arc::new));
+    }
+
     /// Sets the locally unhealthy endpoints. Regardless of the cluster's health status, they get no new sessions while
     /// their pool has others. Existing sessions are unaffected.
     pub fn avoid(&self, unreached: impl IntoIterator<Item = Watched>) {
@@ -345,6 +351,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         pin_conflicts: AtomicU64::new(0),
         desired_pins: Needs::default(),
         bans: ArcSwap::default(),
+        acme: None.into(),
         avoided: ArcSwap::default(),
         suspects: Mutex::default(),
         ejections: Arc::default(),

@@ -176,6 +176,7 @@ impl Acceptors {
             if !change.touches(acceptor.key) {
                 continue;
             }
+            sessions.flush_undecided();
             match Service::of(plan, acceptor.key, Some(&acceptor.service), &self.shared) {
                 Some(service) => {
                     let previous = std::mem::replace(&mut acceptor.service, service);
@@ -248,6 +249,7 @@ impl Acceptors {
             .as_ref()
             .map_or(0, |multishot| multishot.waiting.len());
         take(&self.shared, &mut acceptor, queue.saturating_add(accepted), sessions);
+        sessions.flush_undecided();
     }
 
     fn watch(&self, index: u32, events: EventFlags) {
@@ -276,7 +278,7 @@ fn take(shared: &Shared, acceptor: &mut Acceptor, max: usize, sessions: &mut Ses
         let errno = match acceptor.next() {
             Ok((socket, client)) => {
                 count += 1;
-                sessions.accept(&acceptor.service, socket, client);
+                sessions.accept_on(acceptor.key.port, &acceptor.service, socket, client);
                 continue;
             }
             Err(errno) => errno,

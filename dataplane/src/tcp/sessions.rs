@@ -17,6 +17,7 @@ use crate::io::sockets;
 use crate::io::sockets::tuning::Tuning;
 use crate::io::token::Token;
 use crate::state::Shared;
+use crate::tcp::acme::Undecided;
 use crate::tcp::interest::Interest;
 use crate::tcp::kernel_handover::Handovers;
 use crate::tcp::listing::Listing;
@@ -51,6 +52,7 @@ pub(crate) struct Sessions {
     pub(crate) streams: Streams,
     pub(super) wait_queue: WaitQueue,
     pub(super) handovers: Handovers,
+    pub(super) undecided: Undecided,
     /// The number of endpoint sockets.
     pub(super) endpoint_sockets: u64,
 }
@@ -79,6 +81,7 @@ impl Sessions {
             streams: Streams::new(threshold, shared.metrics.ring_sessions.clone()),
             wait_queue: WaitQueue::default(),
             handovers: Handovers::default(),
+            undecided: Undecided::default(),
             endpoint_sockets: 0,
         }
     }
@@ -328,10 +331,14 @@ impl Sessions {
 
     /// The next deadline for [`Sessions::expire`].
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
-        [self.timers.next_deadline(), self.handovers.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.timers.next_deadline(),
+            self.handovers.next_deadline(),
+            self.undecided.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Frees the slots that a burst has left; returns the bytes that records take.
@@ -360,6 +367,7 @@ impl Sessions {
             self.on_timer(key);
         }
         self.advance_handovers();
+        self.poll_undecided();
     }
 
     #[inline(never)]

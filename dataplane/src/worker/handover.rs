@@ -40,6 +40,7 @@ impl Worker {
     }
 
     fn export(&mut self, copied: &BTreeSet<BufferId>) -> Exported {
+        self.sessions.flush_undecided();
         self.empty_ring();
         self.sessions.resume_paused();
         let (mut state, mut outgoing) = (WorkerState::default(), Outgoing::default());

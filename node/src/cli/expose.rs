@@ -1,5 +1,6 @@
 //! `guideway expose`: a Backend, a Gateway and a route from flags, applied as one change.
 
+mod acme;
 mod check;
 mod readiness;
 mod stored;
@@ -44,6 +45,12 @@ pub(super) struct ExposeArgs {
     /// Pass through TLS connections with this server name, which lets services share a port; repeatable
     #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
     sni: Vec<String>,
+    /// Terminate TLS for the names of --sni with a certificate that is ordered by ACME and renews itself; the endpoints get plaintext
+    #[arg(long, requires = "sni")]
+    acme: bool,
+    /// The ACMEIssuer for --acme. Default: the one named default
+    #[arg(long, value_name = "NAME", requires = "acme", value_parser = dns_label)]
+    issuer: Option<String>,
     /// Also route QUIC (HTTP/3) with the names of --sni, from the same UDP port to the same endpoints
     #[arg(long, requires = "sni")]
     quic: bool,
@@ -81,6 +88,13 @@ pub(super) struct ExposeArgs {
     #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
     #[arg(value_parser = wait::positive_duration)]
     timeout: Duration,
+    /// How long to wait for the certificate of --acme
+    #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "no_wait")]
+    #[arg(value_parser = wait::positive_duration)]
+    acme_timeout: Duration,
+    /// Whether `--reset acme` has found an ACMECertificate to delete.
+    #[arg(skip)]
+    drops_certificate: bool,
 }
 
 /// A flag whose value is stored.
@@ -92,6 +106,7 @@ enum Setting {
     Forwarding,
     PreserveClientAddress,
     Quic,
+    Acme,
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
@@ -129,6 +144,8 @@ pub(super) enum ExposeError {
     Rejected { problem: String },
     #[error("{cause}\nThe objects stay, and serve once this is resolved. To remove them, run `{delete}`.")]
     NotServing { cause: WaitError, delete: String },
+    #[error("{problem}\nThe objects stay, and the cluster keeps trying. To remove them, run `{delete}`.")]
+    NoCertificate { problem: String, delete: String },
 }
 
 /// The manifests as YAML.
@@ -152,17 +169,25 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
     if let Some(problem) = tried
         .objects
         .iter()
-        .find_map(|(_, object)| readiness::rejection(object))
+        .find_map(|(_, object)| readiness::rejection(object, args.acme))
     {
         return Err(ExposeError::Rejected { problem });
     }
-    let applied = change.apply(client).await.map_err(refusal)?;
+    let certificate = manifest::reference("guideway.dev/v1alpha1", "ACMECertificate", &args.metadata());
+    let deletion = args.drops_certificate.then_some(certificate);
+    let applied = change
+        .apply_and_delete(client, deletion.as_slice())
+        .await
+        .map_err(refusal)?;
     client::warn(&applied.warnings);
     for (result, object) in &applied.objects {
         wait::report(&format!("{} {result}", readiness::reference(object)));
     }
     if args.no_wait {
         return Ok(String::new());
+    }
+    if args.acme {
+        acme::issued(client, args).await?;
     }
     let serving = async {
         // Until then, the status may describe the previous configuration.
@@ -235,6 +260,7 @@ impl ExposeArgs {
             (self.forwarding.is_some() || self.preserve_client_address || self.reset.contains(&Setting::Forwarding))
                 .then(|| self.policy()),
         );
+        objects.extend(self.acme.then(|| self.certificate()));
         objects
     }
 
@@ -279,6 +305,9 @@ impl ExposeArgs {
                 quic["protocol"] = Value::from(Listener::QUIC);
                 quic
             });
+            if self.acme {
+                listener["tls"] = self.termination();
+            }
             listeners.push(listener);
             listeners.extend(quic);
         }

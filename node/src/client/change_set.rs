@@ -70,21 +70,34 @@ pub(crate) async fn delete_atomically(
 
 impl ChangeSet<'_> {
     pub(crate) async fn apply(&self, client: &Client) -> Result<Applied, RequestError> {
-        self.send(client, "").await
+        self.apply_and_delete(client, &[]).await
+    }
+
+    /// Like [`ChangeSet::apply`], and deletes objects in the same revision.
+    pub(crate) async fn apply_and_delete(
+        &self,
+        client: &Client,
+        references: &[Value],
+    ) -> Result<Applied, RequestError> {
+        self.send(client, references, "").await
     }
 
     /// What [`ChangeSet::apply`] would return; writes nothing.
     pub(crate) async fn dry_run(&self, client: &Client) -> Result<Applied, RequestError> {
-        self.send(client, "&dryRun=All").await
+        self.send(client, &[], "&dryRun=All").await
     }
 
-    async fn send(&self, client: &Client, query: &str) -> Result<Applied, RequestError> {
-        let set = json!({
+    async fn send(&self, client: &Client, deletions: &[Value], query: &str) -> Result<Applied, RequestError> {
+        let mut set = json!({
             "apiVersion": "guideway.dev/v1alpha1",
             "kind": "ChangeSet",
             "metadata": { "name": self.manager },
             "spec": { "objects": self.objects },
         });
+        // Version 0.2.0 does not know the field.
+        if !deletions.is_empty() {
+            set["spec"]["deletions"] = json!(deletions);
+        }
         let path = format!(
             "{GROUP}/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={}&force={}{query}",
             encoded(self.namespace),

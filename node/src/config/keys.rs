@@ -302,6 +302,22 @@ pub(crate) const FAILOVER_HOOK_INTERVAL: Key = Key {
     meaning: "The longest wait before a successful hook runs again, to undo a late request of a previous owner.",
 };
 
+pub(crate) const ACME_HOOKS: Key = Key {
+    name: "acme.hooks",
+    default: Some("{}"),
+    rule: "a table of names (lower-case letters, digits and '-') and absolute paths, such as \
+        { provider = \"/usr/local/bin/acme-dns\" }",
+    meaning: "Executables that an ACMEIssuer may name for DNS-01. The leader runs one with present or cleanup, the name of \
+        the TXT record and its value as arguments. Use the same names on every node.",
+};
+
+pub(crate) const ACME_HOOK_TIMEOUT: Key = Key {
+    name: "acme.hook_timeout",
+    default: Some("\"2m\""),
+    rule: "a duration such as \"2m\", from 1s to 1h",
+    meaning: "How long an ACME hook may run before it is killed, which fails the order.",
+};
+
 pub(crate) const FORWARDING_MAX_FLOWS: Key = Key {
     name: "forwarding.max_flows",
     default: Some("262144"),
@@ -424,6 +440,8 @@ pub(crate) const ALL: &[&Key] = &[
     &FAILOVER_HOOKS,
     &FAILOVER_HOOK_TIMEOUT,
     &FAILOVER_HOOK_INTERVAL,
+    &ACME_HOOKS,
+    &ACME_HOOK_TIMEOUT,
     &BGP_BIRD_SOCKET,
     &BGP_FRR_SOCKET,
     &FORWARDING_MAX_FLOWS,

@@ -183,6 +183,7 @@ impl RpcServer {
                 let gone = data_path.state().addresses_not_held_by(data_path.node());
                 count(data_plane, &endpoints, gone, data_path)
             }
+            RpcRequest::AcmeChallenges(all) => Some(RpcResponse::AcmeChallenges(data_path.challenge_state(&all))),
             RpcRequest::RebalanceCount(route) => {
                 rebalance::count(data_path, data_plane, &route).map(RpcResponse::RebalanceCount)
             }

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use guideway_consensus::Consensus;
 use guideway_dataplane::metrics::{Metric, MetricKind};
 use guideway_model::certificate::certificate_facts;
+use guideway_model::meta::{ConditionStatus, Timestamp};
 use guideway_model::node::Protocol;
 use guideway_model::plan::{ListenerService, TlsHandling};
-use guideway_model::resource::Announce;
+use guideway_model::resource::{AcmeCertificate, Announce};
 use guideway_model::serving::{self, Problems};
 use guideway_model::traffic::{Availability, Key, inventory_with};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
@@ -99,6 +100,24 @@ const CERTIFICATE_EXPIRES: Metric = gauge(
     &["secret"],
     "Expiry of a certificate that a listener presents to clients or endpoints, as a Unix timestamp",
 );
+const ACME_RENEWABLE: Metric = gauge(
+    "guideway_cluster_acme_certificate_renewable",
+    Unit::Count,
+    &["certificate", "secret"],
+    "0 while the orders of an ACMECertificate fail or cannot start, otherwise 1",
+);
+const ACME_FAILURES: Metric = gauge(
+    "guideway_cluster_acme_certificate_failures",
+    Unit::Count,
+    &["certificate", "secret"],
+    "Consecutive failed orders of an ACMECertificate",
+);
+const ACME_LIFETIME_LEFT: Metric = gauge(
+    "guideway_cluster_acme_certificate_lifetime_left_ratio",
+    Unit::Count,
+    &["certificate", "secret"],
+    "Share of the lifetime that the certificate of an ACMECertificate has left, from 1 to 0",
+);
 
 /// Every metric of this module.
 pub(super) const ALL: &[Metric] = &[
@@ -118,6 +137,9 @@ pub(super) const ALL: &[Metric] = &[
     ROUTE_ENDPOINTS_UP,
     PROBLEM,
     CERTIFICATE_EXPIRES,
+    ACME_RENEWABLE,
+    ACME_FAILURES,
+    ACME_LIFETIME_LEFT,
 ];
 
 /// Renders the metrics. Clones share their sources.
@@ -146,6 +168,7 @@ impl Collector {
             page.add(&VOTERS_REACHABLE, &[], quorum.reachable as f64);
             let state = Arc::clone(&consensus.watch().borrow().state);
             page.members(&state);
+            page.acme_certificates(&state, clock::now().into());
             let problems = serving::problems(&state, clock::now());
             page.problems(&problems);
             if let Some(plan) = current_plan.get() {
@@ -188,6 +211,31 @@ impl Page {
                 if let Some(hook) = &address.status.hook {
                     self.add(&ADDRESS_HOOK_FAILURES, &labels, f64::from(hook.failures));
                 }
+            }
+        }
+    }
+
+    fn acme_certificates(&mut self, state: &State, now: Timestamp) {
+        for certificate in state.acme_certificates() {
+            let (meta, status) = (&certificate.metadata, &certificate.status);
+            let [name, secret] =
+                [&meta.name, &certificate.spec.secret_name].map(|name| format!("{}/{name}", meta.namespace));
+            let labels = [name.as_str(), secret.as_str()];
+            let is_failing = (status.conditions.iter())
+                .any(|one| one.condition_type == AcmeCertificate::RENEWABLE && one.status == ConditionStatus::False);
+            self.add(&ACME_RENEWABLE, &labels, f64::from(u8::from(!is_failing)));
+            let failures = status.backoff.as_ref().map_or(0, |backoff| backoff.failures);
+            self.add(&ACME_FAILURES, &labels, f64::from(failures));
+            if let Some((start, end)) = status.not_before.zip(status.not_after) {
+                let (left, lifetime) = (
+                    end.unix_seconds - now.unix_seconds,
+                    end.unix_seconds - start.unix_seconds,
+                );
+                self.add(
+                    &ACME_LIFETIME_LEFT,
+                    &labels,
+                    (left as f64 / lifetime.max(1) as f64).clamp(0.0, 1.0),
+                );
             }
         }
     }

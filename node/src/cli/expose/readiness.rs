@@ -43,14 +43,14 @@ pub(super) fn reference(object: &Value) -> String {
 }
 
 /// The message of a failed condition that waiting will not fix.
-pub(super) fn rejection(object: &Value) -> Option<String> {
+pub(super) fn rejection(object: &Value, awaits_certificate: bool) -> Option<String> {
     let status = &object["status"];
     // A listener's message is more specific than its Gateway's.
     let parts = ["listeners", "parents", "ancestors"].map(|field| status[field].as_array());
     let parts = parts.into_iter().flatten().flatten().chain([status]);
-    let refused = parts
-        .map(|part| condition(part, "Accepted"))
-        .find(|accepted| accepted["status"] == "False");
+    let refused = parts.map(|part| condition(part, "Accepted")).find(|accepted| {
+        accepted["status"] == "False" && !(awaits_certificate && accepted["reason"] == "ListenersNotValid")
+    });
     let unassigned = Some(condition(status, "Programmed")).filter(|found| found["reason"] == "AddressNotAssigned");
     Some(format!("{}: {}", reference(object), message(refused.or(unassigned)?)))
 }

@@ -24,6 +24,15 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
     let had_quic = items(&own_spec(&gateway)["listeners"])
         .any(|listener| listener["protocol"] == Listener::QUIC && listener["name"] == "quic-1");
     args.quic |= had_quic && !args.reset.contains(&Setting::Quic);
+    let was_terminated = items(&own_spec(&gateway)["listeners"]).any(|listener| listener["tls"]["mode"] == "Terminate");
+    if was_terminated && !args.udp {
+        let certificate = find(client, &args, &args.certificate()).await?;
+        args.acme |= !args.reset.contains(&Setting::Acme);
+        args.drops_certificate = !args.acme && !certificate.is_null();
+        let stored = certificate["spec"]["issuerName"].as_str();
+        let stored = stored.filter(|name| *name != "default").map(str::to_owned);
+        args.issuer = args.issuer.take().or(stored);
+    }
     if args.standbys.is_empty() && !args.reset.contains(&Setting::Standby) {
         let is_promoted = |stored: &Value| args.endpoints.iter().any(|given| is_same_endpoint(given, stored));
         let standbys = items(&backend["spec"]["endpoints"]).filter(|one| one["backup"] == true && !is_promoted(one));

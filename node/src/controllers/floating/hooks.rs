@@ -4,32 +4,21 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_vip::core::HookCall;
 use guideway_vip::{Announcer, View};
 use rustix::fs::{Access, access};
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::AsyncReadExt;
-use tokio::process::{ChildStderr, Command};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::timeout;
 
 use crate::config::Hooks;
+use crate::system::hook::{self, HookError};
 use crate::telemetry::metrics::NodeMetrics;
 
 /// Hook processes that run at once; further calls wait, at most one for each address.
 const MAX_PROCESSES: usize = 16;
-
-/// Bytes at the end of a hook's standard error that are kept.
-const OUTPUT_BYTES: usize = 400;
-
-/// How long standard error is read after the hook has ended. A process that has left the group may keep it open.
-const OUTPUT_GRACE: Duration = Duration::from_millis(200);
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -117,79 +106,16 @@ pub(super) async fn follow(
     }
 }
 
-/// Kills a process group when it is dropped.
-struct Group(Option<Pid>);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        // It fails when every process has ended.
-        let _empty = self.0.map(|group| kill_process_group(group, Signal::KILL).is_err());
-    }
-}
-
 async fn run(hooks: &Hooks, call: &HookCall, address: IpAddr, node: &str) -> Result<(), CallError> {
-    let path = (hooks.executables.get(&call.hook)).ok_or_else(|| CallError::NotConfigured(call.hook.clone()))?;
-    let cannot_run = |source| CallError::Run {
-        name: call.hook.clone(),
-        source,
-    };
-    let mut child = command(path)
-        .args([address.to_string(), node.to_owned(), call.epoch.to_string()])
-        .spawn()
-        .map_err(cannot_run)?;
-    let group = Group(child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())));
-    let (stderr, mut tail) = (child.stderr.take(), Vec::new());
-    let exit = async {
-        let status = timeout(hooks.timeout, child.wait()).await;
-        drop(group);
-        status
-    };
-    let status = {
-        let (mut exit, mut reading) = (std::pin::pin!(exit), std::pin::pin!(read_tail(stderr, &mut tail)));
-        tokio::select! {
-            () = &mut reading => exit.await,
-            status = &mut exit => {
-                let _is_open = timeout(OUTPUT_GRACE, reading).await.is_err();
-                status
-            }
-        }
-    };
-    let (after, output) = (hooks.timeout, one_line(&tail));
-    match status {
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(CallError::Exit { status, output }),
-        Ok(Err(error)) => Err(cannot_run(error)),
-        Err(_) => Err(CallError::Timeout { after, output }),
-    }
-}
-
-fn command(path: &Path) -> Command {
-    let mut command = Command::new(path);
-    command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
-    // With the unit's `NotifyAccess=all`, systemd would take the hook's notifications for the node's.
-    command.env_remove("NOTIFY_SOCKET").process_group(0);
-    command
-}
-
-async fn read_tail(stderr: Option<ChildStderr>, tail: &mut Vec<u8>) {
-    let Some(mut stderr) = stderr else { return };
-    let mut buffer = vec![0; 4096];
-    while let Ok(length @ 1..) = stderr.read(&mut buffer).await {
-        tail.extend(&buffer[..length]);
-        tail.drain(..tail.len().saturating_sub(OUTPUT_BYTES));
-    }
-}
-
-/// Without control characters, and after a colon unless it is empty.
-fn one_line(output: &[u8]) -> String {
-    let text = String::from_utf8_lossy(output).replace(char::is_control, " ");
-    match text.trim() {
-        "" => String::new(),
-        text => format!(": {text}"),
-    }
+    let name = call.hook.clone();
+    let path = (hooks.executables.get(&name)).ok_or_else(|| CallError::NotConfigured(name.clone()))?;
+    let (address, epoch) = (address.to_string(), call.epoch.to_string());
+    let result = hook::run(path, &[&address, node, &epoch], hooks.timeout).await;
+    result.map_err(|error| match error {
+        HookError::Run(source) => CallError::Run { name, source },
+        HookError::Exit { status, output } => CallError::Exit { status, output },
+        HookError::Timeout { after, output } => CallError::Timeout { after, output },
+    })
 }
 
 #[cfg(test)]
@@ -217,7 +143,6 @@ mod tests {
             message.starts_with("exit status") && message.contains("192.0.2.1"),
             "{message}"
         );
-        assert_eq!(one_line(b"a\x1b[2J\nb\n"), ": a [2J b");
         let obstacles = ["shell", "absent", "directory", "other"].map(|name| obstacle(&hooks, name).is_some());
         assert_eq!(obstacles, [false, true, true, true]);
     }

@@ -19,7 +19,7 @@ use crate::controllers::leader::LeaderTask;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
-use crate::controllers::{bans, change_log, cluster_limits, confirmations, flow_replication, forwarding};
+use crate::controllers::{acme, bans, change_log, cluster_limits, confirmations, flow_replication, forwarding};
 use crate::rpc::{Phase, RpcClient};
 
 pub(super) fn start(
@@ -93,6 +93,7 @@ pub(super) fn start(
     workers.running.spawn(draining.run(workers.stop.subscribe()));
     start_backups(startup, member);
     start_flow_replication(startup, member, planes);
+    start_acme(startup, member, planes);
     start_endpoint_controllers(startup, telemetry, member, planes);
 }
 
@@ -106,6 +107,13 @@ fn start_backups(startup: &mut Startup<'_>, member: &Member) {
         };
         startup.workers.spawn(task.run());
     }
+}
+
+/// The responder is a server, because a node that is shutting down may still own addresses.
+fn start_acme(startup: &mut Startup<'_>, member: &Member, planes: &Planes) {
+    let config = startup.config;
+    (startup.servers).spawn(acme::responder::run(planes.data_path.clone(), config.data.address));
+    (startup.workers).spawn(acme::run(member.consensus.clone(), config.acme.clone()));
 }
 
 fn start_flow_replication(startup: &mut Startup<'_>, member: &Member, planes: &Planes) {

@@ -1,0 +1,97 @@
+//! HTTP-01, on a free port and beside a TCP route.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener};
+
+use guideway_chaos_tests::in_place::Node;
+use guideway_chaos_tests::pebble::Pebble;
+use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::{certificate, issued_after, only_from, request_renewal, status_when};
+
+#[test]
+fn challenges_share_a_port_with_a_tcp_route() {
+    let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
+    let (own, elsewhere) = (addresses.endpoint(3), addresses.endpoint(2));
+    let mut node = Node::init(folder.path(), own, &[], &[]);
+    let (api, pebble) = (node.api(), Pebble::start(&addresses, &[own.into(), elsewhere.into()]));
+    let records = format!("update add web.example.test 1 A {own}\nupdate add slow.example.test 1 A {elsewhere}");
+    pebble.named.update(&records);
+    let web = certificate("web", "http", &["web.example.test"]);
+    let issuer = pebble.issuer("http", &json!({"type": "HTTP-01", "port": pebble.http_port}));
+    api.apply_all(&[Pebble::binding_secret(), issuer, web.clone()]);
+    let first = issued_after(&api, &web, "");
+
+    let (listener, allowed) = (SocketAddr::from((own, pebble.http_port)), addresses.client(0));
+    let endpoint = Endpoint::start("red", addresses.endpoint(1));
+    let gateway = manifest::gateway("web", &[("http", pebble.http_port)]);
+    api.apply_together(&[
+        manifest::backend("web", &[endpoint.address()]),
+        manifest::tcp_route_to_backend("web", "web", "http", "web"),
+        only_from("web", "http", allowed),
+        gateway.clone(),
+    ]);
+    api.wait_condition(&gateway, "Programmed", "True");
+    request_renewal(&api, &web);
+    issued_after(&api, &web, &first);
+
+    // Pebble is stopped in the middle of a validation, so that this challenge stays pending.
+    let decoy = TcpListener::bind((elsewhere, pebble.http_port)).expect("a free port");
+    decoy.set_nonblocking(true).expect("non-blocking");
+    let slow = certificate("slow", "http", &["slow.example.test"]);
+    api.apply(&slow);
+    let _held = wait::until("Pebble validates", || decoy.accept().map_err(|error| error.to_string()));
+    pebble.signal(Signal::STOP);
+    let status = status_when(&api, &slow, "a challenge", |status| {
+        status["order"]["challenges"].is_array()
+    });
+    let answer = status["order"]["challenges"][0]["keyAuthorization"]
+        .as_str()
+        .expect("text");
+    let token = answer.split('.').next().expect("a token");
+    let stranger = addresses.client(1);
+    assert!(fetch(listener, stranger, token).ends_with(answer));
+    assert_eq!(fetch(listener, stranger, "unmanaged"), "");
+    assert_eq!(
+        fetch(listener, allowed, "unmanaged"),
+        format!("red\n{}", request("unmanaged"))
+    );
+    // This client waits for the server to speak.
+    assert_eq!(
+        traffic::ask(listener, allowed).expect("an answer"),
+        Answer::Label("red".to_owned())
+    );
+
+    node.upgrade();
+    wait::until_equal("the new process answers", &true, || {
+        fetch(listener, stranger, token).ends_with(answer)
+    });
+    api.delete(&slow);
+    wait::until_equal("the withdrawn challenge", &String::new(), || {
+        fetch(listener, stranger, token)
+    });
+    pebble.signal(Signal::CONT);
+}
+
+fn request(token: &str) -> String {
+    format!("GET /.well-known/acme-challenge/{token} HTTP/1.1\r\nHost: slow.example.test\r\n\r\n")
+}
+
+/// Everything that the server sends; nothing if it refuses the client.
+fn fetch(listener: SocketAddr, from: impl Into<IpAddr>, token: &str) -> String {
+    let exchange = || -> std::io::Result<String> {
+        let mut stream = traffic::connect_from(listener, SocketAddr::new(from.into(), 0))?;
+        stream.set_read_timeout(Some(wait::DEADLINE))?;
+        stream.write_all(request(token).as_bytes())?;
+        let (mut reader, mut text) = (BufReader::new(&stream), String::new());
+        reader.read_line(&mut text)?;
+        // The echo server ends after its client. The responder may have closed already.
+        stream.shutdown(std::net::Shutdown::Write).ok();
+        reader.read_to_string(&mut text)?;
+        Ok(text)
+    };
+    exchange().unwrap_or_default()
+}
