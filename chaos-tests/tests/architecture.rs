@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 29] = [
+const MAY_SEE: [(&str, &[&str]); 30] = [
     ("maglev", &[]),
     ("resources", &["maglev"]),
     ("plan", &["maglev", "resources"]),

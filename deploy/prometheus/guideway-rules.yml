@@ -86,7 +86,7 @@ groups:
           runbook_url: docs/runbook.md#guidewayroutedegraded
 
       - alert: GuidewayChangeNeedsAttention
-        expr: max by (job, name, reason) (guideway_cluster_problem{scope=~"namespace|cluster"}) == 1
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope=~"namespace|cluster",reason!="ACMERenewalFailing"}) == 1
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -43,6 +43,7 @@ fn failures_back_off_and_keep_the_certificate() {
         [RENEWABLE, "guideway_cluster_acme_certificate_failures"].map(|name| cluster.sample(&[0], name, &labels));
     assert_eq!(samples, [0.0, 1.0]);
     assert!(cluster.sample(&[0], "guideway_cluster_acme_certificate_lifetime_left_ratio", &labels) > 0.9);
+    assert!(cluster.sample(&[0], "guideway_cluster_problem", &[("reason", "ACMERenewalFailing")]) > 0.5);
     let backoff = api.read(&mail)["status"]["backoff"].clone();
 
     let day = |days: &str| {

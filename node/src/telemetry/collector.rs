@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use guideway_consensus::Consensus;
 use guideway_dataplane::metrics::{Metric, MetricKind};
 use guideway_model::certificate::certificate_facts;
-use guideway_model::meta::{ConditionStatus, Timestamp};
+use guideway_model::meta::Timestamp;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{ListenerService, TlsHandling};
-use guideway_model::resource::{AcmeCertificate, Announce};
+use guideway_model::resource::Announce;
 use guideway_model::serving::{self, Problems};
 use guideway_model::traffic::{Availability, Key, inventory_with};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
@@ -221,9 +221,11 @@ impl Page {
             let [name, secret] =
                 [&meta.name, &certificate.spec.secret_name].map(|name| format!("{}/{name}", meta.namespace));
             let labels = [name.as_str(), secret.as_str()];
-            let is_failing = (status.conditions.iter())
-                .any(|one| one.condition_type == AcmeCertificate::RENEWABLE && one.status == ConditionStatus::False);
-            self.add(&ACME_RENEWABLE, &labels, f64::from(u8::from(!is_failing)));
+            self.add(
+                &ACME_RENEWABLE,
+                &labels,
+                f64::from(u8::from(certificate.failure().is_none())),
+            );
             let failures = status.backoff.as_ref().map_or(0, |backoff| backoff.failures);
             self.add(&ACME_FAILURES, &labels, f64::from(failures));
             if let Some((start, end)) = status.not_before.zip(status.not_after) {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::acme_issuer::{AcmeBackoff, AcmeChallengeType};
 use super::rules::{IMMUTABLE, Rules, repeated};
 use crate::format;
-use crate::meta::{Condition, ObjectMeta, Timestamp, is_default};
+use crate::meta::{Condition, ConditionStatus, ObjectMeta, Timestamp, is_default};
 use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 ACMECertificate: a certificate that is ordered from an ACMEIssuer and renewed. Deleting it keeps its Secret.
@@ -128,6 +128,13 @@ impl AcmeCertificate {
 
     /// Maximum number of ACMECertificates; a create beyond it is refused.
     pub const MAX: usize = 5000;
+
+    /// The message of the condition `Renewable`, while that is False.
+    pub fn failure(&self) -> Option<&str> {
+        let mut conditions = self.status.conditions.iter();
+        let renewable = conditions.find(|condition| condition.condition_type == AcmeCertificate::RENEWABLE)?;
+        (renewable.status == ConditionStatus::False).then_some(renewable.message.as_str())
+    }
 }
 
 impl Rules for AcmeCertificate {

@@ -66,6 +66,12 @@ pub fn problems(state: &State, now: UnixMillis) -> Problems {
             add(Key::Cluster, Problem::degraded("AllClientsBanned", message));
         }
     }
+    for certificate in state.acme_certificates() {
+        if let Some(failure) = certificate.failure() {
+            let problem = Problem::degraded("ACMERenewalFailing", format!("{}: {failure}", certificate.key()));
+            add(namespace(state, &certificate.metadata.namespace), problem);
+        }
+    }
     all
 }
 
