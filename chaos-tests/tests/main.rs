@@ -93,6 +93,7 @@ mod node_names;
 mod omitted_flags;
 mod openssl_certificates;
 mod package;
+mod packet_trace;
 mod port_ranges;
 mod postgres;
 mod postgres_sni;

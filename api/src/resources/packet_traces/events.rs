@@ -69,6 +69,10 @@ pub(super) fn entry(node: &str, event: &TraceEvent) -> EventEntry {
             Step::Selected { why, .. } => Some(ChoiceReason::from(why)),
             _ => None,
         },
+        attempt: match event.step {
+            Step::Selected { attempt, .. } => Some(attempt),
+            _ => None,
+        },
         message,
     }
 }
@@ -159,7 +163,7 @@ fn choice(why: Why) -> &'static str {
         Why::Pin => "pin",
         Why::Affinity => "session affinity",
         Why::Grace => "the failed node's table, during the failover grace period",
-        Why::Redispatch => "redispatch: the first choice failed or is full",
+        Why::Redispatch => "redispatch: the first choice is unreachable or full",
         Why::Standby => "standby: no primary endpoint is available",
         Why::RoundRobin => "round robin",
         Why::LeastConnections => "least connections",

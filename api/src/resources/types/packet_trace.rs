@@ -98,6 +98,9 @@ pub(crate) struct EventEntry {
     /// How the endpoint was selected, with the action Selected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) choice: Option<ChoiceReason>,
+    /// Number of the connection attempt, from 1, with the action Selected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) attempt: Option<u8>,
     /// The event in words.
     pub(crate) message: String,
 }
