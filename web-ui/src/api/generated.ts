@@ -3451,7 +3451,7 @@ export interface components {
             addresses?: components["schemas"]["dev.guideway.v1alpha1.AddressRange"][];
             /** @description With `addresses`: whether a Gateway may also leave its address open, and so may listen on the nodes' own. Default false. */
             allowNodeAddresses?: boolean;
-            /** @description Hostnames of TLS listeners and TLSRoutes, such as `db.example.com` or `*.team.example.com`. */
+            /** @description Hostnames of TLS listeners, TLSRoutes and ACMECertificates, such as `db.example.com` or `*.team.example.com`. */
             hostnames?: string[];
             /**
              * @description Addresses, ranges and CIDRs of endpoints and of health check overrides. Other endpoints get no traffic and no probes,
@@ -3786,6 +3786,242 @@ export interface components {
             namespace: string;
             /** @description Name of the Secret. */
             name: string;
+        };
+        /** @description guideway.dev/v1alpha1 ACMEIssuer: an account at a certificate authority, from which ACMECertificates are ordered. */
+        "dev.guideway.v1alpha1.ACMEIssuer": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Desired state. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.AcmeIssuerSpec"];
+            /** @description Observed state, reported by the Raft leader. */
+            status?: components["schemas"]["dev.guideway.v1alpha1.AcmeIssuerStatus"];
+        };
+        /** @description `spec` of an ACMEIssuer. */
+        "dev.guideway.v1alpha1.AcmeIssuerSpec": {
+            /** @description The https URL of the ACME directory. */
+            server: string;
+            /** @description That you agree to the certificate authority's terms of service; must be true. */
+            termsOfServiceAgreed: boolean;
+            /** @description The account's contact address. */
+            email?: string;
+            /** @description PEM CA certificates that verify the ACME server. Default: the system's. */
+            caBundle?: string;
+            /** @description The certificate profile to order. Default: the server's. */
+            profile?: string;
+            /** @description Binds the new account to an existing one at the certificate authority. */
+            externalAccountBinding?: components["schemas"]["dev.guideway.v1alpha1.ExternalAccountBinding"];
+            /**
+             * @description How control of a name is proved.
+             * @default {
+             *       "type": "TLS-ALPN-01"
+             *     }
+             */
+            solver: components["schemas"]["dev.guideway.v1alpha1.AcmeSolver"];
+            /**
+             * @description Namespace of the account key, and of the Secrets that this issuer names. Default `default`.
+             * @default default
+             */
+            secretNamespace: string;
+            /**
+             * @description Namespaces that may order names which no ExposurePolicy grants them. Default `[default]`.
+             * @default [
+             *       "default"
+             *     ]
+             */
+            trustedNamespaces: string[];
+            /** @description The wait after a first failure. It doubles with each further one, up to 6h. Default 2m. */
+            initialBackoff?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+        };
+        /** @description External account binding (RFC 8555, section 7.3.4). */
+        "dev.guideway.v1alpha1.ExternalAccountBinding": {
+            /** @description The key identifier from the certificate authority. */
+            keyID: string;
+            /** @description The Secret that has the base64url HMAC key under the key `secret`. */
+            secretName: string;
+        };
+        /** @description How challenges are answered. */
+        "dev.guideway.v1alpha1.AcmeSolver": {
+            /**
+             * @description The challenge type. Default TLS-ALPN-01.
+             * @default TLS-ALPN-01
+             */
+            type: components["schemas"]["dev.guideway.v1alpha1.AcmeChallengeType"];
+            /**
+             * Format: int32
+             * @description The port at which validation requests reach the nodes. Default 443 for TLS-ALPN-01, and 80 for HTTP-01.
+             */
+            port?: number;
+            /** @description For DNS-01: publishes records by dynamic update. */
+            rfc2136?: components["schemas"]["dev.guideway.v1alpha1.Rfc2136"];
+            /** @description For DNS-01: publishes records with the executable of this name in each node's `acme.hooks`. */
+            hook?: string;
+            /** @description For DNS-01: name servers, as `IP:PORT`, that must all return the record before it is validated. */
+            nameservers?: string[];
+            /** @description For DNS-01: a further wait before validation. Default 60s without `nameservers`, and none with them. */
+            propagationDelay?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+        };
+        /**
+         * @description An ACME challenge type.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.AcmeChallengeType": "TLS-ALPN-01" | "HTTP-01" | "DNS-01";
+        /** @description Dynamic DNS updates (RFC 2136), signed with TSIG (RFC 8945). */
+        "dev.guideway.v1alpha1.Rfc2136": {
+            /** @description The primary name server, as `IP:PORT`. It is asked for each name's zone. */
+            server: string;
+            /** @description Name of the TSIG key. */
+            tsigKeyName: string;
+            /**
+             * @description Algorithm of the TSIG key. Default hmac-sha256.
+             * @default hmac-sha256
+             */
+            tsigAlgorithm: components["schemas"]["dev.guideway.v1alpha1.TsigAlgorithm"];
+            /** @description The Secret that has the base64 TSIG key under the key `secret`. */
+            secretName: string;
+        };
+        /**
+         * @description A TSIG algorithm.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.TsigAlgorithm": "hmac-sha256" | "hmac-sha384" | "hmac-sha512";
+        /** @description `status` of an ACMEIssuer. */
+        "dev.guideway.v1alpha1.AcmeIssuerStatus": {
+            /** @description `Ready`. */
+            conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
+            /** @description URL of the account, as the `accounturi` of a CAA record needs it. */
+            accountURL?: string;
+            /** @description Set while registration fails. */
+            backoff?: components["schemas"]["dev.guideway.v1alpha1.AcmeBackoff"];
+        };
+        /** @description The back-off after failed attempts. */
+        "dev.guideway.v1alpha1.AcmeBackoff": {
+            /**
+             * Format: int32
+             * @description Consecutive failures.
+             * @default 0
+             */
+            failures: number;
+            /**
+             * @description Why the last attempt failed.
+             * @default
+             */
+            lastError: string;
+            /**
+             * @description When the next attempt starts.
+             * @default 1970-01-01T00:00:00Z
+             */
+            nextAttemptTime: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /**
+             * @description Identifies the configuration that failed. Another one is tried at once.
+             * @default
+             */
+            configuration: string;
+        };
+        /** @description guideway.dev/v1alpha1 ACMECertificate: a certificate that is ordered from an ACMEIssuer and renewed. Deleting it keeps its Secret. */
+        "dev.guideway.v1alpha1.ACMECertificate": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Desired state. */
+            spec: components["schemas"]["dev.guideway.v1alpha1.AcmeCertificateSpec"];
+            /** @description Observed state, reported by the Raft leader. */
+            status?: components["schemas"]["dev.guideway.v1alpha1.AcmeCertificateStatus"];
+        };
+        /** @description `spec` of an ACMECertificate. */
+        "dev.guideway.v1alpha1.AcmeCertificateSpec": {
+            /** @description The names in the certificate, such as `db.example.com`. A wildcard needs an issuer with DNS-01. */
+            dnsNames: string[];
+            /** @description The Secret that gets the certificate and its key, in the same namespace; immutable. */
+            secretName: string;
+            /**
+             * @description The ACMEIssuer. Default `default`.
+             * @default default
+             */
+            issuerName: string;
+            /** @description A certificate that was ordered before this time is renewed then, with a new key. Set it to the present to renew at once. */
+            renewAt?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+        };
+        /** @description `status` of an ACMECertificate. */
+        "dev.guideway.v1alpha1.AcmeCertificateStatus": {
+            /** @description `Ready`: the Secret has an unexpired certificate for all names. `Renewable`: nothing keeps it from being ordered. */
+            conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
+            /** @description Serial number of the certificate in the Secret, in hexadecimal. */
+            serialNumber?: string;
+            /** @description Start of its validity. */
+            notBefore?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description End of its validity. */
+            notAfter?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description When it is renewed. */
+            renewalTime?: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description The window that the ACME server suggests for its renewal (RFC 9773). */
+            renewalWindow?: components["schemas"]["dev.guideway.v1alpha1.AcmeRenewalWindow"];
+            /** @description The order in progress, which a new leader resumes. */
+            order?: components["schemas"]["dev.guideway.v1alpha1.AcmeOrder"];
+            /** @description Set while orders fail. */
+            backoff?: components["schemas"]["dev.guideway.v1alpha1.AcmeBackoff"];
+        };
+        /** @description A suggested renewal window. */
+        "dev.guideway.v1alpha1.AcmeRenewalWindow": {
+            /** @description Its start. */
+            start: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description Its end. */
+            end: components["schemas"]["dev.guideway.v1alpha1.Time"];
+        };
+        /** @description An ACME order. */
+        "dev.guideway.v1alpha1.AcmeOrder": {
+            /**
+             * @description Its URL at the ACME server.
+             * @default
+             */
+            url: string;
+            /**
+             * @description When it was created.
+             * @default 1970-01-01T00:00:00Z
+             */
+            startTime: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /**
+             * @description Identifies the account, names and profile that it is for. It is abandoned if they change.
+             * @default
+             */
+            request: string;
+            /** @description The challenges that are being answered. */
+            challenges?: components["schemas"]["dev.guideway.v1alpha1.AcmeChallenge"][];
+        };
+        /** @description A challenge of an order. */
+        "dev.guideway.v1alpha1.AcmeChallenge": {
+            /**
+             * @description The challenge type.
+             * @default TLS-ALPN-01
+             */
+            type: components["schemas"]["dev.guideway.v1alpha1.AcmeChallengeType"];
+            /**
+             * @description The name that is validated, without a wildcard.
+             * @default
+             */
+            dnsName: string;
+            /**
+             * Format: int32
+             * @description The port on which the nodes answer; absent for DNS-01.
+             */
+            port?: number;
+            /**
+             * @description The token and the account's thumbprint (RFC 8555, section 8.1). It is not secret.
+             * @default
+             */
+            keyAuthorization: string;
         };
         /** @description A member of the cluster, as observed at the time of the request. */
         "dev.guideway.v1alpha1.Node": {
@@ -5082,6 +5318,109 @@ export interface components {
                 }[];
                 /** @description resourceVersion of the state that was evaluated. */
                 resourceVersion?: string;
+            };
+        };
+        /** @description Follows one client's traffic on every node, without its payload. Create-only; not stored. */
+        "dev.guideway.v1alpha1.PacketTrace": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description The traffic to follow. Repeat the request with the same metadata.name within 15 seconds, or the trace ends. */
+            spec?: {
+                /** @description Address or CIDR of the client. */
+                client?: string;
+                /** @description address:port that the client sends to. */
+                to?: string;
+                /** @description TCP or UDP; both if absent. */
+                protocol?: string;
+                /** @description Follow only the routes of this namespace. The caller must be allowed to watch sessions there, or in all namespaces if it is absent. */
+                namespace?: string;
+                /** @description Leave out data and acknowledgements that are forwarded as usual. */
+                skipData?: boolean;
+                /** @description status.continue of the last response. Without it, its events are returned again. */
+                continue?: string;
+                /** @description End the trace after this response. */
+                stop?: boolean;
+            };
+            /** @description What has happened since the last response. */
+            status?: {
+                /** @description The events of all nodes, ordered by time. */
+                events?: {
+                    /** @description RFC 3339 time with microseconds, by the node's clock. */
+                    time?: string;
+                    /** @description Name of the node. */
+                    node?: string;
+                    /**
+                     * @description TCP or UDP.
+                     * @enum {string}
+                     */
+                    protocol?: "TCP" | "UDP";
+                    /** @description address:port of the client. */
+                    client?: string;
+                    /** @description Proxy, NAT or DirectReturn; absent for a packet on its way to the proxy or to another service of the host. */
+                    forwarding?: string;
+                    /** @description The listener, if it is known. */
+                    listener?: {
+                        /** @description Namespace of the Gateway or ListenerSet. */
+                        namespace?: string;
+                        /** @description Name of the Gateway, or `ListenerSet:` followed by the name of the ListenerSet. */
+                        gateway?: string;
+                        /** @description Name of the listener. */
+                        name?: string;
+                    };
+                    /** @description namespace/name of the route, if it is known. */
+                    route?: string;
+                    /** @description The packet, or the data of one read of the proxy. */
+                    packet?: {
+                        /** @description client or endpoint. */
+                        from?: string;
+                        /** @description TCP flags such as SYN,ACK, or data, datagram, fragment, ICMP error or malformed. */
+                        type?: string;
+                        /**
+                         * Format: int64
+                         * @description Length of the payload.
+                         */
+                        bytes?: number;
+                    };
+                    /**
+                     * @description What happened.
+                     * @enum {string}
+                     */
+                    action?: "Passed" | "Accepted" | "ProxyHeader" | "Routed" | "TlsHandshake" | "Selected" | "ConnectFailed" | "Established" | "Forwarded" | "HalfClosed" | "Dropped" | "Refused" | "Closed" | "CookieSent" | "CookieAccepted" | "Stateless" | "SecondChance" | "HandedOver" | "Resumed" | "Released";
+                    /** @description The drop reason, close reason, connect failure or TLS outcome, as in the metrics. */
+                    reason?: string;
+                    /** @description address:port of the endpoint. */
+                    endpoint?: string;
+                    /**
+                     * @description How the endpoint was selected, with the action Selected.
+                     * @enum {string}
+                     */
+                    choice?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram" | "replica" | "connectionid";
+                    /** @description The event in words. */
+                    message?: string;
+                }[];
+                /** @description Every member of the cluster. */
+                nodes?: {
+                    /** @description Name of the node. */
+                    name?: string;
+                    /**
+                     * @description Whether it traces. The events of a node in another state than Tracing are missing or incomplete.
+                     * @enum {string}
+                     */
+                    state?: "Tracing" | "Restarted" | "Refused" | "Unavailable" | "Unresponsive" | "Down";
+                    /** @description Why it is not in the state Tracing. */
+                    message?: string;
+                    /**
+                     * Format: int64
+                     * @description Events that it has lost since the last response, because they came faster than they were read.
+                     */
+                    lost?: number;
+                }[];
+                /** @description spec.continue of the next request. */
+                continue?: string;
             };
         };
         /** @description Applies several objects atomically. Create-only; not stored. */
