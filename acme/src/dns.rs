@@ -66,7 +66,7 @@ impl TxtRecord {
     pub(crate) async fn check(&self, server: SocketAddr) -> Result<(), DnsError> {
         let response = self.query(server, RecordType::TXT).await;
         let response = response.map_err(|problem| self.error(server, problem))?;
-        let wanted = self.data();
+        let wanted = self.data().map_err(|problem| self.error(server, problem))?;
         let has_value = response.answers.iter().any(|record| record.data == wanted);
         has_value
             .then_some(())
@@ -77,7 +77,7 @@ impl TxtRecord {
         let name = Name::from_ascii(&self.name).map_err(invalid)?;
         let zone = self.zone(to.server, &name).await?;
         let mut records = RecordSet::with_ttl(name, RecordType::TXT, TTL_SECONDS);
-        records.add_rdata(self.data());
+        records.add_rdata(self.data()?);
         let mut message = match change {
             Change::Add => update_message::append(records, zone, false, false),
             Change::Delete => update_message::delete_by_rdata(records, zone, false),
@@ -123,8 +123,9 @@ impl TxtRecord {
         Message::from_vec(&exchange(server, &message).await?).map_err(invalid)
     }
 
-    fn data(&self) -> RData {
-        RData::TXT(TXT::new(vec![self.value.clone()]))
+    fn data(&self) -> Result<RData, DnsProblem> {
+        let text = TXT::try_new(std::iter::once(self.value.as_bytes()));
+        text.map(RData::TXT).map_err(invalid)
     }
 
     fn error(&self, server: SocketAddr, problem: DnsProblem) -> DnsError {
