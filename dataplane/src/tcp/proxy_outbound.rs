@@ -4,7 +4,6 @@
 //! received by then.
 
 use std::net::IpAddr;
-use std::num::NonZeroU64;
 
 use guideway_plan::plan::ProxyOut;
 use rustix::net::SendFlags;
@@ -64,7 +63,7 @@ impl Upstream<'_> {
     fn encode_proxy_header(&mut self) -> Option<Vec<u8>> {
         let record = &mut *self.record;
         let out = record.session_settings.proxy?;
-        record.stats.header_sent = NonZeroU64::new(self.now.0);
+        record.stats.set_header_sent(self.now);
         let id = local_id(guideway_plan::node::Protocol::Tcp, self.worker_index, self.key);
         let name = session_name(self.shared, id);
         let mut bytes = Vec::with_capacity(256);

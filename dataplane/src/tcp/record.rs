@@ -1,6 +1,6 @@
 //! The state of one TCP session.
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroI32, NonZeroU32};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::rc::Rc;
 
@@ -88,7 +88,7 @@ impl Record {
         session_settings: &Rc<SessionSettings>,
         client: OwnedFd,
     ) -> Record {
-        stats.socket = Some(client.as_raw_fd());
+        stats.socket = NonZeroI32::new(client.as_raw_fd());
         Record {
             machine,
             stats,

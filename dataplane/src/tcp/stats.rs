@@ -5,8 +5,8 @@ mod trace;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::num::{NonZeroU16, NonZeroU64};
-use std::os::fd::{OwnedFd, RawFd};
+use std::num::{NonZeroI32, NonZeroU16, NonZeroU32};
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -47,7 +47,8 @@ pub(crate) struct SessionStats {
     pub(crate) endpoint: Option<Rc<EndpointCounters>>,
     pub(crate) client: SocketAddr,
     /// The client socket, once the session has a record. A trace asks it for the local address, which is not kept.
-    pub(super) socket: Option<RawFd>,
+    /// File descriptor 0 is standard input.
+    pub(super) socket: Option<NonZeroI32>,
     pub(super) opened: Micros,
     /// When the current attempt began.
     pub(super) dialed: Micros,
@@ -67,8 +68,8 @@ pub(crate) struct SessionStats {
     pub(super) marks: Marks,
     /// The time from the last byte to the first FIN, in tenths of a second; at most 109 minutes.
     quiet_ds: Option<NonZeroU16>,
-    /// When the endpoint got a PROXY header, in [`Micros`].
-    pub(super) header_sent: Option<NonZeroU64>,
+    /// The time from `opened` until the endpoint got a PROXY header, in microseconds; at most 71 minutes.
+    header_delay_us: Option<NonZeroU32>,
 }
 
 impl SessionStats {
@@ -87,12 +88,23 @@ impl SessionStats {
         self.marks.look(from, is_first, bytes);
     }
 
+    /// When the endpoint got a PROXY header.
+    pub(super) fn header_sent(&self) -> Option<Micros> {
+        let delay = self.header_delay_us?;
+        Some(Micros(self.opened.0 + u64::from(delay.get())))
+    }
+
+    pub(super) fn set_header_sent(&mut self, time: Micros) {
+        let delay = u32::try_from(time.0.saturating_sub(self.opened.0)).unwrap_or(u32::MAX);
+        self.header_delay_us = NonZeroU32::new(delay.max(1));
+    }
+
     /// Whether a close at `now` suggests that the endpoint rejected the PROXY header: it is immediate, and no data
     /// came.
     fn rejected_header(&self, now: Micros) -> bool {
         let at_once = self
-            .header_sent
-            .is_some_and(|header_sent| now.since(Micros(header_sent.get())) <= REJECTION_WINDOW);
+            .header_sent()
+            .is_some_and(|header_sent| now.since(header_sent) <= REJECTION_WINDOW);
         at_once && self.bytes[Side::Endpoint.index()] == 0
     }
 
@@ -237,7 +249,7 @@ impl TcpStats {
             connect_errno: None,
             marks: Marks::default(),
             quiet_ds: None,
-            header_sent: None,
+            header_delay_us: None,
         }
     }
 

@@ -446,7 +446,7 @@ impl RingRelay<'_> {
         uring.busy[from.index()] = round;
         let number = u32::try_from(self.sessions.streams.sends.len()).unwrap_or(u32::MAX);
         let user_data = Token::Relayed(number).encode();
-        let is_first = record.stats.bytes[from.index()] == 0 && record.stats.header_sent.is_none();
+        let is_first = record.stats.bytes[from.index()] == 0 && record.stats.header_sent().is_none();
         let sent = record.port(from.other()).filter(|_| is_next).map(|port| {
             port.before_send(length as usize, is_first);
             self.ring.send_stream(&port.socket, buffer, length, user_data)

@@ -1,5 +1,6 @@
 //! A session's statistics in the handover format.
 
+use std::num::NonZeroU64;
 use std::rc::Rc;
 
 use guideway_accounting::ListenerCounters;
@@ -24,7 +25,7 @@ impl SessionStats {
             connect_errno: self.connect_errno,
             marks: self.marks.bits(),
             quiet_ds: self.quiet_ds,
-            header_sent: self.header_sent,
+            header_sent: self.header_sent().and_then(|time| NonZeroU64::new(time.0)),
         }
     }
 }
@@ -38,7 +39,10 @@ impl TcpStats {
         (session.bytes, session.tries) = (saved.bytes, saved.tries);
         (session.why, session.table_position) = (saved.why, saved.place);
         (session.connect_errno, session.quiet_ds) = (saved.connect_errno, saved.quiet_ds);
-        (session.marks, session.header_sent) = (Marks::from_bits(saved.marks), saved.header_sent);
+        if let Some(time) = saved.header_sent {
+            session.set_header_sent(Micros(time.get()));
+        }
+        session.marks = Marks::from_bits(saved.marks);
         // The old process counted the failure, so this one has nothing to retract.
         session.marks.clear(Marks::COUNTED);
         if session.marks.any(Marks::CONNECTED) {

@@ -1,6 +1,7 @@
 //! Reports a connection's steps to packet traces.
 
 use std::net::SocketAddr;
+use std::num::NonZeroI32;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
@@ -67,8 +68,9 @@ impl TcpStats {
         if !self.is_traced(names, session.client) {
             return;
         }
+        let own = session.socket.map(NonZeroI32::get);
         // SAFETY: only `Record::new` sets it, to the client socket that the record owns for as long as these statistics.
-        let own = session.socket.map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
+        let own = own.map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
         let Some(socket) = socket.or(own) else { return };
         self.tracer.record(&TraceEvent {
             packet,
