@@ -5399,6 +5399,11 @@ export interface components {
                      * @enum {string}
                      */
                     choice?: "table" | "leaving" | "pin" | "affinity" | "grace" | "redispatch" | "standby" | "roundrobin" | "leastconnections" | "datagram" | "replica" | "connectionid";
+                    /**
+                     * Format: int64
+                     * @description Number of the connection attempt, from 1, with the action Selected.
+                     */
+                    attempt?: number;
                     /** @description The event in words. */
                     message?: string;
                 }[];
