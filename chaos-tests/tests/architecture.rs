@@ -95,7 +95,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "digest node floating flow pin plan ban diagnosis health session traffic member",
+        "digest node floating flow pin plan ban diagnosis health session traffic member trace",
     ),
     (
         "model/status",

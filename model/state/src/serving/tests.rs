@@ -43,7 +43,7 @@ fn losses_name_the_route_and_the_cause() {
         (forward("TLSRoute", "shop", "NAT"), "a Gateway with its own address"),
         (
             forward("TLSRoute", "shop", "DirectReturn"),
-            "cannot serve a TLS listener",
+            "cannot serve a TLS or QUIC listener",
         ),
         (
             replacement(gateway("g", json!([tcp("pg", 5433)]))),
