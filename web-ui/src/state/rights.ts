@@ -15,7 +15,7 @@ interface RulesReview {
 
 const WRITES = ["*", "create", "patch", "update"];
 /** What everybody may create who has signed in: it is asked, or asks for a right for each object in it. */
-const ASKED = /reviews$|^changesets$|^rollbacks$|^confirmations$/;
+const ASKED = /reviews$|^changesets$|^packettraces$|^rollbacks$|^confirmations$/;
 
 /** Whether one may write anything in a namespace; undefined while it is not known. */
 export function useMayWrite(namespace = "default"): boolean | undefined {
