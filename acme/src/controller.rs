@@ -49,7 +49,7 @@ pub async fn run(cluster: Arc<dyn Cluster>) {
     }
 }
 
-/// What a leader keeps in memory.
+/// The leader's in-memory state for one Raft term.
 struct Term {
     number: u64,
     store: Store,
@@ -58,7 +58,7 @@ struct Term {
     cache: BTreeMap<ObjectKey, Cached>,
 }
 
-/// What is known about one version of a certificate's Secret.
+/// A cache entry for one version of a certificate's Secret.
 struct Cached {
     version: u64,
     issued: Option<Arc<Issued>>,

@@ -14,7 +14,7 @@ const NAMES: &str = "guideway.dev/acme-names";
 const PROFILE: &str = "guideway.dev/acme-profile";
 const ORDERED: &str = "guideway.dev/acme-ordered";
 
-/// What renewal depends on.
+/// The fields of an issued certificate that determine its renewal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Issued {
     pub(crate) serial_number: String,

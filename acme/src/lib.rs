@@ -29,7 +29,7 @@ pub use crate::controller::run;
 pub use crate::responder::{Responder, token};
 pub use crate::schedule::is_recent;
 
-/// What the ACME client needs of its node.
+/// The ACME client's interface to its node.
 pub trait Cluster: Send + Sync + 'static {
     /// The state applied on this node.
     fn watch(&self) -> watch::Receiver<Applied>;
@@ -61,7 +61,7 @@ pub trait Cluster: Send + Sync + 'static {
 pub enum Readiness {
     /// All of them do.
     Ready {
-        /// What may keep validation requests from reaching them.
+        /// A warning that validation requests may not reach them.
         caveat: Option<String>,
     },
     /// One has not responded, or has not seen the challenges yet.

@@ -148,10 +148,10 @@ fn mutual_tls_reaches_only_the_trusted_collector() {
          -addext subjectAltName=IP:{} -keyout $N.key -out $N.crt",
         address.ip()
     );
-    let [own, client, stranger] =
-        ["collector", "client", "stranger"].map(|name| Certificate::by_commands(site.path(), name, &commands));
+    let [own, client, untrusted] =
+        ["collector", "client", "untrusted"].map(|name| Certificate::by_commands(site.path(), name, &commands));
     let start = |own, client_ca| Rsyslog::start(site.path(), address, Input::Tls { own, client_ca });
-    let impostor = start(&stranger, &client.certificate);
+    let untrusted_collector = start(&untrusted, &client.certificate);
     let (node, listener) = site.serve(&[
         format!("access_log.syslog = \"tls://{address}\""),
         format!("audit.syslog = \"tls://{address}\""),
@@ -161,13 +161,13 @@ fn mutual_tls_reaches_only_the_trusted_collector() {
     ]);
     site.visit(listener, 0);
     for log in ["access", "audit"] {
-        wait::until("the impostor is refused", || {
+        wait::until("the untrusted collector is refused", || {
             (sample(&node, FAILURES, log) > 0.0).then_some(()).ok_or(log.to_owned())
         });
         assert_eq!(sample(&node, SENT, log), 0.0);
     }
     wait_for_output(&node, "certificate");
-    drop(impostor);
+    drop(untrusted_collector);
 
     let rsyslog = start(&own, &client.certificate);
     assert_eq!(site.wait_for_visit(&rsyslog, 0).sequence, 1);

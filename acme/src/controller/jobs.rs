@@ -38,7 +38,7 @@ struct Job {
     order: Option<RunningOrder>,
 }
 
-/// What is needed to cancel an order.
+/// A handle for cancelling a running order.
 pub(super) struct RunningOrder {
     pub(super) configuration: String,
     pub(super) issuer: Arc<AcmeIssuer>,

@@ -126,7 +126,7 @@ pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Re
     Ok(())
 }
 
-/// Whoever chooses the issuer can sign in as any of its users, and receives the client secret.
+/// Prevents privilege escalation: the author of an OIDCProvider can sign in as any of its users, and receives the client secret.
 fn check_provider(state: &State, target: &Target, provider: &OidcProvider) -> Result<(), Status> {
     let any = |resource| ResourceAttributes {
         resource,

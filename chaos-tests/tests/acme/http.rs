@@ -52,9 +52,9 @@ fn challenges_share_a_port_with_a_tcp_route() {
         .as_str()
         .expect("text");
     let token = answer.split('.').next().expect("a token");
-    let stranger = addresses.client(1);
-    assert!(fetch(listener, stranger, token).ends_with(answer));
-    assert_eq!(fetch(listener, stranger, "unmanaged"), "");
+    let denied = addresses.client(1);
+    assert!(fetch(listener, denied, token).ends_with(answer));
+    assert_eq!(fetch(listener, denied, "unmanaged"), "");
     assert_eq!(
         fetch(listener, allowed, "unmanaged"),
         format!("red\n{}", request("unmanaged"))
@@ -67,11 +67,11 @@ fn challenges_share_a_port_with_a_tcp_route() {
 
     node.upgrade();
     wait::until_equal("the new process answers", &true, || {
-        fetch(listener, stranger, token).ends_with(answer)
+        fetch(listener, denied, token).ends_with(answer)
     });
     api.delete(&slow);
     wait::until_equal("the withdrawn challenge", &String::new(), || {
-        fetch(listener, stranger, token)
+        fetch(listener, denied, token)
     });
     pebble.signal(Signal::CONT);
 }

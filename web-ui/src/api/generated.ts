@@ -5345,7 +5345,7 @@ export interface components {
                 /** @description End the trace after this response. */
                 stop?: boolean;
             };
-            /** @description What has happened since the last response. */
+            /** @description The trace events since the last response. */
             status?: {
                 /** @description The events of all nodes, ordered by time. */
                 events?: {

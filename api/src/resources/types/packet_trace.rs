@@ -26,7 +26,7 @@ pub(crate) struct TraceSpec {
     pub(crate) stop: bool,
 }
 
-/// What has happened since the last response.
+/// The trace events since the last response.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct TraceStatus {
     /// The events of all nodes, ordered by time.
