@@ -185,7 +185,11 @@ impl Proposer {
         let command = wire::decode_proposal(bytes)?.command;
         let deadline = Instant::now() + self.context.request_timeout();
         Ok(match self.refuse_by_level(&command, deadline).await {
-            Ok(None) => self.propose_as_leader(&command, deadline).await,
+            Ok(None) => match self.propose_as_leader(&command, deadline).await {
+                // The sender is not shutting down, and can try the next leader.
+                ProposeResponse::Failed(ProposeError::ShuttingDown) => ProposeResponse::NotLeader,
+                response => response,
+            },
             Ok(Some(refused)) => ProposeResponse::Committed(refused),
             Err(error) => ProposeResponse::Failed(error),
         })

@@ -74,14 +74,14 @@ impl Member {
         Ok(())
     }
 
-    /// Starts the node, retrying until the previous instance has released the address.
+    /// Starts the node, retrying until the previous instance has released the address and the store.
     pub(crate) async fn start(&mut self) {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         let mut ticks = tokio::time::interval(Duration::from_millis(10));
         loop {
             match self.try_start().await {
                 Ok(()) => return,
-                Err(StartError::Bind { .. }) if tokio::time::Instant::now() < deadline => {}
+                Err(error) if is_in_use(&error) && tokio::time::Instant::now() < deadline => {}
                 Err(error) => panic!("the member does not start: {error}"),
             }
             ticks.tick().await;
@@ -248,6 +248,10 @@ impl Cluster {
         })
         .await;
     }
+}
+
+fn is_in_use(error: &StartError) -> bool {
+    matches!(error, StartError::Bind { .. }) || error.to_string().contains("could not acquire lock")
 }
 
 /// Waits for a condition.
