@@ -76,6 +76,13 @@ impl PeerProbes {
     }
 
     fn note(&mut self, node: NodeId, path: Path, now: i64) {
+        // When this node's link returns, the peers' neighbour caches recover one by one. A ring of second chances without the late ones
+        // would reset their connections.
+        if matches!(path, Path::Segment(interface) if self.is_isolated(interface)) {
+            let all = self.heard.values_mut().filter_map(|paths| paths.get_mut(&path));
+            all.filter(|heard| now > heard.time() + LAG)
+                .for_each(|heard| *heard = Heard::Awaited(now + GRACE));
+        }
         if let Some(heard) = self.heard.get_mut(&node).and_then(|paths| paths.get_mut(&path)) {
             *heard = Heard::At(now);
         }
@@ -137,19 +144,20 @@ impl PeerProbes {
 
     /// The addresses, with their interfaces, on whose segment this node hears none of the peers that it hears elsewhere.
     pub(super) fn isolated(&self) -> impl Iterator<Item = (IpAddr, u32)> {
-        let is_isolated = |interface: u32| {
-            let on_segment = self
-                .states
-                .iter()
-                .filter(|((_, path), _)| *path == Path::Segment(interface));
-            let mut states = on_segment.map(|(_, state)| *state).peekable();
-            states.peek().is_some() && states.all(|state| state == PathState::Broken)
-        };
         let all = self
             .interfaces
             .iter()
             .map(|(address, interface)| (*address, *interface));
-        all.filter(move |(_, interface)| is_isolated(*interface))
+        all.filter(|(_, interface)| self.is_isolated(*interface))
+    }
+
+    fn is_isolated(&self, interface: u32) -> bool {
+        let on_segment = self
+            .states
+            .iter()
+            .filter(|((_, path), _)| *path == Path::Segment(interface));
+        let mut states = on_segment.map(|(_, state)| *state).peekable();
+        states.peek().is_some() && states.all(|state| state == PathState::Broken)
     }
 }
 
@@ -278,6 +286,16 @@ mod tests {
         assert_eq!(bed.run(2 * LAG, &[2]), ([Working, Broken], false));
         assert_eq!(bed.run(2 * LAG, &[]), ([Broken, Broken], true));
         assert_eq!(bed.run(TICK, &[2, 3]), ([Working, Working], false));
+    }
+
+    #[test]
+    fn peers_get_time_when_the_link_returns() {
+        use PathState::{Broken, Unknown, Working};
+        let mut bed = Bed::new();
+        bed.run(SECOND, &[2, 3]);
+        assert_eq!(bed.run(2 * LAG, &[]), ([Broken, Broken], true));
+        assert_eq!(bed.run(GRACE, &[3]), ([Unknown, Working], false));
+        assert_eq!(bed.run(2 * LAG, &[3]), ([Broken, Working], false));
     }
 
     #[test]
