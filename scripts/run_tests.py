@@ -161,6 +161,13 @@ def run_all(tests: list[Test], jobs: int) -> list[Result]:
     return runner.results
 
 
+def panic_lines(output: str) -> list[str]:
+    """The start of a test's first two panics, for logs of which only the end is kept."""
+    lines = output.splitlines()
+    starts = [number for number, line in enumerate(lines) if " panicked at " in line]
+    return [line[:300] for start in starts[:2] for line in lines[start : start + 4]]
+
+
 def main() -> int:
     """Runs the selected tests, prints a summary, and returns the exit code."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -190,7 +197,7 @@ def main() -> int:
         arguments.times.write_text("".join(f"{r.seconds:.1f}\t{r.cpu_seconds:.1f}\t{r.test}\n" for r in slowest))
     failed = [result for result in results if not result.passed]
     for result in failed:
-        print(f"failed: {result.test}")
+        print(f"failed: {result.test}", *panic_lines(result.output), sep="\n    ")
     passed = len(results) - len(failed)
     print(f"{passed} passed, {len(tests) - passed} failed, {len(matching) - len(tests)} skipped")
     return 0 if tests and passed == len(tests) else 1
