@@ -1,5 +1,6 @@
 //! State that the workers and the control thread share.
 
+pub(crate) mod accepted;
 pub(crate) mod acme;
 pub(crate) mod affinity;
 pub(crate) mod descriptors;
@@ -36,6 +37,7 @@ use crate::core::plan_change::PlanChange;
 use crate::core::selection::Sources;
 use crate::io::clock::Clock;
 use crate::io::driver::Running;
+use crate::state::accepted::AcceptedQueue;
 use crate::state::affinity::Affinity;
 use crate::state::descriptors::{Descriptors, PER_FLOW, PER_SESSION};
 use crate::state::desired_pins::Needs;
@@ -311,6 +313,7 @@ pub(crate) enum WorkerCommand {
 pub(crate) struct WorkerHandle {
     commands: Mutex<Vec<WorkerCommand>>,
     has_commands: AtomicBool,
+    pub(crate) accepted: AcceptedQueue,
     pub(crate) wake: OwnedFd,
     heartbeat: AtomicU64,
     plans_taken: AtomicU64,
@@ -326,6 +329,7 @@ impl WorkerHandle {
         Ok(WorkerHandle {
             commands: Mutex::default(),
             has_commands: AtomicBool::new(false),
+            accepted: AcceptedQueue::default(),
             wake: rustix::event::eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?,
             heartbeat: AtomicU64::new(0),
             plans_taken: AtomicU64::new(0),
@@ -381,6 +385,10 @@ impl WorkerHandle {
 
     pub(crate) fn set_tcp_descriptors(&self, descriptors: u64) {
         self.held.store(descriptors, Ordering::Relaxed);
+    }
+
+    pub(crate) fn tcp_descriptors(&self) -> u64 {
+        self.held.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_udp_descriptors(&self, descriptors: u64) {

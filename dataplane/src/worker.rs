@@ -291,6 +291,7 @@ impl Worker {
     fn run_commands(&mut self) {
         self.has_flows = true;
         self.commands.extend(self.handle().take_commands());
+        self.acceptors.take_passed(&mut self.sessions);
         while let Some(command) = self.next_command() {
             match command {
                 WorkerCommand::Plan(change) => {
@@ -325,6 +326,9 @@ impl Worker {
                     self.finished = true;
                 }
             }
+        }
+        if !self.quiescing && !self.finished {
+            self.handle().accepted.open(self.handle().plans_taken());
         }
         self.flows.take_handed(&mut self.ring);
     }

@@ -70,6 +70,11 @@ impl Service {
         matches!(self, Service::Tls(_))
     }
 
+    /// Whether any of its listeners terminates TLS.
+    pub(crate) fn terminates_tls(&self) -> bool {
+        matches!(self, Service::Tls(router) if router.has_termination)
+    }
+
     /// The options that accepted sockets inherit. On a TLS port they are set after routing.
     pub(crate) fn client_tuning(&self) -> Tuning {
         match self {

@@ -40,6 +40,7 @@ pub(crate) struct SniRouter {
     pub(crate) proxy_policy: Option<ProxyPolicy>,
     /// Whether some listener has `startTLS`. The request comes before the name, so it is answered for all of them.
     pub(crate) has_start_tls: bool,
+    pub(crate) has_termination: bool,
     port: Arc<TlsPort>,
     socket: SocketKey,
     seed: Seed,
@@ -109,6 +110,7 @@ impl SniRouter {
             ),
             session_settings: Rc::new(SessionSettings::new(&settings, &BackendSettings::default(), defaults)),
             has_start_tls: port.listeners.iter().any(|one| one.settings.start_tls.is_some()),
+            has_termination: (port.listeners.iter()).any(|one| one.handling != TlsHandling::Passthrough),
             port: Arc::clone(port),
             socket,
             seed,

@@ -1,5 +1,6 @@
 //! The listening sockets of one worker.
 
+mod balance;
 mod handover;
 mod multishot;
 
@@ -19,6 +20,7 @@ use crate::core::time::Micros;
 use crate::io::sockets;
 use crate::io::token::Token;
 use crate::listener::service::Service;
+use crate::state::accepted::Accepted;
 use crate::state::{Admission, Shared};
 use crate::tcp::sessions::Sessions;
 
@@ -278,7 +280,19 @@ fn take(shared: &Shared, acceptor: &mut Acceptor, max: usize, sessions: &mut Ses
         let errno = match acceptor.next() {
             Ok((socket, client)) => {
                 count += 1;
-                sessions.accept_on(acceptor.key.port, &acceptor.service, socket, client);
+                let listener = acceptor.key;
+                let connection = Accepted {
+                    listener,
+                    socket,
+                    client,
+                };
+                let kept = match acceptor.service.terminates_tls() {
+                    true => balance::pass_on(sessions, connection),
+                    false => Some(connection),
+                };
+                if let Some(Accepted { socket, client, .. }) = kept {
+                    sessions.accept_on(listener.port, &acceptor.service, socket, client);
+                }
                 continue;
             }
             Err(errno) => errno,

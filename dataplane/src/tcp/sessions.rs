@@ -26,14 +26,21 @@ use crate::tcp::reserve::Reserve;
 use crate::tcp::stats::TcpStats;
 use crate::tcp::timers::Timers;
 use crate::tcp::tls_transfer;
-use crate::tcp::transfer::{SCRATCH_BYTES, Transfer};
+use crate::tcp::transfer::{SCRATCH_BYTES, TLS_TURN_BYTES, Transfer};
 use crate::tcp::uring::Streams;
 use crate::tcp::wait_queue::WaitQueue;
 
-/// Operations that a session may run before it yields. Filling a pipe, with up to 1 MiB, uses the whole budget.
+/// Operations that a session may run before it yields. Filling a pipe, with up to 1 MiB, uses the whole budget, and so does a receive of
+/// the largest size.
 const OPERATION_BUDGET: usize = 32;
-/// Copied bytes that count as one more operation, so that a full scratch buffer also ends the turn.
-const BYTES_PER_OPERATION: usize = SCRATCH_BYTES / OPERATION_BUDGET;
+
+/// The part of the budget that copying these bytes uses.
+fn operations_for(record: &Record, bytes: usize) -> usize {
+    match record.is_spliceable() {
+        true => bytes / (SCRATCH_BYTES / OPERATION_BUDGET),
+        false => bytes / (TLS_TURN_BYTES / OPERATION_BUDGET),
+    }
+}
 
 /// The TCP sessions of one worker, with their I/O resources.
 #[derive(Debug)]
@@ -201,8 +208,8 @@ impl Sessions {
                 Op::Receive { from } => {
                     let received = self.transfer.receive(record, from, &mut self.stats);
                     if let Pending::Scratch(bytes) = record.pending[from.index()] {
+                        budget = budget.saturating_sub(operations_for(record, bytes));
                         self.streams.consider(&mut self.records, key, bytes);
-                        budget = budget.saturating_sub(bytes / BYTES_PER_OPERATION);
                     }
                     received
                 }

@@ -407,3 +407,28 @@ fn missing_endpoint_closes_tls_session() {
         bed.bed.wait_sessions(0);
     }
 }
+
+#[test]
+fn connections_are_spread_evenly_over_the_workers() {
+    let authority = Authority::new();
+    for driver in DRIVERS {
+        let (bed, _endpoint, connections) = terminating(driver, &authority.identity(&["a.test"]));
+        let mut open = Vec::new();
+        for pairs in 1..=8 {
+            for _ in 0..2 {
+                let mut client = bed.connect("a.test", &authority.client(&[&TLS13])).expect("handshake");
+                client.write_all(b"x").expect("write");
+                let server = connections.next();
+                assert_eq!(read_exactly(&server, 1), b"x");
+                open.push((client, server));
+                // A worker publishes its load when a round ends, and answers the second query in a later one.
+                for _ in 0..2 {
+                    bed.bed.plane.sessions(|_| true);
+                }
+            }
+            let rows = bed.bed.plane.sessions(|_| true).found;
+            let on_first = rows.iter().filter(|row| row.id.seat == 0).count();
+            assert_eq!((on_first, rows.len()), (pairs, 2 * pairs));
+        }
+    }
+}
