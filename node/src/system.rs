@@ -14,3 +14,4 @@ pub(crate) mod recent_log;
 pub(crate) mod routing;
 pub(crate) mod sections;
 pub(crate) mod signals;
+pub(crate) mod timers;

@@ -16,10 +16,10 @@ use guideway_model::meta::UnixMillis;
 use guideway_model::resource::Ban;
 use guideway_model::{Kind, State};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::data_path::DataPath;
 use crate::system::clock;
+use crate::system::timers::aligned_interval;
 use crate::telemetry::metrics::NodeMetrics;
 
 /// How often the state and the clock are looked at. Changes within one interval are compiled together.
@@ -49,8 +49,7 @@ pub(crate) async fn run(consensus: Consensus, data_path: DataPath, metrics: Node
 }
 
 async fn follow(data_path: &DataPath, to_close: &watch::Sender<Arc<BanTable>>, metrics: &NodeMetrics) {
-    let mut ticks = interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = aligned_interval(INTERVAL);
     let mut source: Option<Source> = None;
     loop {
         ticks.tick().await;

@@ -13,7 +13,9 @@ use guideway_consensus::Consensus;
 use guideway_dataplane::{FlowReplicas, ReplicationCursor};
 use guideway_model::{NodeId, State};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
+
+use crate::system::timers::aligned_interval;
 
 /// The least time between two batches to a peer that is up to date. With the round trip, it bounds how long a flow is on
 /// one node only.
@@ -26,8 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs until it is dropped.
 pub(crate) async fn run(consensus: Consensus, replicas: Arc<FlowReplicas>) {
     let (states, changes) = (consensus.watch(), watch::Sender::new(()));
-    let mut ticks = interval(KEEPALIVE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = aligned_interval(KEEPALIVE_INTERVAL);
     let (mut streams, mut served) = (FuturesUnordered::new(), BTreeSet::from([consensus.node_id()]));
     loop {
         tokio::select! {

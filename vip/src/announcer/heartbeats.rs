@@ -94,6 +94,7 @@ impl Heartbeats {
     }
 
     pub(super) fn run(mut self, publish: &dyn Fn(View)) {
+        let mut previous = Duration::ZERO;
         while self.read_mailbox() {
             let now = self.origin.elapsed();
             let mut needs_witnesses = false;
@@ -119,7 +120,9 @@ impl Heartbeats {
                 // It fails only when the upgrade has been given up.
                 reply.try_send(self.export()).ok();
             }
-            self.wait(now);
+            // A lone round needs no pause, which would cost a second wake-up.
+            let is_busy = now < std::mem::replace(&mut previous, now) + 2 * QUIET;
+            self.wait(is_busy.then_some(now + QUIET));
         }
     }
 
@@ -399,7 +402,7 @@ impl Heartbeats {
     }
 
     /// Waits for a packet, the mailbox or the next tick; without addresses, for the mailbox alone.
-    fn wait(&self, began: Duration) {
+    fn wait(&self, quiet_until: Option<Duration>) {
         let ticks = self.cores().map(|(_, core)| core.tick());
         let idle = (!self.settings.addresses.is_empty()).then_some(LEASE / 8);
         let timeout = ticks
@@ -407,9 +410,11 @@ impl Heartbeats {
             .or(idle)
             .and_then(|timeout| Timespec::try_from(timeout).ok());
         let mut sockets = vec![PollFd::new(&self.shared.wake_heartbeats, PollFlags::IN)];
-        let quiet = Timespec::try_from((began + QUIET).saturating_sub(self.origin.elapsed())).unwrap_or_default();
-        // An interrupted wait only makes the next round early.
-        let _interrupted = poll(&mut sockets, Some(&quiet)).is_err();
+        if let Some(until) = quiet_until {
+            let quiet = Timespec::try_from(until.saturating_sub(self.origin.elapsed())).unwrap_or_default();
+            // An interrupted wait only makes the next round early.
+            let _interrupted = poll(&mut sockets, Some(&quiet)).is_err();
+        }
         sockets.extend(
             self.links
                 .values()

@@ -19,11 +19,12 @@ use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 
 use super::ports::{self, Ports};
 use crate::data_path::{ChallengeState, ChallengeStates, DataPath};
 use crate::system::clock;
+use crate::system::timers::aligned_interval;
 
 /// How often the state is looked at, and a failed bind retried.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -68,8 +69,7 @@ pub(crate) async fn run(data_path: DataPath, data_address: Option<IpAddr>) {
         tasks: JoinSet::new(),
     };
     let mut connections: Vec<AbortHandle> = Vec::new();
-    let mut ticks = interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = aligned_interval(INTERVAL);
     loop {
         tokio::select! {
             _ = ticks.tick() => task.reconcile(),

@@ -9,9 +9,9 @@ use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
 use guideway_model::NodeId;
 use tokio::task::spawn_blocking;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::data_path::forwarding::Forwarding;
+use crate::system::timers::aligned_interval;
 
 /// With the forwarder's sweep, this bounds how long a lost replication record stays unrepaired.
 const PULL_INTERVAL: Duration = Duration::from_millis(200);
@@ -20,8 +20,7 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs until it is dropped. A slow peer does not hold up the others.
 pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
     let states = consensus.watch();
-    let mut ticks = interval(PULL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = aligned_interval(PULL_INTERVAL);
     let (mut pulls, mut busy) = (FuturesUnordered::new(), BTreeSet::from([consensus.node_id()]));
     loop {
         tokio::select! {
