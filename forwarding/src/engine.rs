@@ -8,6 +8,7 @@ mod events;
 mod findings;
 mod floods;
 mod handover;
+mod import;
 mod keys;
 mod listener_sources;
 mod listing;
@@ -47,6 +48,7 @@ use self::endpoint_probes::EndpointProbes;
 use self::findings::Shortages;
 use self::floods::Floods;
 pub(crate) use self::handover::{Handovers, Readmit};
+use self::import::CatchUp;
 use self::keys::RecordKey;
 use self::peer_probes::PeerProbes;
 use self::peers::Peer;
@@ -149,6 +151,9 @@ pub(crate) struct Running {
     log: Log,
     /// When a peer last read a snapshot.
     snapshot_read: Option<i64>,
+    /// When the copy of the previous process's table began.
+    imported: i64,
+    catch_up: Option<CatchUp>,
     probes: Probes,
     peer_probes: PeerProbes,
     endpoint_probes: EndpointProbes,
@@ -320,6 +325,8 @@ impl Engine {
             is_crowded: false,
             log: Log::default(),
             snapshot_read: None,
+            imported: 0,
+            catch_up: None,
             probes: Probes::default(),
             peer_probes: PeerProbes::default(),
             endpoint_probes: EndpointProbes::default(),
@@ -339,7 +346,7 @@ impl Engine {
         }
         running.program(&self.inputs)?;
         if let Some(inherited) = &self.inherited {
-            running.import(inherited);
+            running.import_all(inherited);
         }
         if !self.is_standing_by {
             running.attach(&self.inputs)?;
@@ -359,9 +366,16 @@ impl Engine {
         let Some(running) = &mut self.running else { return };
         running.attachments = Attachments::default();
         // The other program creates flows until the moment that it is replaced.
-        inherited.iter().for_each(|slots| running.import(slots));
-        self.is_stale = running.attach(&self.inputs).is_err();
-        inherited.iter().for_each(|slots| running.import(slots));
+        let began = now();
+        inherited
+            .iter()
+            .for_each(|table| running.import_new(table, running.imported));
+        // The lease dates from before the lock was taken.
+        self.is_stale = running.renew(&self.inputs).is_err() | running.attach(&self.inputs).is_err();
+        if let Some(table) = inherited {
+            running.import_new(&table, began);
+            running.begin_catch_up(table);
+        }
         running.handovers.resume();
     }
 

@@ -469,11 +469,7 @@ impl Shared {
             if Instant::now() >= next_sweep {
                 (next_sweep, sweeps) = (Instant::now() + SWEEP_INTERVAL, sweeps.wrapping_add(1));
                 self.tick();
-                let mut sweep = Sweep::new(sweeps.is_multiple_of(CENSUS_SWEEPS));
-                while self.with_reports(observer, |engine| engine.sweep(&mut sweep)) {
-                    // The lock is not fair, and callers wait for it.
-                    thread::yield_now();
-                }
+                self.sweep(observer, Sweep::new(sweeps.is_multiple_of(CENSUS_SWEEPS)));
             }
             let events = (self.engine().running.as_ref())
                 .and_then(|running| running.kernel.events.as_fd().try_clone_to_owned().ok());
@@ -486,6 +482,20 @@ impl Shared {
                 )),
                 None if !self.pause(time) => return,
                 None => {}
+            }
+        }
+    }
+
+    /// With millions of flows a sweep outlasts the program's lease, so the periodic work goes on between its slices.
+    fn sweep(&self, observer: &dyn Observer, mut sweep: Sweep) {
+        let mut next_tick = Instant::now() + SWEEP_INTERVAL;
+        while self.with_reports(observer, |engine| engine.sweep(&mut sweep)) {
+            // The lock is not fair, and callers wait for it.
+            thread::yield_now();
+            if Instant::now() >= next_tick {
+                self.with_reports(observer, Engine::handle_events);
+                self.tick();
+                next_tick = Instant::now() + SWEEP_INTERVAL;
             }
         }
     }

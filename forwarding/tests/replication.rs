@@ -136,6 +136,7 @@ fn the_stream_repairs_lost_records_and_fills_a_new_node() {
 fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
     let [old, _] = pair(true, Protocol::Tcp);
     let early = connect(&old, client(true, 1), vip(true));
+    connect(&old, client(true, 3), vip(true));
     let (state, table) = old.forwarder.export().expect("descriptors");
     let new = Node::start(1, 4096);
     new.forwarder.take_over(&state, table).expect("the same version");
@@ -145,8 +146,11 @@ fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
         ClientSettings::default(),
     ));
     let late = connect(&old, client(true, 2), vip(true));
+    old.forward(&tcp((client(true, 3), vip(true), IN), "R", (101, None), &[]));
+    old.wait_for(Event::Closed(Reason::ClientRst));
     new.enter();
     new.forwarder.activate();
+    assert_eq!(new.state(client(true, 3)), None, "it ended after the first copy");
     for (number, path) in [(1, early), (2, late)] {
         assert_eq!(
             ends(&new.forward(&tcp((client(true, number), vip(true), IN), "", (101, Some(501)), b"x"))),

@@ -2,13 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::peers::is_open;
 use super::tracked::{Tracked, state};
 use super::{Running, now};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, cookie, flag, mode};
-use crate::kernel::Slots;
 use crate::lifetime::SECOND;
-use crate::stream::BATCH;
 
 /// The flags that mean the same on every node, and are never cleared.
 const SHARED: u32 = flag::FIN[0] | flag::FIN[1] | flag::RST[0] | flag::RST[1] | flag::ENDPOINT_FIRST | flag::STICKY;
@@ -23,16 +20,6 @@ const RELAY: i64 = 10 * SECOND;
 const LATER: i64 = 2 * SECOND;
 
 impl Running {
-    /// Takes over the flows of another table on this machine.
-    pub(super) fn import(&mut self, table: &Slots) {
-        for first in (0..table.len()).step_by(BATCH) {
-            let slots = (first..).take(BATCH).map_while(|slot| table.get(slot));
-            let used = slots.filter(|slot| slot.flags.load(Relaxed) & flag::USED != 0);
-            let flows = used.map(|slot| slot.read()).filter(is_open);
-            self.merge(&flows.collect::<Vec<Flow>>(), 0);
-        }
-    }
-
     /// `offset` turns the flows' times into this node's. Returns how many flows were missing.
     pub(super) fn merge(&mut self, flows: &[Flow], offset: i64) -> u64 {
         // Of the changes to one flow, only the last counts.

@@ -64,6 +64,9 @@ impl Engine {
         let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) else {
             return false;
         };
+        if running.continue_catch_up() {
+            return true;
+        }
         let inputs = &self.inputs;
         if sweep.next == 0 {
             sweep.is_full = std::mem::take(&mut running.needs_full_sweep);
