@@ -151,7 +151,7 @@ INLINE void adopt(u32 slot)
  * listener. */
 GLOBAL int count_replica(u32 context, u32 slot)
 {
-	CONFIG(0);
+	const struct config *c = &config;
 	const struct flow *f = element(&flows, slot);
 	if (!f)
 		return 0;
@@ -173,7 +173,7 @@ GLOBAL int count_replica(u32 context, u32 slot)
 GLOBAL int charge_replica(void)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	/* A redispatch is no new connection. Neither is a splice, where the flow has had a record before it. */
 	if (s->mapping.tries != 1 || (cookie_flags(&s->mapping) & SPLICED && c->flags & SHARES_SOURCES))
 		return 0;

@@ -51,7 +51,7 @@ INLINE void turn_around(struct scratch *s)
 GLOBAL int send_cookie(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, TC_ACT_SHOT);
-	CONFIG(TC_ACT_SHOT);
+	const struct config *c = &config;
 	struct packet *p = &s->packet;
 	struct options *o = &s->options;
 	if (has_plain_header(p) && ETH_HLEN + p->length - p->payload == p->l4 + TCP_HEADER)
@@ -84,7 +84,7 @@ GLOBAL int send_cookie(struct __sk_buff *skb)
 GLOBAL int has_valid_cookie(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	struct packet *p = &s->packet;
 	if ((p->tcp_flags & ~TCP_FIN) != TCP_ACK || s->listener.mode != MODE_NAT || !(c->flags & HAS_COOKIES))
 		return 0;

@@ -8,7 +8,7 @@
 GLOBAL int apply_shares(struct __sk_buff *skb, int old)
 {
 	SCRATCH(PACKET, CONFLICT);
-	CONFIG(CONFLICT);
+	const struct config *c = &config;
 	s->is_unreplicated = 0;
 	volatile u64 shortage = shortages(s->listener.id), is_tcp = s->packet.tuple.protocol == TCP;
 	/* With NAT only verified clients fill the slots, and a cookie would not get them one. */
@@ -59,7 +59,7 @@ GLOBAL int is_due_cookie(struct __sk_buff *skb)
 GLOBAL int forward_stateless(struct __sk_buff *skb, u32 is_new_flow)
 {
 	SCRATCH(PACKET, TC_ACT_SHOT);
-	CONFIG(TC_ACT_SHOT);
+	const struct config *c = &config;
 	s->mapping.client = s->packet.tuple;
 	s->mapping.client_prefix = s->listener.client_prefix;
 	int refusal = admit(is_new_flow);

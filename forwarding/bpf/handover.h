@@ -28,7 +28,7 @@ GLOBAL int note_segment(struct __sk_buff *skb)
 GLOBAL int is_source_taken(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	if (!(c->flags & HAS_HANDOVERS))
 		return 0;
 	s->packet.tuple = s->mapping.reply;

@@ -22,10 +22,12 @@ typedef u32 be32;
 /* Hides a value from the optimizer, which would otherwise drop a bounds check that only the verifier needs, or turn a choice between
  * values into arithmetic on pointers. docs/bpf.md has the verifiers' rules. */
 #define opaque(value) asm volatile("" : "+r"(value))
+/* Makes the compiler load values again, instead of keeping them on the stack. */
+#define reload() asm volatile("" ::: "memory")
 
 struct __sk_buff {
 	u32 len, pkt_type, mark, queue_mapping, protocol, vlan_present, vlan_tci, vlan_proto, priority, ingress_ifindex, ifindex;
-	u32 tc_index, cb[5], unused[24];
+	u32 tc_index, cb[5], hash, tc_classid, data, data_end, unused[20];
 	u32 gso_segs;
 	u64 sk;
 	u32 gso_size;
@@ -42,7 +44,7 @@ struct bpf_redir_neigh {
 };
 
 enum { TC_ACT_UNSPEC = -1, TC_ACT_SHOT = 2, TC_ACT_REDIRECT = 7 };
-enum { MAP_HASH = 1, MAP_ARRAY = 2, MAP_PERCPU_ARRAY = 6, MAP_LRU_HASH = 9, MAP_LPM_TRIE = 11, MAP_ARRAY_OF_MAPS = 12, MAP_STACK = 23, MAP_RINGBUF = 27 };
+enum { MAP_HASH = 1, MAP_ARRAY = 2, MAP_PERCPU_ARRAY = 6, MAP_LRU_HASH = 9, MAP_LPM_TRIE = 11, MAP_ARRAY_OF_MAPS = 12, MAP_RINGBUF = 27 };
 enum { BPF_F_NO_PREALLOC = 1, BPF_F_MMAPABLE = 1 << 10, BPF_F_INNER_MAP = 1 << 12 };
 enum { BPF_ANY = 0, BPF_NOEXIST = 1, BPF_F_INGRESS = 1, BPF_RB_NO_WAKEUP = 1 };
 enum { BPF_F_PSEUDO_HDR = 1 << 4, BPF_F_MARK_MANGLED_0 = 1 << 5 };
@@ -70,9 +72,8 @@ HELPER(38, long, change_tail, struct __sk_buff *skb, u32 length, u64 flags);
 HELPER(50, long, adjust_room, struct __sk_buff *skb, s32 bytes, u32 mode, u64 flags);
 HELPER(85, struct bpf_sock *, sk_lookup_udp, struct __sk_buff *skb, void *tuple, u32 size, u64 netns, u64 flags);
 HELPER(86, long, sk_release, void *socket);
-HELPER(87, long, map_push, void *map, const void *value, u64 flags);
-HELPER(88, long, map_pop, void *map, void *value);
 HELPER(99, struct bpf_sock *, skc_lookup_tcp, struct __sk_buff *skb, void *tuple, u32 size, u64 netns, u64 flags);
+HELPER(118, u64, jiffies, void);
 HELPER(130, long, ringbuf_output, void *ring, void *data, u64 size, u64 flags);
 HELPER(131, void *, ringbuf_reserve, void *ring, u64 size, u64 flags);
 HELPER(132, void, ringbuf_submit, void *data, u64 flags);

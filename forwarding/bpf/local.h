@@ -15,7 +15,7 @@ MAP(local_endpoints, MAP_ARRAY, u32, struct sources, 2, 0);
 
 INLINE u64 count_local_endpoints(const struct __sk_buff *skb)
 {
-	const struct sources *own = element(&local_endpoints, skb->protocol == swap16(ETH_P_IPV6));
+	const struct sources *own = map_lookup(&local_endpoints, skb->protocol == swap16(ETH_P_IPV6) ? &key_1 : &key_0);
 	return own ? own->count : 0;
 }
 

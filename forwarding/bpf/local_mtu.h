@@ -41,7 +41,7 @@ GLOBAL int clamp_options(u32 most)
 GLOBAL int clamp_mss(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	const struct packet *p = &s->packet;
 	if (p->kind != PLAIN || load_tcp_header(skb, s))
 		return 0;

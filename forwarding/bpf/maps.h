@@ -23,7 +23,9 @@ enum why { WHY_TABLE, WHY_LEAVING, WHY_GRACE, WHY_REDISPATCH, WHY_PIN, WHY_AFFIN
 struct mapping {
 	struct tuple client, reply;
 	u64 id;
-	u32 initial;
+	union {
+		u32 initial, next_free;
+	};
 	u8 mode, why, tries, client_prefix;
 };
 
@@ -182,7 +184,7 @@ struct route_key {
 };
 
 enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2, HAS_COOKIES = 4, ODD_EPOCH = 8, HAS_RETURN_PATHS = 16, HAS_HANDOVERS = 64 };
-enum { HAS_CLUSTER_LIMITS = 128 };
+enum { SPREADS_RECORDS = 32, HAS_CLUSTER_LIMITS = 128 };
 
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];
@@ -193,6 +195,7 @@ struct config {
 	u32 first_turn, default_ifindex[2];
 	struct port_span home_ports, borrowed_ports;
 	u64 trace_until;
+	u8 address_filter[256];
 };
 
 struct state {
@@ -265,24 +268,30 @@ struct scratch {
 	struct port_span ports;
 	struct options options;
 	u32 cookie, cookie_flags, window, is_quiet, is_unreplicated;
-	u64 hash, index_key, best_count;
-	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero;
+	u64 hash, index_key, best_count, tick, now;
+	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero, difference, array_key;
 	union address failed, looped;
 	be16 failed_port;
 	union {
 		u8 bytes[128];
 		u16 shorts[64];
 		u32 words[32];
-	} buffer;
+	} __attribute__((aligned(8))) buffer;
 };
 
 /* User space has its own scratch, because its calls may be interrupted by a packet. */
 enum context { PACKET, CONTROL };
 
+/* Global variables need no lookup. To user space, each section is an array with one entry. */
+struct config config SECTION(".data.config");
+struct state state SECTION(".data.state");
+/* By the last byte of an address: whether any flow has had such a destination, in either direction. */
+u8 flow_destinations[256] SECTION(".data.flows");
+/* Keys that need not be stored on the stack first. */
+const u32 key_0 SECTION(".rodata") = 0, key_1 SECTION(".rodata") = 1;
+
 MAP(scratches, MAP_PERCPU_ARRAY, u32, struct scratch, 2, 0);
 MAP(counters, MAP_PERCPU_ARRAY, u32, u64, COUNTERS, 0);
-MAP(config, MAP_ARRAY, u32, struct config, 1, 0);
-MAP(state, MAP_ARRAY, u32, struct state, 1, 0);
 MAP(addresses, MAP_HASH, union address, struct floating, 2048, BPF_F_NO_PREALLOC);
 MAP(hops, MAP_HASH, union address, struct hop, 65536, BPF_F_NO_PREALLOC);
 MAP(mtus, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
@@ -316,11 +325,6 @@ MAP(last_segments, MAP_LRU_HASH, struct tuple, struct last_segment, 1, 0);
 MAP(fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
 
 struct {
-	MAP_FIELDS(MAP_STACK, 1, 0);
-	int (*value_size)[sizeof(u32)];
-} free_slots SECTION(".maps");
-
-struct {
 	MAP_FIELDS(MAP_RINGBUF, 1 << 19, 0);
 } events SECTION(".maps");
 
@@ -344,8 +348,7 @@ INLINE void *element(void *array, u32 index)
 }
 
 /* Array lookups cannot fail, but the verifier requires the check. */
-#define SCRATCH(context, failure) struct scratch *s = element(&scratches, context); if (!s) return failure
-#define CONFIG(failure) const struct config *c = element(&config, 0); if (!c) return failure
+#define SCRATCH(context, failure) struct scratch *s = map_lookup(&scratches, (context) == PACKET ? &key_0 : &key_1); if (!s) return failure
 
 INLINE void count(u32 counter)
 {

@@ -7,7 +7,7 @@
 GLOBAL int is_probe_answer(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	const struct packet *p = &s->packet;
 	if (p->kind != PLAIN)
 		return 0;

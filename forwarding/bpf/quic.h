@@ -25,7 +25,7 @@ MAP(recent_clients, MAP_ARRAY, u32, u64, 1, 0);
 GLOBAL int note_client(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	s->index_key = index_key(c, &s->packet.tuple);
 	u64 *entry = element(&recent_clients, s->index_key >> 48);
 	if (!entry)

@@ -17,9 +17,12 @@ INLINE int is_assured(const struct flow *f)
 		return cookie_flags(&f->mapping) != 0;
 	if (f->packets[FROM_CLIENT] > 2)
 		return 1;
+	u64 replies = f->packets[FROM_ENDPOINT], bytes = f->bytes[FROM_CLIENT];
+	opaque(replies);
+	opaque(bytes);
 	if (f->mapping.client.protocol != TCP)
-		return f->packets[FROM_ENDPOINT] != 0;
-	return f->mapping.mode == MODE_NAT || f->bytes[FROM_CLIENT] != 0;
+		return replies != 0;
+	return f->mapping.mode == MODE_NAT || bytes != 0;
 }
 
 GLOBAL int has_spare(u32 budget)

@@ -12,7 +12,7 @@ enum port_choice { IN_ORDER, AT_RANDOM, FROM_RESERVE };
 GLOBAL int try_port(u32 choice)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	struct tuple *reply = &s->mapping.reply;
 	u32 pair = (reply->source.word[3] + reply->source_port) * 0x9e3779b1 + swap32(reply->destination.word[3]);
 	u64 *cursor = element(&cursors, pair * 0x9e3779b1 >> 20);
@@ -57,7 +57,7 @@ GLOBAL int allocate_port(void)
 GLOBAL int keep_source(void)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	const struct floating *address = map_lookup(&addresses, &s->mapping.reply.destination);
 	if (!address || !(address->flags & SOURCE))
 		return 0;
@@ -84,7 +84,7 @@ GLOBAL int use_listener_address(void)
 GLOBAL int allocate_source(void)
 {
 	SCRATCH(PACKET, NO_SOURCE);
-	CONFIG(NO_SOURCE);
+	const struct config *c = &config;
 	if (coarse_now_ns() > c->lease_until)
 		return NO_SOURCE;
 	if (use_listener_address())

@@ -131,7 +131,7 @@ GLOBAL int sample_packet(struct __sk_buff *skb)
 GLOBAL int begin_trace(struct __sk_buff *skb)
 {
 	TRACE_SCRATCH(0);
-	CONFIG(0);
+	const struct config *c = &config;
 	t->is_matched = 0;
 	if (coarse_now_ns() > c->trace_until || !sample_packet(skb))
 		return 0;

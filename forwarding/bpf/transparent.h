@@ -39,7 +39,7 @@ INLINE u32 host_flags(struct scratch *s, const union address *address)
 GLOBAL int is_from_transparent_host(void)
 {
 	SCRATCH(PACKET, 0);
-	CONFIG(0);
+	const struct config *c = &config;
 	return c->flags & HAS_RETURN_PATHS ? host_flags(s, &s->packet.tuple.source) & ENDPOINT_HOST : 0;
 }
 
@@ -63,7 +63,7 @@ GLOBAL int is_from_transparent_port(void)
 GLOBAL int route_onward(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, TC_ACT_SHOT);
-	CONFIG(TC_ACT_SHOT);
+	const struct config *c = &config;
 	if (s->packet.ttl > MAX_RING_TTL && s->packet.ttl <= MAX_LOOP_TTL)
 		return drop(TTL_EXPIRED);
 	s->translated.destination = s->packet.tuple.destination;
@@ -95,7 +95,7 @@ GLOBAL int visit_next_node(struct __sk_buff *skb)
 GLOBAL int follow_return_path(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, ORDINARY);
-	CONFIG(ORDINARY);
+	const struct config *c = &config;
 	const struct packet *p = &s->packet;
 	volatile u64 destination = host_flags(s, &p->tuple.destination);
 	if (destination & OWN_HOST || !is_from_transparent_port())

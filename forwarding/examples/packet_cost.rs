@@ -1,99 +1,241 @@
-//! Prints the BPF program's time per packet and a node's memory per flow, as a Markdown table. Needs root.
+//! Prints the BPF program's time per packet, as a Markdown table. Needs root.
 //!
-//! Each packet is a 64-byte segment of a random established connection, timed by `BPF_PROG_TEST_RUN`. That leaves out the driver and the
-//! neighbour lookup after the redirect, and includes two readings of the clock.
+//! An argument names the `forward.o` of Guideway 0.2.0 or later to compare with. Both are loaded with the capabilities of the systemd unit,
+//! and take turns. Each `BPF_PROG_TEST_RUN` repeats one packet, so that the system call does not count. A repeat gets the output of the
+//! one before, which is why NAT flows translate every tuple to itself, and why the TTL limits the repeats.
 
-#[path = "../tests"]
-#[expect(dead_code, reason = "the tests use the rest")]
-mod tests {
-    pub(crate) mod bed;
+#[path = "../src"]
+#[expect(dead_code, reason = "the forwarder uses the rest")]
+mod library {
+    pub(crate) mod abi;
 }
+#[path = "../tests/bed/frames.rs"]
+#[expect(dead_code, reason = "the tests use the rest")]
+mod frames;
 
+use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
-use std::process::Command;
-use std::time::Duration;
+use std::net::{IpAddr, SocketAddr};
 use std::{env, fs};
 
-use guideway_plan::node::Protocol;
-use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
+use aya::maps::{Array, HashMap};
+use aya::programs::{SchedClassifier, TestRun as _, TestRunOptions};
+use aya::{Ebpf, EbpfLoader};
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
-use self::tests::bed::frames::{IN, ends, syn, tcp};
-use self::tests::bed::{Node, client, mode, plan, pool, socket, until, vip};
+use self::library::abi::{self, Code, Hop, Mapping, Operation, TCP, Tuple, UDP, mode};
 
-const SLOTS: u32 = 1 << 20;
-const PACKETS: u32 = 200_000;
+const FLOWS: u16 = 1000;
+const CALLS: u16 = 4 * FLOWS;
+const REPEATS: u32 = 250;
+const ETHERNET_HEADER: usize = 14;
+/// The settings of 0.2.0 are a prefix of today's.
+const RELEASED_CONFIG_BYTES: usize = 160;
+const PASS: i32 = -1;
+const REDIRECT: i32 = 7;
 
-/// The BPF maps of this process, and its own anonymous memory.
-fn memory() -> io::Result<u64> {
-    let field = |text: &str, name: &str| {
-        text.lines()
-            .find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok())
-    };
-    let mut maps = std::collections::BTreeMap::new();
-    for entry in fs::read_dir("/proc/self/fdinfo")? {
-        let text = fs::read_to_string(entry?.path()).unwrap_or_default();
-        maps.extend(field(&text, "map_id:").zip(field(&text, "memlock:")));
-    }
-    Ok(maps.values().sum::<u64>() + 1024 * field(&fs::read_to_string("/proc/self/status")?, "RssAnon:").unwrap_or(0))
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+struct Case {
+    title: &'static str,
+    server: &'static str,
+    protocol: u8,
+    /// `None` for a packet without a flow.
+    mode: Option<u8>,
+    is_reply: bool,
 }
 
-fn main() -> io::Result<()> {
-    if let Some(name) = env::args().nth(1) {
-        let forwarding = if name == "NAT" {
-            ForwardingMode::Nat
-        } else {
-            ForwardingMode::DirectReturn
+const NAT: Case = Case {
+    title: "established, NAT",
+    server: "198.18.0.1:5000",
+    protocol: TCP,
+    mode: Some(mode::NAT),
+    is_reply: false,
+};
+
+const CASES: [Case; 6] = [
+    NAT,
+    Case {
+        title: "established, NAT, reply",
+        is_reply: true,
+        ..NAT
+    },
+    Case {
+        title: "established, NAT, UDP",
+        protocol: UDP,
+        ..NAT
+    },
+    Case {
+        title: "established, NAT, IPv6",
+        server: "[2001:db8::1]:5000",
+        ..NAT
+    },
+    Case {
+        title: "established, DirectReturn",
+        server: "198.18.0.2:5000",
+        mode: Some(mode::DIRECT_RETURN),
+        ..NAT
+    },
+    Case {
+        title: "other traffic",
+        server: "198.18.0.3:22",
+        mode: None,
+        ..NAT
+    },
+];
+
+impl Case {
+    /// The client and the server of a flow.
+    fn ends(&self, flow: u16) -> Result<(SocketAddr, SocketAddr)> {
+        let server: SocketAddr = self.server.parse()?;
+        let client: IpAddr = if server.is_ipv4() { "10.0.0.1" } else { "2001:db8:9::1" }.parse()?;
+        Ok((SocketAddr::new(client, 10_000 + flow), server))
+    }
+
+    fn frame(&self, flow: u16, is_reply: bool) -> Result<Vec<u8>> {
+        let (client, server) = self.ends(flow)?;
+        let (from, to) = if is_reply { (server, client) } else { (client, server) };
+        Ok(match self.protocol {
+            TCP => frames::tcp((from, to, u8::MAX), "", (1, Some(1)), &[0; 64]),
+            _ => frames::udp((from, to, u8::MAX), &[0; 64]),
+        })
+    }
+}
+
+struct Program {
+    object: Ebpf,
+    /// After 0.2.0 the program may be attached twice, and skips its second run on a packet that it has passed.
+    skips_second_run: bool,
+}
+
+impl Program {
+    fn load(path: &str) -> Result<Program> {
+        let mut loader = EbpfLoader::new();
+        for (name, entries) in [("flows", 1 << 18), ("flow_index", 1 << 19)] {
+            loader.map_max_entries(name, entries);
+        }
+        let mut object = loader.btf(None).load(&fs::read(path)?)?;
+        for name in ["forward", "control"] {
+            <&mut SchedClassifier>::try_from(object.program_mut(name).ok_or(name)?)?.load()?;
+        }
+        let config = abi::Config {
+            index_key: std::array::from_fn(|index| RandomState::new().hash_one(index)),
+            lease_until: i64::MAX / 2,
+            min_mtu: 1500,
+            ..abi::Config::default()
         };
-        return measure(&name, forwarding);
+        let skips_second_run = match object.take_map(".data.config") {
+            Some(map) => Array::try_from(map)?.set(0, config, 0).map(|()| true)?,
+            None => {
+                let mut map =
+                    Array::<_, [u8; RELEASED_CONFIG_BYTES]>::try_from(object.take_map("config").ok_or("config")?)?;
+                map.set(
+                    0,
+                    <[u8; _]>::try_from(&bytemuck::bytes_of(&config)[..RELEASED_CONFIG_BYTES])?,
+                    0,
+                )?;
+                false
+            }
+        };
+        Ok(Program {
+            object,
+            skips_second_run,
+        })
     }
-    writeln!(
-        io::stdout(),
-        "| mode | flows | ns per packet | bytes per slot |\n|---|---:|---:|---:|"
-    )?;
-    // One process for each mode, so that neither reuses the other's heap.
-    for name in ["NAT", "DirectReturn"] {
-        if !Command::new(env::current_exe()?).arg(name).status()?.success() {
-            return Err(io::Error::other(format!("the measurement of {name} failed")));
+
+    /// The last action, and the mean time in nanoseconds.
+    fn run(&mut self, name: &'static str, frame: &[u8], repeat: u32) -> Result<(i32, f64)> {
+        let program: &mut SchedClassifier = self.object.program_mut(name).ok_or(name)?.try_into()?;
+        let result = program.test_run(TestRunOptions {
+            data_in: Some(frame),
+            repeat,
+            ..TestRunOptions::default()
+        })?;
+        Ok((result.return_value.cast_signed(), result.duration.as_secs_f64() * 1e9))
+    }
+
+    fn install(&mut self, case: &Case, flow: u16) -> Result<()> {
+        let (Some(mode), (client, server)) = (case.mode, case.ends(flow)?) else {
+            return Ok(());
+        };
+        let mut hops = HashMap::<_, abi::Address, Hop>::try_from(self.object.map_mut("hops").ok_or("hops")?)?;
+        hops.insert(abi::address(server.ip()), Hop::new(2, Some(server.ip())), 0)?;
+        let tuple = if case.protocol == TCP { Tuple::tcp } else { Tuple::udp };
+        let operation = Operation {
+            code: Code::Install as u32,
+            slot: 0,
+            mapping: Mapping {
+                client: tuple(client, server),
+                reply: tuple(server, client),
+                id: u64::from(flow),
+                mode,
+                ..Mapping::default()
+            },
+        };
+        self.run(
+            "control",
+            &[&[0; ETHERNET_HEADER], bytemuck::bytes_of(&operation)].concat(),
+            1,
+        )?;
+        self.run("forward", &case.frame(flow, false)?, 3).map(drop)
+    }
+
+    fn time(&mut self, case: &Case, flow: u16) -> Result<f64> {
+        let (action, time) = self.run("forward", &case.frame(flow, case.is_reply)?, REPEATS)?;
+        if action != case.mode.map_or(PASS, |_| REDIRECT) {
+            return Err(format!("{}: the action was {action}", case.title).into());
         }
+        // Every other repeat is such a second run, which takes at least as long as a frame that is not IP.
+        match action == PASS && self.skips_second_run {
+            true => Ok(2.0 * time - self.time_without_work()?),
+            false => Ok(time),
+        }
+    }
+
+    fn time_without_work(&mut self) -> Result<f64> {
+        Ok(self.run("forward", &[0; 60], REPEATS)?.1)
+    }
+}
+
+/// Prints the median of each program, and that of the ratios of the first to the last.
+fn measure(title: &str, programs: &mut [Program], time: impl Fn(&mut Program, u16) -> Result<f64>) -> Result<()> {
+    let mut columns = vec![Vec::new(); programs.len() + 1];
+    for call in 0..CALLS {
+        let mut times: Vec<f64> =
+            (programs.iter_mut().map(|program| time(program, call % FLOWS))).collect::<Result<_>>()?;
+        times.push(times[0] / times[times.len() - 1]);
+        columns
+            .iter_mut()
+            .zip(times)
+            .for_each(|(column, time)| column.push(time));
+    }
+    let medians = columns.into_iter().map(|mut column| {
+        column.sort_by(f64::total_cmp);
+        column[column.len() / 2]
+    });
+    match medians.collect::<Vec<f64>>()[..] {
+        [own, baseline, ratio] => writeln!(io::stdout(), "| {title} | {own:.0} | {baseline:.0} | {ratio:.2} |")?,
+        [own, ..] => writeln!(io::stdout(), "| {title} | {own:.0} | | |")?,
+        [] => {}
     }
     Ok(())
 }
 
-fn measure(name: &str, forwarding: ForwardingMode) -> io::Result<()> {
-    let (before, node, vip) = (memory()?, Node::start(1, SLOTS), vip(true));
-    node.apply(&plan(
-        socket(true, Protocol::Tcp),
-        pool(true, &[1; 64], mode(forwarding)),
-        ClientSettings::default(),
-    ));
-    let segment =
-        |number, sequence, payload: &[u8]| tcp((client(true, number), vip, IN), "", (sequence, Some(501)), payload);
-    let mut opened = 0;
-    for flows in [1000, 1_000_000] {
-        for number in opened..flows {
-            let path = ends(&node.forward(&syn(client(true, number), vip)));
-            if let Some((source, endpoint)) = path.filter(|_| forwarding == ForwardingMode::Nat) {
-                node.forward(&tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
-            }
-            node.forward(&segment(number, 101, &[0]));
+fn main() -> Result<()> {
+    let mut sets = capabilities(None)?;
+    sets.effective &= CapabilitySet::BPF | CapabilitySet::NET_ADMIN;
+    set_capabilities(None, sets)?;
+    let mut programs = vec![Program::load(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"))?];
+    programs.extend(env::args().nth(1).map(|path| Program::load(&path)).transpose()?);
+    writeln!(io::stdout(), "| packet | ns | baseline | ratio |\n|---|---:|---:|---:|")?;
+    for case in &CASES {
+        for program in &mut programs {
+            (0..FLOWS).try_for_each(|flow| program.install(case, flow))?;
         }
-        opened = flows;
-        until("the sweep", || {
-            (node.forwarder.session_count() == u64::from(flows)).then_some(())
-        });
-        let time: Duration = (0..PACKETS)
-            .map(|turn| {
-                node.run(&segment(turn.wrapping_mul(0x9e37_79b1) % flows, 101, &[0; 64]))
-                    .duration
-            })
-            .sum();
-        let bytes = memory()?.saturating_sub(before) / u64::from(SLOTS);
-        writeln!(
-            io::stdout(),
-            "| {name} | {flows} | {} | {bytes} |",
-            (time / PACKETS).as_nanos()
-        )?;
+        measure(case.title, &mut programs, |program, flow| program.time(case, flow))?;
     }
-    Ok(())
+    measure("not IP: the cost of the measurement", &mut programs, |program, _| {
+        program.time_without_work()
+    })
 }

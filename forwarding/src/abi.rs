@@ -278,6 +278,8 @@ shared! {
         borrowed_ports: PortSpan,
         /// The latest [`TraceFilter::until`]; 0 without a trace.
         trace_until: i64,
+        /// By the last byte of an address: 1 if the map of [`Floating`] addresses has such a key.
+        address_filter: [u8; 256],
     }
 
     /// The program's own counters.
@@ -496,6 +498,8 @@ pub(crate) mod config_flag {
     pub(crate) const HAS_HANDOVERS: u8 = 64;
     /// Some endpoints route their replies through the nodes.
     pub(crate) const HAS_RETURN_PATHS: u8 = 16;
+    /// Records have varying source ports. Version 0.2.0 sends them from the port to which they go.
+    pub(crate) const SPREADS_RECORDS: u8 = 32;
     /// Some listener or endpoint counts other nodes' flows.
     pub(crate) const HAS_CLUSTER_LIMITS: u8 = 128;
 }

@@ -94,6 +94,7 @@ pub(crate) struct Inputs {
     pub(crate) are_bgp_sessions_down: bool,
     /// Whether every peer can continue a flow whose source is its listener's address.
     pub(crate) allows_listener_sources: bool,
+    pub(crate) spreads_records: bool,
     /// Whether the cluster has source addresses for IPv6, and for IPv4.
     has_source_pool: [bool; 2],
     /// Counts a session that the proxy of another node or process has admitted.
@@ -206,6 +207,7 @@ impl Engine {
                 flooded: BTreeSet::new(),
                 are_bgp_sessions_down: false,
                 allows_listener_sources: false,
+                spreads_records: false,
                 has_source_pool: [false; 2],
                 readmit: None,
                 auto_nat: BTreeSet::new(),

@@ -146,6 +146,11 @@ impl Forwarder {
         engine.is_stale |= !std::mem::replace(&mut engine.inputs.allows_listener_sources, true);
     }
 
+    /// From the next sweep on, varies the source port of replication records, so that they reach all receive queues of a peer.
+    pub fn spread_records(&self) {
+        self.shared.engine().inputs.spreads_records = true;
+    }
+
     /// Replaces the members and addresses. Blocks while the program is loaded, if they make it needed.
     pub fn set_cluster(&self, cluster: Cluster) {
         let mut engine = self.shared.engine();

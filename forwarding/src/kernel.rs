@@ -2,6 +2,7 @@
 
 mod attach;
 mod bans;
+mod hops;
 mod lookups;
 mod mirror;
 mod probe;
@@ -23,6 +24,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 pub(crate) use self::attach::Attachments;
 use self::bans::BanTrie;
+use self::hops::Hops;
 pub(crate) use self::lookups::Lookups;
 pub(crate) use self::mirror::Mirror;
 pub use self::probe::{Privileges, probe};
@@ -148,7 +150,7 @@ pub(crate) struct Kernel {
     pub(crate) local_endpoints: Array<MapData, abi::Sources>,
     pub(crate) peers: Array<MapData, abi::Peer>,
     pub(crate) addresses: Mirror<abi::Address, abi::Floating>,
-    pub(crate) hops: Mirror<abi::Address, Hop>,
+    pub(crate) hops: Hops,
     pub(crate) return_paths: Mirror<abi::Key, abi::Floating>,
     pub(crate) mtus: Mirror<u32, u32>,
     pub(crate) routes: RouteTrie,
@@ -182,7 +184,6 @@ impl Kernel {
             .btf(None)
             .verifier_log_level(VerifierLogLevel::STATS)
             .map_max_entries("flows", slots)
-            .map_max_entries("free_slots", slots)
             .map_max_entries("flow_index", 2 * slots)
             .map_max_entries("pins", slots)
             .map_max_entries("counts", slots)
@@ -207,12 +208,12 @@ impl Kernel {
         let slots = Arc::new(Slots::map(flows.fd().as_fd().try_clone_to_owned()?)?);
         Ok(Kernel {
             slots: Arc::clone(&slots),
-            config: take("config")?.try_into()?,
+            config: take(".data.config")?.try_into()?,
             sources: take("sources")?.try_into()?,
             local_endpoints: take("local_endpoints")?.try_into()?,
             peers: take("peers")?.try_into()?,
             addresses: Mirror::new(take("addresses")?)?,
-            hops: Mirror::new(take("hops")?)?,
+            hops: Hops::new(take("hops")?, take(".data.hops")?)?,
             return_paths: Mirror::new(take("return_paths")?)?,
             mtus: Mirror::new(take("mtus")?)?,
             routes: RouteTrie::new(take("routes")?)?,
@@ -230,7 +231,7 @@ impl Kernel {
             oversized: take("oversized")?.try_into()?,
             traces: TraceMaps::new(take("trace_filters")?, take("trace_counts")?, take("trace_events")?)?,
             tables: take("tables")?.try_into()?,
-            state: take("state")?.try_into()?,
+            state: take(".data.state")?.try_into()?,
             counters: take("counters")?.try_into()?,
             object,
         })

@@ -50,10 +50,10 @@ fn check(forwarding: ForwardingMode) {
 }
 
 /// The seed and a counter.
-struct Random(u64, u64);
+pub(crate) struct Random(pub(crate) u64, pub(crate) u64);
 
 impl Random {
-    fn below(&mut self, bound: u32) -> u32 {
+    pub(crate) fn below(&mut self, bound: u32) -> u32 {
         self.1 += 1;
         let value = hash(SEED, [self.0, self.1].map(u64::to_le_bytes).as_flattened());
         u32::try_from(value % u64::from(bound)).expect("below the bound")

@@ -1,5 +1,6 @@
 //! Records and the stream between two nodes. Node 2 holds no address, so it only has what node 1 tells it.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use aya::programs::{SchedClassifier, TcAttachType};
@@ -157,6 +158,18 @@ fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
             Some(path)
         );
     }
+}
+
+#[test]
+fn records_of_different_clients_have_different_source_ports() {
+    let nodes = pair(true, Protocol::Tcp);
+    nodes[0].forwarder.spread_records();
+    let (mut numbers, mut ports) = (0.., BTreeSet::new());
+    until("records from ten ports", || {
+        let (_, record) = open(&nodes, &syn(client(true, numbers.next()?), vip(true)));
+        ports.insert(ends(&record)?.0.port());
+        (ports.len() == 10).then_some(())
+    });
 }
 
 /// The old process may exit before the new one has attached.

@@ -136,12 +136,14 @@ impl Running {
                 + u8::from(self.handovers.is_used) * config_flag::HAS_HANDOVERS
                 + u8::from(!self.return_paths.is_empty()) * config_flag::HAS_RETURN_PATHS
                 + u8::from(self.programmed.has_cluster_limits) * config_flag::HAS_CLUSTER_LIMITS
+                + u8::from(inputs.spreads_records) * config_flag::SPREADS_RECORDS
                 + cookie_flags,
             default_ifindex: self.kernel.routes.default_interfaces(),
             first_turn: (self.session >> 32) as u32,
             home_ports,
             borrowed_ports,
             trace_until: self.traces.until,
+            address_filter: self.address_filter(),
         };
         self.kernel.config.set(0, config, 0)?;
         let before = std::mem::replace(&mut self.programmed.pins, Arc::clone(&inputs.pins));
@@ -152,6 +154,12 @@ impl Running {
                 .for_each(|key| self.write_pin(&inputs.pins, &key));
         }
         Ok(())
+    }
+
+    fn address_filter(&self) -> [u8; 256] {
+        let mut filter = [0; 256];
+        (self.kernel.addresses.keys()).for_each(|[.., last]| filter[usize::from(*last)] = 1);
+        filter
     }
 
     pub(super) fn max_half_open(&self) -> u32 {
@@ -230,7 +238,12 @@ impl Running {
             };
             wanted.insert(abi::address(address), value);
         }
-        self.kernel.addresses.replace(wanted)
+        let filter = self.address_filter();
+        self.kernel.addresses.replace(wanted)?;
+        if filter != self.address_filter() {
+            self.renew(inputs)?;
+        }
+        Ok(())
     }
 
     /// Writes the next hop of every address that the cache of routes has.

@@ -22,6 +22,10 @@ impl<K: Pod + Ord, V: Pod + PartialEq> Mirror<K, V> {
         self.contents.get(key)
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
+        self.contents.keys()
+    }
+
     /// The value in the kernel, for a map whose values the program changes.
     pub(crate) fn read(&self, key: &K) -> Option<V> {
         self.map.get(key, 0).ok()

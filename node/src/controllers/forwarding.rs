@@ -18,11 +18,11 @@ use guideway_model::plan::ListenerName;
 use guideway_model::{NodeId, State};
 use guideway_vip::View;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 
 use crate::config::Config;
 use crate::data_path::DataPath;
 use crate::data_path::forwarding::Forwarding;
+use crate::system::timers::aligned_interval;
 
 /// How often health checks are read, which send no notification.
 const REFRESH: Duration = Duration::from_millis(100);
@@ -36,6 +36,9 @@ const PROBING_LEVEL: u32 = 8;
 
 /// From this cluster level on, every node can continue a connection that began with a SYN cookie.
 const SYN_COOKIE_LEVEL: u32 = 8;
+
+/// Before this cluster level, replication records are exactly those of version 0.2.0.
+const SPREAD_RECORDS_LEVEL: u32 = 8;
 
 pub(crate) fn forwarder_config(config: &Config, node: NodeId, replicates: bool) -> guideway_forwarding::Config {
     guideway_forwarding::Config {
@@ -106,8 +109,7 @@ pub(crate) async fn follow(
     mut views: watch::Receiver<View>,
 ) {
     let (node, mut states) = (consensus.node_id(), consensus.watch());
-    let mut ticks = tokio::time::interval(REFRESH);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = aligned_interval(REFRESH);
     let (mut resolved, mut next_lookup, mut next_listing) = (BTreeMap::new(), Instant::now(), Instant::now());
     let (mut known, mut is_used) = (None, false);
     let keyrings = consensus.credentials().watch_keyring();
@@ -130,6 +132,9 @@ pub(crate) async fn follow(
         let cookie_secret = (state.level() >= SYN_COOKIE_LEVEL).then(|| keyrings.borrow().active().syn_cookie_secret());
         let update = move || {
             allow_listener_sources(&own, &state);
+            if state.level() >= SPREAD_RECORDS_LEVEL {
+                own.forwarder.spread_records();
+            }
             if let Some(cluster) = cluster {
                 own.forwarder.set_cluster(cluster);
                 own.update_failures();
