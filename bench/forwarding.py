@@ -16,7 +16,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness import balancers, report
@@ -26,7 +26,7 @@ from harness.topology import ADDRESS, ECHO_PORT, SOURCE_PORT, Topology
 
 # The address that the client connects to. Guideway's paths are named after their forwarding mode.
 PATHS = {"direct": ADDRESS["endpoint"], "haproxy": ADDRESS["haproxy"], "nftables": ADDRESS["nftables"], **VIP}
-# These route by SNI, so their connections begin with a ClientHello. They have no bulk figure.
+# These route by SNI, so their connections begin with a ClientHello.
 SNI_PATHS = {"haproxy-sni": ADDRESS["haproxy"], "handover": VIP["NAT"]}
 PATHS |= SNI_PATHS
 GUIDEWAY_PATHS = [*VIP, "handover"]
@@ -35,6 +35,7 @@ SETTLE_S = 0.4
 # Guideway deletes a NAT mapping, and closes a DirectReturn session, 5 s after its last packet. That work counts too.
 GUIDEWAY_TEARDOWN_S = 6.5
 TEARDOWN_S = 0.1
+IDLE_NODE_S = 10
 # More than this many busy cores without load means that something else is running.
 NOISY_CORES = 0.25
 
@@ -55,20 +56,38 @@ class Figure:
     idle_s: float = 1
     # Multiplies the number of rounds, for a figure that is a small difference of noisy ones.
     repeats: int = 1
+    # The paths that do not take part.
+    without: tuple[str, ...] = ()
+    # Whether the links carry frames of 1 500 bytes, instead of GSO packets.
+    is_segmented: bool = False
 
 
+BULK = Figure("s per GB", "bulk", SOURCE_PORT, {"conns": 4}, "bytes", 1e9, repeats=4, without=tuple(SNI_PATHS))
 FIGURES = {
     "exchange": Figure("µs per 64-byte exchange", "rr", ECHO_PORT, {"conns": 32, "size": 64}, "n", 1e6),
-    "bulk": Figure("s per GB", "bulk", SOURCE_PORT, {"conns": 4}, "bytes", 1e9, repeats=4),
+    # The endpoint's wildcard socket would answer DirectReturn from the wrong address.
+    "datagram": Figure(
+        "µs per 64-byte datagram",
+        "udp-rr",
+        ECHO_PORT,
+        {"flows": 32},
+        "replies",
+        1e6 / 2,
+        without=("haproxy", "DirectReturn", *SNI_PATHS),
+    ),
+    "bulk": BULK,
+    "frames": replace(BULK, title="s per GB, 1 500-byte frames", repeats=2, is_segmented=True),
     # Last, because the nodes still delete its flows a minute later.
     "connection": Figure("µs per connection", "crr", ECHO_PORT, {"conc": 32}, "ok", 1e6, idle_s=3),
 }
 # Title, figure, peer, and the highest ratio wanted for each mode.
 GOALS = [
-    ("per connection, against HAProxy", "connection", "haproxy", {"NAT": 0.5, "DirectReturn": 0.3}),
+    ("per connection, against HAProxy", "connection", "haproxy", {"NAT": 0.35, "DirectReturn": 0.3}),
     ("per 64-byte exchange, against HAProxy", "exchange", "haproxy", {"NAT": 0.6, "DirectReturn": 0.3}),
     ("per GB, against HAProxy with splicing", "bulk", "haproxy", {"NAT": 0.6, "DirectReturn": 0.3}),
-    ("per 64-byte exchange, against nftables NAT", "exchange", "nftables", {"NAT": 1.0, "DirectReturn": 0.7}),
+    ("the same with 1 500-byte frames", "frames", "haproxy", {"NAT": 0.8, "DirectReturn": 0.3}),
+    ("per 64-byte exchange, against nftables NAT", "exchange", "nftables", {"NAT": 0.7, "DirectReturn": 0.7}),
+    ("per 64-byte datagram, against nftables NAT", "datagram", "nftables", {"NAT": 0.67}),
     ("per connection, against HAProxy with SNI", "connection", "haproxy-sni", {"handover": 1.1}),
     ("per 64-byte exchange, against HAProxy with SNI", "exchange", "haproxy-sni", {"handover": 0.5}),
 ]
@@ -98,27 +117,29 @@ def sample(figure: Figure, path: str, seconds: float, cluster: Cluster | None) -
     replicas = replicating.replicas() if replicating else 0
     handing_over = cluster if path == "handover" and figure.command == "rr" else None
     handovers = handing_over.handovers() if handing_over else 0
-    clock = MachineClock()
+    clock, processes = MachineClock(), cluster.cpu_seconds() if cluster else []
     destination = f"{PATHS[path]}:{SNI_PORT if path in SNI_PATHS else figure.port}"
     by_name = {"sni": SERVER_NAME, "settle": SETTLE_S} if path in SNI_PATHS else {}
     result = load(figure.command, dst=destination, secs=seconds, warm=0, src_ips=0, **figure.options, **by_name)
     time.sleep(GUIDEWAY_TEARDOWN_S if replicating else TEARDOWN_S)
     wall, busy = clock.elapsed()
+    processes = [now - before for now, before in zip(cluster.cpu_seconds(), processes, strict=True)] if cluster else []
     count = result[figure.count]
-    if not count or any(result.get(key) for key in ("failed", "setup_failed", "broken")):
+    if not count or any(result.get(key) for key in ("failed", "setup_failed", "broken", "lost", "wrong")):
         raise RuntimeError(f"{figure.command} through {path} failed: {result}")
     # Two records for each connection also prove that the proxy did not serve it.
     if replicating and (records := replicating.replicas() - replicas) < 0.99 * 2 * count:
         raise RuntimeError(f"{path}: {count} connections, but the other two nodes accepted {records:.0f} records")
     if handing_over and (done := handing_over.handovers() - handovers) != figure.options["conns"]:
         raise RuntimeError(f"{done:.0f} of {figure.options['conns']} connections were handed over")
-    return {"count": count, "wall_s": wall, "busy_s": busy, "_raw": result}
+    return {"count": count, "wall_s": wall, "busy_s": busy, "nodes_s": processes, "_raw": result}
 
 
 def measure(name: str, options: argparse.Namespace, topology: Topology, cluster: Cluster | None) -> Json:
     """All rounds of a figure. Each starts with an idle window, and with another path than the round before."""
     figure = FIGURES[name]
-    paths = [path for path in options.paths if name != "bulk" or path not in SNI_PATHS]
+    paths = [path for path in options.paths if path not in figure.without]
+    topology.segment_frames(figure.is_segmented)
     runs: dict[str, list[Json]] = {path: [] for path in paths}
     idle = []
     for number in range(options.runs * figure.repeats):
@@ -143,9 +164,17 @@ def measure(name: str, options: argparse.Namespace, topology: Topology, cluster:
     return {"idle_cores": idle_cores, "runs": runs}
 
 
+def idle_node(cluster: Cluster) -> float:
+    """The mean share of a core that a node's process takes without load."""
+    began, before = time.monotonic(), sum(cluster.cpu_seconds())
+    time.sleep(IDLE_NODE_S)
+    return (sum(cluster.cpu_seconds()) - before) / len(cluster.pids) / (time.monotonic() - began)
+
+
 def benchmark(options: argparse.Namespace, topology: Topology) -> Json:
     """Starts the servers, checks that every path relays data unchanged, and measures."""
-    backend = load_argv("backend", echo=f"0.0.0.0:{ECHO_PORT}", source=f"0.0.0.0:{SOURCE_PORT}")
+    echo = f"0.0.0.0:{ECHO_PORT}"
+    backend = load_argv("backend", echo=echo, udp=echo, source=f"0.0.0.0:{SOURCE_PORT}")
     topology.start("endpoint", "endpoint", backend)
     wait_tcp(f"{PATHS['direct']}:{ECHO_PORT}")
     if "haproxy" in options.paths:
@@ -164,8 +193,9 @@ def benchmark(options: argparse.Namespace, topology: Topology) -> Json:
         check = load("check-tcp", dst=f"{PATHS[path]}:{ECHO_PORT}")
         if not check["ok"]:
             raise RuntimeError(f"{path} failed its correctness check: {'; '.join(check['errors'])}")
+    idle = idle_node(cluster) if cluster else None
     figures = {name: measure(name, options, topology, cluster) for name in options.figures}
-    return {"environment": report.environment(), "figures": figures}
+    return {"environment": report.environment(), "figures": figures, "idle_node": idle}
 
 
 def ratio(runs: dict[str, list[Json]], mode: str, peer: str, goal: float | None) -> str:
@@ -195,6 +225,12 @@ def markdown(results: Json) -> Iterator[str]:
         if name in figures:
             ratios = [ratio(figures[name]["runs"], mode, peer, goals.get(mode)) for mode in GUIDEWAY_PATHS]
             yield f"| {title} | {' | '.join(ratios)} |"
+    if runs := figures.get("connection", {}).get("runs", {}).get("NAT"):
+        costs = ((max(run["nodes_s"]) - results["idle_node"] * run["wall_s"]) / run["count"] for run in runs)
+        cost = statistics.median(costs)
+        yield f"\nThe busiest node's process took {cost * 1e6:.1f} µs per NAT connection."
+    if results["idle_node"] is not None:
+        yield f"\nAn idle node took {results['idle_node'] * 100:.1f} % of a core (goal 1 %)."
     idle = max(figure["idle_cores"] for figure in figures.values())
     yield f"\nWithout load up to {idle:.2f} cores were busy, which is subtracted."
     if idle > NOISY_CORES:
@@ -206,7 +242,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, epilog="GUIDEWAY_BIN names the binary to measure.")
     parser.add_argument("--figures", default=",".join(FIGURES), help="default: %(default)s")
     parser.add_argument("--paths", default=",".join(PATHS), help="default: %(default)s; direct always takes part")
-    parser.add_argument("--runs", type=int, default=5, help="rounds; bulk has four times as many (default: 5)")
+    parser.add_argument("--runs", type=int, default=5, help="rounds; bulk and frames have more (default: 5)")
     parser.add_argument("--secs", type=float, default=1, help="load on each path in a round (default: 1)")
     parser.add_argument("--out", type=Path, default=BUILD / "forwarding.json", help="results file")
     options = parser.parse_args()

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the peers, builds Guideway and the load generator, runs them side by side, and writes target/bench/results.md. Needs root.
 # With --prepare it only installs and builds. bench/README.md explains the variables: FIGURES, PEERS, RUNS, SECS, GUIDEWAY_BIN,
-# BASELINE and OUT.
+# BASELINE, BASELINE_OBJECT and OUT.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,13 +10,14 @@ peers=${PEERS:-direct,haproxy,haproxy-splice,nginx,guideway,guideway-epoll}${BAS
 out=${OUT:-$target/bench}
 
 # The figures of bench.py, and those that have programs of their own.
-loopback='' forwarding='' floods='' packet_cost=''
+loopback='' forwarding='' floods='' packet_cost='' scale=''
 IFS=, read -ra figures <<<"${FIGURES:-all}"
 for figure in "${figures[@]}"; do
   case $figure in
     forwarding) forwarding=yes ;;
     floods) floods=yes ;;
     packet_cost) packet_cost=yes ;;
+    scale) scale=yes ;;
     all)
       loopback=all forwarding=yes floods=yes
       # It measures the source tree, which a given binary may not match.
@@ -39,6 +40,7 @@ install_packages() {
   have openssl || packages+=(openssl)
   if { wanted haproxy || [[ -n $forwarding ]]; } && ! have haproxy; then packages+=(haproxy); fi
   if [[ -n $forwarding$floods ]] && ! have nft; then packages+=(nftables); fi
+  if [[ -n $forwarding ]] && ! have ethtool; then packages+=(ethtool); fi
   if wanted nginx && [[ ! -e /usr/lib/nginx/modules/ngx_stream_module.so ]]; then packages+=(nginx libnginx-mod-stream); fi
   if needs_sozu && ! have protoc; then packages+=(protobuf-compiler); fi
   [[ ${#packages[@]} -gt 0 ]] || return 0
@@ -58,8 +60,8 @@ build() {
   if { wanted guideway || [[ -n $forwarding$floods ]]; } && [[ -z ${GUIDEWAY_BIN:-} ]]; then
     cargo build --release --locked --package guideway-node
   fi
-  if [[ -n $packet_cost ]]; then
-    cargo build --release --locked --package guideway-forwarding --example packet_cost
+  if [[ -n $packet_cost$scale ]]; then
+    cargo build --release --locked --package guideway-forwarding --examples
   fi
 }
 
@@ -92,8 +94,12 @@ if [[ -n $floods ]]; then
   { echo && bench/floods.py; } >>"$out/results.md" || code=$?
 fi
 if [[ -n $packet_cost ]]; then
-  printf '\n## Cost per packet and flow\n\n' >>"$out/results.md"
-  cargo run --quiet --release --locked --package guideway-forwarding --example packet_cost >>"$out/results.md" || code=$?
+  printf '\n## Cost per packet\n\n' >>"$out/results.md"
+  "$target/release/examples/packet_cost" ${BASELINE_OBJECT:+"$BASELINE_OBJECT"} >>"$out/results.md" || code=$?
+fi
+if [[ -n $scale ]]; then
+  printf '\n## Cost of many flows\n\n' >>"$out/results.md"
+  "$target/release/examples/scale" 100000 1000000 5000000 >>"$out/results.md" || code=$?
 fi
 cat "$out/results.md"
 [[ ! -s $out/results.md ]] || echo "wrote $out/results.md" >&2

@@ -3,6 +3,7 @@
 import json
 import re
 import ssl
+import time
 import urllib.error
 import urllib.request
 
@@ -48,6 +49,7 @@ def start_nftables(topology: Topology) -> None:
         chain prerouting {{
             type nat hook prerouting priority dstnat
             ip daddr {ADDRESS["nftables"]} tcp dport {{ {ECHO_PORT}, {SOURCE_PORT} }} dnat to {ENDPOINT}
+            ip daddr {ADDRESS["nftables"]} udp dport {ECHO_PORT} dnat to {ENDPOINT}
         }}
         chain postrouting {{
             type nat hook postrouting priority srcnat
@@ -70,15 +72,15 @@ def resource(version: str, kind: str, name: str, **spec: object) -> Json:
 def forwarded_routes(mode: str) -> list[Json]:
     """A Gateway on the mode's VIP, with a route to each of the endpoint's ports."""
     gateway, objects, listeners = mode.lower(), [], []
-    for port in (ECHO_PORT, SOURCE_PORT):
-        name = f"{gateway}-{port}"
+    for protocol, port in (("TCP", ECHO_PORT), ("TCP", SOURCE_PORT), ("UDP", ECHO_PORT)):
+        name, kind = f"{gateway}-{protocol.lower()}-{port}", f"{protocol}Route"
         parents = [{"name": gateway, "sectionName": name}]
         rules = [{"backendRefs": [{"group": "guideway.dev", "kind": "Backend", "name": name}]}]
-        targets = [{"group": "gateway.networking.k8s.io", "kind": "TCPRoute", "name": name}]
-        listeners.append({"name": name, "protocol": "TCP", "port": port})
+        targets = [{"group": "gateway.networking.k8s.io", "kind": kind, "name": name}]
+        listeners.append({"name": name, "protocol": protocol, "port": port})
         objects += [
             resource(GUIDEWAY, "Backend", name, endpoints=[{"ip": ENDPOINT, "port": port}]),
-            resource(GATEWAY, "TCPRoute", name, parentRefs=parents, rules=rules),
+            resource(GATEWAY, kind, name, parentRefs=parents, rules=rules),
             resource(GUIDEWAY, "BackendTrafficPolicy", name, targetRefs=targets, forwarding={"mode": mode}),
         ]
     spec = {"gatewayClassName": "guideway", "addresses": [{"value": VIP[mode]}], "listeners": listeners}
@@ -105,6 +107,7 @@ class Cluster:
 
     def __init__(self, topology: Topology, binary: str) -> None:
         self.topology, self.binary = topology, binary
+        self.pids: list[int] = []
         for node in NODES:
             self.start(node)
         admin = topology.directory / NODES[0] / "admin.kubeconfig"
@@ -139,7 +142,11 @@ class Cluster:
             invite = self.argv(NODES[0], "invite")
             wait("a join token", lambda: tokens.extend(re.findall(r"gwj1_[^\s'\"]+", topology.run(NODES[0], *invite))))
             topology.run(node, *self.argv(node, "join"), "--token", tokens[-1])
-        topology.start(node, node, self.argv(node, "run"))
+        self.pids.append(topology.start(node, node, self.argv(node, "run")).pid)
+
+    def cpu_seconds(self) -> list[float]:
+        """The CPU time of each node's process, from its clock in clock_getcpuclockid(3)."""
+        return [time.clock_gettime(~pid << 3 | 2) for pid in self.pids]
 
     def request(self, node: str, path: str, body: Json | None = None) -> str:
         """GET, or POST if there is a body."""

@@ -87,10 +87,17 @@ class Topology:
         """Writes files below /proc/sys/net."""
         self.shell(host, "\n".join(f"echo '{value}' >/proc/sys/net/{key}" for key, value in values.items()))
 
-    def start(self, host: str, name: str, argv: list[str]) -> None:
+    def start(self, host: str, name: str, argv: list[str]) -> Run:
         """Starts a server on a host, with its output in NAME.log."""
         inside = ["ip", "netns", "exec", self.namespace(host), *argv]
-        self.stack.enter_context(Run(inside, self.directory / f"{name}.log"))
+        return self.stack.enter_context(Run(inside, self.directory / f"{name}.log"))
+
+    def segment_frames(self, enabled: bool) -> None:
+        """Has the switch cut GSO packets into frames of 1 500 bytes, which the hosts join again by GRO."""
+        offload, gro = ("off", "on") if enabled else ("on", "off")
+        for host in HOSTS:
+            self.run("switch", "ethtool", "-K", host, "tso", offload, "gso", offload)
+            self.run(host, "ethtool", "-K", "eth0", "gro", gro)
 
     def renumber(self, number: int) -> None:
         """Gives the client and HAProxy new source addresses, none of whose ports is in TIME_WAIT."""

@@ -5,6 +5,7 @@ use crate::socket::*;
 use crate::tcp::say;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+/// Toward a loopback address, flows take turns with 16 source addresses.
 fn sock(dst: SocketAddrV4, i: usize) -> i32 {
     let fd = unsafe {
         libc::socket(
@@ -14,10 +15,12 @@ fn sock(dst: SocketAddrV4, i: usize) -> i32 {
         )
     };
     assert!(fd >= 0, "socket: {}", std::io::Error::last_os_error());
-    bind(
-        fd,
-        SocketAddrV4::new(Ipv4Addr::from(0x7f00_0201u32 + (i % 16) as u32), 0),
-    );
+    if dst.ip().is_loopback() {
+        bind(
+            fd,
+            SocketAddrV4::new(Ipv4Addr::from(0x7f00_0201u32 + (i % 16) as u32), 0),
+        );
+    }
     connect(fd, dst);
     fd
 }
