@@ -30,6 +30,13 @@ pub(crate) fn reset(from: SocketAddr, to: SocketAddr, sequence: u32, ack: Option
     segment.write_to_vec(&mut frame, &[]).map_or(Vec::new(), |()| frame)
 }
 
+/// A segment just before `sequence`, which the receiver answers with an ACK (RFC 9293, section 3.8.4).
+pub(crate) fn keepalive(from: SocketAddr, to: SocketAddr, sequence: u32, ack: u32) -> Vec<u8> {
+    let segment = ip(from.ip(), to.ip()).tcp(from.port(), to.port(), sequence.wrapping_sub(1), 0);
+    let mut frame = Vec::new();
+    (segment.ack(ack).write_to_vec(&mut frame, &[])).map_or(Vec::new(), |()| frame)
+}
+
 pub(crate) fn syn(from: SocketAddr, to: SocketAddr, sequence: u32) -> Vec<u8> {
     syn_with(from, to, sequence, &[])
 }

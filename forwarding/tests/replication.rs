@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use aya::programs::{SchedClassifier, TcAttachType};
+use etherparse::TcpHeaderSlice;
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
 use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
-use crate::bed::{DROP, Node, REDIRECT, client, host, mode, plan, pool, socket, until, vip};
+use crate::bed::{DROP, Node, REDIRECT, active_active, client, host, mode, plan, pool, socket, until, vip};
 use crate::packets::connect;
 
 /// Where the record is in its frame, which travels over IPv4.
@@ -158,6 +159,26 @@ fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
             Some(path)
         );
     }
+}
+
+/// Node 2 never hears of the greeting, so the client ignores its first reset.
+#[test]
+fn a_close_with_an_old_sequence_number_still_resets_the_client() {
+    let (client, vip, pool) = (client(true, 1), vip(true), pool(true, &[1], mode(ForwardingMode::Nat)));
+    let [first, second] = active_active(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    connect(&first, client, vip);
+    first.wait_for(Event::Opened);
+    second.pull_from(&first);
+    second.forward(&tcp((client, vip, IN), "", (101, Some(501)), &[]));
+    let id = until("the takeover", || second.session(client)).id;
+    assert!(second.forwarder.close_session(id, Reason::Killed));
+    let segment = |frame: &[u8]| {
+        let header = TcpHeaderSlice::from_slice(frame.get(34..)?).ok()?;
+        (ends(frame) == Some((vip, client))).then(|| (header.rst(), header.sequence_number()))
+    };
+    second.sent(|frame| segment(frame) == Some((false, 500)));
+    second.run(&tcp((client, vip, IN), "", (101, Some(509)), &[]));
+    second.sent(|frame| segment(frame) == Some((true, 509)));
 }
 
 #[test]

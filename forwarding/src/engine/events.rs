@@ -110,15 +110,16 @@ impl Running {
         });
     }
 
-    /// If a sequence number is out of date, that side answers with a challenge ACK (RFC 5961), which gets an exact reset.
+    /// A number that a peer has reported may be out of date, and a reset below the window is ignored. So a keepalive follows it, whose
+    /// answer gets an exact reset.
     pub(super) fn reset_both_sides(&mut self, flow: &Flow) {
         let (client, reply) = (&flow.mapping.client, &flow.mapping.reply);
-        let sequence = if flow.is_pending() {
-            cookies::next_sequence(flow)
+        let (sequence, is_current) = if flow.is_pending() {
+            (cookies::next_sequence(flow), true)
         } else if flow.has(flag::KNOWN[FROM_ENDPOINT]) {
-            flow.sequence[FROM_ENDPOINT]
+            (flow.sequence[FROM_ENDPOINT], flow.has(flag::SEEN[FROM_ENDPOINT]))
         } else {
-            flow.ack
+            (flow.ack, flow.has(flag::SEEN[FROM_CLIENT]))
         };
         let address = self.kernel.addresses.get(&client.destination);
         let ifindex = Some(flow.ifindex)
@@ -127,6 +128,15 @@ impl Running {
         let reset = packets::reset(client.destination(), client.source(), sequence, None);
         let back = self.kernel.routes.hop_back(ifindex.unwrap_or(0), client.source().ip());
         self.kernel.inject(&reset, back);
+        if !is_current {
+            let keepalive = packets::keepalive(
+                client.destination(),
+                client.source(),
+                sequence,
+                flow.sequence[FROM_CLIENT],
+            );
+            self.kernel.inject(&keepalive, back);
+        }
         let (from, to): (SocketAddr, SocketAddr) = match flow.mapping.mode {
             mode::NAT => (reply.destination(), reply.source()),
             _ => (client.source(), client.destination()),
@@ -134,6 +144,10 @@ impl Running {
         if let Some(hop) = self.kernel.hops.get(&reply.source).copied() {
             let sequence = offsets::toward_endpoint(flow, flow.sequence[FROM_CLIENT]);
             self.kernel.inject(&packets::reset(from, to, sequence, None), hop);
+            if !flow.is_pending() && !flow.has(flag::SEEN[FROM_CLIENT]) {
+                self.kernel
+                    .inject(&packets::keepalive(from, to, sequence, flow.ack), hop);
+            }
         }
     }
 }
