@@ -72,6 +72,10 @@ fn stick_on_dst_track_and_overflow_agree() {
     for (port, label) in [(tracking, "none"), (first, "blue"), (sticky, "blue")] {
         expect(port, label);
     }
+    // A node that never sees red fail rightly stays with it.
+    cluster.wait_traffic(&nodes, tracking, "no server", |answer| {
+        !matches!(answer, Answer::Label(_))
+    });
     let _red = Endpoint::start_at("red", a);
     expect(tracking, "green");
     expect(first, "red");
