@@ -16,6 +16,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use aya::programs::{SchedClassifier, TestRun as _, TestRunOptions};
 use guideway_forwarding::{Cluster, FloatingAddress};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
@@ -73,13 +74,23 @@ fn segment(number: u32) -> Vec<u8> {
     tcp((client(true, number), vip(true), IN), "", (101, Some(501)), &[0; 8])
 }
 
-fn connect(node: &Node, number: u32) {
+/// Runs the program without the forwarder's lock, as real packets do. Returns the source and the destination of its output.
+fn run(program: &SchedClassifier, frame: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    let mut output = [0; 128];
+    let result = program.test_run(TestRunOptions {
+        data_in: Some(frame),
+        data_out: Some(&mut output),
+        ..TestRunOptions::default()
+    });
+    ends(&output[..result.ok()?.data_size_out as usize])
+}
+
+fn connect(program: &SchedClassifier, number: u32) {
     // Until a sweep has raised the listener's share, a SYN may be refused.
-    let is_translated = |(_, to): &(SocketAddr, SocketAddr)| *to != vip(true);
     let syn = syn(client(true, number), vip(true));
-    let (source, endpoint) = until("room", || ends(&node.run(&syn).frame).filter(is_translated));
-    node.forward(&tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
-    node.forward(&segment(number));
+    let (source, endpoint) = until("room", || run(program, &syn).filter(|(_, to)| *to != vip(true)));
+    run(program, &tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
+    run(program, &segment(number));
 }
 
 /// The seconds of the copy while the old process serves, and those for which the activation blocks.
@@ -101,7 +112,8 @@ fn measure(flows: u32) -> Result<()> {
     let plan = plan(socket(true, Protocol::Tcp), pool, ClientSettings::default());
     let (before, node) = (memory()?, start(1, flows));
     node.apply(&plan);
-    (0..flows).for_each(|number| connect(&node, number));
+    let program = node.program();
+    (0..flows).for_each(|number| connect(&program, number));
     until("the sweep", || {
         (node.forwarder.session_count() == u64::from(flows)).then_some(())
     });
