@@ -16,7 +16,7 @@ DRIVERS = ["guideway", "guideway-epoll"]
 
 # What it is, figure, metric, and the greatest ratio that is wanted of each of DRIVERS.
 GOALS = [
-    ("CPU µs per connection", "tcp_crr", "cpu_us_per_conn", (0.92, 1.00)),
+    ("CPU µs per connection", "tcp_crr", "cpu_us_per_conn", (0.70, 1.00)),
     ("latency in µs, 1 connection", "tcp_rr", "p50_us_1", (1.00, 1.00)),
     ("CPU µs per request, 100 connections", "tcp_rr", "cpu_us_100", (0.80, 1.00)),
     ("CPU µs per request, 1 000 connections", "tcp_rr", "cpu_us_1000", (0.65, 0.90)),
@@ -24,7 +24,7 @@ GOALS = [
     ("CPU µs per datagram, 100 flows", "udp_rr", "cpu_us_per_dgram_100", (0.75, 0.90)),
     ("CPU µs per datagram, 10 000 flows", "udp_rr", "cpu_us_per_dgram_10000", (0.75, 0.90)),
     ("CPU µs per datagram, 200 000/s", "udp_flood", "cpu_us_per_dgram_200k", (0.50, 0.60)),
-    ("CPU µs per passthrough handshake", "sni", "cpu_us_per_conn", (1.00, 1.00)),
+    ("CPU µs per passthrough handshake", "sni", "cpu_us_per_conn", (0.90, 1.00)),
     ("CPU µs per full TLS handshake", "tls_full", "cpu_us_per_conn", (0.80, 0.80)),
     ("CPU µs per resumed TLS handshake", "tls_resumed", "cpu_us_per_conn", (0.80, 0.80)),
     ("CPU s per GB of TLS, 16 connections", "tls_bulk", "cpu_s_per_GB_16", (1.00, 1.00)),
