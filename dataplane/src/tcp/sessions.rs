@@ -26,7 +26,7 @@ use crate::tcp::reserve::Reserve;
 use crate::tcp::stats::TcpStats;
 use crate::tcp::timers::Timers;
 use crate::tcp::tls_transfer;
-use crate::tcp::transfer::{SCRATCH_BYTES, TLS_TURN_BYTES, Transfer};
+use crate::tcp::transfer::{SCRATCH_BYTES, TLS_READ_BYTES, Transfer};
 use crate::tcp::uring::Streams;
 use crate::tcp::wait_queue::WaitQueue;
 
@@ -38,7 +38,7 @@ const OPERATION_BUDGET: usize = 32;
 fn operations_for(record: &Record, bytes: usize) -> usize {
     match record.is_spliceable() {
         true => bytes / (SCRATCH_BYTES / OPERATION_BUDGET),
-        false => bytes / (TLS_TURN_BYTES / OPERATION_BUDGET),
+        false => bytes / (TLS_READ_BYTES / OPERATION_BUDGET),
     }
 }
 

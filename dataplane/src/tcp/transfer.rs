@@ -20,8 +20,8 @@ use crate::tcp::stats::TcpStats;
 
 /// The scratch buffer of a thread, and so the most that one receive takes.
 pub(super) const SCRATCH_BYTES: usize = 256 << 10;
-/// What a session encrypts in one turn. With more, those whose receive buffer is still small would get a smaller share of the worker.
-pub(super) const TLS_TURN_BYTES: usize = 64 << 10;
+/// The receive size for data that is then encrypted. A larger one is unfair to sessions whose socket receive buffer is still small.
+pub(super) const TLS_READ_BYTES: usize = 64 << 10;
 /// The receive size once the buffer budget is exhausted.
 pub(super) const LOW_MEMORY_READ_BYTES: usize = 4 << 10;
 
@@ -52,7 +52,7 @@ impl Transfer {
         let limit = if self.shared.buffers.is_spent() {
             LOW_MEMORY_READ_BYTES
         } else if record.terminates_tls(from.other()) {
-            TLS_TURN_BYTES
+            TLS_READ_BYTES
         } else {
             SCRATCH_BYTES
         };
