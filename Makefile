@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui docs package check test test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible soak chaos simulate bench bench-micro bench-bans bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package check test test-long test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible soak chaos simulate bench bench-micro bench-bans bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -20,8 +20,11 @@ package: ## Build a Debian package, a tarball, an SBOM and a signed apt reposito
 check: ## Format, lints and unit tests: the quick check before a commit
 	@scripts/check.sh
 
-test: ## Install what the tests need and run all of them
+test: ## Install what the tests need, and run all but the long ones
 	@scripts/test.sh
+
+test-long: ## As root: the tests in scripts/long-tests.txt, rustdoc and the doctests
+	@scripts/test-long.sh
 
 test-kernels: ## As root: NIC drivers, bonds and bad links under Debian's kernels in QEMU; takes FILTER (docs/kernels.md)
 	@scripts/test-kernels.sh

@@ -28,6 +28,8 @@ CORES = len(os.sched_getaffinity(0))
 COMPUTE_CRATES = {"duties", "fuzz", "identity", "import", "maglev", "model", "simulation"}
 COMPUTE_CRATES |= {"resources", "plan", "status", "compiler", "state"}  # The crates in model/.
 
+LONG_TESTS = ROOT / "scripts" / "long-tests.txt"
+
 # Far above every deadline inside a test; reached only by one that hangs.
 TIMEOUT_SECONDS = 1200
 
@@ -96,6 +98,17 @@ def discover(artifacts: Path) -> Iterator[Test]:
         for entry in listing.stdout.splitlines():
             name = entry.removesuffix(": test")
             yield Test(manifest.parent, target, name, executable, source_of(root, name))
+
+
+def long_tests(known: list[Test]) -> set[str]:
+    """The tests in long-tests.txt. Exits if it names one that does not exist, or relies on one that is long too."""
+    names = {test.name for test in known if test.crate.name == "chaos-tests"}
+    lines = LONG_TESTS.read_text().splitlines()
+    listed = {line for line in lines if line and not line.startswith("#")}
+    covering = {name for line in lines if line.startswith("#") for name in re.findall(r"\w+(?:::\w+)+", line)}
+    if wrong := (listed | covering) - names | listed & covering:
+        sys.exit(f"{LONG_TESTS}: these tests do not exist, or are both long and short: {', '.join(sorted(wrong))}")
+    return {f"chaos-tests/promises {name}" for name in listed}
 
 
 class Runner:
@@ -179,6 +192,7 @@ def main() -> int:
         "--list", action="store_true", help="print the test files that --without leaves out, and run nothing"
     )
     parser.add_argument("--filter", default="", metavar="REGEX", help="only tests whose 'crate/target name' matches")
+    parser.add_argument("--length", choices=["short", "long"], help="without, or only, the tests in long-tests.txt")
     parser.add_argument("--jobs", type=int, default=2 * CORES, help="waiting tests at a time (default: two per core)")
     parser.add_argument("--times", type=Path, metavar="FILE", help="write the wall and CPU seconds of every test")
     arguments = parser.parse_args()
@@ -189,8 +203,12 @@ def main() -> int:
     if arguments.artifacts is None:
         parser.error("--artifacts is required")
 
-    matching = [test for test in discover(arguments.artifacts) if re.search(arguments.filter, str(test))]
+    known = list(discover(arguments.artifacts))
+    matching = [test for test in known if re.search(arguments.filter, str(test))]
     tests = [test for test in matching if not needs_any(test.source, arguments.without)]
+    if arguments.length:
+        long = long_tests(known)
+        tests = [test for test in tests if (str(test) in long) == (arguments.length == "long")]
     results = run_all(tests, arguments.jobs)
     if arguments.times:
         slowest = sorted(results, key=lambda result: -result.seconds)

@@ -7,7 +7,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# Among them are openraft's invariants, and the standard library's checks of unsafe code.
+export CARGO_PROFILE_TEST_DEBUG_ASSERTIONS=true
 scripts/prerequisites.sh
+scripts/test-long.sh
 KUBECTL=$(scripts/kubectl.sh)
 export KUBECTL
 scripts/ui.sh

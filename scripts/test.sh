@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what the tests need, checks the house, runs every test, and prints the seconds of each step.
+# Installs what the tests need, checks the house, runs all but the long tests, and prints the seconds of each step.
 # Without root it installs nothing, runs what the machine can run, says what was left out, and exits 3; make, whose own
 # status is 2 for every failure, shows it as "Error 3".
 # With --list it says what would be run and left out, and runs nothing. With --prepare it only installs and builds.
@@ -115,14 +115,12 @@ leave_out() {
   left_out+=("$2")
 }
 
-# Naming an example gives cargo doc the features of the development dependencies, so that it reuses what clippy has checked.
+# With the tests' profile, clippy reuses the build scripts and procedural macros of their build.
 lint_rust() {
   cargo fmt --all -- --check &&
-    cargo clippy --workspace --all-targets --locked -- -D warnings &&
+    cargo clippy --profile test --workspace --all-targets --locked -- -D warnings &&
     cargo fmt --manifest-path bench/load/Cargo.toml -- --check &&
-    cargo clippy --manifest-path bench/load/Cargo.toml --target-dir "$target/bench" --locked -- -D warnings &&
-    RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --lib --bins --example schemas --locked &&
-    cargo test --workspace --doc --locked --quiet
+    cargo clippy --manifest-path bench/load/Cargo.toml --target-dir "$target/bench" --locked -- -D warnings
 }
 
 # Without root a linter may be missing, which look_around has noted.
@@ -157,7 +155,7 @@ tests() {
   if [[ -n $(lacking Python) ]]; then
     cargo test --workspace --lib --bins --locked --no-fail-fast
   else
-    scripts/run_tests.py --artifacts "$target/tests.json" --times "$target/test-times.tsv" --without "${missing[@]}"
+    scripts/run_tests.py --artifacts "$target/tests.json" --times "$target/test-times.tsv" --length short --without "${missing[@]}"
   fi
 }
 
@@ -209,7 +207,7 @@ else
   step 'kubectl and Go' find_tools
   start 'test clients' when_idle build_clients
   finish 'build'
-  start 'Rust format, lints and documentation' when_idle lint_rust
+  start 'Rust format and lints' when_idle lint_rust
   start 'other lints, generated files, dashboard checks' when_idle lint_others
   finish 'test clients'
   step 'Rust tests' tests
@@ -220,7 +218,7 @@ else
   fi
   [[ $(id -u) -ne 0 ]] || finish 'conformance'
   finish 'other lints, generated files, dashboard checks'
-  finish 'Rust format, lints and documentation'
+  finish 'Rust format and lints'
   summary
 fi
 

@@ -22,7 +22,8 @@ export default defineConfig({
     actionTimeout: 60_000,
     ignoreHTTPSErrors: true,
     viewport: { width: 1280, height: 800 },
-    trace: "retain-on-failure",
+    // Recording a trace is slow; ask for one with `--trace retain-on-failure`.
+    screenshot: "only-on-failure",
     launchOptions: {
       executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
       // Root has no namespace of its own for the sandbox; what is loaded is our own.
