@@ -32,7 +32,7 @@ for seed in {1..20}; do
 done
 GUIDEWAY_SOAK=1 cargo test --package guideway-api --locked --test api client_go::
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 \
-  sessions_stay:: node_loss:: renewals:: rolling_restart:: health::
+  bad_input:: sessions_stay:: node_loss:: renewals:: rolling_restart:: health::
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 in_place_upgrade::ten_upgrades
 # The negative controls against real clusters; `make test` replays most of them from traces.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 chaos::

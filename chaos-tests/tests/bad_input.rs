@@ -1,4 +1,6 @@
 //! Promise: bad input is rejected with the error and its location, has no side effects, and never crashes a node.
+//!
+//! `GUIDEWAY_SOAK` creates 10 000 objects instead of 1 200.
 
 use std::io;
 
@@ -11,7 +13,6 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/gateways";
 
 /// Objects of the large list, and how many clients create them.
-const OBJECTS: usize = 10_000;
 const WRITERS: usize = 24;
 
 #[test]
@@ -41,7 +42,7 @@ fn bad_input_is_refused_and_traffic_goes_on() {
     steady("traffic after large bodies");
     broken_requests(&cluster);
     steady("traffic after broken requests");
-    ten_thousand_objects(&cluster);
+    many_objects(&cluster);
     steady("traffic after ten thousand objects");
 }
 
@@ -202,13 +203,14 @@ fn broken_requests(cluster: &Cluster) {
     }
 }
 
-fn ten_thousand_objects(cluster: &Cluster) {
+fn many_objects(cluster: &Cluster) {
+    let objects = std::env::var_os("GUIDEWAY_SOAK").map_or(1_200, |_| 10_000);
     let before = cluster.api(0).list(SERVICES, 500).expect("lists").len();
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let api = cluster.api(writer % cluster.size());
             scope.spawn(move || {
-                for number in (writer..OBJECTS).step_by(WRITERS) {
+                for number in (writer..objects).step_by(WRITERS) {
                     let name = format!("many-{number}");
                     let mut tries = 0;
                     wait::until(&format!("{name} is made"), || {
@@ -236,7 +238,7 @@ fn ten_thousand_objects(cluster: &Cluster) {
             .collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(items.len(), before + OBJECTS, "node {index} lists every object");
+        assert_eq!(items.len(), before + objects, "node {index} lists every object");
         assert_eq!(names.len(), items.len(), "node {index} lists each object once");
     }
 }
