@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use guideway_model::NodeId;
 use guideway_model::command::Command;
 use guideway_model::meta::UnixMillis;
@@ -95,53 +96,64 @@ impl Consensus {
     pub async fn start_with(
         config: Config,
         inherited: Option<std::net::TcpListener>,
-        mut serving: watch::Receiver<bool>,
+        serving: watch::Receiver<bool>,
     ) -> Result<Consensus, StartError> {
-        metrics::describe();
-        let address = config.peer_listen;
-        let data_dir = config.data_dir.clone();
-        let found = Identity::read(&data_dir).map_err(StartError::io(data_dir.join(file::FILE)))?;
-        let identity = found.ok_or(StartError::NotInitialised { path: data_dir.clone() })?;
-        let (listener, peer_socket) = Listener::inherit_or_bind(inherited, address)
-            .await
-            .map_err(|source| StartError::Bind { address, source })?;
-        let peer_address = listener.address();
+        Consensus::start_node(config, inherited, serving).await
+    }
 
-        let context = blocking(move || open(identity, config)).await??;
-        let pressure = SnapshotPressure::new(context.config.tuning.snapshot_log_bytes);
-        let supervisor = Supervisor::new(context.clone(), pressure.clone());
-        let store = open_store(&context, &supervisor).await?;
-        let (rebuild, rebuilds) = mpsc::channel(1);
-        let components = Components::new(&context, rebuild);
+    /// Boxed, so that it is compiled in this crate instead of the caller's.
+    fn start_node(
+        config: Config,
+        inherited: Option<std::net::TcpListener>,
+        mut serving: watch::Receiver<bool>,
+    ) -> BoxFuture<'static, Result<Consensus, StartError>> {
+        Box::pin(async move {
+            metrics::describe();
+            let address = config.peer_listen;
+            let data_dir = config.data_dir.clone();
+            let found = Identity::read(&data_dir).map_err(StartError::io(data_dir.join(file::FILE)))?;
+            let identity = found.ok_or(StartError::NotInitialised { path: data_dir.clone() })?;
+            let (listener, peer_socket) = Listener::inherit_or_bind(inherited, address)
+                .await
+                .map_err(|source| StartError::Bind { address, source })?;
+            let peer_address = listener.address();
 
-        let acceptor = PeerAcceptor::new(context.credentials.clone(), context.trust.clone());
-        let panicked = watch::Sender::new(None);
-        let mut tasks = Tasks::new(panicked.clone());
-        let server = transport::serve(
-            listener,
-            acceptor,
-            components.handler.clone(),
-            context.shutdown.subscribe(),
-        );
-        tasks.spawn("transport", async move {
-            let may_serve = serving.wait_for(|serving| *serving).await.is_ok();
-            if may_serve {
-                server.await;
-            }
-        });
-        let (suspensions, suspended) = mpsc::channel(1);
-        components.spawn_tasks(&context, pressure, &mut tasks);
-        tasks.spawn("supervisor", supervisor.supervise(store, rebuilds, suspended));
-        let node = Node {
-            context,
-            components,
-            peer_address,
-            peer_socket: Mutex::new(peer_socket),
-            suspensions,
-            tasks: Mutex::new(Some(tasks.running)),
-            panicked,
-        };
-        Ok(Consensus { node: Arc::new(node) })
+            let context = blocking(move || open(identity, config)).await??;
+            let pressure = SnapshotPressure::new(context.config.tuning.snapshot_log_bytes);
+            let supervisor = Supervisor::new(context.clone(), pressure.clone());
+            let store = open_store(&context, &supervisor).await?;
+            let (rebuild, rebuilds) = mpsc::channel(1);
+            let components = Components::new(&context, rebuild);
+
+            let acceptor = PeerAcceptor::new(context.credentials.clone(), context.trust.clone());
+            let panicked = watch::Sender::new(None);
+            let mut tasks = Tasks::new(panicked.clone());
+            let server = transport::serve(
+                listener,
+                acceptor,
+                components.handler.clone(),
+                context.shutdown.subscribe(),
+            );
+            tasks.spawn("transport", async move {
+                let may_serve = serving.wait_for(|serving| *serving).await.is_ok();
+                if may_serve {
+                    server.await;
+                }
+            });
+            let (suspensions, suspended) = mpsc::channel(1);
+            components.spawn_tasks(&context, pressure, &mut tasks);
+            tasks.spawn("supervisor", supervisor.supervise(store, rebuilds, suspended));
+            let node = Node {
+                context,
+                components,
+                peer_address,
+                peer_socket: Mutex::new(peer_socket),
+                suspensions,
+                tasks: Mutex::new(Some(tasks.running)),
+                panicked,
+            };
+            Ok(Consensus { node: Arc::new(node) })
+        })
     }
 
     /// This node's ID.

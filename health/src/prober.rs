@@ -8,6 +8,7 @@ mod agents;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -193,29 +194,32 @@ impl Prober {
         tokio::join!(self.run_probes(), self.inner.agents.run(|| self.publish()));
     }
 
-    async fn run_probes(&self) {
-        let mut in_flight = JoinSet::new();
-        let mut tick = Instant::now();
-        loop {
-            if tick.elapsed() >= TICK {
-                tick = Instant::now();
-            }
-            let next = self.start_due(tick, &mut in_flight);
-            let next = next.map_or(tick + Duration::from_secs(3600), |due| due.max(tick + TICK));
-            tokio::select! {
-                Some(done) = in_flight.join_next() => {
-                    let more = std::iter::from_fn(|| in_flight.try_join_next());
-                    // Propagate a probe's panic, since its endpoint would never be probed again.
-                    let done = std::iter::once(done).chain(more).map(|done| match done {
-                        Ok(done) => done,
-                        Err(error) => std::panic::resume_unwind(error.into_panic()),
-                    });
-                    self.finish(done.collect());
+    /// Boxed, so that it is compiled in this crate instead of the caller's.
+    fn run_probes(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async move {
+            let mut in_flight = JoinSet::new();
+            let mut tick = Instant::now();
+            loop {
+                if tick.elapsed() >= TICK {
+                    tick = Instant::now();
                 }
-                () = tokio::time::sleep_until(next.into()) => {}
-                () = self.inner.wake.notified() => {}
+                let next = self.start_due(tick, &mut in_flight);
+                let next = next.map_or(tick + Duration::from_secs(3600), |due| due.max(tick + TICK));
+                tokio::select! {
+                    Some(done) = in_flight.join_next() => {
+                        let more = std::iter::from_fn(|| in_flight.try_join_next());
+                        // Propagate a probe's panic, since its endpoint would never be probed again.
+                        let done = std::iter::once(done).chain(more).map(|done| match done {
+                            Ok(done) => done,
+                            Err(error) => std::panic::resume_unwind(error.into_panic()),
+                        });
+                        self.finish(done.collect());
+                    }
+                    () = tokio::time::sleep_until(next.into()) => {}
+                    () = self.inner.wake.notified() => {}
+                }
             }
-        }
+        })
     }
 
     /// Starts the probes due at `tick`. Returns the next due time.

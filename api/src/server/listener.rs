@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::{Extension, Router};
+use futures_util::future::BoxFuture;
 use guideway_identity::UserIdentity;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -136,37 +137,45 @@ pub async fn serve(
     }
 }
 
-async fn connection(stream: TcpStream, address: SocketAddr, entry: Arc<Connection>, shared: Shared) {
-    let _count = ConnectionCount::start();
-    // Disable Nagle's algorithm for the small responses. A failure only adds latency.
-    let _delayed = stream.set_nodelay(true).is_err();
-    let retirements = match &shared.transport {
-        Transport::Plain => None,
-        Transport::Tls(tls) | Transport::Both(tls) => Some(tls.retirements()),
-    };
-    let tls = match shared.transport.clone() {
-        Transport::Plain => None,
-        Transport::Tls(tls) => Some(tls),
-        Transport::Both(tls) => match begins_handshake(&stream, shared.limits.head_timeout).await {
-            Some(begins) => begins.then_some(tls),
-            None => return,
-        },
-    };
-    let peer = |certificate| Peer {
-        address,
-        tls: tls.is_some(),
-        certificate,
-        connection: Arc::clone(&entry),
-    };
-    match &tls {
-        None => until_revoked(requests(stream, peer(None), shared), retirements, Vec::new(), &entry).await,
-        Some(tls) => {
-            if let Some((stream, certificate)) = handshake(tls, stream, address, &shared).await {
-                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
-                until_revoked(requests(stream, peer(certificate), shared), retirements, chain, &entry).await;
+/// Boxed, so that it is compiled in this crate instead of the caller's.
+fn connection(
+    stream: TcpStream,
+    address: SocketAddr,
+    entry: Arc<Connection>,
+    shared: Shared,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let _count = ConnectionCount::start();
+        // Disable Nagle's algorithm for the small responses. A failure only adds latency.
+        let _delayed = stream.set_nodelay(true).is_err();
+        let retirements = match &shared.transport {
+            Transport::Plain => None,
+            Transport::Tls(tls) | Transport::Both(tls) => Some(tls.retirements()),
+        };
+        let tls = match shared.transport.clone() {
+            Transport::Plain => None,
+            Transport::Tls(tls) => Some(tls),
+            Transport::Both(tls) => match begins_handshake(&stream, shared.limits.head_timeout).await {
+                Some(begins) => begins.then_some(tls),
+                None => return,
+            },
+        };
+        let peer = |certificate| Peer {
+            address,
+            tls: tls.is_some(),
+            certificate,
+            connection: Arc::clone(&entry),
+        };
+        match &tls {
+            None => until_revoked(requests(stream, peer(None), shared), retirements, Vec::new(), &entry).await,
+            Some(tls) => {
+                if let Some((stream, certificate)) = handshake(tls, stream, address, &shared).await {
+                    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                    until_revoked(requests(stream, peer(certificate), shared), retirements, chain, &entry).await;
+                }
             }
         }
-    }
+    })
 }
 
 /// Serves a connection until a key rotation revokes its credential.

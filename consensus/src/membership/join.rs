@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use guideway_identity::{Authority, JoinToken, Joiner, Key, SealingKeys};
 use guideway_model::command::{Command, Proposal};
 use guideway_model::digest::Digest;
@@ -255,37 +256,43 @@ async fn begin_log(data_dir: &Path, commands: Vec<Command>, peer_address: &str) 
 }
 
 /// Returns the first refusal, if a command is refused.
-async fn first_entries(store: &Store, commands: Vec<Command>, peer_address: &str) -> Result<Option<Refusal>, String> {
-    let text = |error: &dyn std::fmt::Display| error.to_string();
-    let (applied, applied_here) = watch::channel(Applied::default());
-    let machine = StateMachine::new(store.snapshots.clone(), applied.into(), SnapshotPressure::new(u64::MAX));
-    let network = Network {
-        peers: Arc::new(Peers::new(String::new(), None)),
-        members: Members::new(applied_here.clone()),
-        extra_timeout: watch::Sender::default().subscribe(),
-    };
-    let config = Tuning::default().raft()?;
-    let raft = Raft::new(FIRST.0, config.into(), network, store.log.clone(), machine);
-    let raft = raft.await.map_err(|error| text(&error))?;
-    let members = BTreeMap::from([(FIRST.0, BasicNode::new(peer_address))]);
-    raft.initialize(members).await.map_err(|error| text(&error))?;
-    let elected = raft
-        .wait(Some(INIT_TIMEOUT))
-        .state(ServerState::Leader, "the only voter leads")
-        .await;
-    elected.map_err(|error| text(&error))?;
-    let mut refused = None;
-    for command in commands {
-        let level = applied_here.borrow().state.level();
-        let time = clock::now();
-        let bytes = wire::encode_proposal_at(level, &Proposal { time, command });
-        let written = raft.client_write(Payload(bytes.into())).await;
-        if let Outcome::Refused(refusal) = written.map_err(|error| text(&error))?.data {
-            refused = refused.or(Some(refusal));
+fn first_entries<'a>(
+    store: &'a Store,
+    commands: Vec<Command>,
+    peer_address: &'a str,
+) -> BoxFuture<'a, Result<Option<Refusal>, String>> {
+    Box::pin(async move {
+        let text = |error: &dyn std::fmt::Display| error.to_string();
+        let (applied, applied_here) = watch::channel(Applied::default());
+        let machine = StateMachine::new(store.snapshots.clone(), applied.into(), SnapshotPressure::new(u64::MAX));
+        let network = Network {
+            peers: Arc::new(Peers::new(String::new(), None)),
+            members: Members::new(applied_here.clone()),
+            extra_timeout: watch::Sender::default().subscribe(),
+        };
+        let config = Tuning::default().raft()?;
+        let raft = Raft::new(FIRST.0, config.into(), network, store.log.clone(), machine);
+        let raft = raft.await.map_err(|error| text(&error))?;
+        let members = BTreeMap::from([(FIRST.0, BasicNode::new(peer_address))]);
+        raft.initialize(members).await.map_err(|error| text(&error))?;
+        let elected = raft
+            .wait(Some(INIT_TIMEOUT))
+            .state(ServerState::Leader, "the only voter leads")
+            .await;
+        elected.map_err(|error| text(&error))?;
+        let mut refused = None;
+        for command in commands {
+            let level = applied_here.borrow().state.level();
+            let time = clock::now();
+            let bytes = wire::encode_proposal_at(level, &Proposal { time, command });
+            let written = raft.client_write(Payload(bytes.into())).await;
+            if let Outcome::Refused(refusal) = written.map_err(|error| text(&error))?.data {
+                refused = refused.or(Some(refusal));
+            }
         }
-    }
-    raft.shutdown().await.map_err(|error| text(&error))?;
-    Ok(refused)
+        raft.shutdown().await.map_err(|error| text(&error))?;
+        Ok(refused)
+    })
 }
 
 /// Parameters of [`join`].

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use guideway_model::command::{Command, Proposal};
 use guideway_model::meta::UnixMillis;
 use guideway_model::{NodeId, Outcome, State, wire};
@@ -129,20 +130,22 @@ impl Proposer {
     }
 
     /// Commits `command` through the current leader.
-    pub(crate) async fn propose(&self, command: &Command) -> Result<Committed, ProposeError> {
-        let outcome = self
-            .propose_until(command, Instant::now() + self.context.request_timeout())
-            .await;
-        metrics::proposal(match &outcome {
-            Ok(_) => "committed",
-            Err(ProposeError::NoLeader { .. }) => "no_leader",
-            Err(ProposeError::Unconfirmed { .. }) => "unconfirmed",
-            Err(ProposeError::DiskFull { .. }) => "disk_full",
-            Err(ProposeError::TooLarge { .. }) => "too_large",
-            Err(ProposeError::StoreFailed { .. }) => "store_failed",
-            Err(ProposeError::ShuttingDown) => "shutting_down",
-        });
-        outcome
+    pub(crate) fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Committed, ProposeError>> {
+        Box::pin(async move {
+            let outcome = self
+                .propose_until(command, Instant::now() + self.context.request_timeout())
+                .await;
+            metrics::proposal(match &outcome {
+                Ok(_) => "committed",
+                Err(ProposeError::NoLeader { .. }) => "no_leader",
+                Err(ProposeError::Unconfirmed { .. }) => "unconfirmed",
+                Err(ProposeError::DiskFull { .. }) => "disk_full",
+                Err(ProposeError::TooLarge { .. }) => "too_large",
+                Err(ProposeError::StoreFailed { .. }) => "store_failed",
+                Err(ProposeError::ShuttingDown) => "shutting_down",
+            });
+            outcome
+        })
     }
 
     async fn propose_until(&self, command: &Command, deadline: Instant) -> Result<Committed, ProposeError> {

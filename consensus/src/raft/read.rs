@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use guideway_model::state::Applied;
 use guideway_model::{NodeId, State};
 use openraft::ReadPolicy;
@@ -59,19 +60,21 @@ pub(crate) enum ReadIndex {
 }
 
 /// A state that has every write acknowledged before the call.
-pub(crate) async fn linearizable(context: &Context, timeout: Duration) -> Result<Applied, ReadError> {
-    let outcome = linearizable_until(context, Instant::now() + timeout, timeout).await;
-    if let Ok(applied) = &outcome {
-        await_keys(context, &applied.state).await;
-    }
-    metrics::read(match &outcome {
-        Ok(_) => "served",
-        Err(ReadError::NoLeader { .. }) => "no_leader",
-        Err(ReadError::Behind { .. }) => "behind",
-        Err(ReadError::StoreFailed { .. }) => "store_failed",
-        Err(ReadError::ShuttingDown) => "shutting_down",
-    });
-    outcome
+pub(crate) fn linearizable(context: &Context, timeout: Duration) -> BoxFuture<'_, Result<Applied, ReadError>> {
+    Box::pin(async move {
+        let outcome = linearizable_until(context, Instant::now() + timeout, timeout).await;
+        if let Ok(applied) = &outcome {
+            await_keys(context, &applied.state).await;
+        }
+        metrics::read(match &outcome {
+            Ok(_) => "served",
+            Err(ReadError::NoLeader { .. }) => "no_leader",
+            Err(ReadError::Behind { .. }) => "behind",
+            Err(ReadError::StoreFailed { .. }) => "store_failed",
+            Err(ReadError::ShuttingDown) => "shutting_down",
+        });
+        outcome
+    })
 }
 
 /// Waits until this node has the key that encrypts the Secrets of a state. Only a node that missed a rotation has to,

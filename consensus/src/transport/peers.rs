@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -167,32 +168,35 @@ impl Peers {
         read_json(target, call, &reply)
     }
 
-    async fn call_raw(
-        &self,
-        target: &Target,
+    /// Boxed, so that it is compiled in this crate instead of the caller's.
+    fn call_raw<'a>(
+        &'a self,
+        target: &'a Target,
         call: Call,
         body: RequestBody,
         timeout: Duration,
-    ) -> Result<Bytes, CallError> {
-        let link = self.link(&target.address);
-        let mut sent = false;
-        let reply = tokio::time::timeout(timeout, self.exchange(&link, target, call, body, &mut sent)).await;
-        let reply = reply.unwrap_or_else(|_| {
-            let address = target.address.clone();
-            Err(if sent {
-                CallError::TimedOut {
-                    address,
-                    waited: timeout,
-                }
-            } else {
-                let problem = format!("connect timeout after {timeout:?}");
-                CallError::NotSent { address, problem }
-            })
-        });
-        if let Err(error) = &reply {
-            metrics::peer_error(call.name(), error.kind());
-        }
-        reply
+    ) -> BoxFuture<'a, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            let link = self.link(&target.address);
+            let mut sent = false;
+            let reply = tokio::time::timeout(timeout, self.exchange(&link, target, call, body, &mut sent)).await;
+            let reply = reply.unwrap_or_else(|_| {
+                let address = target.address.clone();
+                Err(if sent {
+                    CallError::TimedOut {
+                        address,
+                        waited: timeout,
+                    }
+                } else {
+                    let problem = format!("connect timeout after {timeout:?}");
+                    CallError::NotSent { address, problem }
+                })
+            });
+            if let Err(error) = &reply {
+                metrics::peer_error(call.name(), error.kind());
+            }
+            reply
+        })
     }
 
     async fn exchange(
