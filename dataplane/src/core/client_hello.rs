@@ -5,7 +5,7 @@
 //!
 //! rustls refuses a ClientHello that it could not answer: one without `signature_algorithms` (TLS 1.1 and older), or
 //! with a server name that is no DNS name. For Passthrough routes [`Hello::parse_leniently`] then looks for the name
-//! alone.
+//! alone. It is much cheaper, so it also goes first when a ClientHello arrives whole.
 
 mod lenient;
 
@@ -92,7 +92,8 @@ pub struct BadHello {
 /// Buffers a client's bytes until its ClientHello is complete.
 #[derive(Default)]
 pub struct HelloReader {
-    acceptor: Acceptor,
+    /// Created by the first read, which a Passthrough route seldom needs.
+    acceptor: Option<Box<Acceptor>>,
     bytes: Vec<u8>,
 }
 
@@ -107,14 +108,14 @@ impl fmt::Debug for HelloReader {
 impl HelloReader {
     /// Consumes more bytes; `None` means incomplete. Do not call again after a result or an error.
     pub fn read(&mut self, bytes: &[u8]) -> Result<Option<Greeting>, BadHello> {
-        let mut unread = bytes;
+        let (acceptor, mut unread) = (self.acceptor.get_or_insert_default(), bytes);
         while !unread.is_empty() {
             // Fails only when the parser's buffer is full.
-            let taken = self.acceptor.read_tls(&mut unread);
+            let taken = acceptor.read_tls(&mut unread);
             if taken.is_err() {
                 return Err(BadHello::too_long());
             }
-            match self.acceptor.accept() {
+            match acceptor.accept() {
                 Ok(None) => {}
                 Ok(Some(accepted)) => {
                     let unread = unread.len();

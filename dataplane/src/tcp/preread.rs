@@ -4,6 +4,7 @@
 //! name, a timeout or a missing endpoint gets a reset without an alert, as on other ports: the Gateway API conformance
 //! suite counts an alert as a response, and expects a FIN or a reset.
 
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::core::close_reason::CloseReason;
 use crate::core::session::{Event, Side};
 use crate::core::time::Micros;
 use crate::io::sockets;
-use crate::listener::sni_router::{SniRoute, Termination};
+use crate::listener::sni_router::{SniRoute, SniRouter, Termination};
 use crate::listener::{ListenerState, Selection};
 use crate::state::Shared;
 use crate::tcp::record::{Dial, Pending, Record};
@@ -80,7 +81,7 @@ impl Preread<'_> {
         loop {
             let record = &mut *self.record;
             let tls = record.tls.as_mut()?;
-            let Stage::Hello(_, reader) = &mut tls.stage else {
+            let Stage::Hello(router, reader) = &mut tls.stage else {
                 return None;
             };
             let scarce = self.transfer.shared.buffers.is_spent();
@@ -106,6 +107,12 @@ impl Preread<'_> {
                 Preamble::Failed(event) => return Some(event),
             }
             let buffered = reader.taken();
+            if buffered == 0
+                && let Some((hello, sni_route)) = find_passthrough(router, &scratch[..bytes])
+            {
+                let first = scratch[..bytes].to_vec();
+                return self.pass_hello(hello, &sni_route, first);
+            }
             match reader.read(&scratch[..bytes]) {
                 Ok(None) => self.transfer.shared.buffers.take(bytes),
                 Ok(Some(greeting)) => {
@@ -147,8 +154,7 @@ impl Preread<'_> {
 
     /// Handles a ClientHello that rustls cannot answer. A Passthrough route still gets it: its endpoint may be able to.
     fn pass_or_refuse(&mut self, bytes: Vec<u8>, bad: &BadHello) -> Option<Event> {
-        let tls = self.record.tls.as_mut()?;
-        let Stage::Hello(router, reader) = &tls.stage else {
+        let Stage::Hello(router, reader) = &self.record.tls.as_ref()?.stage else {
             return None;
         };
         let Some(hello) = Hello::parse_leniently(&bytes) else {
@@ -161,8 +167,13 @@ impl Preread<'_> {
             return self.refuse(bad.reason, &bad.alert);
         };
         self.transfer.shared.buffers.release(reader.taken());
-        tls.hello = Some(Arc::new(hello));
-        match self.route(&sni_route)? {
+        self.pass_hello(hello, &sni_route, bytes)
+    }
+
+    fn pass_hello(&mut self, hello: Hello, sni_route: &SniRoute, bytes: Vec<u8>) -> Option<Event> {
+        let tls = self.record.tls.as_mut()?;
+        (tls.hello, tls.since) = (Some(Arc::new(hello)), self.now);
+        match self.route(sni_route)? {
             Ok(()) => self.pass_through(bytes),
             Err(reason) => Some(refused(reason, false)),
         }
@@ -431,4 +442,12 @@ pub(super) fn refused(reason: CloseReason, told: bool) -> Event {
 fn alert(description: u8) -> [u8; 7] {
     let [kind, major, minor, high, low, level] = ALERT;
     [kind, major, minor, high, low, level, description]
+}
+
+/// The Passthrough route of a whole ClientHello. An IP address is left to rustls, for which it is no server name.
+fn find_passthrough(router: &Rc<SniRouter>, records: &[u8]) -> Option<(Hello, Rc<SniRoute>)> {
+    let hello = Hello::parse_leniently(records)?;
+    let name = hello.name.as_deref().filter(|name| name.parse::<IpAddr>().is_err())?;
+    let sni_route = router.newest().find_route(Some(name)).ok()?;
+    matches!(sni_route.termination, Termination::Endpoint).then_some((hello, sni_route))
 }

@@ -1,5 +1,6 @@
 //! Finds the server name in a ClientHello without judging the rest (RFC 8446, 4.1.2 and 5.1).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::{HELLO_BYTES, Hello, Version, hostname, is_of_tls13, join};
@@ -53,21 +54,29 @@ impl Hello {
 }
 
 /// The body of the ClientHello, which may span records.
-fn first_message(records: &[u8]) -> Option<Vec<u8>> {
+fn first_message(records: &[u8]) -> Option<Cow<'_, [u8]>> {
     let (mut records, mut joined) = (Reader(records), Vec::new());
     loop {
         let [HANDSHAKE_RECORD, 3, _] = records.take(3)? else {
             return None;
         };
-        joined.extend_from_slice(records.vector(2)?.0);
-        let mut message = Reader(&joined);
-        if message.take(1)? != [CLIENT_HELLO] {
-            return None;
+        let fragment = records.vector(2)?.0;
+        if joined.is_empty()
+            && let Some(body) = body_of(fragment)?
+        {
+            return Some(Cow::Borrowed(body));
         }
-        if let Some(body) = message.vector(3) {
-            return Some(body.0.to_vec());
+        joined.extend_from_slice(fragment);
+        if let Some(body) = body_of(&joined)? {
+            return Some(Cow::Owned(body.to_vec()));
         }
     }
+}
+
+/// `None` if the message is no ClientHello, and `Some(None)` if it is incomplete.
+fn body_of(message: &[u8]) -> Option<Option<&[u8]>> {
+    let mut message = Reader(message);
+    (message.take(1)? == [CLIENT_HELLO]).then(|| message.vector(3).map(|body| body.0))
 }
 
 /// The first name, less a port that some MQTT clients append. Only printable ASCII is a name, because it goes into
