@@ -132,6 +132,7 @@ GLOBAL int splice(struct __sk_buff *skb, u32 slot)
 	f->connect_us = (now_ns() - f->created) / 1000 + 1;
 	f->seen = coarse_now_ns();
 	set_flags(f, (ACTIVE | SEEN | KNOWN) << FROM_ENDPOINT);
+	mark_dirty(slot);
 	s->mapping = f->mapping;
 	replicate(skb);
 	return establish(slot);

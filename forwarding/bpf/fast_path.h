@@ -185,7 +185,8 @@ INLINE void count_data(const struct __sk_buff *skb, const struct scratch *s, str
 	if (bytes)
 		__sync_fetch_and_add(&f->bytes[direction], bytes);
 	__sync_fetch_and_add(&f->packets[direction], skb->gso_segs ?: 1);
-	note_activity(skb, f, direction, s->now);
+	if (note_activity(skb, f, direction, s->now))
+		mark_dirty(s->slot >> 1);
 }
 
 /* Turns the headers in `scratch.buffer` into those of an answer to `other`, and stores them. Returns 0 on success. */

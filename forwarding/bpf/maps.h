@@ -312,6 +312,8 @@ MAP(windows, MAP_HASH, u32, struct window, MAX_PEERS, BPF_F_NO_PREALLOC);
 
 /* The loader sets the sizes of the following maps. */
 MAP(flows, MAP_ARRAY, u32, struct flow, 1, BPF_F_MMAPABLE);
+/* One bit for each slot that the next sweep must read. User space clears them. */
+MAP(dirty_slots, MAP_ARRAY, u32, u64, 1, BPF_F_MMAPABLE);
 /* From the hash of a tuple to twice the flow's slot, plus the direction. */
 MAP(flow_index, MAP_HASH, u64, u32, 1, 0);
 MAP(listeners, MAP_HASH, struct key, struct listener, 1, BPF_F_NO_PREALLOC);

@@ -108,7 +108,7 @@ GLOBAL int note_assured(u32 slot)
 	if (!f)
 		return 0;
 	/* Another node has created it. */
-	u32 flags = set_flags(f, CHANGED);
+	u32 flags = note_change(f, slot, 0);
 	if (f->listener == SPARE || flags & UNLINKED)
 		return 0;
 	take(f->listener, FOR_HALF_OPEN, -1);

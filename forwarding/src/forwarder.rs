@@ -37,8 +37,9 @@ use crate::settings::{Cluster, Config};
 use crate::stream;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
-/// Every so many sweeps read every flow.
+/// Every so many sweeps read every flow; in a large table only as often as comes to `CENSUS_SLOTS` a sweep.
 const CENSUS_SWEEPS: u32 = 25;
+const CENSUS_SLOTS: u32 = 16_384;
 /// The shortest time between two rounds of events.
 const EVENT_INTERVAL: Duration = Duration::from_millis(10);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,6 +70,14 @@ pub struct Pull {
     pub request: Vec<u8>,
     peer: NodeId,
     asked: (u64, i64),
+}
+
+impl Pull {
+    fn new(engine: &Engine, peer: NodeId) -> Option<Pull> {
+        let (session, request) = engine.request(peer)?;
+        let asked = (session, now());
+        Some(Pull { request, peer, asked })
+    }
 }
 
 impl Forwarder {
@@ -331,14 +340,23 @@ impl Forwarder {
 
     /// The next request to a peer; `None` while the program is not loaded. One request to a peer may be under way at a time.
     pub fn pull(&self, peer: NodeId) -> Option<Pull> {
-        let (session, request) = self.shared.engine().request(peer)?;
-        let asked = (session, now());
-        Some(Pull { request, peer, asked })
+        Pull::new(&self.shared.engine(), peer)
+    }
+
+    /// [`Forwarder::pull`] for async tasks: also `None` if it would block.
+    pub fn try_pull(&self, peer: NodeId) -> Option<Pull> {
+        Pull::new(&*self.shared.engine.try_lock().ok()?, peer)
     }
 
     /// The response to a peer's request; `None` if that is malformed.
     pub fn answer(&self, request: &[u8]) -> Option<Vec<u8>> {
         self.shared.engine().answer(request)
+    }
+
+    /// [`Forwarder::answer`] for async tasks: also `None` if it would block, or has flows to read.
+    pub fn try_answer(&self, request: &[u8]) -> Option<Vec<u8>> {
+        let mut engine = self.shared.engine.try_lock().ok()?;
+        engine.is_up_to_date(request).then(|| engine.answer(request))?
     }
 
     /// Applies the response to a pull, or notes that there was none. Returns whether to pull again at once.
@@ -468,31 +486,37 @@ impl Shared {
     }
 
     fn run(&self, observer: &dyn Observer) {
-        let (mut next_sweep, mut sweeps) = (Instant::now(), 0_u32);
-        while self.pause(EVENT_INTERVAL) {
+        let (mut next_sweep, mut until_census) = (Instant::now(), CENSUS_SWEEPS);
+        let mut pause = Duration::ZERO;
+        while self.pause(pause) {
             self.with_reports(observer, Engine::handle_events);
             if Instant::now() >= next_sweep {
-                (next_sweep, sweeps) = (Instant::now() + SWEEP_INTERVAL, sweeps.wrapping_add(1));
+                (next_sweep, until_census) = (Instant::now() + SWEEP_INTERVAL, until_census - 1);
                 self.tick();
-                self.sweep(observer, Sweep::new(sweeps.is_multiple_of(CENSUS_SWEEPS)));
+                let slots = self.sweep(observer, Sweep::new(until_census == 0));
+                if until_census == 0 {
+                    until_census = CENSUS_SWEEPS.max(slots / CENSUS_SLOTS);
+                }
             }
             let events = (self.engine().running.as_ref())
                 .and_then(|running| running.kernel.events.as_fd().try_clone_to_owned().ok());
             let time = next_sweep.saturating_duration_since(Instant::now());
-            match events {
-                // An interrupted wait only makes the next round early.
-                Some(events) => drop(poll(
-                    &mut [PollFd::new(&events, PollFlags::IN)],
-                    Timespec::try_from(time).ok().as_ref(),
-                )),
-                None if !self.pause(time) => return,
-                None => {}
-            }
+            pause = events.map_or(time, |events| {
+                let timeout = Timespec::try_from(time).ok();
+                let has_timed_out = poll(&mut [PollFd::new(&events, PollFlags::IN)], timeout.as_ref()) == Ok(0);
+                // After a wait the pause would only cost a second wake-up. Without one it lets callers have the lock.
+                if has_timed_out && time >= EVENT_INTERVAL {
+                    Duration::ZERO
+                } else {
+                    EVENT_INTERVAL
+                }
+            });
         }
     }
 
-    /// With millions of flows a sweep outlasts the program's lease, so the periodic work goes on between its slices.
-    fn sweep(&self, observer: &dyn Observer, mut sweep: Sweep) {
+    /// With millions of flows a sweep outlasts the program's lease, so the periodic work goes on between its slices. Returns the
+    /// number of slots.
+    fn sweep(&self, observer: &dyn Observer, mut sweep: Sweep) -> u32 {
         let mut next_tick = Instant::now() + SWEEP_INTERVAL;
         while self.with_reports(observer, |engine| engine.sweep(&mut sweep)) {
             // The lock is not fair, and callers wait for it.
@@ -503,6 +527,7 @@ impl Shared {
                 next_tick = Instant::now() + SWEEP_INTERVAL;
             }
         }
+        sweep.slots()
     }
 
     fn tick(&self) {

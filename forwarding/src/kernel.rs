@@ -2,8 +2,10 @@
 
 mod attach;
 mod bans;
+mod dirty;
 mod hops;
 mod lookups;
+mod mapped;
 mod mirror;
 mod probe;
 mod routes;
@@ -24,6 +26,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 
 pub(crate) use self::attach::Attachments;
 use self::bans::BanTrie;
+pub(crate) use self::dirty::DirtySlots;
 use self::hops::Hops;
 pub(crate) use self::lookups::Lookups;
 pub(crate) use self::mirror::Mirror;
@@ -145,6 +148,7 @@ fn program_error(error: &ProgramError) -> String {
 pub(crate) struct Kernel {
     object: Ebpf,
     pub(crate) slots: Arc<Slots>,
+    pub(crate) dirty: Arc<DirtySlots>,
     pub(crate) config: Array<MapData, abi::Config>,
     pub(crate) sources: Array<MapData, abi::Sources>,
     pub(crate) local_endpoints: Array<MapData, abi::Sources>,
@@ -184,6 +188,7 @@ impl Kernel {
             .btf(None)
             .verifier_log_level(VerifierLogLevel::STATS)
             .map_max_entries("flows", slots)
+            .map_max_entries("dirty_slots", slots.div_ceil(DirtySlots::WORD))
             .map_max_entries("flow_index", 2 * slots)
             .map_max_entries("pins", slots)
             .map_max_entries("counts", slots)
@@ -202,12 +207,15 @@ impl Kernel {
             program(&mut object, name)?.load()?;
         }
         let mut take = |name| object.take_map(name).ok_or(LoadError::Missing(name));
-        let Map::Array(flows) = take("flows")? else {
-            return Err(LoadError::Missing("flows"));
+        let mut take_array = |name| match take(name)? {
+            Map::Array(array) => Ok(array.fd().as_fd().try_clone_to_owned()?),
+            _ => Err(LoadError::Missing(name)),
         };
-        let slots = Arc::new(Slots::map(flows.fd().as_fd().try_clone_to_owned()?)?);
+        let slots = Arc::new(Slots::map(take_array("flows")?)?);
+        let dirty = Arc::new(DirtySlots::map(take_array("dirty_slots")?)?);
         Ok(Kernel {
             slots: Arc::clone(&slots),
+            dirty: Arc::clone(&dirty),
             config: take(".data.config")?.try_into()?,
             sources: take("sources")?.try_into()?,
             local_endpoints: take("local_endpoints")?.try_into()?,
@@ -226,7 +234,7 @@ impl Kernel {
             allowances: Mirror::new(take("allowances")?)?,
             usages: Mirror::new(take("usages")?)?,
             cookie_keys: take("cookie_keys")?.try_into()?,
-            lookups: Arc::new(Lookups::new(slots, &mut take)?),
+            lookups: Arc::new(Lookups::new(slots, dirty, &mut take)?),
             events: take("events")?.try_into()?,
             oversized: take("oversized")?.try_into()?,
             traces: TraceMaps::new(take("trace_filters")?, take("trace_counts")?, take("trace_events")?)?,

@@ -7,6 +7,7 @@ mod bans;
 mod bed;
 mod cluster_limits;
 mod cookies;
+mod dirty_slots;
 mod fast_path;
 mod floods;
 mod handshake;

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use guideway_consensus::Consensus;
 use guideway_dataplane::{AcmeChallenges, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_forwarding::Forwarder;
@@ -196,6 +197,14 @@ impl DataPath {
         tokio::task::spawn_blocking(move || work(&forwarding.forwarder))
             .await
             .ok()
+    }
+
+    /// Answers a peer's request of the replication stream. An idle stream needs no blocking thread.
+    pub(crate) async fn answer_pull(&self, request: Bytes) -> Option<Vec<u8>> {
+        match self.forwarding.forwarder.try_answer(&request) {
+            None => (self.block_on_forwarder(move |forwarder| forwarder.answer(&request))).await?,
+            response => response,
+        }
     }
 
     /// Calls the data plane on a blocking thread; `None` once it has been released. Dropping the future does not

@@ -104,6 +104,7 @@ impl Running {
         let Some(cell) = self.kernel.slots.get(slot).filter(|_| !own.has(flag::CLOSED)) else {
             return;
         };
+        self.kernel.dirty.mark(slot);
         let tracked = Tracked::of(&mut self.tracked, slot);
         if remote.is_handed_over() && self.handovers.attach(slot, remote) {
             tracked.names = None;

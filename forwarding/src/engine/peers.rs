@@ -201,6 +201,19 @@ impl Engine {
         Some((running.session, stream::encode(&request, &[])))
     }
 
+    /// Whether the response to a request would have no flows.
+    pub(crate) fn is_up_to_date(&self, request: &[u8]) -> bool {
+        let (Some((request, _)), Some(running)) = (stream::decode::<Request>(request), &self.running) else {
+            return true;
+        };
+        let end = Cursor {
+            session: running.session,
+            snapshot: None,
+            position: running.log.end(),
+        };
+        !request.wants_flows || !running.has_table() || request.cursor == Some(end)
+    }
+
     pub(crate) fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
         let (request, _) = stream::decode::<Request>(request)?;
         let mut header = Header {

@@ -156,6 +156,7 @@ impl Handle {
         if let Some(cell) = self.lookups.slots.get(self.slot).filter(|_| self.flow().is_some()) {
             cell.seen.fetch_max(now(), Relaxed);
             cell.flags.fetch_or(flag::ACTIVE[FROM_CLIENT] | flags, Relaxed);
+            self.lookups.dirty.mark(self.slot);
         }
     }
 }

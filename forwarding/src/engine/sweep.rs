@@ -7,15 +7,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use super::services::Service;
-use super::tracked::{Tracked, state, tenths};
+use super::tracked::{Kind, Tracked, state, tenths};
 use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
-use crate::kernel::Slot;
+use crate::kernel::{DirtySlots, Slot};
 use crate::lifetime::{self, SECOND, Situation, Terms, Verdict};
 use crate::session::{Event, Failure, Reason};
 
 /// Slots that are swept under one lock.
-const SLICE: u32 = 4096;
+const SLICE: u32 = 64 * DirtySlots::WORD;
 /// An active flow is looked at this often, and an idle one at least at the longer interval.
 const ACTIVE_INTERVAL: i64 = SECOND;
 const IDLE_INTERVAL: i64 = 60 * SECOND;
@@ -31,7 +31,7 @@ const ACTIVE: u32 = flag::ACTIVE[FROM_CLIENT] | flag::ACTIVE[FROM_ENDPOINT];
 pub(crate) struct Sweep {
     next: u32,
     is_full: bool,
-    /// Carried, replica, closed, affinity.
+    /// By [`Kind`], without free slots.
     counts: [u32; 4],
     census: Option<Census>,
 }
@@ -53,6 +53,17 @@ impl Sweep {
         Sweep {
             census: takes_census.then(Census::default),
             ..Sweep::default()
+        }
+    }
+
+    /// The slots that have been passed.
+    pub(crate) fn slots(&self) -> u32 {
+        self.next
+    }
+
+    fn count(&mut self, kind: Kind) {
+        if let Some(count) = self.counts.get_mut(kind as usize) {
+            *count += 1;
         }
     }
 }
@@ -80,7 +91,7 @@ impl Engine {
         let (used, now) = (running.kernel.used_slots(), now());
         let mut operations = Vec::new();
         let end = used.min(sweep.next.saturating_add(SLICE));
-        for slot in sweep.next..end {
+        for slot in running.slots_to_read(sweep, end, now) {
             running.sweep_slot(inputs, slot, now, sweep, &mut operations);
         }
         running.operate(&mut operations);
@@ -141,30 +152,54 @@ impl Census {
 }
 
 impl Running {
+    /// The slots up to `end` that have changed or are due. The others are counted as what they were.
+    fn slots_to_read(&mut self, sweep: &mut Sweep, end: u32, now: i64) -> Vec<u32> {
+        let (reads_all, now, mut slots) = (sweep.is_full || sweep.census.is_some(), tenths(now), Vec::new());
+        if self.tracked.len() < end as usize {
+            self.tracked.resize_with(end as usize, Tracked::default);
+        }
+        for first in (sweep.next..end).step_by(DirtySlots::WORD as usize) {
+            let marks = self.kernel.dirty.take(first);
+            for (bit, slot) in (0..DirtySlots::WORD).zip(first..) {
+                let is_dirty = marks >> bit & 1 != 0;
+                let Some(tracked) = self.tracked.get(slot as usize).filter(|_| slot < end) else {
+                    // It has come into use since the slice began.
+                    if is_dirty {
+                        self.kernel.dirty.mark(slot);
+                    }
+                    continue;
+                };
+                let is_due = tracked.kind != Kind::Free && now >= tracked.due;
+                if reads_all || is_due || (is_dirty && !tracked.has(state::LINGERING)) {
+                    slots.push(slot);
+                } else {
+                    sweep.count(tracked.kind);
+                }
+            }
+        }
+        slots
+    }
+
     fn sweep_slot(&mut self, inputs: &Inputs, slot: u32, now: i64, sweep: &mut Sweep, operations: &mut Vec<Operation>) {
         let Some(cell) = self.kernel.slots.get(slot) else {
             return;
         };
         let tracked = Tracked::of(&mut self.tracked, slot);
         let is_due = tenths(now) >= tracked.due;
-        // With short connections most slots are like this, and reading one is a cache miss.
-        if tracked.has(state::LINGERING) && !is_due && !sweep.is_full && sweep.census.is_none() {
-            sweep.counts[2] += 1;
-            return;
-        }
         let flags = cell.flags.load(Relaxed);
         if flags & flag::USED == 0 {
             return;
         }
-        let kind = match tracked.names {
-            _ if flags & (flag::CLOSED | flag::UNLINKED) != 0 => 2,
+        let kind_of = |is_carried| if is_carried { Kind::Carried } else { Kind::Replica };
+        tracked.kind = match tracked.names {
+            _ if flags & (flag::CLOSED | flag::UNLINKED) != 0 => Kind::Closed,
             None if tracked.due != 0 && cell.read().is_quic() => {
-                usize::from(cell.carrier.load(Relaxed) != number(inputs.config.node))
+                kind_of(cell.carrier.load(Relaxed) == number(inputs.config.node))
             }
-            None if tracked.due != 0 => 3,
-            _ => usize::from(!tracked.has(state::OPEN)),
+            None if tracked.due != 0 => Kind::Affinity,
+            _ => kind_of(tracked.has(state::OPEN)),
         };
-        sweep.counts[kind] += 1;
+        sweep.count(tracked.kind);
         if let Some(census) = &mut sweep.census {
             census.add(&cell.read());
         }
@@ -197,6 +232,8 @@ impl Running {
             let end = lifetime::end_of_linger(&flow, self.is_crowded);
             return linger(tracked, slot, end, now, operations);
         }
+        // Its kind may change.
+        self.kernel.dirty.mark(slot);
         let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);
         let takes_over =
             is_live && flow.carrier != own && (before & flag::ACTIVE[FROM_CLIENT] != 0 || inputs.adopts(&flow));
@@ -404,6 +441,7 @@ impl Running {
         let flags = flag::CLOSED | if aborts { flag::ABORTED } else { 0 } | if has_expired { flag::EXPIRED } else { 0 };
         cell.seen.store(now(), Relaxed);
         cell.flags.fetch_or(flags | flag::CHANGED, Relaxed);
+        self.kernel.dirty.mark(slot);
         if !flow.has(flag::UNREPLICATED) {
             let flags = flow.flags | flags;
             self.log.push(now(), Flow { flags, ..*flow });
@@ -459,6 +497,7 @@ fn linger(tracked: &mut Tracked, slot: u32, end: i64, now: i64, operations: &mut
         operations.push(Operation::on(Code::Unlink, slot));
     }
     tracked.state |= state::LINGERING;
+    tracked.kind = Kind::Closed;
     tracked.due = tenths(end) + 1;
 }
 

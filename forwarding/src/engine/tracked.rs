@@ -25,6 +25,17 @@ pub(super) mod state {
     pub(crate) const UNASSURED: u8 = 128;
 }
 
+/// What a slot counts as in the gauge of flows, in the order of its labels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Kind {
+    Carried,
+    Replica,
+    Closed,
+    Affinity,
+    #[default]
+    Free,
+}
+
 /// The user-space state of one slot. Times are in tenths of a second, to keep it small.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tracked {
@@ -38,6 +49,8 @@ pub(crate) struct Tracked {
     /// The endpoint's port in the pool, which on a port range is not the flow's.
     pub(super) endpoint_port: u16,
     pub(super) state: u8,
+    /// As of the last time that the sweep read the slot.
+    pub(super) kind: Kind,
 }
 
 #[inline]

@@ -4,11 +4,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError};
 
-use super::{LoadError, Slots};
+use super::{DirtySlots, LoadError, Slots};
 use crate::abi::{Flow, LastSegment, QuicIds, Tuple};
 
 pub(crate) struct Lookups {
     pub(crate) slots: Arc<Slots>,
+    pub(crate) dirty: Arc<DirtySlots>,
     flow_index: HashMap<MapData, u64, u32>,
     last_segments: HashMap<MapData, Tuple, LastSegment>,
     recent_clients: Array<MapData, u64>,
@@ -19,10 +20,12 @@ pub(crate) struct Lookups {
 impl Lookups {
     pub(super) fn new(
         slots: Arc<Slots>,
+        dirty: Arc<DirtySlots>,
         mut take: impl FnMut(&'static str) -> Result<Map, LoadError>,
     ) -> Result<Lookups, LoadError> {
         Ok(Lookups {
             slots,
+            dirty,
             flow_index: take("flow_index")?.try_into()?,
             last_segments: take("last_segments")?.try_into()?,
             recent_clients: take("recent_clients")?.try_into()?,

@@ -1,15 +1,9 @@
 //! The flow table, mapped into this process. The program changes it at any time, so every field is atomic.
 
-use std::ffi::c_void;
-use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::ptr::{NonNull, null_mut};
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 
-use aya::maps::{MapData, MapType};
-use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
-
+use super::mapped::{Atomic, MappedArray};
 use crate::abi::Flow;
 
 /// A [`Flow`] in the table.
@@ -64,56 +58,8 @@ fn load<const N: usize>(words: &[AtomicU64; N]) -> [u64; N] {
     values
 }
 
-pub(crate) struct Slots {
-    map: OwnedFd,
-    start: NonNull<Slot>,
-    len: u32,
-}
+// SAFETY: it is `repr(C)`, and has only atomic integers.
+unsafe impl Atomic for Slot {}
 
-// SAFETY: the mapping belongs to no thread, and is only reached through atomics.
-unsafe impl Send for Slots {}
-// SAFETY: for the same reason.
-unsafe impl Sync for Slots {}
-
-impl Slots {
-    /// Maps a flow table; an in-place upgrade also maps that of the previous process.
-    pub(crate) fn map(map: OwnedFd) -> io::Result<Slots> {
-        let info = MapData::from_fd(map.try_clone()?).and_then(|map| map.info());
-        let info = info.map_err(io::Error::other)?;
-        if !matches!(info.map_type(), Ok(MapType::Array)) || info.value_size() as usize != size_of::<Slot>() {
-            return Err(io::Error::other("the BPF map is not a flow table of this version"));
-        }
-        let (len, access) = (info.max_entries(), ProtFlags::READ | ProtFlags::WRITE);
-        // SAFETY: a new mapping at an address that the kernel chooses overlaps nothing.
-        let start = unsafe { mmap(null_mut(), bytes(len), access, MapFlags::SHARED, &map, 0) }?;
-        let start = NonNull::new(start.cast()).ok_or_else(|| io::Error::other("mmap returned a null pointer"))?;
-        Ok(Slots { map, start, len })
-    }
-
-    pub(crate) fn len(&self) -> u32 {
-        self.len
-    }
-
-    pub(crate) fn get(&self, slot: u32) -> Option<&Slot> {
-        // SAFETY: the mapping is page-aligned, has `len` slots and lives as long as `self`. Any bit pattern is a valid slot.
-        let all = unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.len as usize) };
-        all.get(slot as usize)
-    }
-}
-
-impl AsFd for Slots {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.map.as_fd()
-    }
-}
-
-impl Drop for Slots {
-    fn drop(&mut self) {
-        // SAFETY: this is the mapping of `Slots::map`, and no reference into it outlives `self`.
-        let _unmapped = unsafe { munmap(self.start.as_ptr().cast::<c_void>(), bytes(self.len)) }.is_ok();
-    }
-}
-
-fn bytes(slots: u32) -> usize {
-    slots as usize * size_of::<Slot>()
-}
+/// A flow table; an in-place upgrade also maps that of the previous process.
+pub(crate) type Slots = MappedArray<Slot>;

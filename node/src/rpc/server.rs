@@ -65,10 +65,11 @@ impl RpcServer {
                 let Some(data_path) = server.data_path() else {
                     return Bytes::new();
                 };
-                let response = data_path
-                    .block_on_forwarder(move |forwarder| forwarder.answer(&request))
-                    .await;
-                return response.flatten().map(Bytes::from).unwrap_or_default();
+                return data_path
+                    .answer_pull(request)
+                    .await
+                    .map(Bytes::from)
+                    .unwrap_or_default();
             }
             if FlowReplicas::is_request(&request) {
                 let response = server.data_path().map(|path| path.flow_replicas().receive(&request));

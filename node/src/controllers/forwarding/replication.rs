@@ -40,9 +40,11 @@ pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
 async fn catch_up(consensus: &Consensus, forwarding: &Arc<Forwarding>, peer: NodeId) -> NodeId {
     loop {
         let own = Arc::clone(forwarding);
-        let Ok(Some(pull)) = spawn_blocking(move || own.forwarder.pull(peer)).await else {
-            return peer;
+        let pull = match own.forwarder.try_pull(peer) {
+            None => spawn_blocking(move || own.forwarder.pull(peer)).await.ok().flatten(),
+            pull => pull,
         };
+        let Some(pull) = pull else { return peer };
         let response = consensus
             .ask(peer, pull.request.clone().into(), PULL_TIMEOUT)
             .await
