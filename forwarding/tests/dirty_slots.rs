@@ -8,7 +8,7 @@ use crate::bed::frames::{IN, ends, syn, tcp};
 use crate::bed::{Node, client, until, vip};
 use crate::packets::serving;
 
-const FLOW_BYTES: usize = 176;
+const FLOW_BYTES: usize = 184;
 const FLAGS: std::ops::Range<usize> = 96..100;
 /// `ACTIVE` in both directions, and `CHANGED`.
 const UNVISITED: u32 = 3 | 1 << 17;
