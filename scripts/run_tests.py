@@ -194,7 +194,7 @@ def main() -> int:
     parser.add_argument("--filter", default="", metavar="REGEX", help="only tests whose 'crate/target name' matches")
     parser.add_argument("--length", choices=["short", "long"], help="without, or only, the tests in long-tests.txt")
     # With more, the idle nodes of clusters that wait for a core take most of the CPU time.
-    parser.add_argument("--jobs", type=int, default=3 * CORES // 2, help="waiting tests at a time (default: 1.5 per core)")
+    parser.add_argument("--jobs", type=int, default=3 * CORES // 2, help="waiting tests at a time: 1.5 per core")
     parser.add_argument("--times", type=Path, metavar="FILE", help="write the wall and CPU seconds of every test")
     arguments = parser.parse_args()
     if arguments.list:
