@@ -101,14 +101,14 @@ def discover(artifacts: Path) -> Iterator[Test]:
 
 
 def long_tests(known: list[Test]) -> set[str]:
-    """The tests in long-tests.txt. Exits if it names one that does not exist, or relies on one that is long too."""
-    names = {test.name for test in known if test.crate.name == "chaos-tests"}
+    """The names in long-tests.txt. Exits if it has one that does not exist, or relies on one that is long too."""
+    names = {test.name for test in known}
     lines = LONG_TESTS.read_text().splitlines()
     listed = {line for line in lines if line and not line.startswith("#")}
     covering = {name for line in lines if line.startswith("#") for name in re.findall(r"\w+(?:::\w+)+", line)}
     if wrong := (listed | covering) - names | listed & covering:
         sys.exit(f"{LONG_TESTS}: these tests do not exist, or are both long and short: {', '.join(sorted(wrong))}")
-    return {f"chaos-tests/promises {name}" for name in listed}
+    return listed
 
 
 class Runner:
@@ -209,7 +209,7 @@ def main() -> int:
     tests = [test for test in matching if not needs_any(test.source, arguments.without)]
     if arguments.length:
         long = long_tests(known)
-        tests = [test for test in tests if (str(test) in long) == (arguments.length == "long")]
+        tests = [test for test in tests if (test.name in long) == (arguments.length == "long")]
     results = run_all(tests, arguments.jobs)
     if arguments.times:
         slowest = sorted(results, key=lambda result: -result.seconds)

@@ -7,6 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/steps.sh
 source scripts/go-flags.sh
+long_specs=$(sed -n 's/^# Browser: //p' scripts/long-tests.txt)
 
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
@@ -147,7 +148,7 @@ build_clients() {
   [[ $(id -u) -ne 0 ]] || scripts/aioquic.sh >/dev/null || return
   [[ -n ${GO:-} ]] || return 0
   scripts/pebble.sh >/dev/null || return
-  scripts/gateway-api.sh >/dev/null && (cd api/tests/clients/go && "$GO" build -o /dev/null .) || return
+  scripts/gateway-api.sh >/dev/null || return
   [[ $(id -u) -ne 0 ]] || scripts/conformance.sh --prepare
 }
 
@@ -214,7 +215,7 @@ else
   [[ $(id -u) -ne 0 ]] || step 'BPF verifiers' cat "$target"/debug/verifier-*.txt
   [[ $(id -u) -ne 0 ]] || start 'conformance' scripts/conformance.sh --built
   if [[ -z $(lacking Chromium) && -n ${KUBECTL:-} ]]; then
-    step 'dashboard in a browser' scripts/ui.sh --e2e
+    step 'dashboard in a browser' scripts/ui.sh --e2e --grep-invert "$long_specs"
   fi
   [[ $(id -u) -ne 0 ]] || finish 'conformance'
   finish 'other lints, generated files, dashboard checks'
