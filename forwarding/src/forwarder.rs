@@ -37,7 +37,7 @@ use crate::settings::{Cluster, Config};
 use crate::stream;
 
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
-/// Every so many sweeps read every flow; in a large table only as often as comes to `CENSUS_SLOTS` a sweep.
+/// The minimum number of sweeps between two full scans. A large table waits one sweep for every `CENSUS_SLOTS` slots.
 const CENSUS_SWEEPS: u32 = 25;
 const CENSUS_SLOTS: u32 = 16_384;
 /// The shortest time between two rounds of events.

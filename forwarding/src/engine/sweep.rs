@@ -56,7 +56,7 @@ impl Sweep {
         }
     }
 
-    /// The slots that have been passed.
+    /// The number of slots swept so far.
     pub(crate) fn slots(&self) -> u32 {
         self.next
     }
@@ -152,7 +152,7 @@ impl Census {
 }
 
 impl Running {
-    /// The slots up to `end` that have changed or are due. The others are counted as what they were.
+    /// The slots up to `end` that have changed or are due. The others are counted by their cached [`Kind`].
     fn slots_to_read(&mut self, sweep: &mut Sweep, end: u32, now: i64) -> Vec<u32> {
         let (reads_all, now, mut slots) = (sweep.is_full || sweep.census.is_some(), tenths(now), Vec::new());
         if self.tracked.len() < end as usize {
@@ -232,7 +232,7 @@ impl Running {
             let end = lifetime::end_of_linger(&flow, self.is_crowded);
             return linger(tracked, slot, end, now, operations);
         }
-        // Its kind may change.
+        // The visit may change the cached `Kind`, so the next sweep must recompute it.
         self.kernel.dirty.mark(slot);
         let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);
         let takes_over =

@@ -25,7 +25,7 @@ pub(super) mod state {
     pub(crate) const UNASSURED: u8 = 128;
 }
 
-/// What a slot counts as in the gauge of flows, in the order of its labels.
+/// A slot's `state` label in `guideway_forwarding_flows`, in the order of that gauge's labels. Free slots are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Kind {
     Carried,

@@ -1,6 +1,7 @@
 //! The bitmap of the slots that the next sweep must read. Reading all of them would cost a cache miss for every idle flow.
 //!
-//! Whoever changes a slot marks it: afterwards, or under the forwarder's lock. The sweep clears a mark before it reads the slot.
+//! The BPF program and the QUIC workers set a slot's dirty bit after writing the slot. The engine may set it first, because it holds the
+//! forwarder's lock. The sweep clears the bit before it reads the slot.
 
 use std::io;
 use std::os::fd::OwnedFd;
