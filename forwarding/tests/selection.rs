@@ -15,7 +15,7 @@ use crate::bed::frames::{IN, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, SEED, client, mode, plan, pool, socket, vip};
 use crate::packets::connect;
 
-const STICKY: AffinityKind = AffinityKind::ClientIp {
+pub(crate) const STICKY: AffinityKind = AffinityKind::ClientIp {
     v4_prefix: 27,
     v6_prefix: 123,
     timeout: Duration::from_secs(600),
