@@ -16,7 +16,7 @@ use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::servers::BULK;
 use guideway_chaos_tests::lab::site::{FAMILIES, Site, Topology};
 use guideway_chaos_tests::lab::{Layout, Setup};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::forwarding_survival::database::Database;
 
@@ -39,7 +39,16 @@ struct GuestSite {
 impl GuestSite {
     fn start(machine: Machine, driver: &'static str, wiring: Wiring, layout: Layout) -> GuestSite {
         let mut site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout.for_guest());
-        let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, mode));
+        let route = |protocol, mode| {
+            let mut route = Route::new(&site, protocol, mode);
+            if protocol == "UDP" {
+                // The flows of a `Load` are idle during an upgrade, which under emulation outlasts the default.
+                route.policy = json!({"udp": {"idleTimeout": "10m"}});
+            }
+            route.serve(&site);
+            route
+        };
+        let routes = |mode| ["TCP", "UDP"].map(|protocol| route(protocol, mode));
         let (proxied, forwarded) = (
             routes(Mode::Proxy).into(),
             Mode::FORWARDED.into_iter().flat_map(routes).collect(),
