@@ -104,6 +104,8 @@ struct Mailbox {
     stopping: bool,
     /// Another process renews the leases, so they stay when this one stops.
     detached: bool,
+    /// Whether the heartbeat thread has yet to finish a round with the old process's addresses.
+    is_resuming: bool,
     /// Where the heartbeat thread is asked to send its state.
     export: Option<SyncSender<io::Result<Handover>>>,
     /// From the heartbeat thread: the leases that it wants, each with the time until which it may be added or renewed.
@@ -130,6 +132,7 @@ struct Shared {
     mailbox: Mutex<Mailbox>,
     wake_leases: Condvar,
     wake_heartbeats: OwnedFd,
+    resumed: Condvar,
 }
 
 impl Shared {
@@ -170,7 +173,9 @@ impl Announcer {
     ) -> io::Result<Announcer> {
         let installed = inherited.as_ref().map(|handover| handover.state.installed.clone());
         let installed = installed.unwrap_or_default();
+        let has_links = (inherited.as_ref()).is_some_and(|handover| !handover.state.links.is_empty());
         let mailbox = Mailbox {
+            is_resuming: has_links || !installed.is_empty(),
             wanted: installed.iter().map(|lease| (*lease, None)).collect(),
             kernel: Arc::new(Kernel {
                 installed,
@@ -182,6 +187,7 @@ impl Announcer {
             mailbox: Mutex::new(mailbox),
             wake_leases: Condvar::new(),
             wake_heartbeats: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+            resumed: Condvar::new(),
         });
         let mut announcer = Announcer {
             shared: Arc::clone(&shared),
@@ -239,6 +245,14 @@ impl Announcer {
         self.shared.mailbox().export = Some(reply);
         self.shared.wake_heartbeats();
         answer.recv_timeout(EXPORT_TIMEOUT).map_err(io::Error::other)?
+    }
+
+    /// Blocks until this announcer has sent its first heartbeats for the addresses that it inherited, which needs
+    /// [`Announcer::configure`] first. The old one must not [detach](Announcer::detach) sooner. Returns false on timeout.
+    pub fn wait_until_resumed(&self, timeout: Duration) -> bool {
+        let (mailbox, resumed) = (self.shared.mailbox(), &self.shared.resumed);
+        let waited = resumed.wait_timeout_while(mailbox, timeout, |mailbox| mailbox.is_resuming);
+        !waited.unwrap_or_else(PoisonError::into_inner).0.is_resuming
     }
 
     /// Stops heartbeats and renewals, and leaves the addresses on their interfaces for the next process. Does not block.

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use guideway_model::floating::Assignment;
 use guideway_model::meta::UnixMillis;
@@ -24,7 +24,10 @@ const KEPT_OF_A_PLAN: usize = 128;
 
 fn main() -> ExitCode {
     if let Ok(fault) = std::env::var("GUIDEWAY_UPGRADE_FAULT") {
-        return cli::main_with(Arc::new(UpgradeFault(fault)));
+        return match fault.as_str() {
+            "late-addresses" => cli::main_with(Arc::new(LateAddresses(Once::new()))),
+            _ => cli::main_with(Arc::new(UpgradeFault(fault))),
+        };
     }
     let part: Arc<dyn Parts> = match std::env::var("GUIDEWAY_FAULTY_PART").as_deref() {
         Ok("pins-off") => Arc::new(PinsOff),
@@ -60,6 +63,17 @@ impl Parts for UpgradeFault {
                 .status()
                 .ok();
         }
+    }
+}
+
+/// The announcer gets its addresses ten heartbeat intervals late, as on a busy host.
+struct LateAddresses(Once);
+
+impl Parts for LateAddresses {
+    #[expect(clippy::disallowed_methods, reason = "the delay is the injected fault")]
+    fn assignments(&self, assignments: Vec<Assignment>) -> Vec<Assignment> {
+        self.0.call_once(|| std::thread::sleep(Duration::from_secs(1)));
+        assignments
     }
 }
 

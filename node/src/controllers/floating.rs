@@ -37,6 +37,9 @@ const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
 /// How much longer it serves an address until the new owner's hook has succeeded. `TimeoutStopSec` of the unit must cover it.
 const PROVIDER_DEADLINE: Duration = Duration::from_secs(60);
 
+/// How long the new process of an upgrade waits for its first heartbeats. The old one waits 6 s for the confirmation.
+const RESUME_DEADLINE: Duration = Duration::from_secs(4);
+
 /// The floating addresses of a running node. Dropping the last reference to its announcer releases them.
 pub(crate) struct Floating {
     announcer: Arc<Announcer>,
@@ -114,6 +117,15 @@ impl Floating {
 
     pub(crate) fn announcer(&self) -> &Announcer {
         &self.announcer
+    }
+
+    /// After an upgrade, waits until this process sends the heartbeats and renews the leases.
+    pub(crate) async fn wait_until_resumed(&self) {
+        let announcer = Arc::clone(&self.announcer);
+        let resumed = tokio::task::spawn_blocking(move || announcer.wait_until_resumed(RESUME_DEADLINE));
+        if !resumed.await.unwrap_or(false) {
+            tracing::warn!("the new process has sent no heartbeat yet, so its floating addresses may fail over");
+        }
     }
 
     /// Hands the addresses to other nodes, and resets the connections that cannot go on. The tasks must still run.

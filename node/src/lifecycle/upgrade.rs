@@ -15,7 +15,8 @@
 //! ```
 //!
 //! Until `Commit` is written, any failure makes the old process kill the new one, resume traffic and reopen its store.
-//! Until then it also answers the leader's pings and keeps the floating addresses.
+//! Until then it also answers the leader's pings. It keeps the floating addresses until `Serving`, which follows the new
+//! process's first heartbeats.
 //!
 //! Both sides block the main thread, which runs nothing but [`run`](super::run). Every wait of the old process has a
 //! timeout, which a busy new process extends unless traffic is paused.

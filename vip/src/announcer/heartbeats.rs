@@ -353,6 +353,9 @@ impl Heartbeats {
         }
         mailbox.wanted = wanted;
         mailbox.needs_witnesses |= needs_witnesses;
+        if std::mem::take(&mut mailbox.is_resuming) {
+            self.shared.resumed.notify_all();
+        }
     }
 
     fn view(&self) -> View {

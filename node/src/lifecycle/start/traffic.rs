@@ -69,12 +69,17 @@ pub(super) async fn start(
     // Before the controllers start: they would report that the node needs no pins and has no sessions.
     import.adopt();
     startup.serving.send_replace(true);
-    predecessor.confirm();
     let labels = predecessor
         .sections
         .take(FORWARDING_LABELS)
         .map(|section| section.payload);
-    activate_forwarding(&planes.data_path, &floating, labels.unwrap_or_default()).await?;
+    let activated = activate_forwarding(&planes.data_path, &floating, labels.unwrap_or_default());
+    let confirmed = async {
+        // The confirmation ends the old process's heartbeats.
+        floating.wait_until_resumed().await;
+        predecessor.confirm();
+    };
+    tokio::join!(activated, confirmed).0?;
     Ok(Traffic {
         floating,
         loops,

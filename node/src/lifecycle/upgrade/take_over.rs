@@ -170,7 +170,7 @@ impl<'a> Predecessor<'a> {
         Ok(floating)
     }
 
-    /// Lets the old process close its copies of the sockets.
+    /// Lets the old process stop its heartbeats and close its copies of the sockets.
     pub(in crate::lifecycle) fn confirm(&self) {
         if let Err(error) = self.channel.send(&Message::Serving) {
             tracing::warn!(%error, "the old process ended before the upgrade was confirmed");
