@@ -241,7 +241,7 @@ impl Segment {
 
     /// Decides. Call it after every input, and at least once per [`Segment::tick`].
     pub fn step(&mut self, now: Duration) -> Actions {
-        self.notice_pause(now);
+        self.notice_pause(now, |_| false);
         let leaving = self.leaving(now);
         let context = Context {
             node: self.node,
@@ -339,8 +339,8 @@ impl Segment {
         (self.addresses.iter()).map(move |(ip, address)| (*ip, address.report(unheard.clone(), now)))
     }
 
-    /// Silence during this node's own pause says nothing about its peers.
-    fn notice_pause(&mut self, now: Duration) {
+    /// Silence during this node's own pause says nothing about its peers. `was_renewed` tells the leases that another process kept meanwhile.
+    fn notice_pause(&mut self, now: Duration, was_renewed: impl Fn(IpAddr) -> bool) {
         let (pause, timeout) = (now.saturating_sub(self.stepped), timeout(self.interval));
         self.stepped = now;
         if pause > 2 * self.interval {
@@ -350,7 +350,8 @@ impl Segment {
             self.doubting_until = now + timeout;
         }
         if pause >= LEASE - RENEWAL {
-            self.addresses.values_mut().for_each(Address::expire);
+            let expired = self.addresses.iter_mut().filter(|(ip, _)| !was_renewed(**ip));
+            expired.for_each(|(_, address)| address.expire());
         }
     }
 

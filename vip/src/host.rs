@@ -56,6 +56,8 @@ pub(crate) struct Host {
     pub(crate) interfaces: Vec<Interface>,
     /// The addresses that something else has configured.
     pub(crate) addresses: Vec<InterfaceAddress>,
+    /// The floating addresses that are on an interface.
+    pub(crate) leases: BTreeSet<IpAddr>,
     /// The name of the VRF of each interface that is in one.
     vrfs: BTreeMap<u32, String>,
 }
@@ -63,8 +65,7 @@ pub(crate) struct Host {
 impl Host {
     /// `named` has the interfaces that pools name.
     pub(crate) fn scan(netlink: &Netlink, named: &BTreeSet<String>) -> io::Result<Host> {
-        let mut addresses = netlink.addresses()?;
-        addresses.retain(|address| !address.is_lease);
+        let (leases, addresses): (Vec<_>, Vec<_>) = netlink.addresses()?.into_iter().partition(|own| own.is_lease);
         let mut may_have_vrf = false;
         let interfaces = nix::ifaddrs::getifaddrs()?.filter_map(|entry| {
             may_have_vrf |= entry
@@ -91,6 +92,7 @@ impl Host {
         Ok(Host {
             interfaces: interfaces.collect(),
             addresses,
+            leases: leases.iter().map(|lease| lease.address).collect(),
             vrfs: if may_have_vrf { vrfs(netlink)? } else { BTreeMap::new() },
         })
     }

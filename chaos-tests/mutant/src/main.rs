@@ -66,13 +66,13 @@ impl Parts for UpgradeFault {
     }
 }
 
-/// The announcer gets its addresses ten heartbeat intervals late, as on a busy host.
+/// The announcer gets its addresses so late that, without the old process, peers would take over and leases might expire.
 struct LateAddresses(Once);
 
 impl Parts for LateAddresses {
     #[expect(clippy::disallowed_methods, reason = "the delay is the injected fault")]
     fn assignments(&self, assignments: Vec<Assignment>) -> Vec<Assignment> {
-        self.0.call_once(|| std::thread::sleep(Duration::from_secs(1)));
+        self.0.call_once(|| std::thread::sleep(Duration::from_millis(1600)));
         assignments
     }
 }

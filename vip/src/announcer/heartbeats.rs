@@ -152,7 +152,7 @@ impl Heartbeats {
         if self.kernel.host.is_some()
             && let Some(handover) = self.inherited.take()
         {
-            self.restore(handover);
+            self.restore(handover, now);
         }
         for link in self.links.values_mut() {
             link.core.set_membership(&self.settings.membership);
@@ -202,18 +202,19 @@ impl Heartbeats {
         Ok(Handover { state, sockets })
     }
 
-    fn restore(&mut self, handover: Handover) {
+    fn restore(&mut self, handover: Handover, now: Duration) {
+        let is_on_interface = |address| matches!(&self.kernel.host, Some(Ok(host)) if host.leases.contains(&address));
         let mut sockets = handover.sockets.into_iter();
         for saved in handover.state.links {
             let socket = if saved.has_socket { sockets.next() } else { None };
             if let Some(routed) = self.routed.as_mut().filter(|_| saved.key == ROUTED) {
-                routed.core.restore(saved.core);
+                routed.core.restore(saved.core, now, is_on_interface);
                 continue;
             }
             let Some(link) = self.links.get_mut(&saved.key) else {
                 continue;
             };
-            link.core.restore(saved.core);
+            link.core.restore(saved.core, now, is_on_interface);
             if let Some(socket) = socket {
                 link.inherit_socket(socket, &self.config);
             }

@@ -1,5 +1,5 @@
 //! A segment's state, for the next process of an in-place upgrade. That process continues the same clock, so the time between
-//! snapshot and restore counts as a pause of the node.
+//! snapshot and restore counts as a pause of the node, except that the old process goes on renewing the leases.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -34,8 +34,8 @@ impl Segment {
         }
     }
 
-    /// Call it on a new segment, after [`Segment::set_addresses`].
-    pub(crate) fn restore(&mut self, snapshot: Snapshot) {
+    /// Call it on a new segment, after [`Segment::set_addresses`]. `is_on_interface` must come from a fresh scan.
+    pub(crate) fn restore(&mut self, snapshot: Snapshot, now: Duration, is_on_interface: impl Fn(IpAddr) -> bool) {
         for (ip, saved) in snapshot.addresses {
             if let Some(address) = self.addresses.get_mut(&ip) {
                 address.restore(saved, snapshot.stepped);
@@ -44,5 +44,6 @@ impl Segment {
         (self.peers, self.witness) = (snapshot.peers, snapshot.witness);
         (self.started, self.stepped) = (snapshot.started, snapshot.stepped);
         self.doubting_until = snapshot.doubting_until;
+        self.notice_pause(now, is_on_interface);
     }
 }

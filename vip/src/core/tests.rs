@@ -1,4 +1,4 @@
-//! The ARP rate and planned moves of three nodes on a perfect segment. The simulation crate tests ownership.
+//! The ARP rate, planned moves and upgrades of three nodes on a perfect segment. The simulation crate tests ownership.
 
 use guideway_plan::resource::Announce;
 
@@ -109,4 +109,23 @@ fn planned_move_waits_for_its_target() {
         let holders: Vec<usize> = (0..3).filter(|node| nodes[*node].leases().count() == 1).collect();
         assert_eq!(holders, [holder], "{of_owner:?} {of_target:?}");
     }
+}
+
+#[test]
+fn slow_upgrade_keeps_only_the_addresses_that_are_still_on_the_interface() {
+    let mut nodes = [1, 2, 3].map(|node| start(node, 2));
+    let mut now = Duration::ZERO;
+    for node in (0..3).cycle().take(900) {
+        now += TICK / 3;
+        if let Some(heartbeat) = nodes[node].step(now).heartbeat {
+            nodes.iter_mut().for_each(|peer| peer.receive(&heartbeat, now));
+        }
+    }
+    assert_eq!(nodes[0].leases().count(), 2);
+
+    let (mut upgraded, renewed, later) = (start(1, 2), assignment(0).address, now + 2 * LEASE);
+    upgraded.restore(nodes[0].snapshot(), later, |address| address == renewed);
+    upgraded.step(later);
+    assert_eq!(upgraded.leases().collect::<Vec<_>>(), [renewed]);
+    assert_eq!(upgraded.renewable_until(), None, "it listens for another owner first");
 }
