@@ -109,6 +109,8 @@ fn bridge_with_jumbo_frames_and_a_lossy_link() {
     let site = &lab.site;
     site.lab
         .must(GUEST, "ip link set eno1 mtu 9000; ip link set br0 mtu 9000");
+    // While a root qdisc is replaced all frames are dropped, which under load can last long enough for a failover.
+    site.lab.must(GUEST, "tc qdisc add dev eno1 root netem");
     site.lab
         .boxes()
         .on_switch("for port in $(ls /sys/class/net/switch/brif); do ip link set $port mtu 9000; done");
@@ -129,7 +131,7 @@ fn bridge_with_jumbo_frames_and_a_lossy_link() {
     assert_survives(&lab, "delay, loss and reordering", || {
         site.lab.must(
             GUEST,
-            "tc qdisc add dev eno1 root netem delay 10ms 5ms loss 2% reorder 20%",
+            "tc qdisc change dev eno1 root netem delay 10ms 5ms loss 2% reorder 20%",
         );
         wait::until("netem has dropped packets", || {
             site.lab
