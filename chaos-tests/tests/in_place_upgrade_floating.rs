@@ -3,6 +3,7 @@
 //! Needs root, which makes network namespaces, and systemd, and the tools: ip.
 
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
 
 use guideway_chaos_tests::in_place::Current;
 use guideway_chaos_tests::lab::traffic::{self, Flows, Servers};
@@ -13,34 +14,77 @@ use serde_json::json;
 /// Heartbeats of both address families, 100 ms apart, that cover two leases.
 const HEARTBEATS: f64 = 80.0;
 
+/// The same for 1.6 s. Without the old process, peers would take over and leases might expire.
+const DELAY_HEARTBEATS: f64 = 32.0;
+
 #[test]
 fn upgrades_move_no_floating_address() {
     let lab = Lab::start(&Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" ")));
-    assert_no_address_moves(&lab, "upgrade", |pid| {
+    assert_no_address_moves(&lab, |node| {
+        let (process, pid) = upgrade(&lab, node, "");
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
         assert!(
             status.contains("Uid:\t65534") && status.contains("Seccomp:\t2"),
             "{status}"
         );
+        process
     });
 }
 
 #[test]
-fn old_process_sends_heartbeats_until_the_new_one_does() {
+fn old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats() {
     let lab = Lab::start(&Setup::Plain);
-    let script = lab.boxes().folder(1).join("slow");
+    let [script, socket] = ["slow", "hold.sock"].map(|name| lab.boxes().folder(1).join(name));
+    let listener = UnixListener::bind(&socket).expect("a new socket");
+    listener.set_nonblocking(true).expect("a socket option");
     let mutant = binary::mutant();
     let line = format!(
-        "GUIDEWAY_UPGRADE_FAULT=late-addresses exec '{}' \"$@\"",
+        "GUIDEWAY_HOLD_ADDRESSES='{}' exec '{}' \"$@\"",
+        socket.display(),
         mutant.display()
     );
     std::fs::write(&script, format!("#!/bin/sh\n{line}\n")).expect("written");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("chmod");
-    assert_no_address_moves(&lab, &format!("upgrade --binary {}", script.display()), |_| {});
+    let delay = |peer| {
+        let _held = wait::until("the new process", || {
+            listener.accept().map_err(|error| error.to_string())
+        });
+        let goal = wait::until("the peer's metrics", || heartbeats(&lab, peer)) + DELAY_HEARTBEATS;
+        wait::until("the peer's heartbeats", || {
+            let sent = heartbeats(&lab, peer)?;
+            (sent >= goal).then_some(()).ok_or(format!("{sent} heartbeats"))
+        });
+    };
+    assert_no_address_moves(&lab, |node| {
+        std::thread::scope(|scope| {
+            scope.spawn(|| delay(node % 3 + 1));
+            upgrade(&lab, node, &format!("--binary {}", script.display())).0
+        })
+    });
 }
 
-/// Upgrades every node with `command`, and calls `check` with each new PID.
-fn assert_no_address_moves(lab: &Lab, command: &str, check: impl Fn(u32)) {
+/// Returns the new process and its PID.
+fn upgrade(lab: &Lab, node: u8, options: &str) -> (Current, u32) {
+    let output = lab.guideway(node, &format!("upgrade {options}"));
+    let mut process = Current::default();
+    let pid = process.follow(&output.unwrap_or_else(|failure| panic!("{failure}\n{}", lab.output())));
+    (process, pid)
+}
+
+fn metrics(lab: &Lab, node: u8) -> Result<String, String> {
+    Ok(lab.api(node).get("/metrics").map_err(|error| error.to_string())?.text())
+}
+
+fn heartbeats(lab: &Lab, node: u8) -> Result<f64, String> {
+    let page = metrics(lab, node)?;
+    Ok(samples::sum(
+        &page,
+        "guideway_vip_heartbeats_total",
+        &[("result", "sent")],
+    ))
+}
+
+fn assert_no_address_moves(lab: &Lab, upgrade_node: impl Fn(u8) -> Current) {
     lab.add_pool();
     let servers = Servers::start(lab);
     let requested = json!([{"type": "IPAddress"}, {"type": "NamedAddress", "value": "public"}]);
@@ -51,22 +95,18 @@ fn assert_no_address_moves(lab: &Lab, command: &str, check: impl Fn(u32)) {
     let mut sessions = addresses.map(|address| traffic::connect(lab, address));
     let mut flows = addresses.map(|address| Flows::open(lab, address, 10));
 
-    let mut processes = Vec::new();
-    for node in NODES {
-        let output = lab.guideway(node, command);
-        let mut process = Current::default();
-        let pid = process.follow(&output.unwrap_or_else(|failure| panic!("{failure}\n{}", lab.output())));
-        processes.push(process);
-        check(pid);
-    }
+    let _processes = NODES.map(upgrade_node);
     for node in NODES {
         let page = wait::until("the old leases would have expired", || {
             for (address, (owner, _)) in addresses.iter().zip(&before) {
                 assert_eq!(lab.holders(*address), [*owner], "{}", lab.output());
             }
-            let page = lab.api(node).get("/metrics").map_err(|error| error.to_string())?.text();
-            let sent = samples::sum(&page, "guideway_vip_heartbeats_total", &[("result", "sent")]);
-            (sent >= HEARTBEATS).then_some(page).ok_or(format!("{sent} heartbeats"))
+            let sent = heartbeats(lab, node)?;
+            if sent >= HEARTBEATS {
+                metrics(lab, node)
+            } else {
+                Err(format!("{sent} heartbeats"))
+            }
         });
         assert_eq!(
             samples::sum(&page, "guideway_vip_moves_total", &[]),

@@ -2,11 +2,12 @@
 #![forbid(unsafe_code)]
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::{Arc, Mutex, Once, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use guideway_model::floating::Assignment;
 use guideway_model::meta::UnixMillis;
@@ -24,10 +25,10 @@ const KEPT_OF_A_PLAN: usize = 128;
 
 fn main() -> ExitCode {
     if let Ok(fault) = std::env::var("GUIDEWAY_UPGRADE_FAULT") {
-        return match fault.as_str() {
-            "late-addresses" => cli::main_with(Arc::new(LateAddresses(Once::new()))),
-            _ => cli::main_with(Arc::new(UpgradeFault(fault))),
-        };
+        return cli::main_with(Arc::new(UpgradeFault(fault)));
+    }
+    if let Ok(socket) = std::env::var("GUIDEWAY_HOLD_ADDRESSES") {
+        return cli::main_with(Arc::new(LateAddresses(socket, Once::new())));
     }
     let part: Arc<dyn Parts> = match std::env::var("GUIDEWAY_FAULTY_PART").as_deref() {
         Ok("pins-off") => Arc::new(PinsOff),
@@ -66,13 +67,13 @@ impl Parts for UpgradeFault {
     }
 }
 
-/// The announcer gets its addresses so late that, without the old process, peers would take over and leases might expire.
-struct LateAddresses(Once);
+/// Connects to this Unix socket, and gives the announcer its first addresses only once the test has closed the connection.
+struct LateAddresses(String, Once);
 
 impl Parts for LateAddresses {
-    #[expect(clippy::disallowed_methods, reason = "the delay is the injected fault")]
     fn assignments(&self, assignments: Vec<Assignment>) -> Vec<Assignment> {
-        self.0.call_once(|| std::thread::sleep(Duration::from_millis(1600)));
+        let wait = || UnixStream::connect(&self.0)?.read_to_end(&mut Vec::new());
+        self.1.call_once(|| drop(wait()));
         assignments
     }
 }
