@@ -43,7 +43,7 @@ pub(crate) struct Upgraded {
     pub(crate) pid: u32,
     pub(crate) version: String,
     pub(crate) sessions: Counts,
-    /// From the moment that traffic was paused until the new process served.
+    /// From the moment that traffic was paused until the new process served and had sent its first heartbeats.
     pub(crate) pause: Duration,
 }
 
