@@ -22,8 +22,13 @@ use crate::{binary, program, repository, wait};
 const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Never add `mitigations=off`: it also disables checks of the BPF verifier that users have.
+///
+/// With ASLR, which `norandmaps` turns off, QEMU translates every command's code again and fills its translation cache.
 const KERNEL_ARGUMENTS: &str = "console=ttyS0 quiet panic=-1 net.ifnames=0 cryptomgr.notests no_timer_check nopti nokaslr \
-    spectre_v2=off init_on_alloc=0 systemd.unit=agent.service";
+    norandmaps spectre_v2=off init_on_alloc=0 systemd.unit=agent.service";
+
+/// Emulation with the largest translation cache. QEMU flushes a full cache, which stalls the guest long enough for a failover.
+const EMULATION: &str = "tcg,tb-size=2048";
 
 /// The hardware and kernel of a guest.
 #[derive(Clone, Debug)]
@@ -71,7 +76,7 @@ impl Machine {
     }
 
     fn qemu_arguments(&self, directory: &Path) -> Vec<String> {
-        let accelerator = std::env::var("GUEST_ACCEL").unwrap_or_else(|_| "tcg".to_owned());
+        let accelerator = std::env::var("GUEST_ACCEL").unwrap_or_else(|_| EMULATION.to_owned());
         let (cpus, image, directory) = (self.cpus, &self.image, directory.display());
         let mut options = vec![
             ("-accel", accelerator),
