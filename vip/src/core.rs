@@ -339,7 +339,7 @@ impl Segment {
         (self.addresses.iter()).map(move |(ip, address)| (*ip, address.report(unheard.clone(), now)))
     }
 
-    /// Silence during this node's own pause says nothing about its peers. `was_renewed` tells the leases that another process kept meanwhile.
+    /// Silence during this node's own pause says nothing about its peers. Leases expire, except those that another process renewed.
     fn notice_pause(&mut self, now: Duration, was_renewed: impl Fn(IpAddr) -> bool) {
         let (pause, timeout) = (now.saturating_sub(self.stepped), timeout(self.interval));
         self.stepped = now;
