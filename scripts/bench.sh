@@ -10,7 +10,7 @@ peers=${PEERS:-direct,haproxy,haproxy-splice,nginx,guideway,guideway-epoll}${BAS
 out=${OUT:-$target/bench}
 
 # The figures of bench.py, and those that have programs of their own.
-loopback='' forwarding='' floods='' packet_cost='' scale=''
+loopback='' forwarding='' floods='' packet_cost='' scale='' new_flows=''
 IFS=, read -ra figures <<<"${FIGURES:-all}"
 for figure in "${figures[@]}"; do
   case $figure in
@@ -18,6 +18,7 @@ for figure in "${figures[@]}"; do
     floods) floods=yes ;;
     packet_cost) packet_cost=yes ;;
     scale) scale=yes ;;
+    new_flows) new_flows=yes ;;
     all)
       loopback=all forwarding=yes floods=yes
       # It measures the source tree, which a given binary may not match.
@@ -60,7 +61,7 @@ build() {
   if { wanted guideway || [[ -n $forwarding$floods ]]; } && [[ -z ${GUIDEWAY_BIN:-} ]]; then
     cargo build --release --locked --package guideway-node
   fi
-  if [[ -n $packet_cost$scale ]]; then
+  if [[ -n $packet_cost$scale$new_flows ]]; then
     cargo build --release --locked --package guideway-forwarding --examples
   fi
 }
@@ -100,6 +101,10 @@ fi
 if [[ -n $scale ]]; then
   printf '\n## Cost of many flows\n\n' >>"$out/results.md"
   "$target/release/examples/scale" 100000 1000000 5000000 >>"$out/results.md" || code=$?
+fi
+if [[ -n $new_flows ]]; then
+  printf '\n## Rate of new flows\n\n' >>"$out/results.md"
+  "$target/release/examples/new_flows" 30000 60000 >>"$out/results.md" || code=$?
 fi
 cat "$out/results.md"
 [[ ! -s $out/results.md ]] || echo "wrote $out/results.md" >&2

@@ -8,24 +8,22 @@
 mod tests {
     pub(crate) mod bed;
 }
+#[path = "shared/connections.rs"]
+mod connections;
 
 use std::error::Error;
 use std::io::{self, Write};
-use std::net::SocketAddr;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
-use aya::programs::{SchedClassifier, TestRun as _, TestRunOptions};
-use guideway_forwarding::{Cluster, FloatingAddress};
-use guideway_plan::node::Protocol;
-use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
-use guideway_plan::{NodeId, Plan};
-use rustix::time::{ClockId, clock_gettime};
+use aya::programs::SchedClassifier;
+use guideway_plan::Plan;
+use rustix::time::ClockId;
 
-use self::tests::bed::frames::{IN, ends, syn, tcp};
-use self::tests::bed::{Node, client, cluster, host, mode, plan, pool, socket, until, vip};
+use self::connections::{cpu_seconds, establish, nat_plan, run, segment, start};
+use self::tests::bed::frames::syn;
+use self::tests::bed::{Node, client, until, vip};
 
 /// Two periods of the sweep's census.
 const IDLE: Duration = Duration::from_secs(10);
@@ -46,51 +44,16 @@ fn memory() -> io::Result<u64> {
     Ok(maps.values().sum::<u64>() + 1024 * field(&fs::read_to_string("/proc/self/status")?, "RssAnon:").unwrap_or(0))
 }
 
-fn cpu_seconds() -> f64 {
-    (Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()).as_secs_f64()
-}
-
 fn seconds(work: impl FnOnce()) -> f64 {
     let began = Instant::now();
     work();
     began.elapsed().as_secs_f64()
 }
 
-/// A node of a cluster that has enough source addresses for ten million flows.
-fn start(number: u8, flows: u32) -> Node {
-    let (node, mut cluster): (Node, Cluster) = (Node::start(number, flows + flows / 3), cluster(number));
-    for address in (203..206).map(|last| host(true, last)) {
-        let home = Some(NodeId(1));
-        cluster
-            .addresses
-            .insert(address, FloatingAddress { interface: None, home });
-        cluster.held.extend((number == 1).then_some(address));
-    }
-    node.forwarder.set_cluster(cluster);
-    node
-}
-
-fn segment(number: u32) -> Vec<u8> {
-    tcp((client(true, number), vip(true), IN), "", (101, Some(501)), &[0; 8])
-}
-
-/// Runs the program without the forwarder's lock, as real packets do. Returns the source and the destination of its output.
-fn run(program: &SchedClassifier, frame: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
-    let mut output = [0; 128];
-    let result = program.test_run(TestRunOptions {
-        data_in: Some(frame),
-        data_out: Some(&mut output),
-        ..TestRunOptions::default()
-    });
-    ends(&output[..result.ok()?.data_size_out as usize])
-}
-
 fn connect(program: &SchedClassifier, number: u32) {
     // Until a sweep has raised the listener's share, a SYN may be refused.
     let syn = syn(client(true, number), vip(true));
-    let (source, endpoint) = until("room", || run(program, &syn).filter(|(_, to)| *to != vip(true)));
-    run(program, &tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
-    run(program, &segment(number));
+    establish(program, number, until("room", || run(program, &syn)));
 }
 
 /// The seconds of the copy while the old process serves, and those for which the activation blocks.
@@ -108,8 +71,7 @@ fn upgrade(old: &Node, plan: &Plan, flows: u32) -> Result<(f64, f64)> {
 }
 
 fn measure(flows: u32) -> Result<()> {
-    let pool = pool(true, &[1; 64], mode(ForwardingMode::Nat));
-    let plan = plan(socket(true, Protocol::Tcp), pool, ClientSettings::default());
+    let plan = nat_plan();
     let (before, node) = (memory()?, start(1, flows));
     node.apply(&plan);
     let program = node.program();
@@ -118,8 +80,8 @@ fn measure(flows: u32) -> Result<()> {
         (node.forwarder.session_count() == u64::from(flows)).then_some(())
     });
     std::thread::park_timeout(IDLE / 2);
-    let began = cpu_seconds();
-    let sweep = 100.0 / seconds(|| std::thread::park_timeout(IDLE)) * (cpu_seconds() - began);
+    let began = cpu_seconds(ClockId::ProcessCPUTime);
+    let sweep = 100.0 / seconds(|| std::thread::park_timeout(IDLE)) * (cpu_seconds(ClockId::ProcessCPUTime) - began);
     let megabytes = memory()?.saturating_sub(before) / 1_000_000;
     let peer = start(2, flows);
     peer.apply(&plan);
