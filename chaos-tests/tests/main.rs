@@ -100,6 +100,7 @@ mod postgres_sni;
 mod power_cuts;
 mod proxy_protocol;
 mod quic;
+mod readiness;
 mod readme;
 mod rebalance;
 mod released_data;

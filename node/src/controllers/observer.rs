@@ -9,6 +9,7 @@ use tokio::sync::watch;
 /// Called on the data plane's threads, so it only wakes tasks. The counter values have no meaning.
 pub(crate) struct WakeUps {
     binds: watch::Sender<u64>,
+    plans: watch::Sender<u64>,
     pins: watch::Sender<u64>,
     suspects: watch::Sender<u64>,
 }
@@ -17,6 +18,8 @@ pub(crate) struct WakeUps {
 pub(crate) struct Wakes {
     /// The results of binds changed.
     pub(crate) binds: watch::Receiver<u64>,
+    /// A plan became active.
+    pub(crate) plans: watch::Receiver<u64>,
     /// The desired pins changed, or a session scan finished.
     pub(crate) pins: watch::Receiver<u64>,
     /// Signals connect failures to health-checked endpoints.
@@ -26,14 +29,21 @@ pub(crate) struct Wakes {
 impl WakeUps {
     pub(crate) fn new() -> (WakeUps, Wakes) {
         let (binds, binds_changed) = watch::channel(0);
+        let (plans, activated) = watch::channel(0);
         let (pins, pins_changed) = watch::channel(0);
         let (suspects, suspected) = watch::channel(0);
         let wakes = Wakes {
             binds: binds_changed,
+            plans: activated,
             pins: pins_changed,
             suspects: suspected,
         };
-        let wake_ups = WakeUps { binds, pins, suspects };
+        let wake_ups = WakeUps {
+            binds,
+            plans,
+            pins,
+            suspects,
+        };
         (wake_ups, wakes)
     }
 }
@@ -45,6 +55,7 @@ impl Observer for WakeUps {
 
     fn plan_active(&self, generation: u64) {
         tracing::debug!(generation, "plan active on every worker thread");
+        wake(&self.plans);
     }
 
     fn pins_needed(&self) {

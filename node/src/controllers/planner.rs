@@ -8,6 +8,7 @@
 //! could have one, it is checked again every [`LOOP_CHECK_INTERVAL`].
 
 mod loops;
+mod startup;
 mod yielding;
 
 use std::num::NonZeroUsize;
@@ -27,6 +28,7 @@ use tokio::task::JoinError;
 use tokio::time::MissedTickBehavior;
 
 pub(crate) use self::loops::Loops;
+pub(crate) use self::startup::StartupReporter;
 use self::yielding::Yielder;
 use crate::controllers::own_sockets::{OwnSockets, Refused};
 use crate::controllers::pins::PinPublisher;
@@ -97,8 +99,9 @@ impl Planner {
         self.loops.subscribe()
     }
 
-    /// Compiles the newest state and hands the plan over. An error is a panic of the compiler.
-    pub(crate) async fn activate(&mut self) -> Result<(), JoinError> {
+    /// Compiles the newest state, hands the plan over and returns its log index. The data plane applies it afterwards.
+    /// An error is a panic of the compiler.
+    pub(crate) async fn activate(&mut self) -> Result<u64, JoinError> {
         let applied = self.applied.borrow_and_update().clone();
         let index = applied.index;
         let previous = self.previous.clone();
@@ -163,7 +166,7 @@ impl Planner {
         }
         self.current_plan.set(plan.clone(), index);
         self.previous = Some(plan);
-        Ok(())
+        Ok(index)
     }
 
     /// Logs each newly rejected endpoint.
@@ -206,7 +209,7 @@ impl Planner {
     }
 
     /// Activates the newest state after each change, until `stop`.
-    pub(crate) async fn run(mut self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn run(mut self, mut startup: StartupReporter, mut stop: watch::Receiver<bool>) {
         let mut checks = tokio::time::interval(LOOP_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -222,8 +225,11 @@ impl Planner {
                     continue;
                 }
             }
-            if let Err(error) = self.activate().await {
-                tracing::error!(%error, "failed to compile the plan; the data plane keeps the previous one");
+            match self.activate().await {
+                Ok(index) => startup.report(index, &mut stop).await,
+                Err(error) => {
+                    tracing::error!(%error, "failed to compile the plan; the data plane keeps the previous one");
+                }
             }
         }
     }

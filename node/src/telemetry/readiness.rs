@@ -1,7 +1,7 @@
 //! The readiness checks behind `/readyz`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_api::ports::ReadinessCheck;
 use metrics::Gauge;
@@ -13,8 +13,7 @@ pub(crate) struct Readiness {
 }
 
 struct Inner {
-    caught_up: AtomicBool,
-    data_plane: AtomicBool,
+    progress: Mutex<Progress>,
     draining: AtomicBool,
     isolated: AtomicBool,
     /// A summary of the failing health checks; empty if none fails.
@@ -24,14 +23,34 @@ struct Inner {
     gauge: Mutex<Gauge>,
 }
 
+/// How far the node's start has come, in log indexes.
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// The index that the node had applied when it caught up.
+    caught_up: Option<u64>,
+    /// The index of a plan that every worker thread runs, and whose sockets have bind results.
+    active_plan: Option<u64>,
+}
+
+impl Progress {
+    fn data_plane(self) -> Result<String, String> {
+        match (self.active_plan, self.caught_up) {
+            (None, _) => Err("the data plane has no plan yet".to_owned()),
+            (Some(active), Some(caught_up)) if active < caught_up => {
+                Err("the data plane has not applied the current configuration yet".to_owned())
+            }
+            (Some(_), _) => Ok(String::new()),
+        }
+    }
+}
+
 impl Readiness {
     /// Starts not ready. `gauge` is 1 while all checks pass.
     pub(crate) fn new(gauge: Gauge) -> Readiness {
         gauge.set(0.0);
         Readiness {
             inner: Arc::new(Inner {
-                caught_up: AtomicBool::new(false),
-                data_plane: AtomicBool::new(false),
+                progress: Mutex::default(),
                 draining: AtomicBool::new(false),
                 isolated: AtomicBool::new(false),
                 failing: Mutex::default(),
@@ -42,18 +61,24 @@ impl Readiness {
     }
 
     /// Records that the node has applied the leader's commit index since it started.
-    pub(crate) fn caught_up(&self) {
-        self.set(&self.inner.caught_up, true);
+    pub(crate) fn caught_up(&self, index: u64) {
+        self.update(|| self.progress().caught_up = Some(index));
     }
 
     /// Whether [`Readiness::caught_up`] has been called.
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.inner.caught_up.load(Ordering::Acquire)
+        self.progress().caught_up.is_some()
     }
 
-    /// The data plane runs a plan.
-    pub(crate) fn data_plane_runs(&self) {
-        self.set(&self.inner.data_plane, true);
+    /// Records that the data plane runs the plan of this log index, and has tried to bind its listeners.
+    pub(crate) fn plan_active(&self, index: u64) {
+        self.update(|| self.progress().active_plan = Some(index));
+    }
+
+    /// Whether the data plane runs the state that the node caught up with. Later plans do not affect readiness.
+    pub(crate) fn has_started(&self) -> bool {
+        let progress = *self.progress();
+        progress.caught_up.is_some() && progress.data_plane().is_ok()
     }
 
     /// Whether this node is draining.
@@ -86,18 +111,17 @@ impl Readiness {
                 Err(missing.to_owned())
             },
         };
-        let inner = &self.inner;
+        let (inner, progress) = (&self.inner, *self.progress());
         vec![
             check(
                 "caught-up",
-                inner.caught_up.load(Ordering::Acquire),
+                progress.caught_up.is_some(),
                 "this node has not caught up with the committed log; it is waiting for a leader or for log entries",
             ),
-            check(
-                "data-plane",
-                inner.data_plane.load(Ordering::Acquire),
-                "the data plane has no plan yet",
-            ),
+            ReadinessCheck {
+                name: "data-plane",
+                result: progress.data_plane(),
+            },
             check(
                 "not-draining",
                 !inner.draining.load(Ordering::Acquire),
@@ -131,9 +155,17 @@ impl Readiness {
         ))
     }
 
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.inner.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn set(&self, flag: &AtomicBool, value: bool) {
+        self.update(|| flag.store(value, Ordering::Release));
+    }
+
+    fn update(&self, change: impl FnOnce()) {
         let gauge = self.inner.gauge.lock().unwrap_or_else(PoisonError::into_inner);
-        flag.store(value, Ordering::Release);
+        change();
         let ready = self.checks().iter().all(|check| check.result.is_ok());
         gauge.set(if ready { 1.0 } else { 0.0 });
     }
@@ -155,9 +187,13 @@ mod tests {
     fn readiness_requires_every_check() {
         let readiness = Readiness::new(Gauge::noop());
         assert_eq!(failing(&readiness), ["caught-up", "data-plane"]);
-        readiness.data_plane_runs();
+        readiness.plan_active(5);
         assert_eq!(failing(&readiness), ["caught-up"]);
-        readiness.clone().caught_up();
+        readiness.clone().caught_up(9);
+        assert_eq!(failing(&readiness), ["data-plane"]);
+        assert!(!readiness.has_started());
+        readiness.plan_active(9);
+        assert!(readiness.has_started());
         assert_eq!(failing(&readiness), [""; 0]);
         readiness.draining(true);
         assert_eq!(failing(&readiness), ["not-draining"]);

@@ -116,7 +116,7 @@ async fn catch_up(config: &Config, consensus: &Consensus, readiness: &Readiness,
     match consensus.caught_up(config.start_wait).await {
         Ok(index) => {
             tracing::info!(index, "caught up with the committed log");
-            readiness.caught_up();
+            readiness.caught_up(index);
         }
         Err(error) => {
             tracing::warn!(
@@ -141,7 +141,7 @@ async fn catch_up_with(
 ) -> Result<(), TakeOverError> {
     predecessor.catch_up(consensus).await?;
     if predecessor.is_caught_up {
-        readiness.caught_up();
+        readiness.caught_up(consensus.watch().borrow().index);
     } else {
         let stop = workers.stop.subscribe();
         workers
@@ -161,7 +161,7 @@ async fn retry_catch_up(consensus: Consensus, readiness: Readiness, mut stop: wa
             }
         };
         tracing::info!(index, "no longer stale");
-        readiness.caught_up();
+        readiness.caught_up(index);
         std::future::pending().await
     };
     tokio::select! {

@@ -14,13 +14,12 @@ use super::data_path::Planes;
 use super::telemetry::Telemetry;
 use crate::controllers::floating::{Floating, Sources};
 use crate::controllers::own_sockets::OwnSockets;
-use crate::controllers::planner::{Loops, Planner};
+use crate::controllers::planner::{Loops, Planner, StartupReporter};
 use crate::controllers::{forwarding, key_rotation};
 use crate::data_path::DataPath;
 use crate::lifecycle::upgrade::FORWARDING_LABELS;
 use crate::lifecycle::upgrade::take_over::Predecessor;
 use crate::lifecycle::{StartError, TakeOverError, Tasks};
-use crate::telemetry::readiness::Readiness;
 
 pub(super) struct Traffic {
     pub(super) floating: Floating,
@@ -132,25 +131,30 @@ async fn start_planner(
         ),
     );
     let loops = planner.loops();
-    let has_plan = run_planner(planner, decryptable, &telemetry.readiness, workers).await;
+    let reporter = StartupReporter {
+        data_plane: planes.data_plane.clone(),
+        activated: planes.wakes.plans.clone(),
+        readiness: telemetry.readiness.clone(),
+    };
+    let has_plan = run_planner(planner, decryptable, reporter, workers).await;
     (loops, has_plan)
 }
 
-/// Activates the first plan and follows the state. If the stored configuration cannot be compiled, the node starts
-/// unready, so that the configuration can be corrected through its API. Returns whether there is a plan.
+/// Activates the first plan, waits for its listeners, and follows the state. If the stored configuration cannot be
+/// compiled, the node starts unready, so that the configuration can be corrected through its API. Returns whether there
+/// is a plan.
 async fn run_planner(
     mut planner: Planner,
     mut applied: watch::Receiver<Applied>,
-    readiness: &Readiness,
+    mut reporter: StartupReporter,
     workers: &mut Tasks,
 ) -> bool {
     let mut stop = workers.stop.subscribe();
     let mut result = planner.activate().await;
     let has_plan = result.is_ok();
-    if has_plan {
-        readiness.data_plane_runs();
+    if let Ok(index) = result {
+        reporter.report(index, &mut stop).await;
     }
-    let readiness = readiness.clone();
     workers.running.spawn(async move {
         while let Err(error) = result {
             tracing::error!(
@@ -162,9 +166,11 @@ async fn run_planner(
                 _ = stop.wait_for(|stop| *stop) => return,
             }
             result = planner.activate().await;
+            if let Ok(index) = result {
+                reporter.report(index, &mut stop).await;
+            }
         }
-        readiness.data_plane_runs();
-        planner.run(stop).await;
+        planner.run(reporter, stop).await;
     });
     has_plan
 }
