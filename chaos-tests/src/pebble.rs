@@ -17,8 +17,10 @@ use crate::{Addresses, manifest, program, wait};
 const KEY_ID: &str = "customer-1";
 const HMAC_KEY: &str = "c2VjcmV0IG9mIHRoZSBleHRlcm5hbCBhY2NvdW50ID8-fg";
 
-/// A running Pebble. It validates every order afresh, rejects some nonces, and has the profiles `default` (90 days) and `short`
-/// (15 seconds).
+/// A running Pebble. It rejects some nonces, and has the profiles `default` (90 days) and `short` (15 seconds).
+///
+/// Even with `PEBBLE_AUTHZREUSE=0` it reuses an account's valid authorization in 1% of orders. A test in which a name must
+/// fail validation after it has passed needs a new account.
 #[derive(Debug)]
 pub struct Pebble {
     /// Authoritative for [`crate::named::ZONE`], and accepts updates.

@@ -1,7 +1,7 @@
 //! Renewal by the clock and by renewal information, and failures.
 
-use guideway_chaos_tests::{Cluster, manifest, program};
-use serde_json::json;
+use guideway_chaos_tests::{Api, Cluster, manifest, program, wait};
+use serde_json::{Value, json};
 
 use super::{certificate, issued_after, pebble_for, request_renewal, status_when, stored, wait_served};
 
@@ -29,7 +29,8 @@ fn failures_back_off_and_keep_the_certificate() {
     ]);
     let first = issued_after(&api, &mail, "");
 
-    // Nothing listens where the name now points.
+    // Nothing listens where the name now points, and the new account has no valid authorization to reuse.
+    register_again(&api, &issuer);
     point(NAME, &cluster.addresses().endpoint(1).to_string());
     request_renewal(&api, &mail);
     let failed = api.wait_condition(&mail, "Renewable", "False");
@@ -88,4 +89,15 @@ fn failures_back_off_and_keep_the_certificate() {
     let second = issued_after(&api, &mail, &first);
     wait_served(&pebble, cluster.listener(0, port), NAME, &second);
     api.wait_condition(&mail, "Renewable", "True");
+}
+
+/// Deletes the account of the issuer `default`, and waits for its next one.
+fn register_again(api: &Api, issuer: &Value) {
+    let account = || api.read(issuer)["status"]["accountURL"].as_str().map(str::to_owned);
+    let old = account().expect("an account");
+    let metadata = json!({"name": "acme-account-default", "namespace": manifest::NAMESPACE});
+    api.delete(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata}));
+    wait::until("a new account", || {
+        account().filter(|new| *new != old).ok_or_else(|| old.clone())
+    });
 }
