@@ -55,7 +55,8 @@ impl Pebble {
         }});
         let path = folder.path().join("pebble.json");
         std::fs::write(&path, configuration.to_string()).expect("written");
-        let settings = ["PEBBLE_VA_NOSLEEP=1", "PEBBLE_AUTHZREUSE=0", "PEBBLE_WFE_NONCEREJECT=5"];
+        // Three rejected nonces in a row fail an order, and its back-off outlasts a test. At 1% that is one request in a million.
+        let settings = ["PEBBLE_VA_NOSLEEP=1", "PEBBLE_AUTHZREUSE=0", "PEBBLE_WFE_NONCEREJECT=1"];
         let flags = [
             format!("-config={}", path.display()),
             format!("-dnsserver={}", named.address()),
