@@ -1,16 +1,16 @@
-//! Promise: once `/readyz` of a restarted node succeeds, its listeners accept connections, including those that were
-//! added while it was down.
+//! Promise: once a restarted node reports ready, at `/readyz` or to systemd, its listeners accept connections, including
+//! those that were added while it was down. A port that is taken does not keep it from starting.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::net::UnixDatagram;
 
+use guideway_chaos_tests::process::Process;
 use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
+use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, wait};
 use serde_json::json;
 
-/// Binding this many ports takes longer than a request to `/readyz`, and the last one is bound last. The addresses are
-/// this test's own, and the ports are below those that the kernel hands out.
-const FIRST: u16 = 12_000;
-const LAST: u16 = FIRST + 999;
+/// Binding this many ports takes longer than a request to `/readyz`, and the last one is bound last.
+const PORTS: u16 = 1000;
 
 /// Requests to `/readyz` between two pauses.
 const BURST: usize = 1000;
@@ -18,15 +18,15 @@ const BURST: usize = 1000;
 #[test]
 fn a_ready_node_accepts_connections() {
     let mut cluster = Cluster::start();
-    let _endpoint = expose_while_down(&mut cluster);
+    let endpoint = expose_while_down(&mut cluster);
     cluster.start_again(0);
-    assert_eq!(first_answer_when_ready(&cluster), served());
+    assert_eq!(first_answer_when_ready(&cluster, &endpoint), served());
 }
 
 #[test]
 fn a_ready_node_accepts_connections_after_a_stale_start() {
     let mut cluster = Cluster::start_with(&["start.wait=\"300ms\""]);
-    let _endpoint = expose_while_down(&mut cluster);
+    let endpoint = expose_while_down(&mut cluster);
     cluster.kill(1);
     cluster.kill(2);
     cluster.start_again(0);
@@ -36,41 +36,88 @@ fn a_ready_node_accepts_connections_after_a_stale_start() {
         let is_stale = text.contains("[-]caught-up failed") && text.contains("[+]data-plane ok");
         is_stale.then_some(()).ok_or(text)
     });
-    assert_eq!(ask(&cluster), Answer::Refused);
+    assert_eq!(ask(&cluster, &endpoint), Answer::Refused);
     cluster.start_again(1);
-    assert_eq!(first_answer_when_ready(&cluster), served());
+    assert_eq!(first_answer_when_ready(&cluster, &endpoint), served());
 }
 
-/// Kills the first node, and adds the listener through the others.
+#[test]
+fn systemd_is_notified_once_connections_are_accepted() {
+    let mut cluster = Cluster::start();
+    let endpoint = expose_while_down(&mut cluster);
+    let path = cluster.directory().join("notify");
+    let systemd = UnixDatagram::bind(&path).expect("a socket");
+    systemd.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
+    let config = cluster.data_dir(0).with_file_name("guideway.toml");
+    let arguments = [
+        format!("NOTIFY_SOCKET={}", path.display()),
+        binary::guideway().display().to_string(),
+        "run".to_owned(),
+        format!("--config={}", config.display()),
+        format!("--stop-with={}", std::process::id()),
+    ];
+    let node = Process::start("env", arguments);
+    let mut state = [0; 256];
+    let length = systemd.recv(&mut state).expect("a notification");
+    assert!(state[..length].starts_with(b"READY=1"), "{}", node.tail());
+    assert_eq!(ask(&cluster, &endpoint), served());
+}
+
+#[test]
+fn a_taken_port_shows_in_the_gateway_and_not_in_readiness() {
+    let mut cluster = Cluster::start();
+    let endpoint = expose_while_down(&mut cluster);
+    let _holder = TcpListener::bind(cluster.listener(0, endpoint.address().port())).expect("a free port");
+    cluster.restart(0);
+    wait::until("the Gateway names the failed bind", || {
+        let status = cluster.api(0).read(&manifest::gateway("range", &[]))["status"].to_string();
+        status.contains("EADDRINUSE").then_some(()).ok_or(status)
+    });
+}
+
+/// Kills the first node, and adds a port range through the others. The endpoint serves the last port.
 fn expose_while_down(cluster: &mut Cluster) -> Endpoint {
-    let ip = cluster.addresses().endpoint(0);
-    let endpoint = Endpoint::start_at("last", SocketAddr::from((ip, LAST)));
+    let first = free_range(cluster);
+    let last = first + PORTS - 1;
+    let endpoint = Endpoint::start_at("last", SocketAddr::from((cluster.addresses().endpoint(0), last)));
     cluster.kill(0);
     cluster.leader(&[1, 2]);
     cluster.api(1).apply_together(&[
-        manifest::gateway("range", &[("main", FIRST)]),
-        manifest::client_traffic_policy("range", "main", json!({"portRange": {"start": FIRST, "end": LAST}})),
+        manifest::gateway("range", &[("main", first)]),
+        manifest::client_traffic_policy("range", "main", json!({"portRange": {"start": first, "end": last}})),
         manifest::backend("servers", &[endpoint.address()]),
         manifest::tcp_route_to_backend("range", "range", "main", "servers"),
     ]);
-    cluster.wait_traffic(&[1, 2], LAST, "the endpoint", |answer| *answer == served());
+    cluster.wait_traffic(&[1, 2], last, "the endpoint", |answer| *answer == served());
     endpoint
 }
 
-fn first_answer_when_ready(cluster: &Cluster) -> Answer {
+/// The first port of a free range below those of `free_port`. The addresses are this test's own, so only the nodes and the
+/// host's wildcard listeners hold ports on them.
+fn free_range(cluster: &Cluster) -> u16 {
+    let is_free =
+        |first: &u16| (*first..first + PORTS).all(|port| TcpListener::bind(cluster.listener(0, port)).is_ok());
+    (10_000..20_000)
+        .step_by(PORTS.into())
+        .find(is_free)
+        .expect("a free range")
+}
+
+fn first_answer_when_ready(cluster: &Cluster, endpoint: &Endpoint) -> Answer {
     let api = cluster.api(0);
     wait::until("the node is ready", || {
         for _ in 0..BURST {
             if api.get("/readyz").map_err(|error| error.to_string())?.status == 200 {
-                return Ok(ask(cluster));
+                return Ok(ask(cluster, endpoint));
             }
         }
         Err("it is not".to_owned())
     })
 }
 
-fn ask(cluster: &Cluster) -> Answer {
-    traffic::ask(cluster.listener(0, LAST), cluster.addresses().client(0)).expect("an answer")
+fn ask(cluster: &Cluster, endpoint: &Endpoint) -> Answer {
+    let listener = cluster.listener(0, endpoint.address().port());
+    traffic::ask(listener, cluster.addresses().client(0)).expect("an answer")
 }
 
 fn served() -> Answer {
