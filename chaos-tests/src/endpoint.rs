@@ -3,11 +3,13 @@
 mod standalone;
 
 use std::io::{Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 pub use standalone::{EndpointProcess, serve_all};
+
+use crate::backlog;
 
 /// A server that greets each connection with its label and a line feed, then echoes until end of stream.
 ///
@@ -31,7 +33,7 @@ impl Endpoint {
 
     /// Listens on this address, which an earlier endpoint may have used.
     pub fn start_at(label: &str, place: SocketAddr) -> Endpoint {
-        let listener = TcpListener::bind(place).expect("the block's addresses have free ports");
+        let listener = backlog::bind(place).expect("the block's addresses have free ports");
         let endpoint = Endpoint {
             label: label.to_owned(),
             address: listener.local_addr().expect("a bound socket has an address"),

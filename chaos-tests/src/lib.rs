@@ -10,6 +10,7 @@
 
 pub mod addresses;
 pub mod api;
+pub mod backlog;
 pub mod binary;
 pub mod boxes;
 pub mod bundle;

@@ -10,13 +10,13 @@
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::traffic::Session;
-use guideway_chaos_tests::{Cluster, datagrams, descriptors, manifest, program, wait};
+use guideway_chaos_tests::{Cluster, backlog, datagrams, descriptors, manifest, program, wait};
 use serde_json::{Value, json};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -487,7 +487,7 @@ impl Quota {
 
 /// Starts an echo server with a thread per connection, until the process exits.
 fn echo(address: IpAddr) -> SocketAddr {
-    let listener = TcpListener::bind((address, 0)).expect("the block's addresses have free ports");
+    let listener = backlog::bind((address, 0)).expect("the block's addresses have free ports");
     let bound = listener.local_addr().expect("a bound socket has an address");
     std::thread::spawn(move || {
         while let Ok((mut stream, _)) = listener.accept() {

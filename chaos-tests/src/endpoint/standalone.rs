@@ -8,16 +8,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
-use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::process::Process;
-use crate::{binary, descriptors, wait};
+use crate::{backlog, binary, descriptors, wait};
 
 /// The line that the server prints once it listens.
 const SERVES: &str = "serves";
-
-/// Large enough for a busy machine.
-const BACKLOG: i32 = 4096;
 
 /// Events per `epoll_wait`.
 const EVENTS: usize = 256;
@@ -93,12 +89,9 @@ pub fn serve_all(label: &str, address: SocketAddr) -> io::Result<Infallible> {
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket.into())
+    let listener = backlog::bind(address)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
 }
 
 /// Echoes one read; `false` at end of stream. Lines are short, so the write does not block.
