@@ -148,6 +148,8 @@ fn down_endpoint_is_skipped_until_it_recovers() {
     let mut held = site.session_to(&cluster, 1, 1);
     let (stop, closings) = (AtomicBool::new(false), Closings::default());
     let port = site.port;
+    let endpoint = format!("endpoint {} of TCPRoute default/site", site.places[1]);
+    let (down, up) = (format!("{endpoint} is DOWN: "), format!("{endpoint} is UP: "));
     std::thread::scope(|scope| {
         let guard = wait::StopOnDrop(&stop);
         // No connection may fail meanwhile, except those in the accept queue of a closing endpoint.
@@ -194,6 +196,8 @@ fn down_endpoint_is_skipped_until_it_recovers() {
             events.iter().any(|event| event["reason"] == "EndpointDown"),
             "{events:?}"
         );
+        // Before the recovery, because a node logs only the net change between two comparisons.
+        wait_logged(&cluster, &[&down, "refused", "(2 of 3 endpoints up)"]);
         site.start_again(1);
         site.wait_health(&cluster, 1, "Up");
         for index in NODES {
@@ -203,9 +207,6 @@ fn down_endpoint_is_skipped_until_it_recovers() {
         assert!(load.join().expect("every client was answered") > 0);
     });
     wait_logged(&cluster, &["configuration changed: TCPRoute default/site created"]);
-    let endpoint = format!("endpoint {} of TCPRoute default/site", site.places[1]);
-    let (down, up) = (format!("{endpoint} is DOWN: "), format!("{endpoint} is UP: "));
-    wait_logged(&cluster, &[&down, "refused", "(2 of 3 endpoints up)"]);
     wait_logged(&cluster, &[&up]);
 }
 
@@ -215,11 +216,7 @@ fn wait_logged(cluster: &Cluster, parts: &[&str]) {
         wait::until(&format!("node {index} logs {parts:?}"), || {
             let log = std::fs::read_to_string(cluster.log_file(index)).map_err(|error| error.to_string())?;
             let is_it = |line: &str| line.contains("INFO") && parts.iter().all(|part| line.contains(part));
-            if log.lines().any(is_it) {
-                Ok(())
-            } else {
-                Err(cluster.output())
-            }
+            if log.lines().any(is_it) { Ok(()) } else { Err(log) }
         });
     }
 }

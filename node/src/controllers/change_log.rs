@@ -6,9 +6,10 @@
 
 mod tracker;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use guideway_model::state::Applied;
+use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
@@ -22,8 +23,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum pause between two comparisons.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// The pause as a multiple of the last comparison's duration, which grows with the number of endpoints: about 5% of a
-/// CPU.
+/// The pause as a multiple of the last comparison's CPU time, which grows with the number of endpoints: about 5% of a
+/// CPU. Elapsed time would include scheduling delays, and hide short outages on a busy host.
 const PAUSE_FACTOR: u32 = 20;
 
 /// Logs changes until it is dropped. The log entries that a node replays to catch up are not logged.
@@ -43,18 +44,22 @@ async fn follow(mut applied: watch::Receiver<Applied>) -> Result<(), JoinError> 
     let mut tracker = spawn_blocking(move || Tracker::new(state)).await?;
     while applied.changed().await.is_ok() {
         let state = applied.borrow_and_update().state.clone();
-        let started = Instant::now();
         let compare = move || {
+            let started = thread_cpu_time();
             let lines = tracker.advance(state);
-            (tracker, lines)
+            (tracker, lines, thread_cpu_time().saturating_sub(started))
         };
-        let (advanced, lines) = spawn_blocking(compare).await?;
+        let (advanced, lines, cpu_time) = spawn_blocking(compare).await?;
         tracker = advanced;
-        let pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        let pause = (cpu_time * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
         for line in lines {
             tracing::info!("{line}");
         }
         sleep(pause).await;
     }
     Ok(())
+}
+
+fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
