@@ -11,7 +11,7 @@ use guideway_chaos_tests::lab::clients::{Connection, Flow};
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::servers::{GREETING_BYTES, SMALL, Server};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::{Value, json};
 
@@ -19,7 +19,10 @@ const OWN: &str = "/apis/guideway.dev/v1alpha1";
 
 #[test]
 fn forwarded_sessions_are_ordinary_sessions() {
-    Site::start(Topology::Layer2).check_both_modes(&[
+    // Proxied sessions do not survive a failover, which a stall of three heartbeat intervals causes on a busy machine.
+    let mut layout = Site::layout();
+    layout.settings.insert("failover.heartbeat_interval", "\"300ms\"");
+    Site::start_with(Topology::Layer2, &Setup::Plain, &layout).check_both_modes(&[
         listed_logged_and_counted,
         udp_flows_are_listed,
         watched_and_closed,
