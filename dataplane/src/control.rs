@@ -43,7 +43,7 @@ const RETRY_LONGEST: Duration = Duration::from_secs(5);
 pub(crate) struct Control {
     shared: Arc<Shared>,
     observer: Arc<dyn Observer>,
-    workers: Vec<JoinHandle<()>>,
+    workers: Vec<JoinHandle<u64>>,
     watchdog: Watchdog,
     groups: BTreeMap<SocketKey, Group>,
     /// The result per socket group. Published results have one entry per port range.
@@ -75,7 +75,7 @@ enum Group {
 }
 
 impl Control {
-    pub(crate) fn new(shared: Arc<Shared>, observer: Arc<dyn Observer>, workers: Vec<JoinHandle<()>>) -> Control {
+    pub(crate) fn new(shared: Arc<Shared>, observer: Arc<dyn Observer>, workers: Vec<JoinHandle<u64>>) -> Control {
         Control {
             watchdog: Watchdog::new(&shared.workers),
             shared,
@@ -360,12 +360,10 @@ impl Control {
             }
             self.tick();
         }
-        let closed = alive(&self);
         self.shared.broadcast(|| WorkerCommand::Finish);
-        for worker in self.workers.drain(..) {
-            // A worker that panics aborts the process before it can be joined.
-            drop(worker.join());
-        }
+        // The workers count, because `alive` includes the reservation for an accept that finds nothing. A worker that
+        // panics aborts the process before it can be joined.
+        let closed = self.workers.drain(..).filter_map(|worker| worker.join().ok()).sum();
         self.shared.accounting.finish();
         ShutdownReport {
             ended: before.saturating_sub(closed),

@@ -152,6 +152,11 @@ impl Flows {
         (self.state.records.len() + closing) as u64 * PER_FLOW
     }
 
+    /// The number of open flows.
+    pub(crate) fn count(&self) -> usize {
+        self.state.records.len()
+    }
+
     /// Frees the slots that a burst has left; returns the memory used by records.
     pub(crate) fn tidy(&mut self, now: Micros) -> usize {
         self.state.records.tidy(now);

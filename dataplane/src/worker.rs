@@ -51,8 +51,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The heartbeat interval of an idle worker.
 const IDLE_HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Starts the worker thread with the given index.
-pub(crate) fn spawn(shared: &Arc<Shared>, worker_index: usize) -> std::io::Result<JoinHandle<()>> {
+/// Starts the worker thread with the given index. The thread returns the number of sessions that it closed at shutdown.
+pub(crate) fn spawn(shared: &Arc<Shared>, worker_index: usize) -> std::io::Result<JoinHandle<u64>> {
     let epoll = epoll::create(CreateFlags::CLOEXEC)?;
     let wake = &shared.workers[worker_index].wake;
     epoll::add(&epoll, wake, EventData::new_u64(Token::Wake.encode()), EventFlags::IN)?;
@@ -62,7 +62,7 @@ pub(crate) fn spawn(shared: &Arc<Shared>, worker_index: usize) -> std::io::Resul
         .name(format!("relay-{worker_index}"))
         .spawn(move || {
             let _guard = AbortOnPanic;
-            Worker::new(shared, worker_index, Arc::new(epoll), alarm).run();
+            Worker::new(shared, worker_index, Arc::new(epoll), alarm).run()
         })
 }
 
@@ -85,6 +85,8 @@ struct Worker {
     idle_trim: IdleTrim,
     quiescing: bool,
     finished: bool,
+    /// Sessions and flows that were still open at [`WorkerCommand::Finish`].
+    closed_at_finish: u64,
 }
 
 impl Worker {
@@ -107,10 +109,11 @@ impl Worker {
             commands: VecDeque::new(),
             quiescing: false,
             finished: false,
+            closed_at_finish: 0,
         }
     }
 
-    fn run(&mut self) {
+    fn run(&mut self) -> u64 {
         let mut events = [const { MaybeUninit::uninit() }; EVENTS];
         while !self.finished {
             let ready = self.wait(&mut events);
@@ -155,6 +158,7 @@ impl Worker {
             self.queue_submissions();
             self.end_round();
         }
+        self.closed_at_finish
     }
 
     /// Waits for work and returns the ready epoll events.
@@ -319,6 +323,7 @@ impl Worker {
                 }
                 WorkerCommand::Finish => {
                     self.acceptors.close_all(&mut self.sessions);
+                    self.closed_at_finish += (self.sessions.count() + self.flows.count()) as u64;
                     self.sessions.kill_all(CloseReason::NodeShutdown);
                     self.drain_ring();
                     self.sessions.stats.flush();

@@ -315,6 +315,24 @@ fn shutdown_aborts_thousands_of_sessions() {
     }
 }
 
+/// A worker reserves a session before each accept, also for the last one, which finds the queue empty. With many
+/// workers, one of them is often in that call when the deadline passes.
+#[test]
+fn shutdown_counts_no_session_for_an_empty_accept_queue() {
+    let endpoint = Endpoint::echo();
+    for driver in DRIVERS {
+        for _ in 0..25 {
+            let settings = Config {
+                threads: NonZeroUsize::new(8).expect("not zero"),
+                ..config(driver)
+            };
+            let (bed, _) = TestBed::with_pool(settings, &[endpoint.share()]);
+            let report = bed.plane.shutdown(Duration::ZERO);
+            assert_eq!((report.ended, report.closed), (0, 0));
+        }
+    }
+}
+
 #[test]
 fn shutdown_returns_after_last_session() {
     for driver in DRIVERS {
