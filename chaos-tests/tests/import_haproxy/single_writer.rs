@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use guideway_chaos_tests::redis::{self, Redis};
 use guideway_chaos_tests::traffic::{Answer, Session};
-use guideway_chaos_tests::{Cluster, Endpoint};
+use guideway_chaos_tests::{Cluster, Endpoint, healths, mesh};
 
 use super::{Pair, backend_for, count_by_label, endpoints};
 
@@ -72,10 +72,12 @@ fn stick_on_dst_track_and_overflow_agree() {
     for (port, label) in [(tracking, "none"), (first, "blue"), (sticky, "blue")] {
         expect(port, label);
     }
-    // A node that never sees red fail rightly stays with it.
     cluster.wait_traffic(&nodes, tracking, "no server", |answer| {
         !matches!(answer, Answer::Label(_))
     });
+    // The nodes without a client leave red only on a verdict, and `tracking` has a check and a verdict of its own.
+    healths::wait(&cluster, &nodes, "sticky", a, "Down");
+    mesh::wait_settled(&cluster, &nodes);
     let _red = Endpoint::start_at("red", a);
     expect(tracking, "green");
     expect(first, "red");
