@@ -19,7 +19,8 @@ const OWN: &str = "/apis/guideway.dev/v1alpha1";
 
 #[test]
 fn forwarded_sessions_are_ordinary_sessions() {
-    // Proxied sessions do not survive a failover, which a stall of three heartbeat intervals causes on a busy machine.
+    // On a busy machine, a stall of three heartbeat intervals causes a failover. That ends proxied connections, and
+    // changes the source address of proxied flows.
     let mut layout = Site::layout();
     layout.settings.insert("failover.heartbeat_interval", "\"300ms\"");
     Site::start_with(Topology::Layer2, &Setup::Plain, &layout).check_both_modes(&[
