@@ -2,7 +2,7 @@
 //!
 //! `docs/compatibility.md` says what they protect and how to record those of a new release.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::repository;
 
@@ -16,7 +16,14 @@ mod runtime;
 pub fn directories() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(repository::root().join("chaos-tests/released")).expect("the fixtures are there");
     let mut directories: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
-    directories.sort();
+    directories.sort_by_key(|directory| version(directory));
     assert!(!directories.is_empty(), "no release has fixtures");
     directories
+}
+
+/// The version that a release's directory is named after.
+pub fn version(directory: &Path) -> Vec<u32> {
+    let name = directory.file_name().expect("a name").to_string_lossy();
+    let parts = name.split('.').map(str::parse).collect::<Result<_, _>>();
+    parts.unwrap_or_else(|_| panic!("{} is not named after a version, such as 0.3.0", directory.display()))
 }

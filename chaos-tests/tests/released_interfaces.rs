@@ -9,8 +9,9 @@ use guideway_chaos_tests::released::{self, interfaces};
 fn nothing_that_a_release_offered_is_gone() {
     let current = interfaces::inventory();
     for directory in released::directories() {
-        let recorded = std::fs::read_to_string(directory.join(interfaces::FILE)).expect("an inventory");
-        let breaks = interfaces::breaks(&recorded.lines().map(str::to_owned).collect(), &current);
+        let recorded = interfaces::of_version(&released::version(&directory));
+        assert!(recorded.len() > 7000, "only {} facts", recorded.len());
+        let breaks = interfaces::breaks(&recorded, &current);
         assert!(
             breaks.is_empty(),
             "programs written against {} would break; see docs/compatibility.md:\n{}",
