@@ -54,8 +54,13 @@ fn check_before_and_after_finalizing(release: &Path, node: &mut Member) {
         .iter()
         .filter_map(|object| object["kind"].as_str())
         .collect();
+    let stored_kinds = match expected.level {
+        None => 22,
+        Some(7) => 28,
+        Some(_) => 33,
+    };
     assert!(
-        kinds.len() >= 22 && expected.flows.len() == 200 && !expected.pins.is_empty(),
+        kinds.len() >= stored_kinds && expected.flows.len() == 200 && !expected.pins.is_empty(),
         "{kinds:?}"
     );
     node.set("api.plain_http = true");

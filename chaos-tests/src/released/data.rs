@@ -1,6 +1,7 @@
 //! Stored data of a release: a data directory with a snapshot and a log tail, a backup, and what the release's API said of them.
 
 mod level_7;
+mod level_8;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -144,6 +145,9 @@ pub fn record(into: &Path) {
     if level.is_some() {
         level_7::configure(&node, tcp[1]);
     }
+    if level >= Some(8) {
+        level_8::configure(&node, tcp[1]);
+    }
     let printed = node
         .guideway(&["token", "create", "jane", "--lifetime", "3650d"])
         .expect("a token");
@@ -234,7 +238,6 @@ fn write(into: &Path, node: &Member, expected: &Expected) {
 
 /// Creates an object of every kind of level 6 but Drain and ApiToken; returns the Gateway.
 fn configure(api: &Api, tcp: &[SocketAddr], udp: &[SocketAddr]) -> Value {
-    let pem = |name: &str| repository::read(&Path::new("model/testdata/certificates").join(name));
     let gateway_api = |kind: &str, name: &str, spec: Value| {
         let metadata = json!({"name": name, "namespace": manifest::NAMESPACE});
         json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": metadata, "spec": spec})
@@ -285,6 +288,10 @@ fn configure(api: &Api, tcp: &[SocketAddr], udp: &[SocketAddr]) -> Value {
         })),
     ]);
     gateway
+}
+
+fn pem(name: &str) -> String {
+    repository::read(&Path::new("model/testdata/certificates").join(name))
 }
 
 fn access_control() -> [Value; 4] {
