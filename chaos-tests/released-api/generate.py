@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Prints a Rust program that uses every public item of the product's crates: generate.py CHECKOUT_OF_A_RELEASE.
+"""Prints a Rust program that uses the public items of the product's crates: generate.py CHECKOUT [EARLIER_FILE...].
 
 The program names each item by every public path and states its type, so the compiler of any later version checks
-that it is still there. Only this script depends on rustdoc's unstable JSON format; it is written for that of Rust 1.95.
+that it is still there. It leaves out the lines that the files of earlier releases have.
+Only this script depends on rustdoc's unstable JSON format; it is written for that of Rust 1.95.
 """
 
 import json
@@ -11,13 +12,15 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import suppress
-from dataclasses import replace
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from rust_syntax import Json, Syntax, UnnameableError
 
 CRATES = [
+    "accounting",
+    "acme",
     "api",
     "consensus",
     "dataplane",
@@ -26,14 +29,19 @@ CRATES = [
     "haproxy",
     "health",
     "identity",
+    "import",
     "kubernetes",
     "maglev",
     "model",
     "netlink",
     "node",
+    "oidc",
     "vip",
     "x509",
 ]
+
+# Of these crates, only the items that one of the above re-exports are stable.
+INTERNAL_CRATES = ["compiler", "plan", "resources", "state", "status"]
 
 # Traits that the compiler implements and that programs cannot name or do not rely on.
 UNCHECKED_TRAITS = {
@@ -50,8 +58,17 @@ UNCHECKED_TRAITS = {
 NO_GENERICS: Json = {"params": [], "where_predicates": []}
 
 
-def document(checkout: Path) -> list[Json]:
-    """rustdoc's JSON for each crate."""
+@dataclass(frozen=True)
+class Export:
+    """A public path, with its item and the JSON of the crate that defines it. A foreign or hidden item is None."""
+
+    path: str
+    crate: Json
+    item: Json | None
+
+
+def document(checkout: Path) -> dict[str, Json]:
+    """rustdoc's JSON for each crate, by the crate's name."""
     # Only rustdoc gets the unstable switch: in cargo's environment it would rebuild dependencies.
     with tempfile.TemporaryDirectory() as directory:
         rustdoc = Path(directory) / "rustdoc"
@@ -60,20 +77,42 @@ def document(checkout: Path) -> list[Json]:
         command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--locked"]
         subprocess.run(command, cwd=checkout, env=os.environ | {"RUSTDOC": str(rustdoc)}, check=True)
     target = checkout / os.environ.get("CARGO_TARGET_DIR", "target")
-    return [json.loads((target / f"doc/guideway_{crate}.json").read_text()) for crate in CRATES]
+    names = [f"guideway_{crate}" for crate in CRATES + INTERNAL_CRATES]
+    return {name: json.loads((target / f"doc/{name}.json").read_text()) for name in names}
 
 
-def exported(crate: Json, module: Json, prefix: str) -> Iterator[tuple[str, Json | None]]:
-    """Every public path below a module, with its item; None for one of another crate."""
+def definition(crates: dict[str, Json], crate: Json, number: int) -> tuple[Json, Json | None]:
+    """The item that a crate refers to, with the crate that defines it."""
+    wanted = crate["paths"].get(str(number))
+    if str(number) in crate["index"] or not wanted or wanted["path"][0] not in crates:
+        return crate, crate["index"].get(str(number))
+    owner = crates[wanted["path"][0]]
+    for key, summary in owner["paths"].items():
+        if (summary["path"], summary["kind"]) == (wanted["path"], wanted["kind"]):
+            return owner, owner["index"].get(key)
+    return owner, None
+
+
+def exported(crates: dict[str, Json], crate: Json, module: Json, prefix: str) -> Iterator[Export]:
+    """Every public path below a module."""
     for child in (crate["index"][str(number)] for number in module["inner"]["module"]["items"]):
-        name, item = child["name"], child
+        name, owner, item = child["name"], crate, child
         if use := child["inner"].get("use"):
             if use["is_glob"]:
                 raise ValueError(f"{prefix}: name the items of `{use['source']}::*`")
-            name, item = use["name"], crate["index"].get(str(use["id"]))
-        yield f"{prefix}::{name}", item
+            name, (owner, item) = use["name"], definition(crates, crate, use["id"])
+        yield Export(f"{prefix}::{name}", owner, item)
         if item and "module" in item["inner"]:
-            yield from exported(crate, item, f"{prefix}::{name}")
+            yield from exported(crates, owner, item, f"{prefix}::{name}")
+
+
+@contextmanager
+def skipping_unnameable(path: str) -> Iterator[None]:
+    """Reports a signature that cannot be written, because one of its types has no stable path."""
+    try:
+        yield
+    except UnnameableError as error:
+        print(f"{path}: not checked, because {error} has no stable path", file=sys.stderr)
 
 
 def signature(parameters: list[str], inputs: str, output: str, clauses: list[str]) -> str:
@@ -146,12 +185,13 @@ def implementations(crate: Json, syntax: Syntax, numbers: list[int]) -> Iterator
             inside = replace(syntax, this=syntax.type(block["for"]))
             for member in (crate["index"][str(number)] for number in block["items"]):
                 path = f"<{inside.this}>::{member['name']}"
-                if constant := member["inner"].get("assoc_const"):
-                    parameters, clauses = inside.generics(block["generics"])
-                    head = signature(parameters, "", "", clauses)
-                    yield f"fn f{head} {{ let _: {inside.type(constant['type'])} = {path}; }}"
-                else:
-                    yield function(inside, path, member["inner"]["function"], block["generics"])
+                with skipping_unnameable(path):
+                    if constant := member["inner"].get("assoc_const"):
+                        parameters, clauses = inside.generics(block["generics"])
+                        head = signature(parameters, "", "", clauses)
+                        yield f"fn f{head} {{ let _: {inside.type(constant['type'])} = {path}; }}"
+                    else:
+                        yield function(inside, path, member["inner"]["function"], block["generics"])
         elif block["trait"]["path"].split("::")[-1] not in UNCHECKED_TRAITS:
             names = [entry["name"] for entry in block["generics"]["params"] if entry["name"].startswith("'")]
             static = replace(syntax, lifetimes=dict.fromkeys([*names, "'_"], "'static"))
@@ -209,24 +249,38 @@ def uses(crate: Json, syntax: Syntax, path: str, item: Json) -> Iterator[str]:
         raise ValueError(f"{path}: no check for an item of kind {kind}")
 
 
+def program(crates: dict[str, Json]) -> Iterator[str]:
+    """The lines that check every public path."""
+    exports: list[Export] = []
+    for name in CRATES:
+        crate = crates[f"guideway_{name}"]
+        exports += exported(crates, crate, crate["index"][str(crate["root"])], f"guideway_{name}")
+    defined = {
+        export.path: "::".join(export.crate["paths"][str(export.item["id"])]["path"])
+        for export in exports
+        if export.item
+    }
+    # Each item is checked at its shortest path, but accounting's at their older ones, so that earlier lines recur.
+    public: dict[str, str] = {}
+    for path in sorted(defined, key=lambda path: (path.startswith("guideway_accounting::"), len(path))):
+        public.setdefault(defined[path], path)
+    for export in exports:
+        yield f"use {export.path} as _;"
+        if export.item and public[defined[export.path]] == export.path:
+            with skipping_unnameable(export.path):
+                for check in uses(export.crate, Syntax(export.crate["paths"], public), export.path, export.item):
+                    yield f"const _: () = {{ {check} }};"
+
+
 def main() -> None:
     """Prints the program."""
-    crates = document(Path(sys.argv[1]).resolve())
-    roots = [crate["index"][str(crate["root"])] for crate in crates]
-    exports = [list(exported(crate, root, root["name"])) for crate, root in zip(crates, roots, strict=True)]
-    public: dict[str, str] = {}
-    for crate, paths in zip(crates, exports, strict=True):
-        for path, item in sorted(paths, key=lambda export: len(export[0])):
-            if item:
-                public.setdefault("::".join(crate["paths"][str(item["id"])]["path"]), path)
+    checkout, *earlier = map(Path, sys.argv[1:])
+    known = {line for file in earlier for line in file.read_text().splitlines()}
     print("// Generated by generate.py. Longer than 600 lines because it has a line for every public item.")
     print("#[derive(Debug)] struct Implementor;")
-    for crate, paths in zip(crates, exports, strict=True):
-        for path, item in paths:
-            print(f"use {path} as _;")
-            if item and public["::".join(crate["paths"][str(item["id"])]["path"])] == path:
-                for check in uses(crate, Syntax(crate["paths"], public), path, item):
-                    print(f"const _: () = {{ {check} }};")
+    for line in program(document(checkout.resolve())):
+        if line not in known:
+            print(line)
 
 
 if __name__ == "__main__":

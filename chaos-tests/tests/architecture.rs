@@ -58,6 +58,8 @@ const MAY_SEE: [(&str, &[&str]); 30] = [
     (
         "released-api",
         &[
+            "accounting",
+            "acme",
             "api",
             "consensus",
             "dataplane",
@@ -66,11 +68,13 @@ const MAY_SEE: [(&str, &[&str]); 30] = [
             "haproxy",
             "health",
             "identity",
+            "import",
             "kubernetes",
             "maglev",
             "model",
             "netlink",
             "node",
+            "oidc",
             "vip",
             "x509",
         ],
