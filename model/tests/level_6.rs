@@ -6,6 +6,7 @@
 //!
 //! If this test fails, put the new behaviour behind a higher level; never record these files again.
 
+#[expect(dead_code, reason = "no cluster is finalized at the first level")]
 #[path = "level_logs/replay.rs"]
 mod replay;
 

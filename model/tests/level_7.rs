@@ -9,10 +9,6 @@
 #[path = "level_logs/replay.rs"]
 mod replay;
 
-use std::fs;
-
-use guideway_model::{Command, Proposal, State};
-
 #[test]
 fn recorded_logs_give_the_released_state() {
     let entries = replay::check(7, 2);
@@ -21,24 +17,5 @@ fn recorded_logs_give_the_released_state() {
 
 #[test]
 fn finalizing_level_6_gives_the_released_state() {
-    let digests = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/level-7/finalize.txt");
-    let digests = fs::read_to_string(digests).expect("the recorded digests");
-    let mut expected = digests.lines();
-    for path in replay::logs(6) {
-        let name = path.file_name().expect("a file name").display();
-        for (cluster, number) in fs::read_to_string(&path).expect("a log").split("\n\n").zip(1..) {
-            let mut state = State::default();
-            for line in cluster.lines() {
-                let (_, json) = line.split_once(' ').expect("a digest and a proposal");
-                state.apply(serde_json::from_str(json).expect("a proposal"));
-            }
-            let outcome = state.apply(Proposal {
-                time: state.time(),
-                command: Command::Finalize { level: 7 },
-            });
-            let actual = format!("{} {name} {number}", replay::digest(&outcome, &state));
-            assert_eq!(Some(actual.as_str()), expected.next());
-        }
-    }
-    assert_eq!(expected.next(), None);
+    replay::check_finalize(6, 7, "finalize.txt");
 }

@@ -3,12 +3,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use guideway_model::{Outcome, State, wire};
+use guideway_model::{Command, Outcome, Proposal, State, wire};
+
+fn directory(level: u32) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/level-{level}"))
+}
 
 /// The logs of a level, sorted.
-pub(crate) fn logs(level: u32) -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/level-{level}"));
-    let entries = fs::read_dir(directory).expect("the recorded logs");
+fn logs(level: u32) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory(level)).expect("the recorded logs");
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     paths.sort();
@@ -46,8 +49,31 @@ pub(crate) fn check(level: u32, wire_version: u8) -> usize {
     entries
 }
 
+/// Finalizes each cluster of one level's logs at a higher level, and checks the digests in a file of that level.
+pub(crate) fn check_finalize(from: u32, to: u32, file: &str) {
+    let digests = fs::read_to_string(directory(to).join(file)).expect("the recorded digests");
+    let mut expected = digests.lines();
+    for path in logs(from) {
+        let name = path.file_name().expect("a file name").display();
+        for (cluster, number) in fs::read_to_string(&path).expect("a log").split("\n\n").zip(1..) {
+            let mut state = State::default();
+            for line in cluster.lines() {
+                let (_, json) = line.split_once(' ').expect("a digest and a proposal");
+                state.apply(serde_json::from_str(json).expect("a proposal"));
+            }
+            let outcome = state.apply(Proposal {
+                time: state.time(),
+                command: Command::Finalize { level: to },
+            });
+            let actual = format!("{} {name} {number}", digest(&outcome, &state));
+            assert_eq!(Some(actual.as_str()), expected.next());
+        }
+    }
+    assert_eq!(expected.next(), None);
+}
+
 /// FNV-1a, 64 bits: stable by definition.
-pub(crate) fn digest(outcome: &Outcome, state: &State) -> String {
+fn digest(outcome: &Outcome, state: &State) -> String {
     let events = state
         .events()
         .map(|event| format!("{} {}", event.time.0, variant(&event.what)).into_bytes());
