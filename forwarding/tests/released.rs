@@ -1,12 +1,14 @@
 //! The program and its loader accept and produce the replication records, stream messages, slots and handover state of
-//! Guideway 0.2.0; see `docs/compatibility.md`.
+//! each release; see `docs/compatibility.md`.
 //!
-//! A line of `forwarding.txt` is `CASE MESSAGE HEX`, as [`Case::capture`] got it from that release on a little-endian host.
+//! A line of `forwarding.txt` is `CASE MESSAGE HEX`, as [`Case::capture`] got it from the release on a little-endian host.
+
+mod level_8;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 
 use aya::maps::{Array, IterableMap, Map, MapData};
 use guideway_forwarding::Reason;
@@ -33,6 +35,9 @@ const CASES: [Case; 4] = [
     ),
 ];
 
+/// The source ports of records from cluster level 8 on.
+const SPREAD_PORTS: Range<u16> = 49_152..49_408;
+
 const SLOT_BYTES: usize = 184;
 const BPF_F_MMAPABLE: u32 = 1 << 10;
 const PAYLOAD: &[u8] = b"request";
@@ -50,13 +55,14 @@ const SWEPT_FLAGS: u32 = 0xf | 1 << 17;
 
 // Offsets in the frame of a record over IPv4.
 const IP_HEADER: usize = 14;
+const SOURCE_PORT: Range<usize> = 34..36;
 const AUTHENTICATED: Range<usize> = 42..154;
 const MAPPING: usize = 58;
 const MAC: Range<usize> = 154..162;
 
 #[test]
 fn released_records_are_accepted() {
-    for case in CASES {
+    for case in cases() {
         let (golden, node) = (case.golden(), case.start(2));
         assert_eq!(receive(&node, &golden["empty-response"]), golden["first-request"]);
         assert!(!case.is_forwarded(&node), "{case:?}");
@@ -72,7 +78,7 @@ fn released_records_are_accepted() {
 
 #[test]
 fn released_stream_is_accepted() {
-    for case in CASES {
+    for case in cases() {
         let (golden, node) = (case.golden(), case.start(2));
         receive(&node, &golden["empty-response"]);
         assert_eq!(receive(&node, &golden["snapshot"]), golden["next-request"]);
@@ -84,23 +90,10 @@ fn released_stream_is_accepted() {
 
 #[test]
 fn released_flow_table_is_inherited() {
-    for case in CASES {
+    for case in cases() {
         let golden = case.golden();
-        let mut slot: [u8; SLOT_BYTES] = golden["slot"].as_slice().try_into().expect("a slot");
-        // Both processes of an upgrade have the same clock.
-        let now = clock_gettime(ClockId::Monotonic).tv_sec * 1_000_000_000;
-        slot[SEEN].copy_from_slice(&now.to_le_bytes());
-        slot[CREATED].copy_from_slice(&now.to_le_bytes());
-        let mut table = Array::<MapData, [u8; SLOT_BYTES]>::create(1, BPF_F_MMAPABLE).expect("a BPF map");
-        table.set(0, slot, 0).expect("a writable map");
-        let table = table
-            .map()
-            .fd()
-            .as_fd()
-            .try_clone_to_owned()
-            .expect("a file descriptor");
-
         let node = Node::start(1, 4096);
+        let table = flow_table(&golden["slot"]);
         node.forwarder
             .take_over(&golden["handover"], Some(table))
             .expect("a supported format");
@@ -113,7 +106,7 @@ fn released_flow_table_is_inherited() {
 
 #[test]
 fn output_matches_the_release() {
-    for case in CASES {
+    for case in cases() {
         assert_eq!(
             case.normalize(&case.capture()),
             case.normalize(&case.golden()),
@@ -124,9 +117,40 @@ fn output_matches_the_release() {
 
 type Messages = BTreeMap<String, Vec<u8>>;
 
+/// The releases, each at its own cluster level.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Release {
+    Level7,
+    Level8,
+}
+
+impl Release {
+    fn golden(self, case: &str) -> Messages {
+        let version = match self {
+            Release::Level7 => "0.2.0",
+            Release::Level8 => "0.3.0",
+        };
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released");
+        let text =
+            std::fs::read_to_string(format!("{directory}/{version}/formats/forwarding.txt")).expect("a golden file");
+        let lines = text
+            .lines()
+            .filter_map(|line| line.strip_prefix(case)?.trim().split_once(' '));
+        lines
+            .map(|(message, hex)| (message.to_owned(), from_hex(hex)))
+            .collect()
+    }
+}
+
+fn cases() -> impl Iterator<Item = Case> {
+    let releases = [Release::Level7, Release::Level8].into_iter();
+    releases.flat_map(|release| CASES.map(|case| Case { release, ..case }))
+}
+
 /// One flow through node 1.
 #[derive(Clone, Copy, Debug)]
 struct Case {
+    release: Release,
     name: &'static str,
     mode: ForwardingMode,
     protocol: Protocol,
@@ -136,6 +160,7 @@ struct Case {
 impl Case {
     const fn new(name: &'static str, mode: ForwardingMode, protocol: Protocol, is_ipv4: bool) -> Case {
         Case {
+            release: Release::Level7,
             name,
             mode,
             protocol,
@@ -144,17 +169,7 @@ impl Case {
     }
 
     fn golden(self) -> Messages {
-        let path = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../chaos-tests/released/0.2.0/formats/forwarding.txt"
-        );
-        let text = std::fs::read_to_string(path).expect("a golden file");
-        let lines = text
-            .lines()
-            .filter_map(|line| line.strip_prefix(self.name)?.trim().split_once(' '));
-        lines
-            .map(|(message, hex)| (message.to_owned(), from_hex(hex)))
-            .collect()
+        self.release.golden(self.name)
     }
 
     fn plan(self) -> Plan {
@@ -164,6 +179,9 @@ impl Case {
 
     fn start(self, number: u8) -> Node {
         let node = Node::start(number, 4096);
+        if self.release == Release::Level8 {
+            node.forwarder.spread_records();
+        }
         node.apply(&self.plan());
         node
     }
@@ -273,6 +291,11 @@ impl Case {
             slot
         };
         clear_mapping(&mut record[MAPPING..]);
+        if self.release == Release::Level8 {
+            let (from, _) = ends(&record).expect("UDP");
+            assert!(SPREAD_PORTS.contains(&from.port()), "{from}");
+            record[SOURCE_PORT].fill(0);
+        }
         let responses = ["empty-response", "snapshot", "deletion"].map(|name| {
             let (mut header, flows) = decode(&messages[name]);
             assert_eq!(flows.len() % SLOT_BYTES, 0);
@@ -322,6 +345,23 @@ struct Status {
 fn decode(response: &[u8]) -> (Header, &[u8]) {
     let body = response.strip_prefix(&[1]).expect("stream version 1");
     postcard::take_from_bytes(body).expect("a header")
+}
+
+/// The table of a previous process, with one flow that has just begun.
+fn flow_table(slot: &[u8]) -> OwnedFd {
+    let mut slot: [u8; SLOT_BYTES] = slot.try_into().expect("a slot");
+    // Both processes of an upgrade have the same clock.
+    let now = clock_gettime(ClockId::Monotonic).tv_sec * 1_000_000_000;
+    slot[SEEN].copy_from_slice(&now.to_le_bytes());
+    slot[CREATED].copy_from_slice(&now.to_le_bytes());
+    let mut table = Array::<MapData, [u8; SLOT_BYTES]>::create(1, BPF_F_MMAPABLE).expect("a BPF map");
+    table.set(0, slot, 0).expect("a writable map");
+    table
+        .map()
+        .fd()
+        .as_fd()
+        .try_clone_to_owned()
+        .expect("a file descriptor")
 }
 
 /// Gives node 2 a response from node 1; returns the request that it answers.

@@ -158,3 +158,6 @@ pub(crate) async fn address_faults(consensus: &Consensus, peer: NodeId, timeout:
 fn encode<T: Serialize>(value: &T) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into()
 }
+
+#[cfg(test)]
+mod released;

@@ -1,15 +1,18 @@
-//! Heartbeats and the handover state keep the formats of Guideway 0.2.0; see `docs/compatibility.md`.
+//! Heartbeats and the handover state keep the formats of each release; see `docs/compatibility.md`.
 
 use guideway_vip::HandoverState;
 use guideway_vip::core::Heartbeat;
 use guideway_vip::wire::HeartbeatKey;
 use serde_json::Value;
 
+const RELEASES: [&str; 2] = ["0.2.0", "0.3.0"];
+
 /// Each line is a datagram in hexadecimal, then its content in JSON.
 #[test]
 fn heartbeats_match_the_release() {
-    let (key, golden) = (HeartbeatKey::new(b"golden"), golden("heartbeats.txt"));
-    assert_eq!(golden.lines().count(), 3);
+    let key = HeartbeatKey::new(b"golden");
+    let golden = RELEASES.map(|release| golden(release, "heartbeats.txt")).concat();
+    assert_eq!(golden.lines().count(), 4);
     for line in golden.lines() {
         let (hex, json) = line.split_once(' ').expect("two fields");
         let heartbeat: Heartbeat = serde_json::from_str(json).expect("a heartbeat");
@@ -20,15 +23,17 @@ fn heartbeats_match_the_release() {
 
 #[test]
 fn handover_state_matches_the_release() {
-    let json = golden("handover-addresses.json");
-    let state: HandoverState = serde_json::from_str(&json).expect("a handover state");
-    let expected: Value = serde_json::from_str(&json).expect("JSON");
-    assert_eq!(serde_json::to_value(state).expect("JSON"), expected);
+    for release in RELEASES {
+        let json = golden(release, "handover-addresses.json");
+        let state: HandoverState = serde_json::from_str(&json).expect("a handover state");
+        let expected: Value = serde_json::from_str(&json).expect("JSON");
+        assert_eq!(serde_json::to_value(state).expect("JSON"), expected, "{release}");
+    }
 }
 
-fn golden(name: &str) -> String {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released/0.2.0/formats");
-    std::fs::read_to_string(format!("{directory}/{name}")).expect("a golden file")
+fn golden(release: &str, name: &str) -> String {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released");
+    std::fs::read_to_string(format!("{directory}/{release}/formats/{name}")).expect("a golden file")
 }
 
 fn from_hex(text: &str) -> Vec<u8> {

@@ -1,8 +1,13 @@
-//! The slot layout matches the golden file of Guideway 0.2.0; see `docs/compatibility.md`. The labels are that release's names.
+//! The slot layout matches the golden files of Guideway 0.2.0 and 0.3.0; see `docs/compatibility.md`. The labels are the
+//! releases' names.
+
+mod stream;
 
 use std::mem::offset_of;
+use std::time::Duration;
 
-use super::{Flow, flag, mode};
+use super::{Flow, Record, cookie, flag, mode};
+use crate::cookies;
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a flat table")]
@@ -82,9 +87,68 @@ fn slot_layout_matches_the_release() {
     layout.extend(pairs.map(|(name, [client, endpoint])| format!("flag {name} {client:#x} {endpoint:#x}\n")));
     layout.extend(flags.map(|(name, bits)| format!("flag {name} {bits:#x}\n")));
     layout.extend(modes.map(|(name, value)| format!("mode {name} {value}\n")));
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../chaos-tests/released/0.2.0/formats/slot-layout.txt"
-    );
-    assert_eq!(layout, std::fs::read_to_string(path).expect("a golden file"));
+    assert_eq!(layout, golden("0.2.0/formats/slot-layout.txt"));
+}
+
+#[test]
+fn additions_to_the_slot_layout_match_the_release() {
+    assert_eq!(additions(), golden("0.3.0/formats/slot-layout.txt"));
+}
+
+/// Any node must accept the SYN cookies of another.
+#[test]
+fn cookie_keys_match_the_release() {
+    assert_eq!(cookie_keys(), golden("0.3.0/formats/syn-cookie-keys.txt"));
+}
+
+fn additions() -> String {
+    let offsets = [
+        ("mapping.client.padding", offset_of!(Flow, mapping.client.padding)),
+        ("mapping.reply.padding", offset_of!(Flow, mapping.reply.padding)),
+        ("record.magic", offset_of!(Record, magic)),
+        ("record.node", offset_of!(Record, node)),
+        ("record.sequence", offset_of!(Record, sequence)),
+        ("record.mapping", offset_of!(Record, mapping)),
+        ("record.mac", offset_of!(Record, mac)),
+    ];
+    let flags = [
+        ("UNVERIFIED_ACK", flag::UNVERIFIED_ACK),
+        ("INCONCLUSIVE", flag::INCONCLUSIVE),
+        ("STRAY_SYN", flag::STRAY_SYN),
+        ("SECOND_STRAY_SYN", flag::SECOND_STRAY_SYN),
+        ("GAP", flag::GAP),
+        ("UNREPLICATED", flag::UNREPLICATED),
+    ];
+    let cookie = [
+        ("BY_COOKIE", cookie::BY_COOKIE),
+        ("SPLICED", cookie::SPLICED),
+        ("WITH_TIMESTAMPS", cookie::WITH_TIMESTAMPS),
+        ("HANDED_OVER", cookie::HANDED_OVER),
+        ("HIDES_ECN", cookie::HIDES_ECN),
+        ("QUIC_FLOW", cookie::QUIC_FLOW),
+        ("NO_SCALE", cookie::NO_SCALE),
+        ("COOKIE_MSS", cookie::COOKIE_MSS),
+        ("COOKIE_SCALE_SHIFT", cookie::COOKIE_SCALE_SHIFT),
+        ("COOKIE_SACK", cookie::COOKIE_SACK),
+    ];
+    let mut layout = String::new();
+    layout.extend(offsets.map(|(name, offset)| format!("offset {name} {offset}\n")));
+    layout.extend(flags.map(|(name, bits)| format!("flag {name} {bits:#x}\n")));
+    layout.extend(cookie.map(|(name, bits)| format!("cookie {name} {bits:#x}\n")));
+    layout
+}
+
+/// A line for the last second of an epoch and one for the first of the next: the time, the epoch and its key.
+fn cookie_keys() -> String {
+    let line = |seconds| {
+        let epoch = cookies::epoch(Duration::from_secs(seconds));
+        let [first, second] = cookies::key(b"sixteen byte key", epoch).key;
+        format!("{seconds} {epoch} {first:016x} {second:016x}\n")
+    };
+    [1_799_999_999, 1_800_000_000].map(line).concat()
+}
+
+fn golden(file: &str) -> String {
+    let path = format!("{}/../chaos-tests/released/{file}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).expect("a golden file")
 }

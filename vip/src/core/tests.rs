@@ -1,5 +1,7 @@
 //! The ARP rate, planned moves and upgrades of three nodes on a perfect segment. The simulation crate tests ownership.
 
+mod released;
+
 use guideway_plan::resource::Announce;
 
 use super::*;

@@ -1,5 +1,7 @@
 //! Single exchanges between coordinators. `simulation/src/limits.rs` runs them under load and faults.
 
+mod released;
+
 use std::net::{IpAddr, Ipv4Addr};
 
 use guideway_plan::plan::{ListenerName, Rate};

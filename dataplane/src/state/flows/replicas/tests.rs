@@ -1,3 +1,5 @@
+mod released;
+
 use std::time::Duration;
 
 use guideway_plan::NodeId;

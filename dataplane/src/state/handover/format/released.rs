@@ -1,17 +1,13 @@
-//! The handover format matches the golden file of Guideway 0.2.0; see `docs/compatibility.md`.
+//! The handover format matches the golden files of Guideway 0.2.0 and 0.3.0; see `docs/compatibility.md`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Payload;
 
 /// Each line is a [`Payload`] in hexadecimal, then in JSON. Together they have every field and enum variant.
 #[test]
 fn payloads_match_the_release() {
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../chaos-tests/released/0.2.0/formats/handover-sessions.txt"
-    );
-    let golden = std::fs::read_to_string(path).expect("a golden file");
+    let golden = golden("0.2.0/formats/handover-sessions.txt");
     assert_eq!(golden.lines().count(), 3);
     for line in golden.lines() {
         let (hex, json) = line.split_once(' ').expect("two fields");
@@ -20,6 +16,26 @@ fn payloads_match_the_release() {
         assert_equivalent("payload", &serde_json::to_value(&payload).expect("JSON"), &released);
         assert_eq!(super::encode(&payload), from_hex(hex));
     }
+}
+
+/// The line is a worker's part in hexadecimal, then its flows and their QUIC state in JSON.
+#[test]
+fn quic_state_matches_the_release() {
+    let golden = golden("0.3.0/formats/handover-quic.txt");
+    let (hex, json) = golden.trim_end().split_once(' ').expect("two fields");
+    let bytes = from_hex(hex);
+    let Ok((Payload::Worker(mut worker), trailer)) = postcard::take_from_bytes(&bytes) else {
+        panic!("not a worker's part");
+    };
+    worker.read_trailer(trailer).expect("QUIC state");
+    let flows: Vec<Value> = worker.flows.iter().map(|flow| json!([flow, flow.quic])).collect();
+    assert_equivalent("flows", &flows.into(), &serde_json::from_str(json).expect("JSON"));
+    assert_eq!(worker.into_payload(), bytes);
+}
+
+fn golden(file: &str) -> String {
+    let path = format!("{}/../chaos-tests/released/{file}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).expect("a golden file")
 }
 
 /// Postcard encodes fields by position, so a field may be renamed but not moved.

@@ -1,0 +1,187 @@
+//! The responses that Guideway 0.3.0 added to the replication stream: the prefixes of versions 2 and 3, and flows that the proxy has
+//! handed over. `tests/released/level_8.rs` gives the same golden responses to the real program.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_accounting::handover::quic::QuicPath;
+use guideway_accounting::handover::{Connection, HelloLabels, SessionLabels, SocketState};
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_plan::pin::PoolNumber;
+use guideway_plan::plan::{ListenerName, Why};
+use guideway_plan::session::LocalSessionId;
+
+use crate::abi::{Flow, Mapping, flag};
+use crate::stream::{self, Cursor, Header, Labels, Status};
+use crate::{offsets, quic};
+
+const NOW: i64 = 1 << 40;
+
+#[test]
+fn responses_match_the_release() {
+    let golden = super::golden("0.3.0/formats/forwarding.txt");
+    for response in responses() {
+        let prefix = format!("{} response ", response.case);
+        let hex = golden
+            .lines()
+            .find_map(|line| line.strip_prefix(&prefix))
+            .expect("a golden response");
+        let byte = |offset| u8::from_str_radix(&hex[offset..][..2], 16).expect("hexadecimal digits");
+        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        assert_eq!(response.encode(), bytes, "{}", response.case);
+        let (labels, rest) = stream::split_labels(&bytes).expect("labels");
+        let (header, flows) = stream::decode_response(rest).expect("a response");
+        assert_eq!(
+            (labels, header.status, flows),
+            (response.labels, response.status, response.flows)
+        );
+    }
+}
+
+struct Response {
+    case: &'static str,
+    labels: Labels,
+    status: Status,
+    flows: Vec<Flow>,
+}
+
+impl Response {
+    fn encode(&self) -> Vec<u8> {
+        let header = Header {
+            status: self.status.clone(),
+            now: NOW,
+            floor: 3,
+            next: Some(Cursor {
+                session: 4,
+                snapshot: None,
+                position: 5,
+            }),
+            has_more: false,
+        };
+        let response = stream::with_auto(stream::encode(&header, &self.flows), [&self.status]);
+        stream::with_labels(response, &self.labels)
+    }
+}
+
+/// From node 1 of `tests/bed.rs`: with both prefixes, with that of version 2, and with neither.
+fn responses() -> [Response; 3] {
+    let plain = Status {
+        is_running: true,
+        has_table: true,
+        has_flows: true,
+        record_key: [1, 2],
+        held: [host(100, 0).ip(), host(201, 0).ip()].into(),
+        addresses: vec![host(1, 0).ip()],
+        ..Status::default()
+    };
+    let connection = connection();
+    let socket = connection.labels.socket;
+    let auto = Status {
+        auto_nat: [(socket, None), (socket, Some(PoolNumber(300)))].into(),
+        local_endpoints: [(host(1, 8080), true), (host(1, 8081), false)].into(),
+        ..plain.clone()
+    };
+    let spliced = offsets::mapping(&connection, [5_000, 77_000], 0x1122_3344_5566_7788);
+    let path = QuicPath {
+        client: client(),
+        listener: host(100, 5000),
+        pool: PoolNumber(0x0102_0304),
+        endpoint: host(11, 8080),
+    };
+    let tuple = quic::client_tuples(&path).nth(1).expect("the tuple of a further flow");
+    let quic = quic::mapping(&path, tuple, host(201, 20_000), Duration::from_secs(600), 9);
+    let labels = vec![(spliced.id, Arc::new(connection.labels))];
+    [
+        ("handed-over", labels, auto.clone(), vec![flow(spliced)]),
+        ("auto", Vec::new(), auto, Vec::new()),
+        ("quic", Vec::new(), plain, vec![flow(quic)]),
+    ]
+    .map(|(case, labels, status, flows)| Response {
+        case,
+        labels,
+        status,
+        flows,
+    })
+}
+
+fn host(number: u8, port: u16) -> SocketAddr {
+    ([198, 18, 0, number], port).into()
+}
+
+fn client() -> SocketAddr {
+    ([10, 0, 0, 1], 30_001).into()
+}
+
+fn flow(mapping: Mapping) -> Flow {
+    Flow {
+        mapping,
+        flags: flag::USED | flag::KNOWN[0] | flag::KNOWN[1],
+        seen: NOW,
+        created: NOW,
+        sequence: [101, 501],
+        ack: 501,
+        carrier: 1,
+        term: 1,
+        ..Flow::default()
+    }
+}
+
+fn connection() -> Connection {
+    let listener = ListenerName {
+        namespace: "default".into(),
+        gateway: "edge".into(),
+        listener: "main".into(),
+    };
+    let labels = SessionLabels {
+        socket: SocketKey {
+            protocol: Protocol::Tcp,
+            address: BindAddress::Exactly(host(100, 0).ip()),
+            port: 5000,
+        },
+        listener: Arc::new(listener),
+        route: "default/main".into(),
+        client: ([203, 0, 113, 7], 40_000).into(),
+        peer: Some(client()),
+        hello: Some(HelloLabels {
+            name: Some("shop.test".into()),
+            protocols: Some("h2,http/1.1".into()),
+            minor_version: 3,
+        }),
+        why: Some(Why::Redispatch),
+        tries: 2,
+    };
+    let toward_client = SocketState {
+        local: host(100, 5000),
+        peer: client(),
+        next_to_send: 501,
+        next_to_receive: 101,
+        timestamp: 0x3000_0000,
+        own_scale: 7,
+        peer_scale: 9,
+        has_ecn: true,
+    };
+    let toward_endpoint = SocketState {
+        local: host(201, 20_000),
+        peer: host(11, 8080),
+        next_to_send: 0x4050_6070,
+        next_to_receive: 0x8090_a0b0,
+        timestamp: 0x5000_0000,
+        own_scale: 8,
+        peer_scale: 6,
+        has_ecn: false,
+    };
+    Connection {
+        id: LocalSessionId {
+            protocol: Protocol::Tcp,
+            seat: 1,
+            index: 2,
+            generation: 3,
+        },
+        labels,
+        sockets: [toward_client, toward_endpoint],
+        age: Duration::ZERO,
+        bytes: [0; 2],
+        has_ended: [false; 2],
+    }
+}

@@ -1,0 +1,144 @@
+//! The messages that Guideway 0.3.0 added. `src/abi/released/stream.rs` describes the responses of the cases `handed-over`, `auto` and
+//! `quic`; that of `cookie` has a connection that began with a SYN cookie. The other messages are that release's reactions.
+
+use std::net::SocketAddr;
+
+use guideway_plan::NodeId;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ClientSettings;
+use guideway_plan::resource::ForwardingMode;
+use guideway_plan::session::{LocalSessionId, SessionRow};
+
+use super::{AUTHENTICATED, MAC, Messages, Release, SLOT_BYTES, Status, decode, flow_table, receive};
+use crate::bed::frames::ends;
+use crate::bed::{Node, host, mode, plan, pool, socket, until};
+
+/// The section `forwarding-keys` as the release declares it: the version, the own key with its sequence number, and the peers that
+/// are not connected.
+type Keys = (u8, Option<([u64; 2], u64)>, Vec<(u64, Status)>);
+
+/// The offsets of sequence numbers and timestamps, and the window scales, are in the mappings.
+#[test]
+fn released_flows_are_translated_alike() {
+    for (case, protocol, senders) in [
+        ("handed-over", Protocol::Tcp, &["client", "endpoint"][..]),
+        ("cookie", Protocol::Tcp, &["client", "endpoint"]),
+        ("quic", Protocol::Udp, &["endpoint"]),
+    ] {
+        let (golden, node) = (golden(case), serve(Node::start(2, 4096), protocol));
+        receive(&node, &golden["response"]);
+        for sender in senders {
+            let forwarded = node.forward(&golden[&format!("{sender}-packet")]);
+            assert_eq!(
+                forwarded,
+                golden[&format!("{sender}-packet-forwarded")],
+                "{case}, {sender}"
+            );
+        }
+    }
+}
+
+#[test]
+fn released_labels_name_a_replicated_session() {
+    let (golden, node) = (golden("handed-over"), serve(Node::start(2, 4096), Protocol::Tcp));
+    receive(&node, &golden["response"]);
+    labeled_session(&node, &golden);
+}
+
+/// The section `forwarding-labels`.
+#[test]
+fn released_labels_are_inherited() {
+    let (golden, node) = (golden("handed-over"), Node::start(1, 4096));
+    let slot = golden["response"].last_chunk::<SLOT_BYTES>().expect("a flow");
+    let section = &self::golden("nat-tcp-ipv4")["handover"];
+    (node.forwarder.take_over(section, Some(flow_table(slot)))).expect("a supported format");
+    let node = serve(node, Protocol::Tcp);
+    node.forwarder.import_labels(&golden["labels"]);
+    node.forwarder.activate();
+    let id = LocalSessionId {
+        protocol: Protocol::Tcp,
+        seat: 1,
+        index: 2,
+        generation: 3,
+    };
+    assert_eq!(labeled_session(&node, &golden).id, id);
+    assert_eq!(node.forwarder.export_labels(), golden["labels"]);
+}
+
+/// The section `forwarding` has the prefix of version 2 if a peer's status has it.
+#[test]
+fn released_auto_listeners_are_handed_over() {
+    let (golden, old) = (golden("auto"), serve(Node::start(2, 4096), Protocol::Tcp));
+    receive(&old, &golden["response"]);
+    assert_eq!(old.forwarder.export().expect("an export").0, golden["handover"]);
+    let new = Node::start(2, 4096);
+    new.forwarder
+        .take_over(&golden["handover"], None)
+        .expect("a supported format");
+    assert_eq!(new.forwarder.export().expect("an export").0, golden["handover"]);
+}
+
+#[test]
+fn released_keys_are_inherited() {
+    let golden = golden("keys");
+    let node = inherit_keys(&golden["section"]);
+    let parse = |bytes: &[u8]| postcard::from_bytes::<Keys>(bytes).expect("keys");
+    let ((version, own, peers), released) = (parse(&node.forwarder.export_keys()), parse(&golden["section"]));
+    let [(key, sequence), (released_key, released_sequence)] = [own, released.1].map(|own| own.expect("a key"));
+    assert_eq!(
+        (version, key, peers.len(), &peers),
+        (released.0, released_key, 1, &released.2)
+    );
+    assert!(sequence > released_sequence, "a sequence number would repeat");
+    let request = &self::golden("nat-tcp-ipv4")["first-request"];
+    let response = node.forwarder.answer(request).expect("a response");
+    assert_eq!(decode(&response).0.status.record_key, released_key);
+}
+
+#[test]
+fn peer_probe_matches_the_release() {
+    let golden = golden("keys");
+    assert_eq!(probe(&inherit_keys(&golden["section"])), golden["probe"]);
+}
+
+fn golden(case: &str) -> Messages {
+    Release::Level8.golden(case)
+}
+
+fn serve(node: Node, protocol: Protocol) -> Node {
+    let pool = pool(true, &[1, 1], mode(ForwardingMode::Nat));
+    node.apply(&plan(socket(true, protocol), pool, ClientSettings::default()));
+    node
+}
+
+/// The session of the case `handed-over`, which must have its labels.
+fn labeled_session(node: &Node, golden: &Messages) -> SessionRow {
+    node.forward(&golden["client-packet"]);
+    let session = until("the takeover", || node.sessions().pop());
+    assert_eq!(
+        (session.client, session.sni.as_deref(), session.alpn.as_deref()),
+        (([203, 0, 113, 7], 40_000).into(), Some("shop.test"), Some("h2"))
+    );
+    session
+}
+
+/// Node 1 after an upgrade during which it could not reach node 2.
+fn inherit_keys(section: &[u8]) -> Node {
+    let node = Node::start(1, 4096);
+    let alone = node.forwarder.export().expect("an export").0;
+    node.forwarder.take_over(&alone, None).expect("a supported format");
+    node.forwarder.import_keys(section);
+    let node = serve(node, Protocol::Tcp);
+    node.forwarder.activate();
+    node
+}
+
+/// The UDP payload of a probe along the path of the records.
+fn probe(node: &Node) -> Vec<u8> {
+    node.forwarder.set_probing_peers([NodeId(2)].into());
+    let peer = SocketAddr::new(host(true, 2), 7446);
+    // Those of a segment have a 1 in the mapping.
+    let has_empty_mapping = |frame: &[u8]| frame[super::MAPPING..MAC.start].iter().all(|byte| *byte == 0);
+    let frame = node.sent(|frame| ends(frame).is_some_and(|(_, to)| to == peer) && has_empty_mapping(frame));
+    frame[AUTHENTICATED.start..].to_vec()
+}

@@ -1,0 +1,23 @@
+//! Routed heartbeats match the golden file of Guideway 0.3.0; see `docs/compatibility.md`. `tests/released.rs` has the public formats.
+
+use crate::core::Heartbeat;
+use crate::wire::HeartbeatKey;
+
+/// Each line is a datagram in hexadecimal, then its content in JSON.
+#[test]
+fn routed_heartbeats_match_the_release() {
+    let golden = include_str!("../../../../chaos-tests/released/0.3.0/formats/routed-heartbeats.txt");
+    assert_eq!(golden.lines().count(), 2);
+    let key = HeartbeatKey::new(b"golden");
+    for line in golden.lines() {
+        let (hex, json) = line.split_once(' ').expect("two fields");
+        let heartbeat: Heartbeat = serde_json::from_str(json).expect("a heartbeat");
+        assert_eq!(key.open_routed(&from_hex(hex)).as_ref(), Some(&heartbeat));
+        assert_eq!(key.seal_routed(heartbeat), [from_hex(hex)], "{json}");
+    }
+}
+
+fn from_hex(text: &str) -> Vec<u8> {
+    let byte = |offset| u8::from_str_radix(&text[offset..][..2], 16).expect("hexadecimal digits");
+    (0..text.len()).step_by(2).map(byte).collect()
+}
