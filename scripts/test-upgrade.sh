@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Upgrades real three-node clusters to this checkout under traffic: from 0.1.0 by restarts, and from the latest release in place.
+# Upgrades real three-node clusters to this checkout under traffic: from 0.1.0 by restarts, and from each later release in place.
 # Each release is built from git once, below the target directory. With PREVIOUS, only the upgrade from that binary runs.
 # The in-place upgrade needs root; without root it is skipped, and the script exits with 3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Guideway 0.1.0 and 0.2.0.
-releases=(745c933 f9c4fd3)
+# Guideway 0.1.0, 0.2.0 and 0.3.0.
+releases=(745c933 f9c4fd3 b7adb87)
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 build_release() {

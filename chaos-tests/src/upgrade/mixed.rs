@@ -19,7 +19,7 @@ use crate::lab::servers::SMALL;
 use crate::lab::site::{FAMILIES, Site, Topology};
 use crate::lab::{NODES, Setup, clients, others};
 use crate::wait::{self, StopOnDrop};
-use crate::{in_place, process};
+use crate::{binary, in_place, process, program};
 
 /// Far longer than a failover and the retransmission backoff that follows it.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,15 +50,9 @@ pub struct MixedCluster {
 }
 
 impl MixedCluster {
-    /// Starts the nodes with [`binary::guideway`](crate::binary::guideway), and opens connections through each.
+    /// Starts the nodes with [`binary::guideway`], and opens connections through each.
     pub fn start() -> MixedCluster {
-        // 0.2.0 works neither beside a VPN's marks nor beside a TCX program.
-        let mut layout = Site::layout();
-        layout.profile = Profile::of([]);
-        let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
-        // br_netfilter drops the replication records of 0.2.0, whose pending checksum points behind the datagram.
-        let disable = "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
-        site.lab.boxes().on_switch(disable);
+        let site = start_site();
         let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, mode));
         let forwarded_routes: Vec<Route> = Mode::FORWARDED.into_iter().flat_map(routes).collect();
         let [proxied_tcp, proxied_udp] = routes(Mode::Proxy);
@@ -241,6 +235,22 @@ impl MixedCluster {
         check_writes(&apis, &self.acknowledged);
         check_equal_states(&apis);
     }
+}
+
+/// With the default host profile, if the previous release supports it.
+fn start_site() -> Site {
+    let version = program::must(program::command(&binary::guideway().to_string_lossy()).arg("--version"));
+    let mut layout = Site::layout();
+    if !version.split_whitespace().any(|word| word == "0.2.0") {
+        return Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
+    }
+    // 0.2.0 works neither beside a VPN's marks nor beside a TCX program.
+    layout.profile = Profile::of([]);
+    let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
+    // br_netfilter drops the replication records of 0.2.0, whose pending checksum points behind the datagram.
+    let disable = "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
+    site.lab.boxes().on_switch(disable);
+    site
 }
 
 fn wait_for_exit(pid: u32) {
