@@ -125,4 +125,6 @@ pub mod traffic {
 }
 
 #[doc(hidden)]
+pub use guideway_plan::fair;
+#[doc(hidden)]
 pub use guideway_resources::srv;

@@ -6,6 +6,7 @@
 pub mod ban;
 pub mod diagnosis;
 pub mod digest;
+pub mod fair;
 pub mod floating;
 pub mod flow;
 pub mod health;
