@@ -39,7 +39,7 @@ pub use crate::raft::propose::{Committed, ProposeError};
 pub use crate::raft::quorum::Quorum;
 pub use crate::raft::read::ReadError;
 pub use crate::raft::status::{Status, StoreHealth};
-pub use crate::runtime::metrics::describe as describe_metrics;
+pub use crate::runtime::metrics::{QueuedRequest, describe as describe_metrics};
 pub use crate::server::Consensus;
 pub use crate::server::handover::Suspended;
 pub use crate::server::join_tokens::InviteError;

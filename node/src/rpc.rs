@@ -1,11 +1,12 @@
 //! Peer RPCs for unreplicated data: sessions, traffic statistics, probes and user Events.
 //!
-//! Requests and responses are JSON over [`Consensus::ask`](guideway_consensus::Consensus::ask). A few are handled at a
-//! time on blocking threads; the rest queue until their callers time out. A fan-out returns the responses that arrive
+//! Requests and responses are JSON over [`Consensus::ask`](guideway_consensus::Consensus::ask). A few of the users' are
+//! handled at a time; the rest queue until their callers time out. A fan-out returns the responses that arrive
 //! in time, and lists the missing nodes.
 
 mod client;
 pub(crate) mod diagnostics;
+mod limits;
 mod phase;
 mod rebalance;
 mod rollout;

@@ -207,11 +207,12 @@ pub(crate) fn peer_connection(outcome: &'static str) {
     counter!(PEER_CONNECTIONS, "outcome" => outcome).increment(1);
 }
 
-/// Counts a queued request until dropped, so that a cancelled request is subtracted too.
-pub(crate) struct QueuedRequest(::metrics::Gauge);
+/// Counts a peer RPC that waits for its handler until dropped, so that a cancelled request is subtracted too.
+pub struct QueuedRequest(::metrics::Gauge);
 
 impl QueuedRequest {
-    pub(crate) fn start() -> QueuedRequest {
+    /// Starts counting it.
+    pub fn start() -> QueuedRequest {
         let waiting = gauge!(QUEUED_REQUESTS);
         waiting.increment(1);
         QueuedRequest(waiting)

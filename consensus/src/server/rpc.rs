@@ -5,14 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use guideway_model::NodeId;
-use tokio::sync::Semaphore;
 
 use crate::raft::context::Context;
-use crate::runtime::metrics;
 use crate::transport::{Call, CallError, REQUEST_LIMIT, RESPONSE_LIMIT, Reply};
-
-/// Further requests queue until their callers time out.
-const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// Why a peer RPC failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,15 +57,11 @@ pub enum AskError {
 /// Sends and serves the application's peer RPCs.
 pub(crate) struct ApplicationRpc {
     context: Arc<Context>,
-    permits: Semaphore,
 }
 
 impl ApplicationRpc {
     pub(crate) fn new(context: Arc<Context>) -> ApplicationRpc {
-        ApplicationRpc {
-            context,
-            permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
-        }
+        ApplicationRpc { context }
     }
 
     /// Sends a request to a member. A request to this node bypasses the network.
@@ -82,7 +73,7 @@ impl ApplicationRpc {
             });
         }
         if node == self.context.node_id() {
-            let reply = tokio::time::timeout(timeout, self.call_handler(request)).await;
+            let reply = tokio::time::timeout(timeout, (self.context.config.answers)(request)).await;
             return match reply {
                 Ok(reply) if reply.len() > RESPONSE_LIMIT => Err(AskError::AnswerTooLong {
                     node,
@@ -114,7 +105,7 @@ impl ApplicationRpc {
 
     /// Handles a request from a peer.
     pub(crate) async fn handle(&self, request: Bytes) -> Reply {
-        let reply = self.call_handler(request).await;
+        let reply = (self.context.config.answers)(request).await;
         if reply.len() > RESPONSE_LIMIT {
             return Reply::unavailable(format!(
                 "the response is {} bytes long; the limit is {RESPONSE_LIMIT}: narrow the request",
@@ -122,13 +113,5 @@ impl ApplicationRpc {
             ));
         }
         Reply::Done(reply)
-    }
-
-    async fn call_handler(&self, request: Bytes) -> Bytes {
-        let waiting = metrics::QueuedRequest::start();
-        // Cannot fail: the semaphore is never closed.
-        let _permit = self.permits.acquire().await;
-        drop(waiting);
-        (self.context.config.answers)(request).await
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use guideway_consensus::{AskError, Tuning};
 use guideway_model::NodeId;
 
@@ -46,5 +47,19 @@ async fn rpc_size_limits_and_timeout_apply() {
             matches!(silent, Err(AskError::TimedOut { node, .. }) if node == second),
             "{silent:?}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_rpcs_do_not_delay_others() {
+    let cluster = Cluster::start(1, Tuning::default()).await;
+    let (member, request) = (&cluster.members[0], Bytes::from_static(b"urgent"));
+    let hanging = join_all((0..20).map(|_| member.node().ask(member.id, Bytes::new(), TIMEOUT)));
+    tokio::select! {
+        biased;
+        _ = hanging => panic!("the request waited for the slow ones"),
+        answered = member.node().ask(member.id, request.clone(), TIMEOUT) => {
+            assert_eq!(answered, Ok(answer(member.id, &request)));
+        }
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::diagnostics::Diagnostics;
+use super::limits::Limits;
 use super::session_events::EventBuffer;
 use super::{Phase, RpcRequest, RpcResponse, encode, rebalance, rollout, trace};
 use crate::data_path::DataPath;
@@ -36,6 +38,7 @@ pub(crate) struct RpcServer {
     events: EventBuffer,
     user_events: UserEventLog,
     diagnostics: Diagnostics,
+    limits: Arc<Limits>,
 }
 
 impl RpcServer {
@@ -51,6 +54,7 @@ impl RpcServer {
             phase,
             incarnation,
             events: EventBuffer::default(),
+            limits: Arc::new(Limits::new()),
         }
     }
 
@@ -75,7 +79,13 @@ impl RpcServer {
                 let response = server.data_path().map(|path| path.flow_replicas().receive(&request));
                 return Bytes::from_static(response.unwrap_or_default());
             }
-            let bytes = match serde_json::from_slice(&request) {
+            let request = serde_json::from_slice::<RpcRequest>(&request);
+            let limits = Arc::clone(&server.limits);
+            let _permit = match &request {
+                Ok(request) => limits.acquire(request).await,
+                Err(_) => None,
+            };
+            let bytes = match request {
                 Ok(RpcRequest::Session {
                     incarnation,
                     id,
