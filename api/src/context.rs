@@ -2,6 +2,7 @@
 
 pub(crate) mod oidc_providers;
 pub(crate) mod pollers;
+pub(crate) mod queues;
 pub(crate) mod session_cache;
 
 use std::sync::Arc;
@@ -10,23 +11,20 @@ use guideway_identity::CookieKey;
 use guideway_model::State;
 use guideway_model::object::ObjectKey;
 use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
-use tokio::sync::{Mutex, MutexGuard};
 
 use crate::audit::AuditLog;
 use crate::context::oidc_providers::OidcProviders;
 use crate::context::pollers::Pollers;
+use crate::context::queues::Queues;
 use crate::context::session_cache::SessionCache;
 use crate::http::errors::read_failed;
-use crate::http::limits::{Exhausted, FairGuard, FairQueue, FairShare, Limits, Permit};
+use crate::http::limits::{Exhausted, FairGuard, FairQueue, FairShare, KeyedPermit, KeyedSemaphore, Limits, Permit};
 use crate::http::login_throttle::LoginThrottle;
 use crate::http::metrics::{self, Bound};
 use crate::http::query::Freshness;
 use crate::http::status::Status;
 use crate::ports::Cluster;
 use crate::request::caller::Caller;
-
-/// Number of striped write locks. Two objects may share one, which only adds latency.
-const WRITE_LOCKS: usize = 64;
 
 /// Shared by all requests of one router.
 pub(crate) struct Server {
@@ -48,11 +46,12 @@ pub(crate) struct Server {
     requests: FairShare,
     watches: FairShare,
     session_watches: FairShare,
-    write_locks: Vec<Mutex<()>>,
+    write_locks: KeyedSemaphore<ObjectKey, 1>,
     computed_watches: FairShare,
     /// Dry runs go one at a time: each may build the tables of every pool that it touches, and must leave the other
     /// cores to the data plane.
     dry_runs: FairQueue,
+    queues: Queues,
 }
 
 impl Server {
@@ -66,6 +65,7 @@ impl Server {
             session_watches: FairShare::new(options.limits.session_watches),
             computed_watches: FairShare::new(options.limits.looks),
             dry_runs: FairQueue::default(),
+            queues: Queues::default(),
             audit: options.audit,
             login_throttle: LoginThrottle::new(options.limits.failed_sign_ins, options.limits.failed_sign_in_memory),
             cookie_key: options.cookie_key,
@@ -73,7 +73,7 @@ impl Server {
             session_cache: SessionCache::default(),
             pollers: Pollers::new(),
             metrics: options.metrics,
-            write_locks: (0..WRITE_LOCKS).map(|_| Mutex::new(())).collect(),
+            write_locks: KeyedSemaphore::default(),
             limits: options.limits,
         }
     }
@@ -111,7 +111,7 @@ impl Server {
     fn admit(&self, slots: &FairShare, caller: &Caller, bound: Bound, what: &str) -> Result<Permit, Status> {
         let user = caller.account();
         let connection = caller.connection.as_ref().map(|connection| connection.in_use());
-        let permit = slots.acquire(user, connection, || is_administrator(self, caller));
+        let permit = slots.acquire((user, caller.tenant()), connection, || is_administrator(self, caller));
         permit.map_err(|exhausted| {
             metrics::refused(bound);
             Status::too_many_requests(match exhausted {
@@ -120,26 +120,24 @@ impl Server {
                     "user {user:?} has {held} {what} on this node, and the remaining capacity is reserved for other \
                      users and administrators; close some, or try again later"
                 ),
+                Exhausted::Tenant(held) => format!(
+                    "the group {:?} has {held} {what} on this node, and the remaining capacity is reserved for other \
+                     users and administrators; close some, or try again later",
+                    caller.tenant().unwrap_or_default()
+                ),
             })
         })
     }
 
     /// Serializes this node's read-modify-write cycles on an object, so that concurrent patches do not conflict.
-    pub(crate) async fn lock_object(&self, key: &ObjectKey) -> MutexGuard<'_, ()> {
-        let spread = key
-            .namespace
-            .bytes()
-            .chain(key.name.bytes())
-            .fold(key.kind as usize, |hash, byte| {
-                hash.wrapping_mul(31).wrapping_add(usize::from(byte))
-            });
-        self.write_locks[spread % WRITE_LOCKS].lock().await
+    pub(crate) async fn lock_object(&self, key: &ObjectKey) -> KeyedPermit {
+        self.write_locks.acquire(key.clone(), 1).await
     }
 
     /// Waits for exclusive access to compile dry-run plans. The request timeout bounds the wait.
     pub(crate) async fn lock_dry_run(&self, caller: &Caller) -> FairGuard<'_> {
-        let _waiting = metrics::DryRunWait::start();
-        self.dry_runs.lock(caller.account()).await
+        let _waiting = metrics::Waiting::dry_run();
+        self.dry_runs.lock(caller.queue()).await
     }
 
     /// A state with the requested freshness.
@@ -191,7 +189,7 @@ pub struct Options {
 pub type MetricsText = Option<Arc<dyn Fn() -> String + Send + Sync>>;
 
 /// Whether a caller may do everything to every resource, as `cluster-admin` may.
-fn is_administrator(server: &Server, caller: &Caller) -> bool {
+pub(crate) fn is_administrator(server: &Server, caller: &Caller) -> bool {
     let state = server.cluster.watch().borrow().state.clone();
     let everything = ResourceAttributes {
         group: "*",

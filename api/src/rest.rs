@@ -9,6 +9,7 @@ pub(crate) mod losses;
 pub(crate) mod managed_fields;
 pub(crate) mod patch;
 mod secrets;
+pub(crate) mod shares;
 pub(crate) mod user_events;
 pub(crate) mod watch;
 pub(crate) mod write;

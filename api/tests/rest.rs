@@ -17,6 +17,7 @@ mod dry_run;
 mod endpoint_health;
 mod events;
 mod failures;
+mod fairness;
 mod forms;
 mod groups;
 mod health;

@@ -5,7 +5,7 @@ mod fair_share;
 
 use std::time::Duration;
 
-pub(crate) use self::fair_queue::{FairGuard, FairQueue};
+pub(crate) use self::fair_queue::{FairGuard, FairQueue, KeyedPermit, KeyedSemaphore};
 pub(crate) use self::fair_share::{Exhausted, FairShare, Permit};
 
 /// Limits of one API server. Requests, watches, session watches and pollers are shared between users: one user gets at

@@ -10,6 +10,7 @@ const WATCHES_REVOKED: &str = "guideway_api_watches_revoked_total";
 const WATCHES: &str = "guideway_api_watches_active";
 const REFUSED: &str = "guideway_api_requests_refused_total";
 const DRY_RUNS_WAITING: &str = "guideway_api_rehearsals_waiting";
+const QUEUED: &str = "guideway_api_requests_queued";
 const SIGN_INS: &str = "guideway_api_sign_ins_total";
 const SIGN_INS_FAILED: &str = "guideway_api_sign_ins_failed_total";
 const OIDC_DISCOVERIES: &str = "guideway_api_oidc_discoveries_total";
@@ -107,6 +108,11 @@ pub fn describe() {
         DRY_RUNS_WAITING,
         Unit::Count,
         "Dry runs queued behind the one in progress"
+    );
+    describe_gauge!(
+        QUEUED,
+        Unit::Count,
+        "Requests that wait behind others of the same tenant or user, by queue (writes, queries, rollouts)"
     );
     describe_counter!(SIGN_INS, Unit::Count, "Dashboard sign-ins that issued a session cookie");
     describe_counter!(
@@ -230,18 +236,25 @@ impl Drop for WatchCount {
     }
 }
 
-/// Counts a queued dry run until dropped.
-pub(crate) struct DryRunWait(metrics::Gauge);
+/// Counts a queued request until dropped.
+pub(crate) struct Waiting(metrics::Gauge);
 
-impl DryRunWait {
-    pub(crate) fn start() -> DryRunWait {
-        let waiting = gauge!(DRY_RUNS_WAITING);
+impl Waiting {
+    pub(crate) fn dry_run() -> Waiting {
+        Waiting::start(gauge!(DRY_RUNS_WAITING))
+    }
+
+    pub(crate) fn in_queue(queue: &'static str) -> Waiting {
+        Waiting::start(gauge!(QUEUED, "queue" => queue))
+    }
+
+    fn start(waiting: metrics::Gauge) -> Waiting {
         waiting.increment(1);
-        DryRunWait(waiting)
+        Waiting(waiting)
     }
 }
 
-impl Drop for DryRunWait {
+impl Drop for Waiting {
     fn drop(&mut self) {
         self.0.decrement(1);
     }

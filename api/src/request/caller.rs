@@ -71,6 +71,17 @@ impl Caller {
         self.impersonator.as_ref().unwrap_or(&self.user.name)
     }
 
+    /// The user's group `tenant:NAME`. Its members share limits, so that more users give a tenant no larger share.
+    pub(crate) fn tenant(&self) -> Option<&str> {
+        let mut groups = self.user.groups.iter().map(String::as_str);
+        groups.find(|group| self.impersonator.is_none() && group.starts_with("tenant:"))
+    }
+
+    /// The queue in which its requests wait.
+    pub(crate) fn queue(&self) -> &str {
+        self.tenant().unwrap_or_else(|| self.account())
+    }
+
     /// Id of the token that was used.
     pub(crate) fn token(&self) -> Option<&str> {
         self.credential.as_ref()?.token()

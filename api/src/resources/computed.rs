@@ -90,6 +90,10 @@ pub(crate) async fn handle(
     let _permit = server.admit_request(&target.caller)?;
     let (head, body) = request.into_parts();
     let payload = Payload::read(&head.headers, body, server.limits.body_bytes).await?;
+    let _turn = match queries_nodes(source) {
+        true => server.queue_query(&target.caller).await,
+        false => None,
+    };
     match (source, verb) {
         (Computed::CustomResourceDefinition, Verb::Get) => custom_resources::get(target),
         (Computed::Node, Verb::Get) => nodes::get(server, target).await,
@@ -127,6 +131,21 @@ pub(crate) async fn handle(
             target.resource.qualified()
         ))),
     }
+}
+
+/// Whether a request sends peer RPCs of its own.
+fn queries_nodes(source: Computed) -> bool {
+    matches!(
+        source,
+        Computed::AuditRecord
+            | Computed::ClosedSession
+            | Computed::EndpointHealth
+            | Computed::Event
+            | Computed::Node
+            | Computed::PacketTrace
+            | Computed::Session
+            | Computed::TrafficStats
+    )
 }
 
 async fn create(

@@ -106,6 +106,7 @@ pub(crate) async fn create(
             target.caller.user.name
         )));
     }
+    let _turn = server.queue_rollout(&target.caller).await;
     let (phase, mut messages) = review(server, &spec, &keys).await?;
     if messages.len() > MAX_MESSAGES {
         let more = messages.split_off(MAX_MESSAGES).len();

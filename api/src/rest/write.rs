@@ -27,7 +27,7 @@ use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions, metadata_text};
 use crate::rest::dry_run::DryRun;
 use crate::rest::patch::MAX_ATTEMPTS;
-use crate::rest::{losses, managed_fields, user_events};
+use crate::rest::{losses, managed_fields, shares, user_events};
 
 /// Number of random characters appended to `generateName`.
 const SUFFIX_LENGTH: usize = 5;
@@ -150,6 +150,7 @@ pub(crate) async fn submit(
 ) -> Result<Written, Status> {
     let state = server.state(Freshness::Local).await?;
     written_object(&command).map_or(Ok(()), |object| authorization::check_grant(&state, target, object))?;
+    shares::check_rebalances(server, &state, &target.caller, std::slice::from_ref(&command))?;
     // Some faults of a Secret are found only while it is encrypted.
     let command = server.encrypted(command, &state)?;
     let mut warnings = written_object(&command).map_or(Vec::new(), |object| state.warnings_for(object, &[]));
@@ -173,6 +174,7 @@ pub(crate) async fn submit(
             warnings: [warnings, simulation.warnings(server, &target.caller).await?].concat(),
         });
     }
+    let _turn = server.queue_write(&target.caller, &command).await;
     let prediction = losses::predict(server, &target.caller, &command).await?;
     warnings.splice(..0, prediction.warnings);
     let safeguards = Safeguards {

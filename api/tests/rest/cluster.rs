@@ -10,9 +10,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
-    AuditLogs, AuditQuery, BackupPieces, ClosedSessions, Cluster, Committed, Deeds, FoundAuditLines, FoundDeeds,
-    FoundEvents, FoundProbes, FoundSessions, NodeSilent, Probes, ProposeFailure, ReadFailure, ReadinessCheck,
-    SessionImpact, Sessions, TriedChange,
+    AuditLogs, AuditQuery, BackupPieces, ClosedSessions, Cluster, Committed, Deeds, FoundAuditLines, FoundClosed,
+    FoundDeeds, FoundEvents, FoundProbes, FoundRollout, FoundSessions, NodeSilent, Probes, ProposeFailure, ReadFailure,
+    ReadinessCheck, RolloutQuery, SessionImpact, Sessions, TriedChange,
 };
 use guideway_api::{AuditLog, Limits, Options, Transport, router, serve};
 use guideway_identity::{ApiToken, CookieKey, SealingKeys};
@@ -23,6 +23,7 @@ use guideway_model::object::FieldValidation;
 use guideway_model::sealing::{Sealer, SealerFault};
 use guideway_model::session::{Look, Marks, SessionDetail, SessionFilter, SessionId, SessionQuery};
 use guideway_model::state::Applied;
+use guideway_model::traffic::ClosedQuery;
 use guideway_model::user_event::{self as kept, About, Act};
 use guideway_model::{Command, Incarnation, Kind, NodeId, Object, Plan, Proposal, State};
 use live::LiveSessions;
@@ -40,7 +41,7 @@ pub(crate) struct MemoryCluster {
     pub(crate) propose_failure: Mutex<Option<ProposeFailure>>,
     /// If set, every linearizable read fails with this.
     pub(crate) read_failure: Mutex<Option<ReadFailure>>,
-    /// While true, proposals and session closes block.
+    /// While true, proposals, session closes, rollouts and lists of closed sessions block.
     pub(crate) hangs: watch::Sender<bool>,
     /// The checks that `/readyz` reports.
     pub(crate) readiness: Mutex<Vec<ReadinessCheck>>,
@@ -240,6 +241,14 @@ impl Cluster for MemoryCluster {
 
     fn readiness(&self) -> Vec<ReadinessCheck> {
         self.readiness.lock().expect("lock").clone()
+    }
+
+    fn rollout(&self, _query: RolloutQuery) -> BoxFuture<'_, FoundRollout> {
+        self.released().map(|()| FoundRollout::default()).boxed()
+    }
+
+    fn closed_sessions(&self, _query: ClosedQuery) -> BoxFuture<'_, FoundClosed> {
+        self.released().map(|()| FoundClosed::default()).boxed()
     }
 }
 

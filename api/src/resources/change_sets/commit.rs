@@ -13,8 +13,8 @@ use crate::http::status::Status;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
 use crate::rest::dry_run::DryRun;
-use crate::rest::losses;
 use crate::rest::write::{Planned, authored};
+use crate::rest::{losses, shares};
 
 /// How to commit.
 #[derive(Clone, Copy)]
@@ -58,10 +58,18 @@ impl Commit<'_> {
             self.caller,
             Vec::from_iter(commands.iter().map(|command| Planned::of(command, state))),
         );
+        shares::check_rebalances(server, state, caller, &commands)?;
+        if let Purpose::Change {
+            confirm_within_ms: Some(_),
+        } = self.purpose
+        {
+            shares::check_pending_revisions(server, state, caller, items.iter().map(|(_, target)| *target))?;
+        }
         let command = Command::Together(commands);
         if self.dry_run {
             return self.simulate(server, items, command).await;
         }
+        let _turn = server.queue_write(caller, &command).await;
         let prediction = losses::predict(server, caller, &command).await?;
         let command = self.authored(server, command, &prediction.effect);
         let mut slot = server.audit.admit().await?;

@@ -31,7 +31,7 @@ use crate::http::query::{Freshness, Parameters, WatchStart};
 use crate::http::response;
 use crate::http::shutdown::{ShutdownSignal, stopped};
 use crate::http::status::Status;
-use crate::ports::{Cluster, FoundSessions};
+use crate::ports::FoundSessions;
 use crate::request::target::Target;
 use crate::rest::watch::event::Encoder;
 
@@ -40,7 +40,7 @@ const CHUNK: usize = 1000;
 
 /// Handles a watch of sessions.
 pub(crate) async fn watch(
-    server: &Server,
+    server: &Arc<Server>,
     target: &Target,
     parameters: &Parameters,
     shutdown: Option<ShutdownSignal>,
@@ -62,7 +62,7 @@ pub(crate) async fn watch(
     let limits = &server.limits;
     let requested = parameters.watch_timeout()?;
     let watcher = Watcher {
-        cluster: Arc::clone(&server.cluster),
+        server: Arc::clone(server),
         encoder: Encoder::new(target),
         target: target.clone(),
         selection,
@@ -112,7 +112,7 @@ fn start(parameters: &Parameters, bookmarks: bool, selection: &SessionSelection)
 }
 
 struct Watcher {
-    cluster: Arc<dyn Cluster>,
+    server: Arc<Server>,
     encoder: Encoder,
     target: Target,
     selection: SessionSelection,
@@ -182,7 +182,7 @@ impl Watcher {
 
     /// Re-authorizes the caller. On denial, returns the final `ERROR` event.
     async fn reauthorize(&mut self) -> Result<(), Vec<u8>> {
-        let state = Arc::clone(&self.cluster.watch().borrow().state);
+        let state = Arc::clone(&self.server.cluster.watch().borrow().state);
         let Err(status) = self.authorization.reauthorize(&state).await else {
             return Ok(());
         };
@@ -208,11 +208,12 @@ impl Watcher {
         let Phase::Sessions { selection, mark_end } = &mut self.phase else {
             return Vec::new();
         };
-        let state = Arc::clone(&self.cluster.watch().borrow().state);
+        let _turn = self.server.queue_query(&self.target.caller).await;
+        let state = Arc::clone(&self.server.cluster.watch().borrow().state);
         let FoundSessions {
             page,
             silent: unresponsive,
-        } = selection.page(&*self.cluster, &state).await;
+        } = selection.page(&*self.server.cluster, &state).await;
         let (more, mark_end) = (selection.advance(&page), *mark_end);
         let mut lines = Vec::new();
         self.cursors.add(page.marks.clone());
@@ -232,10 +233,10 @@ impl Watcher {
 
     /// Polls every node once.
     async fn poll(&mut self) -> Vec<u8> {
-        let state = Arc::clone(&self.cluster.watch().borrow().state);
+        let state = Arc::clone(&self.server.cluster.watch().borrow().state);
         self.next_poll = Instant::now() + self.timing.poll;
         let filter = self.selection.filter().clone();
-        let found = self.cluster.session_events(filter, self.cursors.clone()).await;
+        let found = self.server.cluster.session_events(filter, self.cursors.clone()).await;
         let mut lines = Vec::new();
         self.track_responses(found.told.iter().map(|(node, _)| *node), &found.silent);
         for (node, events) in found.told {
