@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use guideway_model::fair;
+
 /// Maximum lines per window for one user and address. Further ones are only counted.
 pub(super) const MAX_LINES_PER_CALLER: u32 = 50;
-/// Maximum lines per window for all callers.
+/// Maximum lines per window for all callers. One user gets four fifths of what the others leave, whatever their addresses.
 pub(super) const MAX_LINES: u32 = 500;
-/// Maximum callers tracked per window. Further ones share an overflow bucket.
+/// Maximum callers tracked per window. Further ones share an overflow bucket, unless they get a line.
 const MAX_CALLERS: usize = 256;
 
 /// The rate limit key: a user and source address.
@@ -43,11 +45,16 @@ impl RateLimiter {
     pub(super) fn allows(&self, key: &CallerKey) -> bool {
         let mut window = self.lock();
         let Window { written, callers } = &mut *window;
-        let tracked = callers.contains_key(key) || callers.len() < MAX_CALLERS;
+        let of_user = callers.iter().filter(|(other, _)| other.user == key.user);
+        let held: u32 = of_user.map(|(_, count)| count.written).sum();
+        let allowed = callers
+            .get(key)
+            .is_none_or(|count| count.written < MAX_LINES_PER_CALLER)
+            && fair::admits(held as usize, (MAX_LINES - *written) as usize);
+        let tracked = allowed || callers.contains_key(key) || callers.len() < MAX_CALLERS;
         let count = callers
             .entry(if tracked { key.clone() } else { CallerKey::default() })
             .or_default();
-        let allowed = count.written < MAX_LINES_PER_CALLER && *written < MAX_LINES;
         if allowed {
             count.written += 1;
             *written += 1;
@@ -106,13 +113,19 @@ mod tests {
         let written: usize = (0..callers)
             .map(|number| taken(&lines, number, MAX_LINES_PER_CALLER))
             .sum();
-        assert_eq!(written, MAX_LINES as usize);
+        let share = MAX_LINES / 5 * 4;
+        assert_eq!(written, share as usize);
+        let other = CallerKey {
+            user: "joe".to_owned(),
+            address: None,
+        };
+        assert!(lines.allows(&other), "one user's addresses leave lines for others");
         let dropped = lines.end_window();
         assert!(dropped.len() <= MAX_CALLERS + 1, "{}", dropped.len());
         let sum: u64 = dropped.iter().map(|(_, count)| count).sum();
         assert_eq!(
             sum,
-            u64::from(callers * MAX_LINES_PER_CALLER - MAX_LINES),
+            u64::from(callers * MAX_LINES_PER_CALLER - share),
             "every dropped line is counted"
         );
         assert!(dropped.iter().any(|(key, _)| *key == CallerKey::default()));
