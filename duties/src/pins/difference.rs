@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 
-use guideway_model::pin::{PinBatch, PinChange, PinKey, Pins};
+use guideway_model::fair;
+use guideway_model::pin::{PinBatch, PinChange, PinKey, Pins, PoolNumber};
+
+/// Pins that a namespace gets on each node even if the table is full, by evicting the oldest.
+const GUARANTEED_PINS: usize = 16_384;
 
 /// The desired and held endpoint of each key, and the changes still to be proposed.
 #[derive(Debug, Default)]
@@ -12,8 +16,8 @@ pub(super) struct Difference {
     keys: BTreeMap<PinKey, KeyState>,
     /// Keys that differ and are not in the in-flight batch.
     pending: BTreeSet<PinKey>,
-    /// Keys whose change had no effect, because the endpoint left the pool or the pin table is full. They are retried
-    /// only periodically, so that they neither flood the log nor delay other keys.
+    /// Keys whose change had no effect, because the endpoint left the pool or the pin table is full, and new keys in
+    /// `over_share`. They are retried only periodically, so that they neither flood the log nor delay other keys.
     deferred: BTreeSet<PinKey>,
     /// The in-flight batch.
     sent: Vec<PinChange>,
@@ -21,6 +25,10 @@ pub(super) struct Difference {
     cursor: Option<PinKey>,
     needed: usize,
     held: usize,
+    /// Only pools with a held pin.
+    held_by_pool: BTreeMap<PoolNumber, usize>,
+    /// The pools of the namespaces that have used up their share of the pin table.
+    over_share: BTreeSet<PoolNumber>,
 }
 
 /// One key's desired and held endpoint.
@@ -47,12 +55,43 @@ impl Difference {
         let state = self.keys.entry(key).or_default();
         let before = state.hold;
         adjust(&mut self.held, before, endpoint);
+        let in_pool = self.held_by_pool.entry(key.pool).or_default();
+        adjust(in_pool, before, endpoint);
+        if *in_pool == 0 {
+            self.held_by_pool.remove(&key.pool);
+        }
+        if before.is_none() && endpoint.is_some() {
+            // The share limits only new pins.
+            self.deferred.remove(&key);
+        }
         state.hold = endpoint;
         let was_evicted = full && endpoint.is_none() && before.is_some() && state.desired == before;
         self.update_queues(key);
         if was_evicted {
             // Retrying now would only evict another pin.
             self.defer(key);
+        }
+    }
+
+    /// Defers the new pins of namespaces beyond their share of the table. `pools` is read only if the table is nearly full. A namespace
+    /// that has all pools may fill it.
+    pub(super) fn divide<'a>(&mut self, free_slots: usize, pools: impl Iterator<Item = (&'a str, PoolNumber)>) {
+        let admits = |held: usize| held < GUARANTEED_PINS || fair::admits(held, free_slots);
+        let mut namespaces: BTreeMap<&str, (usize, Vec<PoolNumber>)> = BTreeMap::new();
+        if !admits(self.held) {
+            for (namespace, pool) in pools {
+                let (held, pools) = namespaces.entry(namespace).or_default();
+                *held += self.held_by_pool.get(&pool).copied().unwrap_or_default();
+                pools.push(pool);
+            }
+        }
+        let is_shared = namespaces.len() > 1;
+        let over_share = namespaces.into_values().filter(|(held, _)| is_shared && !admits(*held));
+        let before = std::mem::replace(&mut self.over_share, over_share.flat_map(|(_, pools)| pools).collect());
+        if !self.over_share.is_subset(&before) {
+            for key in std::mem::take(&mut self.pending) {
+                self.update_queues(key);
+            }
         }
     }
 
@@ -98,8 +137,9 @@ impl Difference {
 
     /// Requeues up to `free_slots` deferred keys. Any more would evict other pins.
     pub(super) fn retry_deferred(&mut self, free_slots: usize) {
-        for _ in 0..free_slots {
-            let Some(key) = self.deferred.pop_first() else { return };
+        let within_share = self.deferred.iter().filter(|key| !self.over_share.contains(&key.pool));
+        for key in Vec::from_iter(within_share.take(free_slots).copied()) {
+            self.deferred.remove(&key);
             self.pending.insert(key);
         }
     }
@@ -151,7 +191,9 @@ impl Difference {
     fn update_queues(&mut self, key: PinKey) {
         let state = self.keys.get(&key).copied().unwrap_or_default();
         if state.desired != state.hold {
-            if !self.deferred.contains(&key) {
+            if state.hold.is_none() && self.over_share.contains(&key.pool) {
+                self.defer(key);
+            } else if !self.deferred.contains(&key) {
                 self.pending.insert(key);
             }
             return;
@@ -258,6 +300,43 @@ mod tests {
             assert_eq!(difference.pending(), pending);
             assert_eq!(difference.has_deferred(), full);
         }
+    }
+
+    #[test]
+    fn namespace_beyond_its_share_leaves_the_table_to_others() {
+        let mut difference = Difference::default();
+        let count = u32::try_from(GUARANTEED_PINS).expect("fits");
+        for number in 0..count {
+            difference.set_desired(key(number), Some(endpoint(1)));
+            difference.set_held(key(number), Some(endpoint(1)), false);
+        }
+        let pools = [
+            ("greedy", PoolNumber(1)),
+            ("greedy", PoolNumber(2)),
+            ("other", PoolNumber(3)),
+        ];
+        let [queued, later, other] = pools.map(|(_, pool)| PinKey { pool, ..key(count) });
+        difference.set_desired(queued, Some(endpoint(1)));
+        difference.divide(0, pools.into_iter().take(2));
+        assert!(!difference.has_deferred(), "the only namespace may fill the table");
+
+        difference.divide(100, pools.into_iter());
+        for changed in [key(0), later, other] {
+            difference.set_desired(changed, Some(endpoint(2)));
+        }
+        difference.retry_deferred(100);
+        assert_eq!(
+            taken(&mut difference),
+            [key(0), other].map(|key| (key, Some(endpoint(2))))
+        );
+        assert!(difference.is_settled(&queued) && difference.is_settled(&later));
+
+        difference.divide(Pins::MOST / 2, pools.into_iter());
+        difference.retry_deferred(100);
+        assert_eq!(
+            taken(&mut difference),
+            [(queued, Some(endpoint(1))), (later, Some(endpoint(2)))]
+        );
     }
 
     #[test]

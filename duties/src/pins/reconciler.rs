@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use guideway_model::Command;
 use guideway_model::pin::{Holder, PinBatch, PinKey, Pins};
 use guideway_model::state::Applied;
+use guideway_model::{Command, Kind, State};
 
 use super::difference::{Difference, free_slots};
 use super::preparation::{Ended, Preparation};
@@ -199,6 +199,16 @@ impl Reconciler {
         self.retry_prepared(now);
         self.update_timers(now);
         ended
+    }
+
+    /// Divides the pin table between namespaces. Call it after [`Reconciler::handle_view`], with the state of that view.
+    pub fn divide_table(&mut self, state: &State, now: Instant) {
+        let kinds = [Kind::TcpRoute, Kind::TlsRoute, Kind::UdpRoute].into_iter();
+        let routes = kinds.flat_map(|kind| state.list(kind, None, None));
+        let pools =
+            routes.filter_map(|route| Some((route.meta().namespace.as_str(), state.pool_number(&route.key())?)));
+        self.difference.divide(self.free_slots, pools);
+        self.update_timers(now);
     }
 
     /// Handles the outcome of the last proposal.

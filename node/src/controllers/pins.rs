@@ -132,6 +132,7 @@ impl PinTask {
             if let Some(ended) = core.handle_view(view, Instant::now()) {
                 self.record(ended);
             }
+            core.divide_table(&now.state, Instant::now());
             let all_taken = self.take_pin_changes(&mut core);
             for waited in core.take_waited() {
                 self.metrics.pin_wait_seconds.record(waited);
