@@ -124,7 +124,7 @@ impl Term {
             Ok(issued) => (issued, usable_issuer(state, certificate)),
             Err(obstacle) => (None, Err(obstacle)),
         };
-        let mut renewal_info = None;
+        let (mut renewal_info, mut queued) = (None, None);
         match &issuer {
             Ok(issuer) if schedule::is_due(certificate, issuer, issued.as_deref(), now) => {
                 let configuration = order_configuration(state, certificate, issuer);
@@ -132,6 +132,10 @@ impl Term {
                     && self.jobs.can_order(&certificate.key(), &certificate.spec.dns_names)
                 {
                     return self.start_order(certificate, issuer, issued, configuration);
+                }
+                if status.backoff.is_none() && status.order.is_none() {
+                    let message = "its order waits for others to end".to_owned();
+                    queued = Some(Verdict(ConditionStatus::True, "Queued", message));
                 }
             }
             Ok(issuer) => {
@@ -142,7 +146,7 @@ impl Term {
             Err(Verdict(ConditionStatus::Unknown, ..)) => {}
             Err(_) => status.order = None,
         }
-        let status = schedule::complete(certificate, status, issued.as_deref(), issuer.err(), now);
+        let status = schedule::complete(certificate, status, issued.as_deref(), issuer.err().or(queued), now);
         if status != certificate.status {
             return self.start_report(state, certificate, status);
         }

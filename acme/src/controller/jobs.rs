@@ -8,18 +8,17 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_model::resource::{AcmeChallenge, AcmeIssuer};
-use guideway_model::{Object, ObjectKey, State};
+use guideway_model::{Object, ObjectKey, State, fair};
 use tokio::task::JoinHandle;
 
 use crate::error::AttemptError;
 use crate::order::solver::Solver;
 use crate::store::Store;
 
-/// Jobs that run at once; other objects wait.
+/// Jobs that run at once, divided between namespaces by [`fair::admits`]; other objects wait.
 const MAX_JOBS: usize = 64;
-/// Orders that run at once, in the cluster and for one namespace; other certificates wait.
+/// Orders that run at once; other certificates wait. A namespace starts one only while it runs fewer than are free.
 const MAX_ORDERS: usize = 16;
-const MAX_ORDERS_PER_NAMESPACE: usize = 8;
 /// The pause after a job that could not commit doubles up to 2 to the power of this, in seconds.
 const MAX_PAUSE_EXPONENT: u32 = 8;
 
@@ -111,7 +110,8 @@ impl Jobs {
     }
 
     pub(super) fn can_start(&self, key: &ObjectKey) -> bool {
-        self.running.len() < MAX_JOBS
+        let held = self.running.keys().filter(|other| other.namespace == key.namespace);
+        fair::admits(held.count(), MAX_JOBS.saturating_sub(self.running.len()))
             && !self.running.contains_key(key)
             && self.paused.get(key).is_none_or(|(_, until)| *until <= Instant::now())
     }
@@ -119,13 +119,51 @@ impl Jobs {
     /// Orders for one name take turns: a TLS-ALPN-01 handshake can answer only one of them.
     pub(super) fn can_order(&self, key: &ObjectKey, names: &[String]) -> bool {
         let orders = || (self.running.iter()).filter_map(|(key, job)| Some((key, job.order.as_ref()?)));
-        orders().count() < MAX_ORDERS
-            && orders().filter(|(other, _)| other.namespace == key.namespace).count() < MAX_ORDERS_PER_NAMESPACE
+        let held = orders().filter(|(other, _)| other.namespace == key.namespace);
+        held.count() < MAX_ORDERS.saturating_sub(orders().count())
             && !orders().any(|(_, order)| order.names.iter().any(|name| names.contains(name)))
     }
 
     pub(super) fn start(&mut self, key: ObjectKey, order: Option<RunningOrder>, work: Work) {
         let task = tokio::spawn(work);
         self.running.insert(key, Job { task, order });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use guideway_model::Kind;
+
+    use super::*;
+
+    /// How many jobs three greedy namespaces start, one after the other.
+    fn started(are_orders: bool) -> [usize; 3] {
+        let mut jobs = Jobs::default();
+        ["a", "b", "c"].map(|namespace| {
+            let keys = (0..MAX_JOBS).map(|number| ObjectKey {
+                kind: Kind::AcmeCertificate,
+                namespace: namespace.to_owned(),
+                name: number.to_string(),
+            });
+            let before = jobs.running.len();
+            for key in keys {
+                if jobs.can_start(&key) && (!are_orders || jobs.can_order(&key, &[])) {
+                    let order = are_orders.then(|| RunningOrder {
+                        configuration: String::new(),
+                        issuer: Arc::default(),
+                        names: Vec::new(),
+                        challenges: Vec::new(),
+                    });
+                    jobs.start(key, order, Box::pin(std::future::pending()));
+                }
+            }
+            jobs.running.len() - before
+        })
+    }
+
+    #[tokio::test]
+    async fn greedy_namespaces_leave_jobs_and_orders_for_the_next() {
+        assert_eq!(started(false), [52, 10, 2]);
+        assert_eq!(started(true), [8, 4, 2]);
     }
 }
