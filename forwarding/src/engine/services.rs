@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use guideway_accounting::handover::SessionLabels;
-use guideway_plan::Plan;
 use guideway_plan::diagnosis::Subject;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
@@ -15,6 +14,7 @@ use guideway_plan::plan::{
     TlsHandling,
 };
 use guideway_plan::resource::{ForwardingMode, PortRange};
+use guideway_plan::{Plan, fair};
 use siphasher::sip::SipHasher24;
 
 use super::Inputs;
@@ -184,11 +184,14 @@ impl Services {
             affinity_pools: AffinityPools::default(),
         };
         let mut used = (0, 0);
-        for listener in &plan.listeners {
+        // Namespaces take turns, so that the limits of the program cut the largest.
+        for listener in fair::interleave(&plan.listeners, |listener| forwarding_namespace(listener)) {
             for attachment in attachments(listener) {
                 let mode = services.grant(listener, attachment, allows_handover, &mut used);
                 services.add(listener, attachment, mode);
             }
+        }
+        for listener in &plan.listeners {
             services
                 .ports
                 .entry(listener.socket.address)
@@ -341,6 +344,15 @@ impl Services {
     }
 }
 
+/// The namespace of the route for which a listener may take a table in the program.
+fn forwarding_namespace(listener: &Listener) -> Option<&str> {
+    let ListenerService::Opaque(opaque) = &listener.service else {
+        return None;
+    };
+    let route = opaque.route.as_ref()?;
+    (support::mode(route) != ForwardingMode::Proxy).then_some(route.namespace.as_str())
+}
+
 fn attachments(listener: &Listener) -> Box<dyn Iterator<Item = Attachment<'_>> + '_> {
     match &listener.service {
         ListenerService::Opaque(opaque) => Box::new(std::iter::once(Attachment {
@@ -459,5 +471,57 @@ impl Inputs {
             };
         }
         terms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
+    use guideway_plan::meta::Uid;
+    use guideway_plan::plan::{OpaqueListener, PoolId, Standing, Upstream};
+
+    use super::*;
+
+    #[test]
+    fn greedy_namespace_leaves_a_table_for_another() {
+        let (seed, address) = (Seed([7; 16]), SocketAddr::from(([192, 0, 2, 11], 80)));
+        let target = Target::Endpoint(address);
+        let table = Table::build(TableSize::DEFAULT, seed, &[Weighted { target, weight: 1 }]).expect("a table");
+        let mut upstream = Upstream::default();
+        upstream.settings.forwarding = ForwardingMode::Nat;
+        let entry = Entry::Endpoint {
+            address,
+            origin: String::new(),
+            upstream: Arc::new(upstream),
+            standing: Standing::Ready,
+        };
+        let route = Uid("route".into());
+        let pool = Arc::new(Pool::new(PoolId { route, rule: 0 }, Arc::new(table), vec![entry]));
+        let listeners = (1..=4096).map(|port| {
+            let namespace = if port == 4096 { "other" } else { "greedy" };
+            let name = ListenerName {
+                namespace: namespace.into(),
+                gateway: "edge".into(),
+                listener: port.to_string(),
+            };
+            let route = Some(Route {
+                namespace: namespace.into(),
+                name: "main".into(),
+                pool: Arc::clone(&pool),
+            });
+            let (protocol, address) = (Protocol::Tcp, BindAddress::Exactly([192, 0, 2, 1].into()));
+            let settings = Arc::default();
+            Listener {
+                socket: SocketKey {
+                    protocol,
+                    address,
+                    port,
+                },
+                service: ListenerService::Opaque(OpaqueListener { name, settings, route }),
+            }
+        });
+        let services = Services::of(&Plan::new(1, seed, listeners.collect()), true);
+        let refused = Vec::from_iter(services.refused.keys().map(|(socket, _)| socket.port));
+        assert_eq!(refused, [4095]);
     }
 }

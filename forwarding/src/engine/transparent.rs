@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use aya::maps::MapError;
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::fair;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{Listener, Pool, Route};
 use guideway_plan::resource::PortRange;
@@ -39,6 +40,7 @@ const MISSES: u8 = 6;
 
 /// A listener's route whose endpoints see the clients' addresses.
 pub(super) struct TransparentRoute {
+    namespace: String,
     subject: Subject,
     socket: SocketKey,
     address: IpAddr,
@@ -76,6 +78,7 @@ impl TransparentRoute {
         match listener.socket.address {
             BindAddress::Exactly(address) if !address.is_loopback() && !address.is_unspecified() => {
                 Ok(TransparentRoute {
+                    namespace: route.namespace.clone(),
                     subject,
                     socket: listener.socket,
                     address,
@@ -155,10 +158,11 @@ impl ReturnPaths {
 
 impl Running {
     pub(super) fn program_return_paths(&mut self, inputs: &Inputs) -> Result<(), MapError> {
-        let all = inputs.transparent_routes().flat_map(TransparentRoute::endpoints);
-        let all: BTreeSet<Endpoint> = all.map(|(_, endpoint)| endpoint).collect();
-        self.return_paths
-            .set_endpoints(all.into_iter().take(MAX_ENDPOINTS).collect());
+        let all = inputs.transparent_routes().flat_map(|route| {
+            let endpoints = route.endpoints();
+            endpoints.map(|(_, endpoint)| (route.namespace.as_str(), endpoint))
+        });
+        self.return_paths.set_endpoints(bounded(all.collect()));
         let (mut wanted, mut rings) = (BTreeMap::<Key, Floating>::new(), BTreeMap::new());
         for endpoint in Vec::from_iter(self.return_paths.endpoints().copied()) {
             let (host, first) = (endpoint.address.ip(), endpoint.address.port());
@@ -290,6 +294,18 @@ impl Engine {
     }
 }
 
+/// At most [`MAX_ENDPOINTS`], taken from the namespaces in turn.
+fn bounded(all: BTreeSet<(&str, Endpoint)>) -> BTreeSet<Endpoint> {
+    let mut chosen = BTreeSet::new();
+    for (_, endpoint) in fair::interleave(all, |(namespace, _)| *namespace) {
+        if chosen.len() == MAX_ENDPOINTS {
+            break;
+        }
+        chosen.insert(endpoint);
+    }
+    chosen
+}
+
 fn probe_source(inputs: &Inputs, endpoint: SocketAddr) -> SocketAddr {
     let port = FIRST_PROBE_PORT + number(inputs.config.node) % PROBE_PORTS;
     SocketAddr::new(
@@ -307,5 +323,23 @@ fn hull(span: PortSpan, first: u32, last: u32) -> PortSpan {
     PortSpan {
         first,
         count: end - first,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn greedy_namespace_leaves_a_return_path_for_another() {
+        let endpoint = |port| Endpoint {
+            address: SocketAddr::from(([192, 0, 2, 1], port)),
+            last_port: port,
+            is_udp: false,
+        };
+        let greedy = (1..20_000).map(|port| ("greedy", endpoint(port)));
+        let chosen = bounded(greedy.chain([("other", endpoint(20_000))]).collect());
+        assert_eq!(chosen.len(), MAX_ENDPOINTS);
+        assert!(chosen.contains(&endpoint(20_000)));
     }
 }
