@@ -5,6 +5,7 @@
 
 mod applications;
 mod conditions;
+mod reopening;
 mod sessions;
 
 use std::time::Duration;
@@ -45,6 +46,7 @@ fn power_cuts(mut site: Site) {
     let (cuts, connections) = if is_soak { (20, 1000) } else { (1, 50) };
     let mut applications = Applications::start(&site);
     let (routes, mut load) = (routes(&site), Load::new(TIMEOUT));
+    reopening::assert_every_connection_begins_in_the_proxy(&site);
     applications.open(&site, connections);
     load.add(&routes, 28);
     for victim in NODES.into_iter().cycle().take(cuts) {

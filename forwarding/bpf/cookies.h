@@ -47,6 +47,19 @@ INLINE void turn_around(struct scratch *s)
 	__builtin_memcpy(&s->packet.tuple, &s->translated, __builtin_offsetof(struct tuple, protocol));
 }
 
+/* Sends the segment that `scratch.packet` describes to the sender of the current packet. */
+INLINE int answer(struct __sk_buff *skb, struct scratch *s, const struct config *c)
+{
+	turn_around(s);
+	s->hop.ifindex = skb->ifindex;
+	if (c->flags & HAS_ROUTES && s->hop.ifindex != c->default_ifindex[s->packet.is_ipv6 & 1])
+		s->hop.ifindex = reply_interface(s->hop.ifindex);
+	if (!s->hop.ifindex)
+		return drop(NO_ROUTE);
+	untag(skb);
+	return write_segment(skb) ? drop(MALFORMED) : redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+}
+
 /* Answers the SYN in `scratch.packet`. */
 GLOBAL int send_cookie(struct __sk_buff *skb)
 {
@@ -67,17 +80,29 @@ GLOBAL int send_cookie(struct __sk_buff *skb)
 	o->echo = o->timestamp;
 	o->timestamp = p->sequence;
 	s->window = 0;
-	turn_around(s);
-	s->hop.ifindex = skb->ifindex;
-	if (c->flags & HAS_ROUTES && s->hop.ifindex != c->default_ifindex[p->is_ipv6 & 1])
-		s->hop.ifindex = reply_interface(s->hop.ifindex);
-	if (!s->hop.ifindex)
-		return drop(NO_ROUTE);
-	untag(skb);
-	if (write_segment(skb))
-		return drop(MALFORMED);
+	if (answer(skb, s, c) != TC_ACT_REDIRECT)
+		return TC_ACT_SHOT;
 	count(COOKIES_SENT);
-	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+	return TC_ACT_REDIRECT;
+}
+
+/* Answers a SYN for an open connection in the endpoint's place (RFC 5961, section 4.2). A client that has lost the connection replies with
+ * an exact reset, which ends the flow. One that has it discards the segment, whose number lies before its window. */
+GLOBAL int send_challenge_ack(struct __sk_buff *skb, u32 slot)
+{
+	SCRATCH(PACKET, TC_ACT_SHOT);
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return TC_ACT_SHOT;
+	if (!has_plain_header(&s->packet))
+		return drop(MALFORMED);
+	s->packet.sequence = f->ack - 1;
+	s->packet.ack = f->sequence[FROM_CLIENT];
+	s->packet.tcp_flags = TCP_ACK;
+	s->options = (struct options){ .scale = NO_SCALE };
+	s->window = 0;
+	count(CHALLENGE_ACKS);
+	return answer(skb, s, &config);
 }
 
 /* Whether `scratch.packet`, which has no flow, acknowledges a cookie. If so, its sequence number is the one after the SYN's. */

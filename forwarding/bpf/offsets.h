@@ -17,6 +17,7 @@
  * | initial           | what is added to the client's sequence numbers                                      |
  * | id, bits 0 to 15  | four window scales: of the client as sent and as read, then those of the endpoint   |
  * | id, bits 16 to 23 | the high byte of what is added to the client's timestamps                           |
+ * | id, bits 24 to 55 | the endpoint's initial sequence number minus the proxy's, or else random            |
  * | client.padding[2] | SPLICED, HANDED_OVER and HIDES_ECN                                                  |
  *
  * src/quic.rs describes what a UDP flow has in these places. */
@@ -75,6 +76,11 @@ INLINE int is_handed_over(const struct mapping *mapping)
 INLINE u32 client_timestamp_offset(const struct mapping *mapping)
 {
 	return (u32)mapping->id >> 16 << 24;
+}
+
+INLINE u32 handshake_difference(const struct mapping *mapping)
+{
+	return mapping->id >> 24;
 }
 
 /* SPLICED is written last, so another CPU sees the offsets whole or not at all. */

@@ -263,6 +263,40 @@ GLOBAL int hide_ecn(struct __sk_buff *skb)
 	return store_bytes(skb, ETH_HLEN, s->buffer.bytes, 2, 0) != 0;
 }
 
+/* Longer than an endpoint accepts its SYN cookie; Linux does for up to two minutes. */
+#define COOKIE_LIFETIME_NS 150000000000ULL
+/* Linux accepts a cookie that is off by up to 3, and the proxy's figure may be off by its SYN and a FIN. */
+enum { COOKIE_MARGIN = 8, COOKIE_SHIFT = 2 * COOKIE_MARGIN };
+
+/* Keeps the client's translated header in `scratch.buffer` from completing the proxy's handshake a second time.
+ *
+ * If the endpoint answered the proxy with a SYN cookie and has lost the connection since, it takes any segment whose acknowledgement and
+ * sequence number differ as in that handshake for a new connection. Such a segment acknowledges a little less instead, or, if it has
+ * nothing to deliver, is numbered a little higher. An open connection accepts both. Returns whether to drop the packet. */
+GLOBAL int prevent_cookie_replay(struct __sk_buff *skb, u32 slot)
+{
+	SCRATCH(PACKET, 1);
+	const struct packet *p = &s->packet;
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return 1;
+	u32 *words = s->buffer.words, segment = skb->gso_size;
+	u32 distance = swap32(words[2]) - swap32(words[1]) - handshake_difference(&f->mapping) + COOKIE_MARGIN;
+	/* Each segment of a GSO packet has a number of its own. */
+	if (segment && distance < p->payload + COOKIE_SHIFT)
+		distance %= segment;
+	if (distance > COOKIE_SHIFT || p->tcp_flags & TCP_RST || now_ns() - f->created > COOKIE_LIFETIME_NS)
+		return 0;
+	/* The shift would move the match to another of them. */
+	if (segment && segment <= 2 * COOKIE_SHIFT)
+		return 1;
+	u32 is_empty = !p->payload && p->tcp_flags == TCP_ACK && p->kind == PLAIN;
+	opaque(is_empty);
+	add_to(&words[1], is_empty * COOKIE_SHIFT);
+	add_to(&words[2], (is_empty - 1) * COOKIE_SHIFT);
+	return 0;
+}
+
 /* Translates the header in `scratch.buffer` of a connection that was handed over. */
 INLINE int shift_handed_over(struct scratch *s, const struct mapping *m, u32 direction)
 {
@@ -296,13 +330,16 @@ GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
 		return shift_quote(skb, -m->initial);
 	if (p->kind > FIRST_FRAGMENT || (direction == FROM_CLIENT && !(p->tcp_flags & TCP_ACK) && !is_handed_over(m)))
 		return 0;
-	if (is_handed_over(m) && cookie_flags(m) & HIDES_ECN && hide_ecn(skb))
+	/* Both handshakes were the proxy's, and the flow must not carry another. */
+	if (is_handed_over(m) && (p->tcp_flags & TCP_SYN || (cookie_flags(m) & HIDES_ECN && hide_ecn(skb))))
 		return 1;
 	if (load_tcp_header(skb, s))
 		return 1;
 	volatile u64 difference = (u16)~sum_tcp_header();
 	if (is_handed_over(m)) {
 		shift_handed_over(s, m, direction);
+		if (direction == FROM_CLIENT && prevent_cookie_replay(skb, slot))
+			return 1;
 	} else if (direction == FROM_CLIENT) {
 		add_to(&s->buffer.words[2], -sequence_offset(m));
 		if (client_scale(m->id) != NO_SCALE && endpoint_scale(m) == NO_SCALE)

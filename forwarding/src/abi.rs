@@ -613,11 +613,12 @@ pub(crate) enum Counter {
     CookiesAccepted,
     Stateless,
     ClientPortConflict,
+    ChallengeAcks,
 }
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 28] = [
+    pub(crate) const ALL: [(Counter, &str); 29] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -646,6 +647,7 @@ impl Counter {
         (Counter::CookiesAccepted, "accepted"),
         (Counter::Stateless, ""),
         (Counter::ClientPortConflict, "client_port_conflict"),
+        (Counter::ChallengeAcks, "syn_on_open_connection"),
     ];
 }
 

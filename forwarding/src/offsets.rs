@@ -26,6 +26,9 @@ pub(crate) fn mapping(connection: &Connection, timestamps: [u32; 2], random: u64
         endpoint.peer_scale | client.own_scale << 4,
         timestamp_offset(endpoint.timestamp, timestamps[0]),
     ]);
+    if let Some(difference) = connection.handshake_difference {
+        id[3..7].copy_from_slice(&difference.to_le_bytes());
+    }
     let hides_ecn = u8::from(client.has_ecn || endpoint.has_ecn) * cookie::HIDES_ECN;
     Mapping {
         client: Tuple {

@@ -20,6 +20,7 @@ pub(crate) fn steps(event: &TraceEvent) -> Vec<Step> {
         trace::TC_ACT_SHOT => Some(Step::Dropped(drop_reason(event).to_owned())),
         trace::TC_ACT_UNSPEC => Some(Step::Passed),
         _ if event.has_counted(Counter::CookiesSent) => Some(Step::CookieSent),
+        _ if event.has_counted(Counter::ChallengeAcks) => Some(Step::Dropped(drop_reason(event).to_owned())),
         _ if event.has_counted(Counter::SecondChances) => Some(Step::SecondChance),
         _ if event.has_counted(Counter::Stateless) => Some(Step::Stateless),
         _ => progress.is_none().then_some(Step::Forwarded),
@@ -77,7 +78,7 @@ fn progress(event: &TraceEvent) -> Option<Step> {
 }
 
 fn drop_reason(event: &TraceEvent) -> &'static str {
-    let is_reason = |counter: Counter| counter <= Counter::Conflict || counter == Counter::ClientPortConflict;
+    let is_reason = |counter: Counter| counter <= Counter::Conflict || counter >= Counter::ClientPortConflict;
     let mut counters = Counter::ALL.into_iter();
     match counters.find(|(counter, _)| is_reason(*counter) && event.has_counted(*counter)) {
         Some((_, label)) => label,

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use etherparse::{SlicedPacket, TransportSlice};
 use guideway_plan::Plan;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientSettings, Entry, GuardSettings};
@@ -10,7 +11,9 @@ use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState::{Connecting, Established};
 
 use crate::bed::frames::{IN, ends, syn, tcp};
-use crate::bed::{DROP, Node, REDIRECT, active_active, client, exchange, host, mode, plan, pool, socket, until, vip};
+use crate::bed::{
+    DROP, Node, PASS, REDIRECT, active_active, client, exchange, host, mode, plan, pool, socket, until, vip,
+};
 use crate::packets::{connect, serving};
 
 /// Well beyond the time that three SYNs need to replace a flow.
@@ -131,4 +134,50 @@ fn syn_keeps_a_flow_whose_replies_may_pass_another_node() {
         exchange(&nodes);
         assert_eq!(nodes[0].run(&new_syn(client)).action, REDIRECT);
     });
+}
+
+#[test]
+fn node_answers_the_syn_of_a_flow_whose_listener_is_proxied_now() {
+    for forwarding in [ForwardingMode::Nat, ForwardingMode::DirectReturn] {
+        let (node, client) = (Node::start(1, 4096), client(true, 1));
+        node.apply(&only(11, forwarding));
+        open(&node, client, forwarding);
+        node.apply(&only(11, ForwardingMode::Proxy));
+        for ttl in [IN, 2] {
+            let answer = node.forward(&tcp((client, vip(true), ttl), "S", (7, None), b"early data"));
+            assert_eq!(ends(&answer), Some((vip(true), client)));
+            let Ok(Some(TransportSlice::Tcp(answer))) =
+                SlicedPacket::from_ethernet(&answer).map(|sliced| sliced.transport)
+            else {
+                panic!("{answer:?} is no segment");
+            };
+            let numbers = (answer.sequence_number(), answer.acknowledgment_number());
+            assert_eq!((answer.syn(), answer.ack(), numbers), (false, true, (500, 101)));
+        }
+        assert_eq!(node.state(client), Some(Established));
+        node.forward(&tcp((client, vip(true), IN), "R", (101, None), &[]));
+        assert_eq!(node.run(&new_syn(client)).action, PASS);
+    }
+}
+
+#[test]
+fn retransmitted_syn_goes_to_the_proxy_once_the_listener_is_proxied() {
+    let (node, client) = (Node::start(1, 4096), client(true, 1));
+    node.apply(&only(11, ForwardingMode::Nat));
+    node.forward(&new_syn(client));
+    node.apply(&only(11, ForwardingMode::Proxy));
+    assert_eq!(node.run(&new_syn(client)).action, PASS);
+}
+
+#[test]
+fn fragment_cannot_overwrite_the_tcp_flags() {
+    let (node, client) = (serving(true, Protocol::Tcp, ForwardingMode::Nat), client(true, 1));
+    connect(&node, client, vip(true));
+    let fragment = |field: u16| {
+        let mut frame = tcp((client, vip(true), IN), "", (101, Some(501)), &[0; 4]);
+        frame[20..22].copy_from_slice(&field.to_be_bytes());
+        node.run(&frame).action
+    };
+    // The first fragment, one that follows it, and one at byte 8 of its header.
+    assert_eq!([0x2000, 3, 1].map(fragment), [REDIRECT, REDIRECT, DROP]);
 }

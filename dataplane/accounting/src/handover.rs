@@ -95,6 +95,9 @@ pub struct Connection {
     pub bytes: [u64; 2],
     /// Whether the client and the endpoint have each sent a FIN.
     pub has_ended: [bool; 2],
+    /// The endpoint's initial sequence number minus the proxy's, if the endpoint relies on the first bytes: a PROXY header, or a
+    /// ClientHello that the proxy has routed.
+    pub handshake_difference: Option<u32>,
 }
 
 /// The TCP state of one socket.

@@ -128,6 +128,14 @@ pub(crate) fn enter(socket: &OwnedFd) -> Result<SocketState, Errno> {
     })
 }
 
+/// The peer's initial sequence number minus the socket's own, give or take a SYN and a FIN. The queues must be empty.
+pub(crate) fn handshake_difference(socket: &OwnedFd, state: &SocketState) -> Option<u32> {
+    let (info, _) = tcp_info(socket)?;
+    let since = u32::try_from(info.tcpi_bytes_received.wrapping_sub(info.tcpi_bytes_acked) % (1 << 32)).ok()?;
+    let now = state.next_to_receive.wrapping_sub(state.next_to_send);
+    Some(now.wrapping_sub(since))
+}
+
 /// Leaves repair mode. With `probe` it sends a window probe, which the peer answers with an ACK.
 pub(crate) fn leave(socket: &OwnedFd, probe: bool) {
     let off = if probe { REPAIR_OFF } else { REPAIR_OFF_WITHOUT_PROBE };

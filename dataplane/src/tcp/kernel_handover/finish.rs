@@ -102,9 +102,12 @@ impl Record {
         let [Ok(client), Ok(endpoint)] = sockets.map(repair::enter) else {
             return Err(failed);
         };
+        let labels = self.labels();
+        let has_preamble = self.session_settings.proxy.is_some() || labels.hello.is_some();
         let connection = Connection {
             id,
-            labels: self.labels(),
+            labels,
+            handshake_difference: repair::handshake_difference(sockets[1], &endpoint).filter(|_| has_preamble),
             sockets: [client, endpoint],
             age: now.since(self.stats.opened),
             bytes: self.stats.bytes,

@@ -172,6 +172,7 @@ fn connection() -> Connection {
         has_ecn: false,
     };
     Connection {
+        handshake_difference: None,
         id: LocalSessionId {
             protocol: Protocol::Tcp,
             seat: 1,
