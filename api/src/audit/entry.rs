@@ -73,7 +73,8 @@ pub(crate) struct AuditEntry {
     /// HTTP status code of the response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) code: Option<u16>,
-    /// Error message sent to the client. For failed authentication, the cause, which the client is not told.
+    /// Error message sent to the client; for an invalid request, only the reason and the fields. For failed authentication, the cause,
+    /// which the client is not told.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) message: Option<String>,
 }

@@ -185,7 +185,7 @@ impl Record {
         self.droppable |= outcome != EntryOutcome::Unknown;
         self.entry.outcome = Some(outcome);
         self.entry.code = Some(status.code().as_u16());
-        self.entry.message = text(status.message());
+        self.entry.message = text(status.message_without_input());
         self
     }
 

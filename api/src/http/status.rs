@@ -358,6 +358,23 @@ impl Status {
         &self.0.message
     }
 
+    /// The message for a log. One that rejects the request's content may quote any of it, credentials included, so only the reason and
+    /// the invalid fields remain.
+    pub(crate) fn message_without_input(&self) -> String {
+        let fields = &self.0;
+        match fields.code {
+            StatusCode::UNPROCESSABLE_ENTITY if !fields.details.causes.is_empty() => {
+                let causes = fields.details.causes.iter();
+                let causes: Vec<String> = causes
+                    .map(|cause| format!("{}: {}", without_keys(&cause.field), cause.reason))
+                    .collect();
+                format!("{}: {}", fields.reason, causes.join(", "))
+            }
+            StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => fields.reason.to_owned(),
+            _ => fields.message.clone(),
+        }
+    }
+
     /// Whether the reason is `Conflict`.
     pub(crate) fn is_conflict(&self) -> bool {
         self.0.reason == "Conflict"
@@ -445,6 +462,16 @@ impl IntoResponse for Status {
         }
         response
     }
+}
+
+/// A field path up to its first map key, which is the client's text.
+fn without_keys(path: &str) -> &str {
+    let is_index = |rest: &str| {
+        rest.split_once(']')
+            .is_some_and(|(index, _)| index.parse::<u16>().is_ok())
+    };
+    let key = path.match_indices('[').find(|(at, _)| !is_index(&path[at + 1..]));
+    &path[..key.map_or(path.len(), |(at, _)| at)]
 }
 
 /// Formats a cause as `field: message`.
