@@ -10,6 +10,9 @@ use serde_json::{Map, Value};
 
 use crate::error::IdTokenError;
 
+/// With the name of a namespace, the group to which `guideway tenant create` grants it.
+pub const TENANT_GROUP_PREFIX: &str = "tenant:";
+
 /// How far the provider's clock may be ahead, for `nbf`.
 const CLOCK_SKEW_SECONDS: f64 = 300.0;
 
@@ -99,6 +102,11 @@ impl Claims {
             Some(Value::Array(values)) => values.as_slice(),
             Some(value) => std::slice::from_ref(value),
         };
+        // The API refuses this prefix, but a stored provider may have it.
+        if prefix == TENANT_GROUP_PREFIX && !values.is_empty() {
+            let rule = "would name the groups of tenants; set another spec.groupsPrefix";
+            return Err(IdTokenError::claim(claim, rule));
+        }
         let names = values.iter().map(|value| Some(format!("{prefix}{}", value.as_str()?)));
         let groups: Option<Vec<String>> = names.collect();
         let mut groups = groups.ok_or_else(|| IdTokenError::claim(claim, "must be a string or a list of strings"))?;
@@ -167,6 +175,17 @@ mod tests {
             let is_named = matches!(&found, Err(IdTokenError::Claim { claim, .. }) if claim == expected);
             assert!(is_named, "{payload}: {found:?}");
         }
+    }
+
+    #[test]
+    fn claims_cannot_name_the_group_of_a_tenant() {
+        let mut provider = provider();
+        provider.metadata.name = "tenant".to_owned();
+        let claims = claims(&json!({"email": "a", "groups": ["shop"]}));
+        let error = claims.identity(&provider).expect_err("a collision");
+        assert!(error.to_string().contains("spec.groupsPrefix"), "{error}");
+        provider.spec.groups_prefix = Some("sso:".to_owned());
+        assert_eq!(claims.identity(&provider).expect("an identity").groups, ["sso:shop"]);
     }
 
     #[test]

@@ -2,9 +2,11 @@
 
 mod watch;
 
+use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::rbac::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
 use guideway_model::resource::OidcProvider;
 use guideway_model::{Kind, Object, State};
+use guideway_oidc::TENANT_GROUP_PREFIX;
 
 use crate::catalog::{Resource, Source, Verb};
 use crate::context::Server;
@@ -128,6 +130,18 @@ pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Re
 
 /// Prevents privilege escalation: the author of an OIDCProvider can sign in as any of its users, and receives the client secret.
 fn check_provider(state: &State, target: &Target, provider: &OidcProvider) -> Result<(), Status> {
+    if provider.groups_prefix() == TENANT_GROUP_PREFIX {
+        let cause = Cause {
+            field: "spec.groupsPrefix".to_owned(),
+            reason: CauseReason::FieldValueInvalid,
+            message: format!(
+                "Invalid value: {TENANT_GROUP_PREFIX:?}: the groups of tenants have this prefix, so a claim could name them; \
+                 set another, and grant a group with `guideway tenant create --group`"
+            ),
+        };
+        let resource = Resource::stored(Kind::OidcProvider);
+        return Err(Status::invalid(&resource, &provider.metadata.name, vec![cause]));
+    }
     let any = |resource| ResourceAttributes {
         resource,
         ..ResourceAttributes::default()

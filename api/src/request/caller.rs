@@ -74,7 +74,7 @@ impl Caller {
     /// The user's group `tenant:NAME`. Its members share limits, so that more users give a tenant no larger share.
     pub(crate) fn tenant(&self) -> Option<&str> {
         let mut groups = self.user.groups.iter().map(String::as_str);
-        groups.find(|group| self.impersonator.is_none() && group.starts_with("tenant:"))
+        groups.find(|group| self.impersonator.is_none() && group.starts_with(guideway_oidc::TENANT_GROUP_PREFIX))
     }
 
     /// The queue in which its requests wait.

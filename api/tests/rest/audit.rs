@@ -156,6 +156,66 @@ async fn auth_failures_are_logged_without_secrets() {
 }
 
 #[tokio::test]
+async fn rejected_values_are_not_logged() {
+    const SECRET: &str = "hunter2";
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
+    let (server, _) = audited(&path).await;
+    let root = Client::new(server.address);
+    let group = "/apis/guideway.dev/v1alpha1";
+    let object = |kind: &str, spec: Value| json!({"apiVersion": "guideway.dev/v1alpha1", "kind": kind, "metadata": {"name": "x"}, "spec": spec});
+    let headers = json!([{"name": "Authorization", "value": format!("Bearer {SECRET}\n")}]);
+    let check = json!({"active": {"type": "HTTP", "http": {"path": "/", "headers": headers}}});
+    let backend = object(
+        "Backend",
+        json!({"endpoints": [{"ip": "10.0.0.1", "port": 80}], "healthCheck": check}),
+    );
+    let url = format!("https://user:{SECRET}@login.example.com");
+    let provider = object("OIDCProvider", json!({"issuerURL": url, "clientID": "guideway"}));
+    let mut bad_key = map("");
+    bad_key["data"] = json!({format!("password: {SECRET}"): ""});
+    let mut unknown_field = map("");
+    unknown_field[SECRET] = json!(1);
+    let changes = object("ChangeSet", json!({"objects": [backend]}));
+    for (path, body) in [
+        (format!("{group}/namespaces/default/backends"), backend),
+        (format!("{group}/oidcproviders"), provider),
+        (MAPS.to_owned(), bad_key),
+        (format!("{MAPS}?fieldValidation=Strict"), unknown_field),
+        (CHANGE_SETS.to_owned(), changes),
+    ] {
+        assert_eq!(root.post(&path, &body).await.json()["status"], "Failure", "{path}");
+    }
+    root.post(MAPS, &map("")).await.expect(201);
+    let test = json!([{"op": "test", "path": format!("/data/{SECRET}"), "value": SECRET}]);
+    let patched = root.patch("json", &format!("{MAPS}/m"), &test).await;
+    patched.expect(422);
+    let lines = lines(server, &path).await;
+    assert_eq!(lines.len(), 7, "{lines:?}");
+    assert_eq!(lines[1]["message"], "Invalid: spec.issuerURL: FieldValueInvalid");
+    assert!(!json!(lines).to_string().contains(SECRET), "{lines:?}");
+}
+
+#[tokio::test]
+async fn provider_whose_groups_would_be_tenants_is_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
+    let (server, _) = audited(&path).await;
+    let root = Client::new(server.address);
+    for (name, prefix, code) in [
+        ("a", json!("tenant:"), 422),
+        ("tenant", Value::Null, 422),
+        ("tenant", json!("sso:"), 201),
+    ] {
+        let spec = json!({"issuerURL": "https://127.0.0.1", "clientID": "guideway", "groupsPrefix": prefix});
+        let provider = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "OIDCProvider", "metadata": {"name": name}, "spec": spec});
+        (root.post("/apis/guideway.dev/v1alpha1/oidcproviders", &provider).await).expect(code);
+    }
+    let lines = lines(server, &path).await;
+    assert_eq!(lines[0]["message"], "Invalid: spec.groupsPrefix: FieldValueInvalid");
+}
+
+#[tokio::test]
 async fn session_closes_are_logged() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("audit.log");

@@ -175,7 +175,7 @@ impl CreateArgs {
     }
 
     fn own_group(&self) -> String {
-        format!("tenant:{}", self.name)
+        format!("{}{}", guideway_oidc::TENANT_GROUP_PREFIX, self.name)
     }
 
     fn metadata(&self) -> Value {
@@ -213,6 +213,7 @@ impl CreateArgs {
             "guideway.dev/range-ports": "1000",
             "count/gateways.gateway.networking.k8s.io": "10",
             "count/listenersets.gateway.networking.k8s.io": "10",
+            "count/acmecertificates.guideway.dev": "100",
             "services.loadbalancers": "10",
         });
         manifest::object("v1", "ResourceQuota", &self.metadata(), &json!({ "hard": hard }))
