@@ -4,3 +4,4 @@ pub mod agent;
 pub mod machine;
 pub mod random;
 pub mod schedule;
+mod slots;

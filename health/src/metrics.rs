@@ -1,8 +1,9 @@
 //! Health check metrics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
+use guideway_plan::fair;
 use guideway_plan::health::Watched;
 use metrics::{Counter, Gauge, Unit};
 
@@ -30,7 +31,7 @@ const CHECKS: Metric = Metric {
 const LATE: Metric = Metric {
     name: "guideway_health_checks_late_total",
     counts: true,
-    help: "Probes sent more than 100 ms late because too many were in flight",
+    help: "Probes that waited more than 100 ms for a slot because too many were in flight",
 };
 const IN_FLIGHT: Metric = Metric {
     name: "guideway_health_checks_under_way",
@@ -60,7 +61,7 @@ const DOWN: Metric = Metric {
 const FAILING: Metric = Metric {
     name: "guideway_health_endpoint_failing",
     counts: false,
-    help: "1 if the endpoint is DOWN on this node, 0 once it is UP again; reported for at most 1000 checked endpoints (labels: endpoint, type)",
+    help: "1 if the endpoint is DOWN on this node, 0 once it is UP again; reported for at most 1000 checked endpoints, and 800 of one namespace (labels: endpoint, type)",
 };
 
 /// Maximum number of per-endpoint series.
@@ -91,20 +92,35 @@ pub(crate) struct Metrics {
     series: Mutex<EndpointSeries>,
 }
 
-/// The endpoints that have a series. After recovery the series remains, with value 0.
+/// The endpoints that have a series, each with its namespace. After recovery the series remains, with value 0.
 #[derive(Default)]
-struct EndpointSeries(BTreeSet<Labels>);
+struct EndpointSeries(BTreeMap<Labels, String>);
 
 impl EndpointSeries {
-    /// Adds series for failing endpoints, up to the limit. At the limit, evicts endpoints that are no longer `checked`.
-    fn add(&mut self, failing: &BTreeSet<Labels>, checked: impl FnOnce() -> BTreeSet<Labels>) {
-        let new: Vec<Labels> = failing.difference(&self.0).cloned().collect();
-        if self.0.len() + new.len() > MAX_ENDPOINT_SERIES {
+    /// Adds series for failing endpoints, within their namespace's share. Without room, evicts endpoints that are no longer `checked`.
+    fn add(&mut self, failing: &BTreeMap<Labels, &str>, checked: impl FnOnce() -> BTreeSet<Labels>) {
+        if !self.admit(failing) {
             let checked = checked();
-            self.0.retain(|series| checked.contains(series));
+            self.0.retain(|series, _| checked.contains(series));
+            self.admit(failing);
         }
-        let capacity = MAX_ENDPOINT_SERIES.saturating_sub(self.0.len());
-        self.0.extend(new.into_iter().take(capacity));
+    }
+
+    /// Returns whether all have a series.
+    fn admit(&mut self, failing: &BTreeMap<Labels, &str>) -> bool {
+        let mut new = Vec::from_iter(failing.iter().filter(|(series, _)| !self.0.contains_key(series)));
+        let mut held: BTreeMap<&str, usize> = BTreeMap::new();
+        new.retain(|(series, namespace)| {
+            let count = || self.0.values().filter(|other| other == namespace).count();
+            let held = held.entry(namespace).or_insert_with(count);
+            let is_admitted = fair::admits(*held, MAX_ENDPOINT_SERIES - self.0.len());
+            if is_admitted {
+                *held += 1;
+                self.0.insert((*series).clone(), (**namespace).to_owned());
+            }
+            !is_admitted
+        });
+        new.is_empty()
     }
 }
 
@@ -148,18 +164,18 @@ impl Metrics {
     /// Updates the gauges from the full set of locally down endpoints.
     pub(crate) fn down<'a>(
         &self,
-        down: impl Iterator<Item = &'a Watched>,
+        down: impl Iterator<Item = (&'a Watched, &'a str)>,
         checked: impl FnOnce() -> BTreeSet<Watched>,
     ) {
-        let down: BTreeSet<Labels> = down.map(labels).collect();
+        let down: BTreeMap<Labels, &str> = down.map(|(watched, namespace)| (labels(watched), namespace)).collect();
         self.down.set(count(down.len()));
         let mut series = self.series.lock().unwrap_or_else(PoisonError::into_inner);
         let gauge = |(endpoint, check): &Labels| metrics::gauge!(FAILING.name, "endpoint" => endpoint.clone(), "type" => *check);
-        for recovered in series.0.difference(&down) {
+        for recovered in series.0.keys().filter(|series| !down.contains_key(series)) {
             gauge(recovered).set(0.0);
         }
         series.add(&down, || checked().iter().map(labels).collect());
-        for failing in series.0.intersection(&down) {
+        for failing in series.0.keys().filter(|series| down.contains_key(series)) {
             gauge(failing).set(1.0);
         }
     }
@@ -182,18 +198,37 @@ mod tests {
         numbers.map(|number| (format!("10.0.0.1:{number}"), "TCP")).collect()
     }
 
+    fn failing(numbers: std::ops::Range<usize>, namespace: &str) -> BTreeMap<Labels, &str> {
+        endpoints(numbers)
+            .into_iter()
+            .map(|series| (series, namespace))
+            .collect()
+    }
+
     #[test]
     fn series_of_removed_endpoints_are_evicted() {
         let mut series = EndpointSeries::default();
-        series.add(&endpoints(0..MAX_ENDPOINT_SERIES + 5), || {
-            endpoints(0..MAX_ENDPOINT_SERIES + 5)
-        });
-        assert_eq!(series.0.len(), MAX_ENDPOINT_SERIES);
-        let new = endpoints(MAX_ENDPOINT_SERIES + 10..MAX_ENDPOINT_SERIES + 12);
-        series.add(&new, || endpoints(0..MAX_ENDPOINT_SERIES + 12));
-        assert!(series.0.is_disjoint(&new), "the series limit is reached");
-        series.add(&new, || endpoints(MAX_ENDPOINT_SERIES / 2..MAX_ENDPOINT_SERIES + 12));
-        assert!(series.0.is_superset(&new));
+        series.add(&failing(0..2000, "a"), || endpoints(0..2000));
+        assert_eq!(series.0.len(), 800);
+        let new = failing(2000..2002, "a");
+        series.add(&new, || endpoints(0..2002));
+        assert!(
+            new.keys().all(|new| !series.0.contains_key(new)),
+            "the share is used up"
+        );
+        series.add(&new, || endpoints(1500..2002));
+        assert!(new.keys().all(|new| series.0.contains_key(new)));
+    }
+
+    #[test]
+    fn one_namespace_leaves_series_for_the_others() {
+        let mut series = EndpointSeries::default();
+        for (index, namespace) in ["a", "b", "c"].into_iter().enumerate() {
+            series.add(&failing(index * 2000..(index + 1) * 2000, namespace), || {
+                endpoints(0..6000)
+            });
+            assert!(series.0.values().any(|other| other == namespace));
+        }
         assert!(series.0.len() <= MAX_ENDPOINT_SERIES);
     }
 }

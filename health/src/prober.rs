@@ -5,6 +5,7 @@
 //! schedule.
 
 mod agents;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use guideway_plan::health::{Check, LastProbe, Opinion, Probe, Watched};
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 
 use self::agents::Agents;
+use self::tasks::Tasks;
 use crate::Credentials;
 use crate::core::schedule::{Finding, Found, Schedule, Turn};
 use crate::metrics::Metrics;
@@ -35,7 +36,7 @@ pub struct Config {
     pub sources: Sources,
     /// Seed for jitter. It should differ between nodes.
     pub seed: u64,
-    /// Maximum number of probes in flight. Further ones wait, and are counted in `guideway_health_checks_late_total`.
+    /// Maximum number of probes in flight. Namespaces share them fairly. Further ones wait, and are counted in `guideway_health_checks_late_total`.
     pub at_once: usize,
 }
 
@@ -61,6 +62,8 @@ type CredentialsByCheck = BTreeMap<Arc<Check>, Result<Arc<Credentials>, String>>
 struct Inner {
     sockets: Sockets,
     schedule: Mutex<Schedule>,
+    /// The probes that were due before this time and had to wait have been counted as late.
+    counted_until: Mutex<Instant>,
     agents: Agents,
     credentials: Mutex<CredentialsByCheck>,
     /// Notified when targets change or a probe is expedited.
@@ -79,6 +82,7 @@ impl Prober {
             inner: Arc::new(Inner {
                 sockets: Sockets::new(config.sources),
                 schedule: Mutex::new(Schedule::new(config.seed, config.at_once)),
+                counted_until: Mutex::new(Instant::now()),
                 agents: Agents::new(config),
                 credentials: Mutex::default(),
                 wake: Notify::new(),
@@ -88,11 +92,17 @@ impl Prober {
         }
     }
 
-    /// Replaces the targets. Existing ones keep their state.
+    /// [`Prober::set_namespaced_targets`] with one namespace for all.
     pub fn set_targets<'a>(&self, targets: impl IntoIterator<Item = &'a Watched>) {
-        let targets: Vec<&Watched> = targets.into_iter().collect();
+        self.set_namespaced_targets(targets.into_iter().map(|watched| (watched, "")));
+    }
+
+    /// Replaces the targets, each with the namespace whose share of the slots it uses. Existing ones keep their state,
+    /// and the probes of removed ones are cancelled.
+    pub fn set_namespaced_targets<'a>(&self, targets: impl IntoIterator<Item = (&'a Watched, &'a str)>) {
+        let targets: Vec<(&Watched, &str)> = targets.into_iter().collect();
         self.inner.agents.set_targets(&targets);
-        self.schedule().set_targets(targets, Instant::now());
+        self.schedule().set_namespaced_targets(targets, Instant::now());
         self.inner.sockets.resize(self.targets());
         self.inner.wake.notify_one();
         self.publish();
@@ -110,6 +120,24 @@ impl Prober {
         endpoints.into_iter().for_each(|watched| schedule.hurry(watched, now));
         drop(schedule);
         self.inner.wake.notify_one();
+    }
+
+    /// The number of probes and agent polls of each namespace that are late, and still wait for a slot. This also
+    /// counts those probes in `guideway_health_checks_late_total`, which would otherwise miss one that never starts.
+    pub fn overdue(&self) -> BTreeMap<String, usize> {
+        let Some(time) = Instant::now().checked_sub(LATE) else {
+            return BTreeMap::new();
+        };
+        let mut overdue = self.inner.agents.overdue(time);
+        let schedule = self.schedule();
+        let counted_until = std::mem::replace(&mut *self.inner.counted_until(), time);
+        for (namespace, due) in schedule.overdue(time) {
+            *overdue.entry(namespace.to_owned()).or_default() += 1;
+            if due >= counted_until {
+                self.inner.metrics.late();
+            }
+        }
+        overdue
     }
 
     /// Subscribes to changes of local health status.
@@ -197,7 +225,7 @@ impl Prober {
     /// Boxed, so that it is compiled in this crate instead of the caller's.
     fn run_probes(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         Box::pin(async move {
-            let mut in_flight = JoinSet::new();
+            let mut in_flight = Tasks::new();
             let mut tick = Instant::now();
             loop {
                 if tick.elapsed() >= TICK {
@@ -206,15 +234,7 @@ impl Prober {
                 let next = self.start_due(tick, &mut in_flight);
                 let next = next.map_or(tick + Duration::from_secs(3600), |due| due.max(tick + TICK));
                 tokio::select! {
-                    Some(done) = in_flight.join_next() => {
-                        let more = std::iter::from_fn(|| in_flight.try_join_next());
-                        // Propagate a probe's panic, since its endpoint would never be probed again.
-                        let done = std::iter::once(done).chain(more).map(|done| match done {
-                            Ok(done) => done,
-                            Err(error) => std::panic::resume_unwind(error.into_panic()),
-                        });
-                        self.finish(done.collect());
-                    }
+                    Some(done) = in_flight.finished() => self.finish(done),
                     () = tokio::time::sleep_until(next.into()) => {}
                     () = self.inner.wake.notified() => {}
                 }
@@ -223,27 +243,30 @@ impl Prober {
     }
 
     /// Starts the probes due at `tick`. Returns the next due time.
-    fn start_due(&self, tick: Instant, in_flight: &mut JoinSet<(Turn, Found)>) -> Option<Instant> {
+    fn start_due(&self, tick: Instant, in_flight: &mut Tasks<Found>) -> Option<Instant> {
         let now = Instant::now();
         let mut schedule = self.schedule();
-        while schedule.next_due().is_some_and(|due| due <= tick)
-            && let Some(probe) = schedule.start(now)
-        {
-            if probe.late > LATE {
+        let uncounted = now.saturating_duration_since(*self.inner.counted_until());
+        let mut started = Vec::new();
+        while schedule.next_due().is_some_and(|due| due <= tick) {
+            started.extend(schedule.start(now));
+        }
+        for probe in started.into_iter().filter(|probe| schedule.is_in_flight(probe)) {
+            if probe.late > LATE && probe.late <= uncounted {
                 self.inner.metrics.late();
             }
-            let inner = Arc::clone(&self.inner);
-            in_flight.spawn(async move {
-                let result = match inner.credentials_of(&probe.watched.check) {
+            let (inner, watched) = (Arc::clone(&self.inner), probe.watched.clone());
+            in_flight.spawn(probe, async move {
+                match inner.credentials_of(&watched.check) {
                     Ok(credentials) => {
                         let none = Credentials::default();
-                        probe::send(&probe.watched, &inner.sockets, credentials.as_deref().unwrap_or(&none)).await
+                        probe::send(&watched, &inner.sockets, credentials.as_deref().unwrap_or(&none)).await
                     }
                     Err(found) => found,
-                };
-                (probe, result)
+                }
             });
         }
+        in_flight.abort_cancelled(&schedule);
         self.inner
             .metrics
             .figures(schedule.figures(), self.inner.sockets.pooled());
@@ -268,8 +291,10 @@ impl Prober {
     }
 
     fn publish(&self) {
-        let checked = || self.schedule().targets().cloned().collect();
-        self.inner.metrics.down(self.down().keys(), checked);
+        let (down, schedule) = (self.down(), self.schedule());
+        let down = down.keys().map(|watched| (watched, schedule.namespace(watched)));
+        self.inner.metrics.down(down, || schedule.targets().cloned().collect());
+        drop(schedule);
         self.inner.changed.send_modify(|count| *count = count.wrapping_add(1));
     }
 
@@ -280,6 +305,10 @@ impl Prober {
 }
 
 impl Inner {
+    fn counted_until(&self) -> MutexGuard<'_, Instant> {
+        self.counted_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// `None` for a check without Secrets. The error is the probe's result.
     fn credentials_of(&self, check: &Check) -> Result<Option<Arc<Credentials>>, Found> {
         if check.options.secrets.is_none() {

@@ -309,3 +309,24 @@ async fn smtp_check_waits_for_full_greeting() {
     let result = opinions(&[watched(server(greets_in_two_lines).await, probe)]).await;
     assert!(result[0].up, "{result:?}");
 }
+
+#[tokio::test]
+async fn removing_a_target_closes_its_probe() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let mut target = watched(
+        listener.local_addr().expect("its address"),
+        Probe::Tcp(vec![step("", "hello")]),
+    );
+    Arc::make_mut(&mut target.check).timeout_ms = 3_600_000;
+    let prober = Prober::new(Config::default());
+    prober.set_targets([&target]);
+    let closed = async {
+        let (mut stream, _) = listener.accept().await.expect("a probe");
+        prober.set_targets([]);
+        stream.read(&mut [0]).await.unwrap_or(0)
+    };
+    tokio::select! {
+        () = prober.run() => unreachable!("it runs until it is dropped"),
+        read = tokio::time::timeout(TIMEOUT, closed) => assert_eq!(read, Ok(0)),
+    }
+}

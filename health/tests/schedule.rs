@@ -179,3 +179,50 @@ fn local_error_does_not_affect_status() {
     assert_eq!(schedule.opinion(&target), None);
     assert!(schedule.last(&target).is_some());
 }
+
+/// Starts every probe that can get a slot.
+fn start_all(schedule: &mut Schedule, now: Instant) -> Vec<Turn> {
+    std::iter::from_fn(|| schedule.start(now)).collect()
+}
+
+#[test]
+fn silent_endpoints_delay_no_probe_of_another_namespace() {
+    let begin = Instant::now();
+    let mut schedule = Schedule::new(1, 8);
+    let (silent, quick) = (
+        Vec::from_iter((0..100).map(|last| watched(last, 1000))),
+        watched(200, 1000),
+    );
+    let targets = silent.iter().map(|watched| (watched, "greedy"));
+    schedule.set_namespaced_targets(targets.clone(), begin);
+    let mut now = begin + Duration::from_secs(1);
+    assert_eq!(start_all(&mut schedule, now).len(), 8);
+    schedule.set_namespaced_targets(targets.chain([(&quick, "shop")]), now);
+    for _ in 0..10 {
+        now = schedule.next_due().expect("the other namespace gets a slot");
+        let probe = schedule.start(now).expect("it is due");
+        assert_eq!((&probe.watched, probe.late), (&quick, Duration::ZERO));
+        assert_eq!(schedule.figures(), [101, 8]);
+        schedule.finish(&probe, Found::Passed, now);
+        assert_eq!(start_all(&mut schedule, now).len(), 1, "the slot goes back");
+    }
+    let overdue = Vec::from_iter(schedule.overdue(now).map(|(namespace, _)| namespace));
+    assert_eq!(overdue, ["greedy"; 92]);
+}
+
+#[test]
+fn busy_namespaces_get_equal_shares_and_keep_their_oldest_probes() {
+    let now = Instant::now() + Duration::from_secs(1);
+    let mut schedule = Schedule::new(1, 9);
+    let all = Vec::from_iter((0..60).map(|last| watched(last, 1000)));
+    let namespaces = ["a", "b", "c"].into_iter().flat_map(|namespace| [namespace; 20]);
+    schedule.set_namespaced_targets(all.iter().zip(namespaces.clone()).take(20), Instant::now());
+    let mut probes = start_all(&mut schedule, now);
+    schedule.set_namespaced_targets(all.iter().zip(namespaces), now);
+    probes.extend(start_all(&mut schedule, now + Duration::from_secs(1)));
+    assert!(probes[..3].iter().all(|probe| schedule.is_in_flight(probe)));
+    assert!(!schedule.finish(&probes[8], Found::Passed, now), "it was preempted");
+    probes.retain(|probe| schedule.is_in_flight(probe));
+    let share = |targets: &[Watched]| probes.iter().filter(|probe| targets.contains(&probe.watched)).count();
+    assert_eq!(Vec::from_iter(all.chunks(20).map(share)), [3, 3, 3]);
+}

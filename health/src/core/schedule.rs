@@ -4,16 +4,18 @@
 //!   wait ── due ──▶ start ──▶ (probe) ──▶ finish ──▶ wait
 //! ```
 //!
-//! Each endpoint has at most one probe in flight. At the concurrency limit, due probes wait in deadline order and are
-//! counted as late.
+//! Each endpoint has at most one probe in flight. At the concurrency limit the namespaces share the slots fairly, and
+//! each one's due probes wait in deadline order. A probe is cancelled when its target is removed, or another takes its slot.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_plan::health::{Opinion, Watched};
 
 use super::machine::{FAST_INTERVAL_DIVISOR, MIN_INTERVAL, Machine, Standing};
 use super::random::Random;
+use super::slots::{Slots, Started};
 
 /// The maximum jitter is the interval divided by this. It desynchronizes endpoints that were added together.
 const JITTER_DIVISOR: u32 = 10;
@@ -22,17 +24,16 @@ const JITTER_DIVISOR: u32 = 10;
 #[derive(Debug)]
 pub struct Schedule {
     targets: BTreeMap<Watched, Target>,
-    /// Waiting targets, ordered by due time.
-    queue: BTreeSet<(Instant, Watched)>,
+    slots: Slots,
     random: Random,
-    in_flight: usize,
-    max_in_flight: usize,
     last_probe_id: u64,
 }
 
 /// One endpoint under one check.
 #[derive(Clone, Debug)]
 struct Target {
+    /// The namespace whose share its probes use.
+    namespace: Arc<str>,
     machine: Machine,
     last: Option<Finding>,
     stage: Stage,
@@ -83,33 +84,46 @@ impl Schedule {
     pub fn new(seed: u64, max_in_flight: usize) -> Schedule {
         Schedule {
             targets: BTreeMap::new(),
-            queue: BTreeSet::new(),
+            slots: Slots::new(max_in_flight.max(1)),
             random: Random::new(seed),
-            in_flight: 0,
-            max_in_flight: max_in_flight.max(1),
             last_probe_id: 0,
         }
     }
 
-    /// Replaces the targets. Existing ones keep their state, and new ones are probed within their interval.
+    /// [`Schedule::set_namespaced_targets`] with one namespace for all.
     pub fn set_targets<'a>(&mut self, wanted: impl IntoIterator<Item = &'a Watched>, now: Instant) {
-        let wanted: BTreeSet<&Watched> = wanted.into_iter().collect();
-        let gone: Vec<Watched> = self
-            .targets
-            .keys()
-            .filter(|known| !wanted.contains(known))
-            .cloned()
-            .collect();
-        for watched in gone {
-            if let Some(Target {
-                stage: Stage::Waiting(due),
-                ..
-            }) = self.targets.remove(&watched)
-            {
-                self.queue.remove(&(due, watched));
+        self.set_namespaced_targets(wanted.into_iter().map(|watched| (watched, "")), now);
+    }
+
+    /// Replaces the targets, each with the namespace whose share of the slots it uses. Existing ones keep their state,
+    /// and new ones are probed within their interval.
+    pub fn set_namespaced_targets<'a>(
+        &mut self,
+        wanted: impl IntoIterator<Item = (&'a Watched, &'a str)>,
+        now: Instant,
+    ) {
+        let wanted: BTreeMap<&Watched, &str> = wanted.into_iter().collect();
+        self.targets.retain(|watched, target| {
+            let namespace = wanted.get(watched).copied();
+            if namespace == Some(&target.namespace) {
+                return true;
             }
-        }
-        for watched in wanted {
+            let due = match target.stage {
+                Stage::Waiting(due) => {
+                    self.slots.dequeue(&target.namespace, due, watched);
+                    due
+                }
+                Stage::InFlight(_, id) => {
+                    self.slots.release(&target.namespace, id);
+                    now
+                }
+            };
+            let Some(namespace) = namespace else { return false };
+            (target.namespace, target.stage) = (namespace.into(), Stage::Waiting(due));
+            self.slots.enqueue(&target.namespace, due, watched);
+            true
+        });
+        for (watched, namespace) in wanted {
             if !self.targets.contains_key(watched) {
                 // A long retry interval must not delay the first probe.
                 let default = Duration::from_millis(watched.check.interval_ms) / FAST_INTERVAL_DIVISOR;
@@ -117,31 +131,34 @@ impl Schedule {
                     .interval(&watched.check)
                     .min(default.max(MIN_INTERVAL));
                 let due = now + self.random.part_of(spread);
-                self.queue.insert((due, watched.clone()));
                 let target = Target {
+                    namespace: namespace.into(),
                     machine: Machine::default(),
                     last: None,
                     stage: Stage::Waiting(due),
                 };
+                self.slots.enqueue(&target.namespace, due, watched);
                 self.targets.insert(watched.clone(), target);
             }
         }
     }
 
-    /// When [`Schedule::start`] will next return a probe; `None` if none is waiting or the concurrency limit is
-    /// reached.
+    /// When [`Schedule::start`] will next return a probe; `None` if none is waiting that could get a slot.
     pub fn next_due(&self) -> Option<Instant> {
-        let first = self.queue.first().filter(|_| self.in_flight < self.max_in_flight);
-        first.map(|(due, _)| *due)
+        self.slots.next().map(|(due, _)| *due)
     }
 
-    /// The next probe to send, if one is due.
+    /// The next probe to send, if one is due. It may cancel a probe of another namespace.
     pub fn start(&mut self, now: Instant) -> Option<Turn> {
-        self.next_due().filter(|due| *due <= now)?;
-        let (due, watched) = self.queue.pop_first()?;
-        self.last_probe_id = self.last_probe_id.wrapping_add(1);
-        self.in_flight += 1;
-        let number = self.last_probe_id;
+        let number = self.last_probe_id + 1;
+        let Started { probe, preempted } = self.slots.start(number, now)?;
+        self.last_probe_id = number;
+        if let Some((due, watched)) = preempted
+            && let Some(target) = self.targets.get_mut(&watched)
+        {
+            target.stage = Stage::Waiting(due);
+        }
+        let (due, watched) = probe;
         if let Some(target) = self.targets.get_mut(&watched) {
             target.stage = Stage::InFlight(now, number);
         }
@@ -152,20 +169,33 @@ impl Schedule {
         })
     }
 
-    /// Records a probe's result. Returns whether the endpoint's local status changed.
+    /// Whether a probe has started, and has neither finished nor been cancelled.
+    pub fn is_in_flight(&self, probe: &Turn) -> bool {
+        let stage = self.targets.get(&probe.watched).map(|target| target.stage);
+        matches!(stage, Some(Stage::InFlight(_, number)) if number == probe.number)
+    }
+
+    /// The namespace and the due time of each probe that was due before `time`, and is still waiting.
+    pub fn overdue(&self, time: Instant) -> impl Iterator<Item = (&str, Instant)> {
+        self.slots.due_before(time).map(|(namespace, due)| (&**namespace, due))
+    }
+
+    /// The namespace whose share a target uses.
+    pub(crate) fn namespace(&self, watched: &Watched) -> &str {
+        self.targets.get(watched).map_or("", |target| &target.namespace)
+    }
+
+    /// Records a probe's result, unless it was cancelled. Returns whether the endpoint's local status changed.
     pub fn finish(&mut self, probe: &Turn, result: Found, now: Instant) -> bool {
-        self.in_flight = self.in_flight.saturating_sub(1);
         let watched = &probe.watched;
         let Some(target) = self.targets.get_mut(watched) else {
             return false;
         };
-        let Stage::InFlight(since, number) = target.stage else {
-            return false;
+        let since = match target.stage {
+            Stage::InFlight(since, number) if number == probe.number => since,
+            Stage::InFlight(..) | Stage::Waiting(_) => return false,
         };
-        // The target was removed and added again during the probe.
-        if number != probe.number {
-            return false;
-        }
+        self.slots.release(&target.namespace, probe.number);
         let was_new = target.machine.standing() == Standing::Unknown;
         let changed = match result {
             Found::Passed => target.machine.on(true, &watched.check),
@@ -186,7 +216,7 @@ impl Schedule {
         };
         let due = due.max(now);
         target.stage = Stage::Waiting(due);
-        self.queue.insert((due, watched.clone()));
+        self.slots.enqueue(&target.namespace, due, watched);
         changed
     }
 
@@ -206,8 +236,8 @@ impl Schedule {
         if let Stage::Waiting(due) = target.stage
             && due > soon
         {
-            self.queue.remove(&(due, watched.clone()));
-            self.queue.insert((soon, watched.clone()));
+            self.slots.dequeue(&target.namespace, due, watched);
+            self.slots.enqueue(&target.namespace, soon, watched);
             target.stage = Stage::Waiting(soon);
         }
     }
@@ -250,6 +280,6 @@ impl Schedule {
 
     /// The number of targets and of probes in flight.
     pub fn figures(&self) -> [usize; 2] {
-        [self.targets.len(), self.in_flight]
+        [self.targets.len(), self.slots.in_flight()]
     }
 }

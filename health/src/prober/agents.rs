@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use guideway_plan::health::{Check, Exchange, Opinion, Probe, Watched};
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 
 use super::Config;
+use super::tasks::Tasks;
 use crate::core::agent::AgentState;
 use crate::core::schedule::{Found, Schedule, Turn};
 use crate::probe::{self, Sockets};
@@ -43,13 +43,12 @@ impl Agents {
         }
     }
 
-    pub(super) fn set_targets(&self, targets: &[&Watched]) {
-        let polls = targets
-            .iter()
-            .filter_map(|watched| poll_of(watched).map(|poll| ((*watched).clone(), poll)));
+    pub(super) fn set_targets(&self, targets: &[(&Watched, &str)]) {
         let table = &mut *self.table();
+        let polls = (targets.iter()).filter_map(|(watched, _)| Some(((*watched).clone(), poll_of(watched)?)));
         table.polls = polls.collect();
-        table.schedule.set_targets(table.polls.values(), Instant::now());
+        let polls = (targets.iter()).filter_map(|(watched, namespace)| Some((table.polls.get(*watched)?, *namespace)));
+        table.schedule.set_namespaced_targets(polls, Instant::now());
         table.states.retain(|poll, _| table.schedule.last(poll).is_some());
         self.wake.notify_one();
     }
@@ -57,6 +56,15 @@ impl Agents {
     /// The targets that have an agent.
     pub(super) fn targets(&self) -> Vec<Watched> {
         self.table().polls.keys().cloned().collect()
+    }
+
+    /// The number of polls of each namespace that were due before `time`, and still wait.
+    pub(super) fn overdue(&self, time: Instant) -> BTreeMap<String, usize> {
+        let mut overdue = BTreeMap::new();
+        for (namespace, _) in self.table().schedule.overdue(time) {
+            *overdue.entry(namespace.to_owned()).or_default() += 1;
+        }
+        overdue
     }
 
     /// Combines the status from probes with that of the target's agent. A target is not up before its agent has been tried.
@@ -71,15 +79,14 @@ impl Agents {
 
     /// Polls until dropped, and calls `changed` after a state has changed.
     pub(super) async fn run(&self, changed: impl Fn()) {
-        let mut in_flight = JoinSet::new();
+        let mut in_flight = Tasks::new();
         loop {
             let next = self.start_due(&mut in_flight);
             let next = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
             tokio::select! {
-                Some(done) = in_flight.join_next() => {
+                Some(done) = in_flight.finished() => {
                     let mut is_changed = false;
-                    for done in std::iter::once(done).chain(std::iter::from_fn(|| in_flight.try_join_next())) {
-                        let (poll, reply) = done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+                    for (poll, reply) in done {
                         is_changed |= self.finish(&poll, reply.as_deref());
                     }
                     if is_changed {
@@ -93,26 +100,25 @@ impl Agents {
     }
 
     /// Starts the polls that are due. Returns the next due time.
-    fn start_due(&self, in_flight: &mut JoinSet<(Turn, Option<Vec<u8>>)>) -> Option<Instant> {
+    fn start_due(&self, in_flight: &mut Tasks<Option<Vec<u8>>>) -> Option<Instant> {
         let (mut table, now) = (self.table(), Instant::now());
         while let Some(poll) = table.schedule.start(now) {
-            let sockets = Arc::clone(&self.sockets);
-            in_flight.spawn(async move {
-                let reply = probe::poll_agent(&poll.watched, request_of(&poll.watched), &sockets).await;
-                (poll, reply)
+            let (sockets, watched) = (Arc::clone(&self.sockets), poll.watched.clone());
+            in_flight.spawn(poll, async move {
+                probe::poll_agent(&watched, request_of(&watched), &sockets).await
             });
         }
+        in_flight.abort_cancelled(&table.schedule);
         table.schedule.next_due()
     }
 
     /// Records a reply, and returns whether the state changed. As in HAProxy, an agent that does not reply changes nothing.
     fn finish(&self, poll: &Turn, reply: Option<&[u8]>) -> bool {
         let mut table = self.table();
-        table.schedule.finish(poll, Found::Passed, Instant::now());
-        if table.schedule.last(&poll.watched).is_none() {
-            // The target was removed during the poll.
+        if !table.schedule.is_in_flight(poll) {
             return false;
         }
+        table.schedule.finish(poll, Found::Passed, Instant::now());
         let before = table.states.get(&poll.watched).cloned();
         let state = table.states.entry(poll.watched.clone()).or_default();
         state.apply(reply.unwrap_or_default());
