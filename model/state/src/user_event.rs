@@ -2,7 +2,8 @@
 //!
 //! They are never replicated. Each node keeps the actions that it has handled since startup, and is queried on demand.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 
 use guideway_resources::meta::{Uid, UnixMillis};
 use serde::{Deserialize, Serialize};
@@ -83,8 +84,8 @@ impl Act {
     }
 }
 
-/// Recent user events, oldest first. When full, it evicts the oldest write or denial, or else the oldest event. The
-/// audit log has the complete record.
+/// Recent user events, oldest first. When full, the namespace with the most loses its oldest write or denial, or else
+/// its oldest event. The audit log has the complete record.
 #[derive(Clone, Debug)]
 pub struct Deeds {
     prefix: String,
@@ -117,8 +118,13 @@ impl Deeds {
             return;
         }
         if self.kept.len() == Deeds::KEPT {
-            let common = self.kept.iter().position(|event| event.act.is_common());
-            self.kept.remove(common.unwrap_or_default());
+            let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+            for event in &self.kept {
+                *counts.entry(&event.about.namespace).or_default() += 1;
+            }
+            let rank = |event: &Deed| Reverse((counts.get(event.about.namespace.as_str()), event.act.is_common()));
+            let first = self.kept.iter().enumerate().min_by_key(|(_, event)| rank(event));
+            self.kept.remove(first.map_or(0, |(index, _)| index));
         }
         self.kept.push_back(Deed {
             id: format!("{}-{}", self.prefix, self.next),
@@ -159,6 +165,19 @@ mod tests {
             name: name.to_owned(),
             uid: Uid(format!("uid-{name}")),
         }
+    }
+
+    #[test]
+    fn one_namespace_displaces_only_its_own_events() {
+        let mut events = Deeds::new("1-a");
+        let mut other = about("kept");
+        other.namespace = "shop".to_owned();
+        events.note(other, Act::Created, "jane", UnixMillis(1));
+        for number in 0..Deeds::KEPT {
+            events.note(about(&number.to_string()), Act::Created, "joe", UnixMillis(2));
+        }
+        let first = Vec::from_iter(events.kept().take(2).map(|event| event.about.name.as_str()));
+        assert_eq!(first, ["kept", "1"]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! A bounded ring of cluster events, which `apply` records.
 //!
 //! Snapshots omit it. A node has the events of the commands applied since its startup or last snapshot install. The
-//! same commands produce the same events.
+//! same commands produce the same events. Nothing that is stored or returned depends on the ring, so which events it
+//! keeps is no part of a cluster level.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,15 +13,18 @@ use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::Watched;
 use guideway_resources::resource::{FloatingAddress, Rebalance};
-use imbl::Vector;
+use imbl::{OrdMap, Vector};
 
+use super::quotas::charged_namespace;
 use super::{RebalanceEvent, State, Verdict};
 use crate::outcome::Refusal;
 
 /// Recent events, oldest first. The oldest is dropped when the ring is full.
 #[derive(Clone, Debug, Default)]
 pub(super) struct EventRing {
-    kept: Vector<Event>,
+    /// Each with the namespace whose share it uses.
+    kept: Vector<(String, Event)>,
+    counts: OrdMap<String, usize>,
 }
 
 /// A cluster event.
@@ -147,7 +151,7 @@ impl State {
 
     /// Events that are kept, oldest first.
     pub fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
-        self.events.kept.iter()
+        self.events.kept.iter().map(|(_, event)| event)
     }
 
     /// Records a leader election, ignoring duplicate and stale announcements.
@@ -167,12 +171,39 @@ impl State {
 }
 
 impl EventRing {
-    /// Appends an event, dropping the oldest when the ring is full.
+    /// Appends an event for the namespace that it names.
     pub(super) fn push(&mut self, time: UnixMillis, what: Happening) {
-        if self.kept.len() == State::EVENTS_KEPT {
-            self.kept.pop_front();
+        let namespace = match &what {
+            Happening::Activated { routes: keys, .. } | Happening::Renamed(Renaming { backends: keys, .. }) => {
+                charged_namespace(keys.iter().map(|key| key.namespace.as_str()))
+            }
+            Happening::Found(sighting) | Happening::Over(sighting) => &sighting.about.namespace,
+            Happening::Rebalance(_, rebalance) => &rebalance.metadata.namespace,
+            Happening::PassedOver { .. }
+            | Happening::NodeLive { .. }
+            | Happening::NodeLost { .. }
+            | Happening::Elected { .. }
+            | Happening::Health { .. }
+            | Happening::AddressMoved(_) => "",
+        };
+        self.push_for(namespace.to_owned(), time, what);
+    }
+
+    /// Appends an event. A full ring drops the oldest one of the namespace that has the most.
+    pub(super) fn push_for(&mut self, namespace: String, time: UnixMillis, what: Happening) {
+        *self.counts.entry(namespace.clone()).or_default() += 1;
+        self.kept.push_back((namespace, Event { time, what }));
+        if self.kept.len() <= State::EVENTS_KEPT {
+            return;
         }
-        self.kept.push_back(Event { time, what });
+        let most = self.counts.values().max().copied();
+        let mut namespaces = self.kept.iter().map(|(namespace, _)| namespace);
+        let index = namespaces.position(|namespace| self.counts.get(namespace).copied() == most);
+        let (namespace, _) = self.kept.remove(index.unwrap_or_default());
+        match most {
+            Some(count @ 2..) => self.counts.insert(namespace, count - 1),
+            _ => self.counts.remove(&namespace),
+        };
     }
 }
 
@@ -221,6 +252,21 @@ mod tests {
         let (first, last) = (&events[0], &events[events.len() - 1]);
         assert_eq!(last.what, passed_over(kept + 1));
         assert!(first.time < last.time && last.time <= world.state.time());
+    }
+
+    #[test]
+    fn one_namespace_displaces_only_its_own_events() {
+        let mut ring = EventRing::default();
+        for (number, namespace) in (0..).zip(["shop", ""].into_iter().chain(["greedy"; 2000])) {
+            let (node, name) = (NodeId(1), String::new());
+            ring.push_for(
+                namespace.to_owned(),
+                UnixMillis(number),
+                Happening::NodeLost { node, name },
+            );
+        }
+        let times = Vec::from_iter(ring.kept.iter().map(|(_, event)| event.time.0));
+        assert_eq!(times, Vec::from_iter([0, 1].into_iter().chain(980..2002)));
     }
 
     #[test]

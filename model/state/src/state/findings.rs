@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::fair;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindResult, Incarnation, NodeId, SocketKey};
 use guideway_plan::plan::ListenerName;
@@ -22,8 +23,8 @@ impl State {
     /// The cluster level from which on nodes report [`Cause::ForwardingLoop`].
     pub const FORWARDING_LOOPS: u32 = level::FORWARDING_LOOPS;
 
-    /// Maximum listener-route pairs with findings per node. Excess reports are dropped, and the node repeats them when
-    /// there is room.
+    /// Maximum listener-route pairs with findings per node. The namespaces get equal shares, and the node reports the
+    /// others when there is room.
     pub const FINDINGS_KEPT: usize = 1024;
 
     /// Maximum listener-route pairs per report; a larger report is refused.
@@ -49,23 +50,20 @@ impl State {
             findings.retain(|finding| finding.cause.level() <= self.level);
             !findings.is_empty()
         });
-        let gone = record.findings.keys().filter(|subject| !found.contains_key(*subject));
+        found.retain(|subject, _| {
+            record.findings.contains_key(subject) || self.index.ours.contains(&subject.listener.owner())
+        });
+        // Within a namespace's share the recorded subjects come first, so that none of them is swapped for another.
+        let mut kept = Vec::from_iter(found);
+        kept.sort_by_key(|(subject, _)| !record.findings.contains_key(subject));
+        let mut kept = fair::interleave(kept, |(subject, _)| subject.listener.namespace.clone());
+        kept.truncate(State::FINDINGS_KEPT);
+        let subjects: BTreeSet<&Subject> = kept.iter().map(|(subject, _)| subject).collect();
+        let gone = record.findings.keys().filter(|subject| !subjects.contains(subject));
         let gone: Vec<_> = gone.map(|subject| (subject.clone(), Vec::new())).collect();
-        let mut room = (State::FINDINGS_KEPT + gone.len()).saturating_sub(record.findings.len());
-        let new = found
-            .iter()
-            .filter(|(subject, findings)| match record.findings.get(*subject) {
-                Some(known) => known != *findings,
-                None => {
-                    let has_room = room > 0 && self.index.ours.contains(&subject.listener.owner());
-                    room -= usize::from(has_room);
-                    has_room
-                }
-            });
-        let new: Vec<_> = new
-            .map(|(subject, findings)| (subject.clone(), findings.clone()))
-            .collect();
-        gone.into_iter().chain(new).collect()
+        kept.retain(|(subject, findings)| record.findings.get(subject) != Some(findings));
+        let changed = fair::interleave(kept, |(subject, _)| subject.listener.namespace.clone());
+        gone.into_iter().chain(changed).collect()
     }
 
     /// Copies a shared port's findings, from sessions that matched no listener yet, to every Gateway and ListenerSet on

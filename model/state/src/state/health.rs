@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use guideway_compiler::desired::DesiredPool;
 use guideway_compiler::record::PoolRecord;
+use guideway_plan::fair;
 use guideway_plan::health::Opinion;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{Incarnation, NodeId};
@@ -35,6 +36,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::Happening;
 use super::events::EventRing;
+use super::quotas::charged_namespace;
 use super::reconcile::Events;
 
 use self::verdict::is_implicit;
@@ -87,6 +89,10 @@ impl Health {
 
     pub(super) fn routes_of<'a>(&'a self, watched: &'a Watched) -> impl Iterator<Item = &'a ObjectKey> {
         self.routes.of(watched)
+    }
+
+    pub(super) fn namespace_of<'a>(&'a self, watched: &'a Watched) -> &'a str {
+        charged_namespace(self.routes_of(watched).map(|route| route.namespace.as_str()))
     }
 
     pub(super) fn verdicts(&self) -> &OrdMap<Watched, Verdict> {
@@ -148,9 +154,11 @@ impl Health {
             let is_down = verdict.is_some_and(|verdict| verdict.down);
             let found = finds(watched).filter(|opinion| is_down || !is_implicit(opinion));
             let same = recorded == found.as_ref().map(content);
-            (!same).then(|| (watched.clone(), found))
+            (!same).then_some((watched, found))
         });
-        differing.take(Health::MAX_CHANGES).collect()
+        let differing = fair::interleave(differing, |(watched, _)| self.namespace_of(watched)).into_iter();
+        let first = differing.take(Health::MAX_CHANGES);
+        first.map(|(watched, found)| (watched.clone(), found)).collect()
     }
 
     pub(super) fn record_votes(
@@ -197,7 +205,8 @@ impl Health {
         }
         if verdict.down != down {
             events.health.insert(watched.clone());
-            cx.log.push(cx.now, Happening::health(watched, &verdict));
+            let namespace = self.namespace_of(watched).to_owned();
+            cx.log.push_for(namespace, cx.now, Happening::health(watched, &verdict));
         }
         let weight_percent = cx.median_weight(&verdict);
         if weight_percent != verdict.weight_percent {

@@ -27,6 +27,15 @@ const DEFAULTS: [(Measure, u64, u64); 4] = [
     (Measure::RangePorts, 50_000, 500_000),
 ];
 
+/// The namespace whose share something uses, given those of its users. What several have in common is charged to `*`, so that none of
+/// them can starve it.
+pub(super) fn charged_namespace<'a>(mut namespaces: impl Iterator<Item = &'a str>) -> &'a str {
+    let first = namespaces.next();
+    first
+        .filter(|first| namespaces.all(|other| other == *first))
+        .unwrap_or("*")
+}
+
 impl State {
     /// Room beyond [`State::OBJECTS_KEPT`] for cluster-scoped objects, so that tenants cannot keep an operator from creating a Drain.
     const RESERVED_OBJECTS: usize = 10_000;
@@ -101,6 +110,17 @@ impl State {
                  objects that are not needed{remedy}"
             )
         })
+    }
+
+    /// The limit of a namespace's plan size.
+    pub(super) fn plan_size_limit(&self, namespace: &str) -> Option<u64> {
+        let limits = self.quotas(namespace).flat_map(ResourceQuota::limits);
+        let quotas = limits.filter(|(_, measure, _)| *measure == Measure::PlanSize);
+        let default = DEFAULTS.iter().find(|(measure, ..)| *measure == Measure::PlanSize);
+        quotas
+            .map(|(_, _, limit)| limit)
+            .min()
+            .or(default.map(|(_, limit, _)| *limit))
     }
 
     pub(super) fn quotas<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a ResourceQuota> {

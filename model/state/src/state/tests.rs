@@ -6,6 +6,7 @@ mod bans;
 mod cluster_limits;
 mod drains;
 mod extended_checks;
+mod fair_reports;
 mod findings;
 mod health;
 mod holds;

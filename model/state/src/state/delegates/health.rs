@@ -38,6 +38,12 @@ impl State {
         self.health.routes_of(watched)
     }
 
+    /// The namespace whose share of the probes and reports a target uses.
+    #[doc(hidden)]
+    pub fn namespace_of_watched<'a>(&'a self, watched: &'a Watched) -> &'a str {
+        self.health.namespace_of(watched)
+    }
+
     /// The cluster's status of a target; `None` if it is up, with no votes or history.
     pub fn verdict(&self, watched: &Watched) -> Option<&Verdict> {
         self.health.verdict(watched)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use guideway_plan::fair;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::Backend;
@@ -33,6 +34,13 @@ impl State {
             && self.nodes.ptr_eq(&other.nodes)
     }
 
+    /// [`State::hostnames`], each with the namespace whose share of the lookups it uses.
+    #[doc(hidden)]
+    pub fn namespaced_hostnames(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.hostnames()
+            .map(|name| (name, self.name_users().namespace_of(name)))
+    }
+
     /// The name and error of each node that cannot resolve `name`.
     pub fn name_problems(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
         self.names.problems(name).filter_map(|(node, problem)| {
@@ -42,7 +50,7 @@ impl State {
     }
 
     /// The DNS changes that an incarnation must report, for at most [`State::NAMES_AT_ONCE`] names. Empty if there are
-    /// none, or if it cannot report yet.
+    /// none, or if it cannot report yet. A namespace's names get no more addresses than its plan size may be.
     pub fn names_report(
         &self,
         node: NodeId,
@@ -53,11 +61,37 @@ impl State {
         if record.is_none() {
             return Vec::new();
         }
+        let (users, mut used) = (self.name_users(), None);
         let differing = answers.iter().filter_map(|(name, answer)| {
-            self.name_users().has(name).then_some(())?;
-            Some((name.clone(), self.names.pending_report(node, name, answer)?))
+            users.has(name).then_some(())?;
+            Some((name, answer, self.names.pending_report(node, name, answer)?))
         });
-        differing.take(State::NAMES_AT_ONCE).collect()
+        let differing = fair::interleave(differing, |(name, ..)| users.namespace_of(name));
+        let reports = differing.into_iter().filter_map(|(name, answer, mut report)| {
+            let (namespace, more) = (users.namespace_of(name), report.found.len() as u64);
+            if let Some(limit) = (more > 0).then(|| self.plan_size_limit(namespace)).flatten() {
+                let used = used.get_or_insert_with(|| self.addresses_by_namespace());
+                let used = used.entry(namespace).or_default();
+                match *used + more <= limit {
+                    true => *used += more,
+                    false => {
+                        report = self
+                            .names
+                            .pending_report(node, name, &without_new_addresses(answer, limit))?
+                    }
+                }
+            }
+            Some((name.clone(), report))
+        });
+        reports.take(State::NAMES_AT_ONCE).collect()
+    }
+
+    fn addresses_by_namespace(&self) -> BTreeMap<&str, u64> {
+        let mut counts = BTreeMap::new();
+        for (key, addresses) in self.names.resolved() {
+            *counts.entry(self.name_users().namespace_of(key)).or_default() += addresses.len() as u64;
+        }
+        counts
     }
 
     /// Applies a node's DNS report. Names that no Backend uses are ignored, so the configuration bounds the state's
@@ -123,5 +157,15 @@ impl State {
             log: &mut self.events,
         };
         update(&mut self.names, &mut cx);
+    }
+}
+
+/// A node with a problem does not vote, so the problem is reported only once the missing addresses have made room.
+fn without_new_addresses(answer: &Answer, limit: u64) -> Answer {
+    let problem = format!("the namespace's names may have {limit} addresses; raise the quota guideway.dev/plan-size");
+    Answer {
+        found: BTreeSet::new(),
+        missed: answer.missed.clone(),
+        problem: answer.missed.is_empty().then_some(problem),
     }
 }

@@ -8,6 +8,8 @@ use guideway_resources::object::ObjectKey;
 use guideway_resources::{level, srv};
 use guideway_status::edges::Edges;
 
+use crate::state::quotas::charged_namespace;
+
 /// Backends and ExternalName Services by DNS name.
 #[derive(Clone, Copy)]
 pub(in crate::state) struct Users<'a> {
@@ -43,6 +45,16 @@ impl<'a> Users<'a> {
         let key = srv::lookup_key_of(key).to_owned();
         let mut all = self.services.into_iter().chain([self.backends]);
         all.any(|edges| edges.first(&key).is_some())
+    }
+
+    /// The namespace whose share of the lookups and addresses a key uses.
+    pub(in crate::state) fn namespace_of(self, key: &str) -> &'a str {
+        let key = srv::lookup_key_of(key).to_owned();
+        let all = self.services.into_iter().chain([self.backends]);
+        charged_namespace(
+            all.flat_map(|edges| edges.iter_of(&key))
+                .map(|name| name.namespace.as_str()),
+        )
     }
 
     /// The keys to look up.
