@@ -301,6 +301,10 @@ fn misconfiguration_is_diagnosed_without_traffic() {
     api.wait_parent_condition(&wrong.route(), HEALTHY, "True", "Healthy");
 
     drop(taken);
+    let mut gateway = api.read(&manifest::gateway("diagnosis", &[]));
+    gateway["metadata"] =
+        json!({"name": "diagnosis", "namespace": "default", "annotations": {"guideway.dev/retry-bind": "1"}});
+    api.apply(&gateway);
     cluster
         .api(0)
         .apply(&manifest::slice("empty", "empty", &[endpoint.address()]));

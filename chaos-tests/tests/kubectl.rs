@@ -279,6 +279,7 @@ fn an_occupied_port_is_named(cluster: &Cluster, kubectl: &Kubectl) {
         *answer == Answer::Rejected
     });
     drop(occupier);
+    kubectl.must(&["annotate", "gateway", "occupied", "guideway.dev/retry-bind=1"]);
     kubectl.must(&[
         "wait",
         "--for=condition=Programmed",

@@ -242,7 +242,18 @@ impl Control {
         let ports = &self.shared.udp.ports;
         let newest = self.awaited.as_deref().or(self.current.as_deref());
         let tuning = newest.map_or(Tuning::default(), |plan| Tuning::of_listener(plan, key));
-        match group::open(key, &self.shared.config, tuning, &self.held_on_port(key), ports) {
+        let listener = newest.and_then(|plan| {
+            let index = plan.listeners.binary_search_by_key(&key, |listener| listener.socket);
+            Some(&plan.listeners[index.ok()?])
+        });
+        let refusal = || self.observer.bind_refusal(listener?);
+        let bind = || {
+            group::open(key, &self.shared.config, tuning, &self.held_on_port(key), ports).map_err(|failure| {
+                listener.inspect(|listener| self.observer.bind_failed(listener, &failure));
+                refusal().unwrap_or(failure)
+            })
+        };
+        match refusal().map_or_else(bind, Err) {
             Ok(opened) => {
                 for (worker, sockets) in self.shared.workers.iter().zip(opened.sockets) {
                     worker.send(WorkerCommand::Listen(key, sockets));
@@ -299,7 +310,7 @@ impl Control {
             {
                 tracing::warn!(
                     address = failure.address,
-                    "failed to bind listener: {}; retrying",
+                    "failed to bind listener: {}",
                     failure.message
                 );
             }

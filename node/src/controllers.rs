@@ -13,6 +13,7 @@ pub(crate) mod floating;
 pub(crate) mod flow_replication;
 pub(crate) mod forwarding;
 pub(crate) mod health;
+pub(crate) mod host_ports;
 pub(crate) mod key_rotation;
 pub(crate) mod leader;
 pub(crate) mod observer;

@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod egress;
 pub(crate) mod file_owner;
 pub(crate) mod hook;
+pub(crate) mod host_services;
 pub(crate) mod logging;
 pub(crate) mod notify;
 pub(crate) mod old_processes;

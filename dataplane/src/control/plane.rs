@@ -19,8 +19,9 @@ use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Counts, Subject};
 use guideway_plan::health::{Ejection, Watched};
-use guideway_plan::node::{BindResult, SocketKey};
+use guideway_plan::node::{BindFailure, BindResult, SocketKey};
 use guideway_plan::pin::{PinKey, Pins};
+use guideway_plan::plan::Listener;
 use rustix::io::Errno;
 
 use crate::config::Config;
@@ -62,6 +63,12 @@ pub trait Observer: Send + Sync {
     fn suspected(&self) {}
     /// The pin scan of this generation is complete; see [`DataPlane::walked`].
     fn walked(&self, _generation: u64) {}
+    /// Asked before each attempt to bind. With a failure, that is reported instead of binding. Each port of a range is a listener.
+    fn bind_refusal(&self, _listener: &Listener) -> Option<BindFailure> {
+        None
+    }
+    /// An attempt to bind has failed.
+    fn bind_failed(&self, _listener: &Listener, _failure: &BindFailure) {}
 }
 
 /// Current session counts and plan generation.

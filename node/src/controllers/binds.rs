@@ -142,7 +142,7 @@ fn log_failures(binds: &[(SocketKey, Option<BindResult>)]) {
                 port = socket.port,
                 address = failure.address,
                 errno = failure.errno,
-                "failed to bind listener: {}; retrying",
+                "failed to bind listener: {}",
                 failure.message
             );
         }

@@ -1,13 +1,20 @@
-//! Turns the data plane's notifications into wake-ups for tasks.
+//! Turns the data plane's notifications into wake-ups for tasks, and answers its questions about binds.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use guideway_dataplane::Observer;
-use guideway_model::node::{BindResult, SocketKey};
+use guideway_model::node::{BindFailure, BindResult, SocketKey};
+use guideway_model::plan::Listener;
+use guideway_model::state::Applied;
 use tokio::sync::watch;
 
-/// Called on the data plane's threads, so it only wakes tasks. The counter values have no meaning.
+use crate::controllers::host_ports::HostPorts;
+
+/// Called on the data plane's control thread. The counter values have no meaning.
 pub(crate) struct WakeUps {
+    applied: watch::Receiver<Applied>,
+    host_ports: Mutex<HostPorts>,
     binds: watch::Sender<u64>,
     plans: watch::Sender<u64>,
     pins: watch::Sender<u64>,
@@ -27,7 +34,7 @@ pub(crate) struct Wakes {
 }
 
 impl WakeUps {
-    pub(crate) fn new() -> (WakeUps, Wakes) {
+    pub(crate) fn new(applied: watch::Receiver<Applied>, host_ports: HostPorts) -> (WakeUps, Wakes) {
         let (binds, binds_changed) = watch::channel(0);
         let (plans, activated) = watch::channel(0);
         let (pins, pins_changed) = watch::channel(0);
@@ -39,6 +46,8 @@ impl WakeUps {
             suspects: suspected,
         };
         let wake_ups = WakeUps {
+            applied,
+            host_ports: Mutex::new(host_ports),
             binds,
             plans,
             pins,
@@ -46,16 +55,37 @@ impl WakeUps {
         };
         (wake_ups, wakes)
     }
+
+    fn host_ports(&self) -> MutexGuard<'_, HostPorts> {
+        self.host_ports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A copy, because a borrow would block the state machine.
+    fn applied(&self) -> Applied {
+        self.applied.borrow().clone()
+    }
 }
 
 impl Observer for WakeUps {
     fn binds_changed(&self, _binds: &BTreeMap<SocketKey, BindResult>) {
+        self.host_ports().save();
         wake(&self.binds);
+    }
+
+    fn bind_refusal(&self, listener: &Listener) -> Option<BindFailure> {
+        self.host_ports().refusal(listener, &self.applied())
+    }
+
+    fn bind_failed(&self, listener: &Listener, failure: &BindFailure) {
+        self.host_ports().note_failure(listener, failure, &self.applied());
     }
 
     fn plan_active(&self, generation: u64) {
         tracing::debug!(generation, "plan active on every worker thread");
         wake(&self.plans);
+        let mut host_ports = self.host_ports();
+        host_ports.prune(&self.applied());
+        host_ports.save();
     }
 
     fn pins_needed(&self) {

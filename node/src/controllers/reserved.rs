@@ -18,9 +18,11 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::controllers::host_ports::names;
 use crate::data_path::forwarding::{Forwarding, proxied_ports};
 use crate::parts::Parts;
 use crate::system::egress::chosen_for;
+use crate::system::host_services::overlap;
 
 /// File descriptors that listeners leave to the store, peers and the API; half of the limit if that is less.
 const RESERVED_DESCRIPTORS: u64 = 256;
@@ -175,7 +177,8 @@ impl ListenerFilter {
         plan.listeners.iter().filter_map(|listener| refuse(listener)).collect()
     }
 
-    /// The listeners that do not fit into the limit of file descriptors. Those that are bound already come first.
+    /// The listeners that do not fit into the limit of file descriptors. The namespaces get equal shares, in
+    /// which the listeners that are bound already come first.
     fn beyond_descriptors(&self, plan: &Plan) -> Refused {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let budget = limit - RESERVED_DESCRIPTORS.min(limit / 2);
@@ -188,17 +191,20 @@ impl ListenerFilter {
                 .map_or(2, |_| 1);
             threads * addresses * proxied_ports(listener) as u64
         };
-        let mut sockets: Vec<(SocketKey, u64)> = plan
-            .listeners
-            .iter()
-            .map(|listener| (listener.socket, cost(listener)))
-            .collect();
+        let mut sockets = Vec::from_iter(plan.listeners.iter().map(|listener| (listener, cost(listener))));
         if sockets.iter().map(|(_, cost)| cost).sum::<u64>() <= budget {
             return Refused::new();
         }
         let binds = self.data_plane.binds();
         // Then the smallest, so that a port range that grows displaces no other listener.
-        sockets.sort_by_key(|(socket, cost)| (binds.get(socket) != Some(&BindResult::Bound), *cost));
+        sockets.sort_by_key(|(listener, cost)| (binds.get(&listener.socket) != Some(&BindResult::Bound), *cost));
+        let mut totals: BTreeMap<Option<&str>, u64> = BTreeMap::new();
+        sockets.sort_by_cached_key(|(listener, cost)| {
+            let namespace = names(listener).next().map(|name| name.namespace.as_str());
+            let total = totals.entry(namespace).or_default();
+            *total += cost;
+            *total
+        });
         let message = format!(
             "EMFILE: listeners may use {budget} of this node's {limit} file descriptors; raise LimitNOFILE or delete listeners"
         );
@@ -209,7 +215,7 @@ impl ListenerFilter {
             is_beyond
         });
         beyond
-            .map(|(socket, _)| self.failure(socket, Errno::MFILE, message.clone()))
+            .map(|(listener, _)| self.failure(listener.socket, Errno::MFILE, message.clone()))
             .collect()
     }
 }
@@ -245,10 +251,4 @@ fn socket_of(url: &str) -> Option<SocketAddr> {
 
 fn is_local(address: IpAddr) -> bool {
     address.is_loopback() || chosen_for(address) == Some(address)
-}
-
-/// Whether the kernel lets only one of the two listen. `[::]` includes IPv4.
-fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
-    let covers = |wide: IpAddr, other: IpAddr| wide.is_unspecified() && (wide.is_ipv6() || other.is_ipv4());
-    a.port() == b.port() && (a.ip() == b.ip() || covers(a.ip(), b.ip()) || covers(b.ip(), a.ip()))
 }

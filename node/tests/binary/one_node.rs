@@ -127,15 +127,21 @@ async fn route_to_management_socket_is_rejected() {
 }
 
 #[tokio::test]
-async fn bind_failure_appears_in_status() {
-    let (_block, node, _process) = solo("0s").await;
+async fn port_of_a_host_service_is_reported_and_never_taken() {
+    let (_block, node, mut process) = solo("0s").await;
     let config = node.config();
     let taken = TcpListener::bind(node.listener()).await.expect("the address is free");
     node.apply_route(by_address(echo().await)).await;
     let address = node.listener().to_string();
     until("status names node, address and errno", async || {
         let (table, _) = expect(0, ["status", "--config", &config]).await;
-        let wanted = ["default/db db: Programmed=False", "solo", &address, "EADDRINUSE"];
+        let wanted = [
+            "default/db db: Programmed=False",
+            "solo",
+            &address,
+            "EADDRINUSE",
+            "guideway.dev/retry-bind",
+        ];
         if wanted.iter().all(|text| table.contains(text)) {
             Ok(())
         } else {
@@ -144,6 +150,21 @@ async fn bind_failure_appears_in_status() {
     })
     .await;
     drop(taken);
+    // As in a reboot in which the node starts before the service. It is ready only after it has tried its listeners.
+    process.signal(Signal::KILL);
+    process.wait().await;
+    let _process = node.run().await;
+    drop(
+        TcpListener::bind(node.listener())
+            .await
+            .expect("the service can start again"),
+    );
+
+    let mut gateway = node.gateway().await;
+    gateway["metadata"] = json!({"name": "db", "annotations": {"guideway.dev/retry-bind": "1"}});
+    let manifest = format!("{config}.gateway.json");
+    std::fs::write(&manifest, gateway.to_string()).expect("written");
+    expect(0, ["apply", "--config", &config, "-f", &manifest]).await;
     node.session().await;
     until("the problem is gone", async || {
         let (table, _) = expect(0, ["status", "--config", &config]).await;

@@ -14,6 +14,7 @@ use guideway_dataplane::core::acme::ValidationRequest;
 use guideway_dataplane::{AcmeChallenges, AcmeResponder};
 use guideway_model::State;
 use guideway_model::meta::Timestamp;
+use guideway_model::node::Protocol;
 use guideway_model::resource::{AcmeChallenge, AcmeChallengeType};
 use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpStream};
@@ -24,6 +25,7 @@ use tokio::time::sleep;
 use super::ports::{self, Ports};
 use crate::data_path::{ChallengeState, ChallengeStates, DataPath};
 use crate::system::clock;
+use crate::system::host_services::HostServices;
 use crate::system::timers::aligned_interval;
 
 /// How often the state is looked at, and a failed bind retried.
@@ -52,6 +54,8 @@ struct ResponderTask {
     /// The challenges that `responder` lacks.
     failed: ChallengeStates,
     sockets: BTreeMap<SocketAddr, AbortHandle>,
+    /// Where a service of the host listens. These are not tried again while a challenge needs them, since the service may restart.
+    of_host: BTreeSet<SocketAddr>,
     tasks: JoinSet<()>,
 }
 
@@ -66,6 +70,7 @@ pub(crate) async fn run(data_path: DataPath, data_address: Option<IpAddr>) {
         responder: Arc::default(),
         failed: ChallengeStates::new(),
         sockets: BTreeMap::new(),
+        of_host: BTreeSet::new(),
         tasks: JoinSet::new(),
     };
     let mut connections: Vec<AbortHandle> = Vec::new();
@@ -158,9 +163,14 @@ impl ResponderTask {
             }
             wanted.contains(address)
         });
+        self.of_host.retain(|address| wanted.contains(address));
         let mut errors = BTreeMap::new();
         for address in wanted {
             if self.sockets.contains_key(&address) {
+                continue;
+            }
+            if self.of_host.contains(&address) {
+                errors.insert(address, Errno::ADDRINUSE.into());
                 continue;
             }
             match ports.bind(address) {
@@ -171,7 +181,14 @@ impl ResponderTask {
                 // A host without IPv6.
                 Err(error)
                     if address.ip().is_unspecified() && Errno::from_io_error(&error) == Some(Errno::AFNOSUPPORT) => {}
-                Err(error) => drop(errors.insert(address, error)),
+                Err(error) => {
+                    if error.kind() == io::ErrorKind::AddrInUse
+                        && HostServices::default().on(Protocol::Tcp, address).is_some()
+                    {
+                        self.of_host.insert(address);
+                    }
+                    errors.insert(address, error);
+                }
             }
         }
         errors

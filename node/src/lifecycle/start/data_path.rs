@@ -11,6 +11,7 @@ use super::Startup;
 use super::consensus::Member;
 use super::telemetry::Telemetry;
 use crate::config::{AccessLogTarget, Config};
+use crate::controllers::host_ports::HostPorts;
 use crate::controllers::observer::{WakeUps, Wakes};
 use crate::controllers::pins::{PinPublisher, Pinned};
 use crate::controllers::reserved::ListenerFilter;
@@ -39,7 +40,7 @@ pub(super) fn start(
     predecessor: Option<&mut Predecessor<'_>>,
 ) -> Result<(Planes, Option<Import>), StartError> {
     let (config, parts, consensus) = (startup.config, &startup.parts, &member.consensus);
-    let (observer, wakes) = WakeUps::new();
+    let (observer, wakes) = WakeUps::new(consensus.watch(), HostPorts::load(&config.data_dir));
     let mut settings = data_plane_config(config, (consensus.node_id(), startup.incarnation));
     settings.access_log.sink = (telemetry.syslog.access.clone()).map(|sink| -> Arc<dyn AccessLogSink> { sink });
     let (data_plane, import) = match predecessor.as_deref().map(Predecessor::clock_origin) {
