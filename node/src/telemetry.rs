@@ -4,6 +4,7 @@ pub(crate) mod backup_metrics;
 pub(crate) mod collector;
 pub(crate) mod exporter;
 pub(crate) mod metrics;
+pub(crate) mod overdue;
 pub(crate) mod readiness;
 pub(crate) mod reference;
 pub(crate) mod reporter;

@@ -7,10 +7,12 @@
 mod answers;
 mod client;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
+use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use guideway_consensus::Consensus;
 use guideway_model::srv::{self, SrvGroup};
 use guideway_model::{Command, Incarnation, State};
@@ -20,9 +22,7 @@ use self::answers::{Answers, Resolved, ResolvedSrv};
 use self::client::Client;
 use crate::config::Dns;
 use crate::telemetry::metrics::NodeMetrics;
-
-/// Maximum concurrent lookups; further names wait.
-const MAX_CONCURRENT_LOOKUPS: usize = 16;
+use crate::telemetry::overdue::Overdue;
 
 /// Maximum pause between checks for due lookups.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,38 +48,67 @@ impl ResolverTask {
         let mut applied = self.consensus.watch();
         let mut answers = Answers::new(self.dns.keep);
         let mut reporter = self.metrics.name_reports(&self.consensus);
-        let mut lookups = FuturesUnordered::new();
+        let (mut lookups, mut overdue) = (FuturesUnordered::new(), Overdue::of_lookups());
+        let mut in_flight: BTreeMap<String, AbortHandle> = BTreeMap::new();
+        let mut followed = None;
         loop {
-            let state = applied.borrow_and_update().state.clone();
-            answers.follow(state.hostnames());
-            let room = MAX_CONCURRENT_LOOKUPS.saturating_sub(lookups.len());
-            lookups.extend(answers.due(Instant::now()).take(room).map(|key| look_up(&client, key)));
+            let (state, now) = (applied.borrow_and_update().state.clone(), Instant::now());
+            if followed
+                .replace(state.clone())
+                .is_none_or(|before| !state.has_names_of(&before))
+            {
+                answers.follow(state.namespaced_hostnames());
+            }
+            for key in answers.start_due(now) {
+                let (lookup, handle) = abortable(look_up(&client, key.clone()));
+                lookups.push(lookup);
+                in_flight.insert(key, handle);
+            }
+            in_flight.retain(|key, handle| {
+                if !answers.is_in_flight(key) {
+                    handle.abort();
+                }
+                !handle.is_aborted()
+            });
+            overdue.set(answers.overdue(now));
             self.metrics.names(answers.counts());
             if let Some(command) = self.difference(&state, &answers) {
                 reporter.report(command).await;
+                // A stream of reports must not keep the lookups from advancing.
+                while let Some(Some(done)) = lookups.next().now_or_never() {
+                    self.record(&mut answers, &state, done.ok());
+                }
                 continue;
             }
             reporter.settled();
             let pause = answers
-                .next()
+                .next(now)
                 .map_or(POLL_INTERVAL, |next| next.saturating_duration_since(Instant::now()));
-            let pause = if lookups.len() < MAX_CONCURRENT_LOOKUPS {
-                pause.min(POLL_INTERVAL)
-            } else {
-                POLL_INTERVAL
-            };
             tokio::select! {
-                Some((name, answer)) = lookups.next() => {
-                    if let Lookup::Hostname(Err(problem)) | Lookup::Srv(Err(problem)) = &answer {
-                        self.metrics.resolve_failures.increment(1);
-                        tracing::warn!(name, problem, "failed to resolve endpoint hostname; keeping its last addresses");
+                Some(done) = lookups.next() => {
+                    let more = std::iter::from_fn(|| lookups.next().now_or_never().flatten());
+                    for done in std::iter::once(done).chain(more) {
+                        self.record(&mut answers, &state, done.ok());
                     }
-                    record(&mut answers, &state, &name, answer);
                 }
                 changed = applied.wait_for(|applied| !applied.state.has_names_of(&state)) => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(pause.min(POLL_INTERVAL)) => {}
             }
         }
+    }
+
+    /// Records the result of a lookup that was not cancelled.
+    fn record(&self, answers: &mut Answers, state: &State, done: Option<(String, Lookup)>) {
+        let Some((name, answer)) = done else { return };
+        if let Lookup::Hostname(Err(problem)) | Lookup::Srv(Err(problem)) = &answer {
+            self.metrics.resolve_failures.increment(1);
+            tracing::warn!(
+                name,
+                problem,
+                "failed to resolve endpoint hostname; keeping its last addresses"
+            );
+        }
+        record(answers, state, &name, answer);
     }
 
     /// The next report, if the results differ from the state.

@@ -203,12 +203,12 @@ impl NodeMetrics {
         self.listeners_refused.set(count(refused));
     }
 
-    /// Endpoints rejected because they are this node's management sockets.
+    /// Endpoints rejected because they are this node's management sockets, or its forbidden addresses.
     pub(crate) fn endpoints_refused(&self, refused: usize) {
         self.endpoints_refused.set(count(refused));
     }
 
-    /// Health checks skipped because they target this node's management sockets.
+    /// Health checks skipped because they target this node's management sockets, or its forbidden addresses.
     pub(crate) fn checks_refused(&self, refused: usize) {
         self.checks_refused.set(count(refused));
     }
@@ -282,6 +282,7 @@ pub(crate) fn describe() {
     describe_health();
     describe_retained();
     describe_names();
+    super::overdue::describe();
     describe_process();
     metrics::describe_gauge!(
         "guideway_build_info",
@@ -365,13 +366,19 @@ fn describe_health() {
     metrics::describe_gauge!(
         "guideway_node_endpoints_refused",
         Unit::Count,
-        "Endpoints that are this node's own api.listen, metrics.listen or peer.listen; sessions to them are \
-         rejected (rejected_share)"
+        "Endpoints that are this node's own api.listen, metrics.listen or peer.listen, or an address of this node that \
+         an ExposurePolicy does not allow; sessions to them are rejected (rejected_share)"
     );
     metrics::describe_gauge!(
         "guideway_node_checks_refused",
         Unit::Count,
-        "Health checks skipped because they target this node's own api.listen, metrics.listen or peer.listen"
+        "Health checks skipped because they target this node's own api.listen, metrics.listen or peer.listen, or \
+         an address of this node that an ExposurePolicy does not allow"
+    );
+    metrics::describe_gauge!(
+        "guideway_node_reachability_groups_skipped",
+        Unit::Count,
+        "Sets of endpoints behind floating addresses that are not probed for reachability because there are more than 128"
     );
     metrics::describe_gauge!(
         "guideway_node_endpoints_down",

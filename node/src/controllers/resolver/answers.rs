@@ -1,19 +1,24 @@
 //! Tracks DNS results, refresh times, and agreed addresses that have been absent long enough to remove. Pure: results
 //! and time are passed in.
 
+mod slots;
 mod srv;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use guideway_model::fair;
 use guideway_model::naming::Answer;
 use guideway_model::srv::{SrvGroup, lookup_key_of};
 
 pub(super) use self::srv::ResolvedSrv;
 
-/// Maximum number of names. Beyond it, only the first in sort order are resolved.
+/// Maximum number of names. Beyond it the namespaces get equal shares, and each one's first names in sort order are resolved.
 const MAX_NAMES: usize = 4096;
+
+/// How many of a namespace's names beyond that are reported as failing. Each report is replicated.
+const REPORTED_BEYOND: usize = 16;
 
 /// Minimum TTL.
 const MIN_TTL: Duration = Duration::from_secs(1);
@@ -64,9 +69,12 @@ pub(super) struct Answers {
 /// The lookup state of one name.
 #[derive(Default)]
 struct NameState {
-    /// When the next lookup is due; `None` means now.
+    /// The namespace whose share its lookups use.
+    namespace: String,
+    /// When the next lookup is due; `None` until the name is first scheduled.
     due: Option<Instant>,
-    in_flight: bool,
+    /// When the lookup in flight began.
+    started: Option<Instant>,
     failures: u32,
     missing: BTreeMap<IpAddr, Missing>,
     /// The number of answers so far.
@@ -101,36 +109,29 @@ impl Answers {
         }
     }
 
-    /// Sets the names to resolve.
-    pub(super) fn follow<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
-        let mut wanted: BTreeSet<&str> = names.collect();
-        self.beyond = wanted.len().saturating_sub(MAX_NAMES);
-        while wanted.len() > MAX_NAMES {
-            wanted.pop_last();
+    /// Sets the names to resolve, each with the namespace whose share it uses.
+    pub(super) fn follow<'a>(&mut self, names: impl Iterator<Item = (&'a str, &'a str)>) {
+        let mut wanted = fair::interleave(names, |(_, namespace)| *namespace);
+        let mut beyond = wanted.split_off(wanted.len().min(MAX_NAMES));
+        self.beyond = beyond.len();
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        beyond.retain(|(_, namespace)| {
+            *counts.entry(namespace).and_modify(|count| *count += 1).or_default() < REPORTED_BEYOND
+        });
+        let wanted = BTreeMap::from_iter(wanted);
+        self.tracked.retain(|name, _| wanted.contains_key(name.as_str()));
+        self.answers
+            .retain(|key, _| self.tracked.contains_key(lookup_key_of(key)));
+        for (name, namespace) in wanted {
+            namespace.clone_into(&mut self.tracked.entry(name.to_owned()).or_default().namespace);
         }
-        self.tracked.retain(|name, _| wanted.contains(name.as_str()));
-        self.answers.retain(|key, _| wanted.contains(lookup_key_of(key)));
-        for name in wanted {
-            if !self.tracked.contains_key(name) {
-                self.tracked.insert(name.to_owned(), NameState::default());
-            }
-        }
-    }
-
-    /// Yields the names that are due, and marks each as in flight until its result is recorded.
-    pub(super) fn due(&mut self, now: Instant) -> impl Iterator<Item = String> {
-        let due = self.tracked.iter_mut();
-        let due = due.filter(move |(_, tracked)| !tracked.in_flight && tracked.due.is_none_or(|due| due <= now));
-        due.map(|(name, tracked)| {
-            tracked.in_flight = true;
-            name.clone()
-        })
-    }
-
-    /// When the next lookup is due.
-    pub(super) fn next(&self) -> Option<Instant> {
-        let waiting = self.tracked.values().filter(|tracked| !tracked.in_flight);
-        waiting.filter_map(|tracked| tracked.due).min()
+        let problem =
+            format!("not looked up: a node resolves at most {MAX_NAMES} names, and the namespace's share is taken");
+        self.answers.extend(
+            beyond
+                .into_iter()
+                .map(|(name, _)| (name.to_owned(), failed(problem.clone()))),
+        );
     }
 
     /// Records a lookup's result; `known` holds the cluster's agreed addresses.
@@ -139,7 +140,7 @@ impl Answers {
         let Some(tracked) = self.tracked.get_mut(name) else {
             return;
         };
-        tracked.in_flight = false;
+        tracked.started = None;
         let result = self.answers.entry(name.to_owned()).or_default();
         match answer {
             Ok(resolved) => {
@@ -157,10 +158,7 @@ impl Answers {
                 tracked.due = Some(now + RETRY);
                 tracked.failures = tracked.failures.saturating_add(1);
                 if tracked.failures >= FAILURES || result.found.is_empty() {
-                    *result = Answer {
-                        problem: Some(problem),
-                        ..Answer::default()
-                    };
+                    *result = failed(problem);
                 }
             }
         }
@@ -178,6 +176,13 @@ impl Answers {
             .iter()
             .filter(|(key, answer)| answer.problem.is_some() && SrvGroup::of(key).is_none());
         [self.tracked.len(), failing.count(), self.beyond]
+    }
+}
+
+fn failed(problem: String) -> Answer {
+    Answer {
+        problem: Some(problem),
+        ..Answer::default()
     }
 }
 

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_forwarding::ProbeResults;
+use guideway_model::fair;
 use guideway_vip::{Groups, Pinger, Reachability};
 
 use super::Target;
 use crate::data_path::DataPath;
 
-/// Distinct sets of endpoints that are probed. Further routes count as reachable.
+/// Distinct sets of endpoints that are probed. The floating addresses get equal shares, and further routes count as reachable.
 const MAX_GROUPS: usize = 128;
 
 #[derive(Default)]
@@ -27,12 +28,14 @@ impl Probes {
         if self.pinger.is_none() {
             self.pinger = Pinger::open().ok();
         }
+        let (groups, skipped) = bounded(targets.iter().map(|target| (target.address, hosts(target))));
         if let Some(pinger) = &mut self.pinger {
-            pinger.round(bounded(targets.iter().map(hosts)));
+            pinger.round(groups);
         }
         let pings = self.pinger.as_ref().map(Pinger::groups);
         let filtered = (targets.iter()).filter(|target| pings.is_none_or(|pings| pings.is_filtered(&hosts(target))));
-        let groups = bounded(filtered.map(|target| target.endpoints.clone()));
+        let (groups, skipped_syns) = bounded(filtered.map(|target| (target.address, target.endpoints.clone())));
+        metrics::gauge!("guideway_node_reachability_groups_skipped").set(skipped.max(skipped_syns) as f64);
         let results = data_path.block_on_forwarder(|forwarder| forwarder.probe_results());
         self.results = results.await.unwrap_or_default();
         let next = self.syn_groups.round(groups, self.results.answered.as_ref());
@@ -70,6 +73,28 @@ fn hosts(target: &Target) -> Vec<IpAddr> {
     target.endpoints.iter().map(SocketAddr::ip).collect()
 }
 
-fn bounded<T: Ord>(groups: impl Iterator<Item = Vec<T>>) -> BTreeSet<Vec<T>> {
-    BTreeSet::from_iter(groups).into_iter().take(MAX_GROUPS).collect()
+/// The groups to probe, and the number of the others.
+fn bounded<T: Ord>(groups: impl Iterator<Item = (IpAddr, Vec<T>)>) -> (BTreeSet<Vec<T>>, usize) {
+    let (mut probed, mut skipped) = (BTreeSet::new(), BTreeSet::new());
+    for (_, group) in fair::interleave(BTreeSet::from_iter(groups), |(address, _)| *address) {
+        if probed.len() < MAX_GROUPS {
+            probed.insert(group);
+        } else if !probed.contains(&group) {
+            skipped.insert(group);
+        }
+    }
+    (probed, skipped.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_of_one_address_do_not_displace_those_of_another() {
+        let greedy = (0..200).map(|group| (IpAddr::from([192, 0, 2, 1]), vec![group]));
+        let (probed, skipped) = bounded(greedy.chain([(IpAddr::from([192, 0, 2, 2]), vec![999])]));
+        assert!(probed.contains(&vec![999]));
+        assert_eq!((probed.len(), skipped), (MAX_GROUPS, 201 - MAX_GROUPS));
+    }
 }

@@ -42,7 +42,7 @@ impl Answers {
         let Some(tracked) = self.tracked.get_mut(key) else {
             return;
         };
-        tracked.in_flight = false;
+        tracked.started = None;
         let mut answers = BTreeMap::from([(key.to_owned(), Answer::default())]);
         match result {
             Ok(found) => {
@@ -80,10 +80,7 @@ impl Answers {
                     return;
                 }
                 // With an error for each group, this node does not block the other nodes' removals.
-                let failed = Answer {
-                    problem: Some(problem),
-                    ..Answer::default()
-                };
+                let failed = super::failed(problem);
                 let keys = known.keys().map(|group| group.key(key)).chain([key.to_owned()]);
                 answers.extend(keys.map(|key| (key, failed.clone())));
             }

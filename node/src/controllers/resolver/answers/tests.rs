@@ -23,7 +23,7 @@ struct Clock {
 impl Clock {
     fn new() -> Clock {
         let mut answers = Answers::new(Duration::from_secs(60));
-        answers.follow([NAME].into_iter());
+        answers.follow([(NAME, "default")].into_iter());
         Clock {
             start: Instant::now(),
             answers,
@@ -138,31 +138,68 @@ fn name_is_refreshed_when_ttl_expires() {
     let mut clock = Clock::new();
     let due = |clock: &mut Clock, seconds| {
         let now = clock.at(seconds);
-        clock.answers.due(now).collect::<Vec<String>>()
+        clock.answers.start_due(now)
     };
     assert_eq!(due(&mut clock, 0), [NAME]);
     assert!(due(&mut clock, 0).is_empty(), "the lookup is in flight");
     for (asked, ttl, again) in [(0, 0, 1), (1, 30, 31), (31, 86_400, 331)] {
         clock.answer(asked, resolved(&[1], ttl), &[1]);
-        assert_eq!(clock.answers.next(), Some(clock.at(again)), "TTL {ttl}");
+        assert_eq!(clock.answers.next(clock.at(asked)), Some(clock.at(again)), "TTL {ttl}");
         assert!(due(&mut clock, again - 1).is_empty(), "TTL {ttl}");
         assert_eq!(due(&mut clock, again), [NAME], "TTL {ttl}");
     }
     clock.answer(331, Err("no answer".to_owned()), &[1]);
-    assert_eq!(clock.answers.next(), Some(clock.at(336)));
+    assert_eq!(clock.answers.next(clock.at(331)), Some(clock.at(336)));
     // A removed name is forgotten, and its lookup in flight is ignored.
     assert_eq!(due(&mut clock, 336), [NAME]);
-    clock.answers.follow(["other.test"].into_iter());
+    clock.answers.follow([("other.test", "default")].into_iter());
     let now = clock.at(336);
     clock.answers.take(NAME, resolved(&[1], 10), &[], now);
     assert!(clock.answers.all().is_empty());
 }
 
 #[test]
-fn names_beyond_limit_are_skipped() {
-    let names: Vec<String> = (0..MAX_NAMES + 3).map(|number| format!("n{number:05}")).collect();
+fn names_beyond_limit_are_skipped_in_the_largest_namespace() {
+    let names: Vec<String> = (0..MAX_NAMES + 99).map(|number| format!("a{number:05}")).collect();
     let mut answers = Answers::new(Duration::from_secs(60));
-    answers.follow(names.iter().map(String::as_str));
-    assert_eq!(answers.counts(), [MAX_NAMES, 0, 3]);
-    assert_eq!(answers.due(Instant::now()).last().as_ref(), names.get(MAX_NAMES - 1));
+    answers.follow(
+        names
+            .iter()
+            .map(|name| (name.as_str(), "greedy"))
+            .chain([(NAME, "shop")]),
+    );
+    assert_eq!(answers.counts(), [MAX_NAMES, REPORTED_BEYOND, 100]);
+    assert!(answers.start_due(Instant::now()).contains(&NAME.to_owned()));
+    assert!(answers.tracked.contains_key(&names[MAX_NAMES - 2]));
+    let problem = &answers.all()[&names[MAX_NAMES - 1]].problem;
+    assert!(
+        problem.as_ref().is_some_and(|problem| problem.contains("4096")),
+        "{problem:?}"
+    );
+}
+
+#[test]
+fn dead_zone_delays_no_other_name() {
+    let one_zone: fn(usize) -> String = |number| format!("a{number}.dead.test");
+    let many_zones: fn(usize) -> String = |number| format!("a.{number}.dead.test");
+    for (namespace, name_of) in [("default", one_zone), ("greedy", one_zone), ("greedy", many_zones)] {
+        let dead = Vec::from_iter((0..500).map(name_of));
+        let mut clock = Clock::new();
+        let names = dead.iter().map(|name| (name.as_str(), namespace));
+        clock.answers.follow(names.chain([(NAME, "default")]));
+        for second in 0..=slots::STARVED.as_secs() + 1 {
+            let now = clock.at(second);
+            assert!(
+                clock.answers.start_due(now).contains(&NAME.to_owned()),
+                "{namespace} at {second}"
+            );
+            clock.answer(second, resolved(&[1], 1), &[1]);
+            clock.answers.start_due(now);
+            let in_flight = dead.iter().filter(|name| clock.answers.is_in_flight(name));
+            assert_eq!(in_flight.count(), slots::SLOTS);
+        }
+        let (now, waiting) = (clock.at(slots::STARVED.as_secs() + 1), dead.len() - slots::SLOTS);
+        assert_eq!(clock.answers.overdue(now), [(namespace.to_owned(), waiting)].into());
+        assert_eq!(clock.answers.counts(), [501, waiting, 0]);
+    }
 }
