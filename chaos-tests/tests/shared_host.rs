@@ -114,16 +114,17 @@ fn vpn_that_starts_later_captures_no_second_chance() {
 }
 
 #[test]
-fn host_service_keeps_its_port() {
-    let site = Site::start(Topology::Layer2);
+fn host_service_keeps_its_port_and_its_firewall() {
+    let mut site = Site::start(Topology::Layer2);
     let _keeps_the_addresses = Route::served(&site, "TCP", Mode::Nat);
     site.gather_on(1);
     let route = Route::new(&site, "TCP", Mode::Nat);
     let service = route.start_server(&site, 1, route.port);
     route.apply(&site);
-    let assert_reaches_host = || assert_eq!(route.probe(IPV4, route.port).map(|greeting| greeting.endpoint), Ok(1));
+    let assert_reaches_host =
+        |route: &Route| assert_eq!(route.probe(IPV4, route.port).map(|greeting| greeting.endpoint), Ok(1));
     wait::until("the bind has failed", || {
-        assert_reaches_host();
+        assert_reaches_host(&route);
         let status = site.lab.guideway(1, "status")?;
         if status.contains("EADDRINUSE") {
             Ok(())
@@ -131,13 +132,23 @@ fn host_service_keeps_its_port() {
             Err(status)
         }
     });
-    assert_reaches_host();
+    assert_reaches_host(&route);
     drop(service);
+    site.lab.upgrade(1);
+    let service = route.start_server(&site, 1, route.port);
+    site.gather_on(1);
+    assert_reaches_host(&route);
+    drop(service);
+    let mut objects = route.objects();
+    objects[1]["metadata"]["annotations"] = json!({"guideway.dev/retry-bind": "1"});
+    site.lab.api(1).apply_together(&objects);
+    site.lab.api(1).wait_condition(&route.gateway(), "Programmed", "True");
     route.serve(&site);
     let later = site
         .lab
         .inside(1, || std::net::TcpListener::bind(("0.0.0.0", route.port)));
     assert_eq!(later.err().map(|error| error.kind()), Some(ErrorKind::AddrInUse));
+    assert_tenants_cannot_reach_the_host(&site);
 
     // The proxy binds only the first port of so long a range.
     let range = Route::new(&site, "TCP", Mode::Nat);
@@ -149,5 +160,50 @@ fn host_service_keeps_its_port() {
     let _service = range.start_server(&site, 1, port);
     for family in FAMILIES {
         assert_eq!(range.probe(family, port).map(|greeting| greeting.endpoint), Ok(1));
+    }
+}
+
+/// The cluster knows neither a node's IPv6 address nor one that it gets later.
+fn assert_tenants_cannot_reach_the_host(site: &Site) {
+    let second = site.lab.v4(77);
+    let routes = [("TCP", site.host(1)[1]), ("UDP", site.host(1)[1]), ("TCP", second)].map(|(protocol, address)| {
+        let mut route = Route::without_servers(site, protocol, Mode::Proxy);
+        let port = site.ports();
+        (route.endpoints, route.endpoint_port) = (vec![(address, 1)], Some(port));
+        if protocol == "TCP" {
+            route.policy = json!({"healthCheck": {"active": {"type": "TCP"}}});
+        }
+        route.servers.insert(1, route.start_server(site, 1, port));
+        route.apply(site);
+        route
+    });
+    site.gather_on(1);
+    let restrict = |spec| {
+        let metadata = json!({"name": "tenant", "namespace": "default"});
+        let policy = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "ExposurePolicy", "metadata": metadata, "spec": spec});
+        site.lab.api(1).apply(&policy);
+    };
+    let wait_refused = |endpoints: f64, checks: f64| {
+        let refused =
+            || ["endpoints", "checks"].map(|what| site.sample(&[1], &format!("guideway_node_{what}_refused"), &[]));
+        wait::until_equal("the refused addresses and checks", &[endpoints, checks], refused);
+    };
+    let everywhere = ["0.0.0.0/0", "::/0"];
+    restrict(json!({"endpointAddresses": everywhere}));
+    wait_refused(1.0, 1.0);
+    site.lab.must(1, &format!("ip address add {second}/32 dev eth0"));
+    wait_refused(2.0, 2.0);
+    for route in &routes {
+        wait::until("the session is rejected", || match route.probe(IPV4, route.port) {
+            Ok(greeting) => Err(format!("{greeting:?}")),
+            Err(_) => Ok(()),
+        });
+    }
+    restrict(json!({"endpointAddresses": everywhere, "allowNodeEndpoints": true}));
+    wait_refused(0.0, 0.0);
+    for route in &routes {
+        wait::until("the policy was all that stood in the way", || {
+            route.probe(IPV4, route.port)
+        });
     }
 }

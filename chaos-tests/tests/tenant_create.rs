@@ -1,7 +1,10 @@
 //! Promise: a tenant from `guideway tenant create` can serve traffic, but cannot reach a node's loopback, use kernel forwarding,
-//! listen on the address of a node, the API or another tenant, or exceed its quotas of addresses and flows.
+//! listen on the address of a node, the API or another tenant, exceed its quotas of addresses and flows, or delay the
+//! health checks and DNS lookups of another.
 //!
 //! See docs/tenancy.md. Needs BIND: named and dig, as Debian packages them.
+
+mod greedy;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -46,6 +49,7 @@ fn created_tenant_is_isolated() {
     loopback_is_unreachable(&shop);
     flows_are_limited(&bank);
     addresses_are_limited(&shop);
+    greedy::whole_quota_delays_no_other_namespace(&site, &bank);
 }
 
 fn limits_are_read_only(shop: &Tenant<'_>) {
@@ -165,7 +169,10 @@ impl Site {
         let names = Named::start("tenants");
         let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
         let mut node = Member::prepare(directory.path(), "node-1", addresses.base());
-        node.set(&format!("dns.servers = [\"{}\"]", names.address()));
+        node.set(&format!(
+            "dns.servers = [\"{}\"]",
+            greedy::with_dead_zone(names.address())
+        ));
         node.guideway(&["init"]).expect("a cluster");
         node.start();
         let admin = CommandLine::new(&node.data_dir().join("admin.kubeconfig"));

@@ -21,9 +21,12 @@ use tokio::sync::watch;
 
 use self::closing::Closer;
 use self::secrets::Secrets;
+use crate::controllers::own_addresses::Restrictions;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::data_path::DataPath;
+use crate::system::routing::RouteChanges;
 use crate::telemetry::metrics::NodeMetrics;
+use crate::telemetry::overdue::Overdue;
 use crate::telemetry::readiness::Readiness;
 
 /// How often to check whether this node is isolated from all endpoints.
@@ -63,7 +66,8 @@ impl HealthTask {
     async fn follow(&self) {
         let mut applied = self.consensus.watch();
         let mut before = Arc::new(State::default());
-        let mut refused = BTreeSet::new();
+        let (mut refused, mut restrictions) = (BTreeSet::new(), Restrictions::default());
+        let (mut route_changes, mut is_outdated) = (RouteChanges::subscribe(), false);
         let mut secrets = Secrets::default();
         loop {
             let state = applied.borrow_and_update().state.clone();
@@ -72,32 +76,43 @@ impl HealthTask {
                 secrets.follow_checks(&state);
             }
             secrets.update(&state, self.consensus.credentials().sealing(), &self.prober);
-            if !has_same_targets {
-                let active = state.watched().filter(|watched| watched.check.probe != Probe::Sessions);
-                let (own, others): (Vec<_>, Vec<_>) = active.partition(|watched| self.own.probed_by(watched).is_some());
-                self.prober.set_targets(others);
-                self.log_refused(&own, &refused);
-                refused = own.into_iter().cloned().collect();
+            let previous = std::mem::replace(&mut restrictions, Restrictions::of(&state));
+            if !has_same_targets || is_outdated || previous != restrictions {
+                refused = self.set_targets(&state, &restrictions, &refused);
             }
             if !state.has_health_of(&before) {
                 let down = state.verdicts().filter(|(_, verdict)| verdict.down).count();
                 self.metrics.endpoints_down(down);
             }
             before = state;
-            if applied.changed().await.is_err() {
-                return;
-            }
+            is_outdated = tokio::select! {
+                changed = applied.changed() => if changed.is_err() { return } else { false },
+                () = route_changes.changed(), if !restrictions.is_empty() => true,
+            };
         }
     }
 
-    /// Counts the skipped checks, and logs those that are not in `before`.
-    fn log_refused(&self, refused: &[&Watched], before: &BTreeSet<Watched>) {
-        self.metrics.checks_refused(refused.len());
-        for watched in refused.iter().filter(|watched| !before.contains(**watched)) {
-            let (endpoint, target) = (watched.endpoint, watched.target());
-            let key = self.own.probed_by(watched).unwrap_or_default();
-            tracing::warn!(%endpoint, %target, "health check skipped on this node: its target is this node's own {key}");
+    /// Gives the prober its targets. Returns the checks that are skipped, and logs those that are not in `before`.
+    fn set_targets(&self, state: &State, restrictions: &Restrictions, before: &BTreeSet<Watched>) -> BTreeSet<Watched> {
+        let (addresses, mut refused) = (restrictions.on_this_node(), BTreeSet::new());
+        let mut targets = Vec::new();
+        for watched in state.watched().filter(|watched| watched.check.probe != Probe::Sessions) {
+            let forbidden = || {
+                (addresses.forbids_check(state, watched)).then_some("address, which an ExposurePolicy does not allow")
+            };
+            let Some(what) = self.own.probed_by(watched).or_else(forbidden) else {
+                targets.push((watched, state.namespace_of_watched(watched)));
+                continue;
+            };
+            if !before.contains(watched) {
+                let (endpoint, target) = (watched.endpoint, watched.target());
+                tracing::warn!(%endpoint, %target, "health check skipped on this node: its target is this node's own {what}");
+            }
+            refused.insert(watched.clone());
         }
+        self.prober.set_namespaced_targets(targets);
+        self.metrics.checks_refused(refused.len());
+        refused
     }
 
     /// Steers new sessions away from locally unhealthy endpoints, regardless of other nodes' votes.
@@ -113,13 +128,14 @@ impl HealthTask {
     }
 
     /// Fails readiness if only this node finds every endpoint down. That must hold for two consecutive checks, so that
-    /// the other nodes have time to vote.
+    /// the other nodes have time to vote. Also reports the probes that wait for a slot.
     async fn watch_isolation(&self) {
         let applied = self.consensus.watch();
         let mut ticks = tokio::time::interval(ISOLATION_CHECK_INTERVAL);
-        let mut before = false;
+        let (mut before, mut overdue) = (false, Overdue::of_checks());
         loop {
             ticks.tick().await;
+            overdue.set(self.prober.overdue());
             let state = applied.borrow().state.clone();
             let (down, checked) = (self.prober.down(), self.prober.targets());
             let now = is_isolated(&down, checked, |watched| state.is_down(watched));

@@ -136,7 +136,7 @@ fn reaches(endpoint: SocketAddr, listen: SocketAddr) -> bool {
 }
 
 /// Whether an address is local: it is its own route source, or it can be bound while non-local binds are disabled.
-fn is_local(address: IpAddr) -> bool {
+pub(super) fn is_local(address: IpAddr) -> bool {
     let unassigned: IpAddr = match address {
         IpAddr::V4(_) => Ipv4Addr::new(240, 0, 0, 1).into(),
         IpAddr::V6(_) => Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1).into(),

@@ -5,7 +5,8 @@
 //! ends when the stop signal fires; a plan that is then being compiled is still handed over.
 //!
 //! Whether a plan has [forwarding loops](loops) also depends on which addresses and ports the nodes have, so while it
-//! could have one, it is checked again every [`LOOP_CHECK_INTERVAL`].
+//! could have one, it is checked again every [`LOOP_CHECK_INTERVAL`]. Which endpoints are [forbidden](Forbidden)
+//! depends on this node's addresses, and is checked again when its routes change.
 
 mod loops;
 mod startup;
@@ -30,10 +31,12 @@ use tokio::time::MissedTickBehavior;
 pub(crate) use self::loops::Loops;
 pub(crate) use self::startup::StartupReporter;
 use self::yielding::Yielder;
+use crate::controllers::own_addresses::{Forbidden, Restrictions};
 use crate::controllers::own_sockets::{OwnSockets, Refused};
 use crate::controllers::pins::PinPublisher;
 use crate::data_path::CurrentPlan;
 use crate::parts::Parts;
+use crate::system::routing::RouteChanges;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::text::duration;
 
@@ -51,11 +54,14 @@ pub(crate) struct Planner {
     own: OwnSockets,
     /// Endpoints that are management sockets, each with the configuration key.
     refused: Refused,
+    restrictions: Restrictions,
+    forbidden: Forbidden,
+    route_changes: RouteChanges,
     node: NodeId,
     /// The forwarding loops that are broken in the current plan.
     loops: watch::Sender<Arc<Loops>>,
-    /// The loops have changed, although the plan may not have.
-    are_loops_outdated: bool,
+    /// The loops or the forbidden endpoints have changed, although the plan may not have.
+    is_outdated: bool,
     /// The cluster level of the last plan.
     level: u32,
     previous: Option<Arc<Plan>>,
@@ -84,9 +90,12 @@ impl Planner {
             sealing,
             own,
             refused: Refused::new(),
+            restrictions: Restrictions::default(),
+            forbidden: Forbidden::default(),
+            route_changes: RouteChanges::subscribe(),
             node,
             loops: watch::Sender::default(),
-            are_loops_outdated: false,
+            is_outdated: false,
             level: 0,
             previous: None,
             is_clear: false,
@@ -111,9 +120,8 @@ impl Planner {
         let parts = self.parts.clone();
         let sealing = ReportedSealing(self.sealing.clone());
         let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
-        let (node, are_loops_outdated) = (self.node, std::mem::take(&mut self.are_loops_outdated));
-        // The forwarder refuses some routes below a level.
-        let has_new_level = std::mem::replace(&mut self.level, applied.state.level()) != applied.state.level();
+        let (node, restrictions) = (self.node, Restrictions::of(&applied.state));
+        let is_outdated = self.take_outdated(applied.state.level(), &restrictions);
         let work = move || {
             let started = Instant::now();
             let yielder = Yielder::default();
@@ -132,7 +140,7 @@ impl Planner {
             metrics.history(applied.state.history());
             // Most state changes, including pins, leave the plan unchanged. Skip those: applying a plan scans every
             // session.
-            if previous.as_ref() == Some(&plan) && !are_loops_outdated && !has_new_level {
+            if previous.as_ref() == Some(&plan) && !is_outdated {
                 return (plan, None);
             }
             let built = plan.tables_built(previous.as_deref());
@@ -155,13 +163,14 @@ impl Planner {
                 own.refuse(plan.clone())
             };
             let loops = Loops::find(&plan, &applied.state, node);
-            data_plane.apply(parts.serve(loops.break_in(served)));
-            (plan, Some((refused, is_clear, loops)))
+            let forbidden = restrictions.on_this_node().forbidden_in(&plan);
+            data_plane.apply(parts.serve(loops.break_in(forbidden.reject_in(served))));
+            (plan, Some((refused, forbidden, is_clear, loops)))
         };
         let (plan, handed_over) = tokio::task::spawn_blocking(work).await?;
-        if let Some((refused, is_clear, loops)) = handed_over {
+        if let Some((refused, forbidden, is_clear, loops)) = handed_over {
             self.is_clear = is_clear;
-            self.log_refused(refused);
+            self.log_refused(refused, forbidden);
             self.publish_loops(loops);
         }
         self.current_plan.set(plan.clone(), index);
@@ -169,9 +178,18 @@ impl Planner {
         Ok(index)
     }
 
+    /// Whether even an unchanged plan must be handed over again. The forwarder refuses some routes below a level.
+    fn take_outdated(&mut self, level: u32, restrictions: &Restrictions) -> bool {
+        let is_outdated = self.is_outdated || self.level != level || self.restrictions != *restrictions;
+        (self.is_outdated, self.level, self.restrictions) = (false, level, restrictions.clone());
+        is_outdated
+    }
+
     /// Logs each newly rejected endpoint.
-    fn log_refused(&mut self, refused: Refused) {
-        self.metrics.endpoints_refused(refused.len());
+    fn log_refused(&mut self, refused: Refused, forbidden: Forbidden) {
+        self.metrics.endpoints_refused(refused.len() + forbidden.len());
+        forbidden.log_new(&self.forbidden);
+        self.forbidden = forbidden;
         for (endpoint, key) in refused
             .iter()
             .filter(|(endpoint, _)| !self.refused.contains_key(endpoint))
@@ -200,11 +218,17 @@ impl Planner {
         }
     }
 
-    /// Whether the current plan's loops differ from those that were broken in it.
-    async fn have_loops_changed(&self) -> bool {
-        let known = Arc::clone(&self.loops.borrow());
+    /// Whether the current plan's loops or forbidden endpoints differ from those that it was served with.
+    async fn has_host_changed(&self) -> bool {
+        let (loops, forbidden) = (Arc::clone(&self.loops.borrow()), self.forbidden.clone());
         let (plan, state, node) = (self.previous.clone(), self.applied.borrow().state.clone(), self.node);
-        let compare = move || plan.is_some_and(|plan| Loops::find(&plan, &state, node) != *known);
+        let restrictions = self.restrictions.clone();
+        let compare = move || {
+            plan.is_some_and(|plan| {
+                Loops::find(&plan, &state, node) != *loops
+                    || restrictions.on_this_node().forbidden_in(&plan) != forbidden
+            })
+        };
         tokio::task::spawn_blocking(compare).await.unwrap_or(false)
     }
 
@@ -217,11 +241,12 @@ impl Planner {
             let is_check = tokio::select! {
                 changed = self.applied.changed() => if changed.is_err() { return } else { false },
                 _ = checks.tick(), if can_loop => true,
+                () = self.route_changes.changed(), if !self.restrictions.is_empty() => true,
                 _ = stop.wait_for(|stop| *stop) => return,
             };
             if is_check {
-                self.are_loops_outdated = self.have_loops_changed().await;
-                if !self.are_loops_outdated {
+                self.is_outdated = self.has_host_changed().await;
+                if !self.is_outdated {
                     continue;
                 }
             }

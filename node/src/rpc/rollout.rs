@@ -16,6 +16,7 @@ use guideway_model::{ObjectKey, State, serving};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::controllers::own_addresses::Restrictions;
 use crate::data_path::DataPath;
 
 /// Connections that one request opens to endpoints without a health check. Routes beyond it are judged by their traffic.
@@ -39,10 +40,13 @@ pub(super) async fn observe(
         return Some(Vec::new());
     }
     let (state, mut budget, mut connects) = (data_path.state(), MAX_CONNECTS, Vec::new());
+    let restrictions = Restrictions::of(&state);
     for (route, probes) in routes {
         let checks = active_checks(&state, route);
         let mut targets = serving::connect_targets(&state, route);
         targets.retain(|target| *probes && checks.iter().all(|check| check.endpoint != *target));
+        let own = restrictions.on_this_node();
+        targets.retain(|target| !own.forbids_probe(&state, route, target.ip()));
         targets.truncate(if budget < CONNECTS_PER_ROUTE {
             0
         } else {

@@ -5,10 +5,15 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
 
+use guideway_netlink::Monitor;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::time::{Instant, sleep_until};
 
 // From rtnetlink(7).
 const NLMSG_ERROR: u16 = 2;
@@ -17,6 +22,8 @@ const RTM_GETROUTE: u16 = 26;
 const NLM_F_REQUEST: u16 = 1;
 const RTA_DST: u16 = 1;
 const RTN_LOCAL: u8 = 2;
+const RTN_BROADCAST: u8 = 3;
+const RTN_ANYCAST: u8 = 4;
 /// Offset of `rtmsg.rtm_type` in a message.
 const ROUTE_TYPE: usize = 16 + 7;
 
@@ -33,6 +40,18 @@ impl RoutingTable {
     /// Whether packets for this address are delivered to this machine. Does not block: the kernel answers within the
     /// send.
     pub(crate) fn is_local(&self, address: IpAddr) -> io::Result<bool> {
+        Ok(self.route_type(address)? == Some(RTN_LOCAL))
+    }
+
+    /// [`RoutingTable::is_local`], or a broadcast or anycast address that this machine shares with others.
+    pub(crate) fn is_delivered_here(&self, address: IpAddr) -> io::Result<bool> {
+        Ok(matches!(
+            self.route_type(address)?,
+            Some(RTN_LOCAL | RTN_BROADCAST | RTN_ANYCAST)
+        ))
+    }
+
+    fn route_type(&self, address: IpAddr) -> io::Result<Option<u8>> {
         rustix::net::sendto(
             &self.0,
             &request(address),
@@ -43,11 +62,48 @@ impl RoutingTable {
         let mut response = [0; 64];
         rustix::net::recv(&self.0, &mut response, RecvFlags::DONTWAIT)?;
         match u16::from_ne_bytes([response[4], response[5]]) {
-            RTM_NEWROUTE => Ok(response[ROUTE_TYPE] == RTN_LOCAL),
+            RTM_NEWROUTE => Ok(Some(response[ROUTE_TYPE])),
             // No route, or an unreachable, prohibit or blackhole route.
-            NLMSG_ERROR => Ok(false),
+            NLMSG_ERROR => Ok(None),
             other => Err(io::Error::other(format!("unexpected netlink message type {other}"))),
         }
+    }
+}
+
+/// Tells when the answers of a [`RoutingTable`] may have changed.
+pub(crate) struct RouteChanges {
+    /// `None` where `AF_NETLINK` is forbidden; a change is then assumed at every interval.
+    monitor: Option<(Monitor, AsyncFd<OwnedFd>)>,
+    not_before: Instant,
+}
+
+impl RouteChanges {
+    /// The shortest time between two changes, because a routing daemon may make thousands.
+    const INTERVAL: Duration = Duration::from_secs(1);
+
+    pub(crate) fn subscribe() -> RouteChanges {
+        let open = || {
+            let monitor = Monitor::open()?;
+            #[expect(deprecated, reason = "it is sound for an OwnedFd, and its replacement is unsafe")]
+            let readable = AsyncFd::with_interest(monitor.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
+            io::Result::Ok((monitor, readable))
+        };
+        RouteChanges {
+            monitor: open().ok(),
+            not_before: Instant::now(),
+        }
+    }
+
+    /// Waits for a change since the last call. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        sleep_until(self.not_before).await;
+        if let Some((monitor, readable)) = &self.monitor
+            && let Ok(mut guard) = readable.readable().await
+        {
+            guard.clear_ready();
+            monitor.clear();
+        }
+        self.not_before = Instant::now() + RouteChanges::INTERVAL;
     }
 }
 
