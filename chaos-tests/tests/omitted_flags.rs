@@ -150,6 +150,7 @@ fn tenant_create_keeps_users_and_limits() {
     let quota = site.spec("resourcequota tenant -n shop");
     assert_eq!(quota["hard"]["guideway.dev/addresses"], "2");
     assert_eq!(quota["hard"]["guideway.dev/flows"], "7");
+    assert_eq!(quota["hard"]["count/acmecertificates.guideway.dev"], "100");
 }
 
 #[test]
