@@ -3,15 +3,19 @@
 //! The thread `access-log` owns the output. It exits when every [`Batch`] is dropped and the queue is empty, so
 //! shutdown loses no queued line. If the queue is full or a write fails, lines are dropped and counted; a worker never
 //! waits. A rotated file is reopened within a second.
+//!
+//! A queued batch is charged to the namespace with the most lines in it. Beyond that namespace's share, only its lines are
+//! dropped.
 
 pub(crate) mod config;
 pub(crate) mod line;
 mod output;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -20,13 +24,18 @@ use metrics::Counter;
 use crate::access_log::config::{AccessLogConfig, AccessLogSink, AccessLogTarget};
 use crate::access_log::line::Line;
 use crate::access_log::output::{LogFile, Output};
+use crate::shares::Shares;
+use crate::traffic::lock;
 
 /// Lines per batch. A full batch is flushed at once, others a few times a second.
 const BATCH: usize = 64;
-/// Batches that may wait for the writer: 16 384 lines. Beyond them lines are dropped and counted.
+/// Batches of one namespace that may wait for the writer: 16 384 lines. Beyond them its lines are dropped and counted.
 const QUEUE: usize = 256;
 /// How often the writer checks for log rotation.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Lines, and the namespace that is charged for them.
+type Queued = (String, Vec<Line>);
 
 /// Why the access log could not be started.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +56,8 @@ pub enum AccessLogError {
 /// The handle of the writer thread.
 #[derive(Debug)]
 pub(crate) struct AccessLog {
-    queue: Mutex<Option<SyncSender<Vec<Line>>>>,
+    queue: Mutex<Option<SyncSender<Queued>>>,
+    shares: Arc<Mutex<Shares>>,
     writer: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -66,13 +76,17 @@ impl AccessLog {
             }
         };
         let sink = config.sink.clone();
-        let (sender, receiver) = sync_channel(QUEUE);
+        // The shares bound the queue; the channel has room for all of them.
+        let (sender, receiver) = sync_channel(2 * QUEUE);
+        let shares = Arc::new(Mutex::new(Shares::new("access_log", QUEUE)));
+        let released = Arc::clone(&shares);
         let writer = std::thread::Builder::new()
             .name("access-log".into())
-            .spawn(move || write_lines(&receiver, output, sink.as_deref(), &dropped))
+            .spawn(move || write_lines(&receiver, &released, output, sink.as_deref(), &dropped))
             .map_err(AccessLogError::Spawn)?;
         Ok(Some(AccessLog {
             queue: Mutex::new(Some(sender)),
+            shares,
             writer: Mutex::new(Some(writer)),
         }))
     }
@@ -81,6 +95,7 @@ impl AccessLog {
     pub(crate) fn batch(&self, dropped: Counter) -> Batch {
         Batch {
             queue: self.queue.lock().ok().and_then(|queue| queue.clone()),
+            shares: Arc::clone(&self.shares),
             lines: Vec::with_capacity(BATCH),
             dropped,
         }
@@ -101,7 +116,8 @@ impl AccessLog {
 /// One worker's buffered access log lines.
 #[derive(Debug)]
 pub struct Batch {
-    queue: Option<SyncSender<Vec<Line>>>,
+    queue: Option<SyncSender<Queued>>,
+    shares: Arc<Mutex<Shares>>,
     lines: Vec<Line>,
     dropped: Counter,
 }
@@ -111,7 +127,7 @@ impl Batch {
     pub fn push(&mut self, line: Line) {
         self.lines.push(line);
         if self.lines.len() >= BATCH {
-            self.flush();
+            self.send();
         }
     }
 
@@ -123,24 +139,49 @@ impl Batch {
 
     /// Passes the lines to the writer, or drops and counts them if its queue is full.
     pub fn flush(&mut self) {
-        if self.lines.is_empty() {
+        while !self.lines.is_empty() {
+            self.send();
+        }
+    }
+
+    /// Passes the lines to the writer, or drops those of the namespace with the most and keeps the others.
+    fn send(&mut self) {
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        for line in &self.lines {
+            *counts.entry(line.names.namespace()).or_default() += 1;
+        }
+        let Some((namespace, own)) = counts.into_iter().max_by_key(|(_, count)| *count) else {
             return;
+        };
+        let namespace = namespace.to_owned();
+        if !lock(&self.shares).take(&namespace) {
+            self.lines.retain(|line| line.names.namespace() != namespace);
+            return self.dropped.increment(own);
         }
         let lines = std::mem::replace(&mut self.lines, Vec::with_capacity(BATCH));
         let count = lines.len() as u64;
-        if self.queue.as_ref().is_none_or(|queue| queue.try_send(lines).is_err()) {
+        if (self.queue.as_ref()).is_none_or(|queue| queue.try_send((namespace, lines)).is_err()) {
             self.dropped.increment(count);
         }
     }
 }
 
-fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, sink: Option<&dyn AccessLogSink>, dropped: &Counter) {
+fn write_lines(
+    queue: &Receiver<Queued>,
+    shares: &Mutex<Shares>,
+    mut output: Output,
+    sink: Option<&dyn AccessLogSink>,
+    dropped: &Counter,
+) {
     let mut text = Vec::new();
     let mut failing = false;
     let mut follow_at = Instant::now() + FOLLOW_INTERVAL;
     loop {
         let lines = match queue.recv_timeout(follow_at.saturating_duration_since(Instant::now())) {
-            Ok(lines) => lines,
+            Ok((namespace, lines)) => {
+                lock(shares).release(&namespace);
+                lines
+            }
             Err(RecvTimeoutError::Timeout) => Vec::new(),
             Err(RecvTimeoutError::Disconnected) => return,
         };
@@ -165,5 +206,53 @@ fn write_lines(queue: &Receiver<Vec<Line>>, mut output: Output, sink: Option<&dy
                 failing = true;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use guideway_plan::node::Protocol;
+
+    use super::*;
+    use crate::traffic::tests::names_of;
+
+    fn line(route: &str) -> Line {
+        Line {
+            time: SystemTime::UNIX_EPOCH,
+            protocol: Protocol::Tcp,
+            names: names_of(route),
+            client: ([192, 0, 2, 1], 9).into(),
+            peer: None,
+            local: ([192, 0, 2, 2], 9).into(),
+            source: None,
+            endpoint: None,
+            tries: 0,
+            connect_errno: None,
+            hello: None,
+            identity: None,
+            closing: None,
+        }
+    }
+
+    #[test]
+    fn flood_of_one_namespace_drops_only_its_lines() {
+        let (sender, receiver) = sync_channel(2 * QUEUE);
+        let mut batch = Batch {
+            queue: Some(sender),
+            shares: Arc::new(Mutex::new(Shares::new("access_log", QUEUE))),
+            lines: Vec::new(),
+            dropped: Counter::noop(),
+        };
+        for _ in 0..3 * QUEUE {
+            (0..BATCH).for_each(|_| batch.push(line("greedy/a")));
+            batch.push(line("calm/a"));
+        }
+        batch.flush();
+        let queued = || receiver.try_iter().flat_map(|(_, lines)| lines);
+        let (calm, greedy): (Vec<Line>, Vec<Line>) = queued().partition(|line| line.names.namespace() == "calm");
+        assert_eq!(calm.len(), 3 * QUEUE);
+        assert!(greedy.len() < 2 * QUEUE * BATCH);
     }
 }

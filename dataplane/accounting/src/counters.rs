@@ -6,6 +6,7 @@
 pub(crate) mod active;
 pub(crate) mod datagrams;
 pub(crate) mod handshakes;
+pub(crate) mod labels;
 pub(crate) mod proxy;
 mod traffic;
 
@@ -17,14 +18,15 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use guideway_plan::diagnosis::{Basis, Cause};
-use guideway_plan::node::SocketKey;
+use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::ListenerName;
 use metrics::{Counter, Gauge, Histogram};
 
 use crate::close_reason::CloseReason;
 use crate::connect_failure::ConnectFailure;
-use crate::counters::active::FairShare;
+use crate::counters::active::{FairShare, NamespaceUsage};
 use crate::counters::handshakes::{Handshakes, Outcome};
+use crate::counters::labels::{endpoint_labels, listener_labels};
 use crate::counters::proxy::{HeaderKind, Headers};
 use crate::failure_counters::{FailureCounts, FailureRegistry};
 use crate::metrics as list;
@@ -53,6 +55,11 @@ pub struct Names {
 }
 
 impl Names {
+    /// The namespace that is charged for shared resources: that of the route, or without one that of the listener.
+    pub fn namespace(&self) -> &str {
+        crate::shares::charged(&self.listener, &self.route)
+    }
+
     /// The socket by which the listener's limits are counted: the same for every port of a range.
     pub fn listener_socket(&self) -> SocketKey {
         SocketKey {
@@ -71,6 +78,7 @@ pub struct ListenerCounters {
     active: Cell<i64>,
     /// Active sessions over all workers, updated immediately.
     active_on_node: OnceCell<Arc<AtomicI64>>,
+    namespace_usage: OnceCell<Arc<NamespaceUsage>>,
     redispatches: Cell<u64>,
     idle_alive: Cell<u64>,
     closed: [Cell<u64>; REASONS],
@@ -325,6 +333,12 @@ impl<H> Counters<H> {
         listener
             .active_on_node(&self.fair_share)
             .fetch_add(change, Ordering::Relaxed);
+        let usage = listener.namespace_usage(&self.fair_share);
+        let active = match listener.names.socket.protocol {
+            Protocol::Tcp => &usage.connections,
+            Protocol::Udp => &usage.flows,
+        };
+        active.fetch_add(change, Ordering::Relaxed);
     }
 
     fn mark(&mut self, counters: &Rc<ListenerCounters>) {
@@ -350,6 +364,7 @@ impl ListenerCounters {
             accepted: Cell::default(),
             active: Cell::default(),
             active_on_node: OnceCell::new(),
+            namespace_usage: OnceCell::new(),
             redispatches: Cell::default(),
             idle_alive: Cell::default(),
             closed: std::array::from_fn(|_| Cell::default()),
@@ -369,6 +384,13 @@ impl ListenerCounters {
     #[inline]
     pub fn active_on_node(&self, shares: &FairShare) -> &AtomicI64 {
         self.active_on_node.get_or_init(|| shares.counter(&self.names))
+    }
+
+    /// What the namespace of [`Names::namespace`] holds on this node.
+    #[inline]
+    pub fn namespace_usage(&self, shares: &FairShare) -> &NamespaceUsage {
+        self.namespace_usage
+            .get_or_init(|| shares.usage(self.names.namespace()))
     }
 
     /// Records the error of a failed TLS handshake for diagnosis.
@@ -451,20 +473,20 @@ impl<H> EndpointCounters<H> {
         count(&handles.attempts, &self.attempts);
         shift(&handles.ports, &self.ports);
         if self.icmp.get() != 0 {
-            let labels = [("route", route.to_owned()), ("endpoint", self.address.to_string())];
-            count(&metrics::counter!(list::ICMP_ERRORS.name, &labels), &self.icmp);
+            let labels = endpoint_labels(route, self.address);
+            count(&metrics::counter!(list::ICMP_ERRORS.name, labels), &self.icmp);
         }
         if self.headers_rejected.get() != 0 {
-            let labels = [("route", route.to_owned()), ("endpoint", self.address.to_string())];
-            let handle = metrics::counter!(list::PROXY_HEADERS_REJECTED.name, &labels);
+            let labels = endpoint_labels(route, self.address);
+            let handle = metrics::counter!(list::PROXY_HEADERS_REJECTED.name, labels);
             count(&handle, &self.headers_rejected);
         }
         for (failure, cell) in ConnectFailure::ALL.iter().zip(&self.failures) {
             if cell.get() != 0 {
                 // Connect failures are rare and expensive, so the handle lookup does not matter.
-                let handle = metrics::counter!(list::CONNECT_FAILURES.name, "route" => route.to_owned(),
-                    "endpoint" => self.address.to_string(), "cause" => failure.word());
-                count(&handle, cell);
+                let mut labels = endpoint_labels(route, self.address);
+                labels.push(metrics::Label::from_static_parts("cause", failure.word()));
+                count(&metrics::counter!(list::CONNECT_FAILURES.name, labels), cell);
             }
         }
     }
@@ -520,10 +542,10 @@ struct EndpointHandles {
 
 impl EndpointHandles {
     fn register(route: &str, address: SocketAddr) -> EndpointHandles {
-        let labels = [("route", route.to_owned()), ("endpoint", address.to_string())];
+        let labels = endpoint_labels(route, address);
         EndpointHandles {
-            attempts: metrics::counter!(list::CONNECT_ATTEMPTS.name, &labels),
-            ports: metrics::gauge!(list::LOCAL_PORTS_USED.name, &labels),
+            attempts: metrics::counter!(list::CONNECT_ATTEMPTS.name, labels.clone()),
+            ports: metrics::gauge!(list::LOCAL_PORTS_USED.name, labels),
         }
     }
 }
@@ -551,15 +573,6 @@ impl Samples {
             handle.record(f64::from(value));
         }
     }
-}
-
-pub(super) fn listener_labels(names: &Names) -> Vec<metrics::Label> {
-    vec![
-        metrics::Label::new("namespace", names.listener.namespace.clone()),
-        metrics::Label::new("gateway", names.listener.gateway.clone()),
-        metrics::Label::new("listener", names.listener.listener.clone()),
-        metrics::Label::new("route", names.route.clone()),
-    ]
 }
 
 #[inline]

@@ -13,12 +13,16 @@ use metrics::Counter;
 
 use crate::counters::Names;
 use crate::metrics as list;
+use crate::shares::{Shares, charged};
 use crate::side::Side;
+use crate::traffic::lock;
 
 /// The sums of all workers.
 #[derive(Debug)]
 pub(crate) struct FailureRegistry {
     subjects: Mutex<BTreeMap<Subject, (Port, Arc<Sum>)>>,
+    /// Locked after `subjects`.
+    shares: Mutex<Shares>,
     unwatched: Counter,
 }
 
@@ -48,13 +52,14 @@ pub(crate) struct FailureCounts {
 }
 
 impl FailureRegistry {
-    /// Maximum listener and route pairs. Further pairs are counted but not diagnosed. Unused pairs are evicted at the
-    /// next read.
+    /// Maximum listener and route pairs of one namespace. Further pairs are counted but not diagnosed. Unused pairs are
+    /// evicted at the next read.
     pub(crate) const SUBJECTS: usize = 4096;
 
     pub(crate) fn new() -> FailureRegistry {
         FailureRegistry {
             subjects: Mutex::default(),
+            shares: Mutex::new(Shares::new("diagnosis", FailureRegistry::SUBJECTS)),
             unwatched: metrics::counter!(list::SUBJECTS_UNWATCHED.name),
         }
     }
@@ -63,7 +68,13 @@ impl FailureRegistry {
     /// is the sum over the port's listeners.
     pub(crate) fn counts(&self) -> BTreeMap<Subject, Counts> {
         let mut subjects = self.subjects();
-        subjects.retain(|_, (_, sum)| Arc::strong_count(sum) > 1);
+        subjects.retain(|subject, (_, sum)| {
+            let is_used = Arc::strong_count(sum) > 1;
+            if !is_used {
+                lock(&self.shares).release(charged(&subject.listener, &subject.route));
+            }
+            is_used
+        });
         let mut served: BTreeMap<Port, u64> = BTreeMap::new();
         for (port, sum) in subjects.values() {
             *served.entry(*port).or_default() += sum.counts().served;
@@ -78,14 +89,14 @@ impl FailureRegistry {
         counts.collect()
     }
 
-    /// `None` if the table is full.
+    /// `None` if the namespace's share is used up.
     fn sum(&self, names: &Names) -> Option<Arc<Sum>> {
         let subject = Subject {
             listener: (*names.listener).clone(),
             route: names.route.to_string(),
         };
         let mut subjects = self.subjects();
-        if subjects.len() >= FailureRegistry::SUBJECTS && !subjects.contains_key(&subject) {
+        if !subjects.contains_key(&subject) && !lock(&self.shares).take(names.namespace()) {
             return None;
         }
         let port = (names.socket.protocol, names.socket.port);
@@ -273,5 +284,18 @@ mod tests {
         assert_eq!(served, [7, 2, 5, 11, 13]);
         drop(each);
         assert!(registry.counts().is_empty());
+    }
+
+    #[test]
+    fn namespace_with_too_many_pairs_leaves_room_for_another() {
+        let registry = FailureRegistry::new();
+        let sum = |route: &str| registry.sum(&names((Protocol::Tcp, 443), "a", route));
+        for _ in 0..2 {
+            let held: Vec<_> = (0..).map_while(|number| sum(&format!("greedy/{number}"))).collect();
+            assert_eq!(held.len(), FailureRegistry::SUBJECTS);
+            assert!(sum("calm/a").is_some());
+            drop(held);
+            assert!(registry.counts().is_empty());
+        }
     }
 }

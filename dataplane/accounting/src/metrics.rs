@@ -246,3 +246,11 @@ metric!(
     &[],
     "Listeners, routes and endpoints that got no TrafficStats because the table was full; counted per thread."
 );
+metric!(
+    SHARE_EXCEEDED,
+    "namespace_share_exceeded_total",
+    Counter,
+    Count,
+    &["resource", "namespace"],
+    "Times that a namespace was refused more of a shared resource; resource is access_log, acme_peeks, cluster_limit_report, diagnosis, idle_warnings, metric_labels, statistics, suspects or traces."
+);

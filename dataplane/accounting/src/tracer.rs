@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant, SystemTime};
 
+use guideway_plan::fair;
 use guideway_plan::node::Protocol;
 use guideway_plan::trace::{
     LEASE, MAX_TRACES, TraceCursor, TraceEvent, TraceFilter, TracePage, TraceQuery, TraceRefusal,
@@ -18,6 +19,7 @@ use guideway_plan::trace::{
 use metrics::{Counter, Gauge};
 
 use crate::metrics::{TRACE_EVENTS_LOST, TRACES_ACTIVE};
+use crate::shares::Shares;
 
 /// Unacknowledged events of one trace. Further ones are counted as lost.
 const CAPACITY: usize = 2048;
@@ -25,7 +27,8 @@ const CAPACITY: usize = 2048;
 /// Concurrent traces of one user; another is refused.
 const MAX_PER_USER: usize = 2;
 
-/// Concurrent traces of single namespaces, so that tenants cannot keep an operator from tracing.
+/// Concurrent traces of single namespaces, so that tenants cannot keep an operator from tracing. The last of them is
+/// not for a namespace that has all the others.
 const MAX_NAMESPACED: usize = MAX_TRACES - MAX_PER_USER;
 
 /// The packet traces of one node.
@@ -229,9 +232,16 @@ impl Traces {
         if self.all.len() >= MAX_TRACES {
             return Err(TraceRefusal::NodeLimit(MAX_TRACES));
         }
-        let namespaced = self.all.iter().filter(|trace| trace.filter.namespace.is_some());
-        if query.filter.namespace.is_some() && namespaced.count() >= MAX_NAMESPACED {
-            return Err(TraceRefusal::NamespaceLimit(MAX_NAMESPACED));
+        if let Some(namespace) = &query.filter.namespace {
+            let namespaces = || self.all.iter().filter_map(|trace| trace.filter.namespace.as_ref());
+            let (all, own) = (
+                namespaces().count(),
+                namespaces().filter(|one| *one == namespace).count(),
+            );
+            if !fair::admits(own, MAX_NAMESPACED.saturating_sub(all)) {
+                Shares::count_exceeded("traces", namespace);
+                return Err(TraceRefusal::NamespaceLimit(all));
+            }
         }
         // By the clock, so that it differs from the IDs of the previous process.
         self.last_id = Tracer::unix_us().max(self.last_id + 1);

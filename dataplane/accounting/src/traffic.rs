@@ -26,13 +26,17 @@ use self::delta::Delta;
 use self::series::Series;
 use crate::counters::Names;
 use crate::metrics as list;
+use crate::shares::Shares;
 
-/// Keys that a node keeps statistics for. When the table is full, keys that no worker uses are evicted; if there are
-/// none, a new key gets no statistics, which is counted.
+/// Keys that a node keeps statistics for, of one namespace. When the table is full, keys that no worker uses are evicted;
+/// if there are none, a new key gets no statistics, which is counted.
 const MAX_SERIES: usize = 16_384;
 
-/// No endpoints are added beyond this size, so that they cannot crowd out routes and listeners.
+/// A namespace with this many keys adds no endpoints, so that they cannot crowd out its routes and listeners.
 const MAX_SERIES_FOR_ENDPOINTS: usize = MAX_SERIES / 4 * 3;
+
+/// What the endpoints of all namespaces together leave to routes and listeners.
+const RESERVED_SERIES: usize = 2048;
 
 /// Minimum time between two scans for keys to evict.
 const SWEEP_INTERVAL_MS: u64 = 60_000;
@@ -50,9 +54,10 @@ pub(crate) struct TrafficRegistry {
     untracked: Counter,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Table {
     series: BTreeMap<Key, SharedSeries>,
+    shares: Shares,
     swept: UnixMillis,
 }
 
@@ -78,7 +83,11 @@ pub(crate) fn now() -> UnixMillis {
 impl TrafficRegistry {
     pub(crate) fn new() -> TrafficRegistry {
         TrafficRegistry {
-            table: Mutex::default(),
+            table: Mutex::new(Table {
+                series: BTreeMap::new(),
+                shares: Shares::new("statistics", MAX_SERIES),
+                swept: UnixMillis::default(),
+            }),
             closed: ClosedLog::default(),
             untracked: metrics::counter!(list::STATS_UNTRACKED.name),
         }
@@ -110,26 +119,20 @@ impl TrafficRegistry {
                 names.socket.protocol
             },
         });
-        let (keys, limit) = match endpoint {
-            Some(address) => {
-                let key = route.map(|route| Key::Endpoint(route, address));
-                (key.into_iter().collect(), MAX_SERIES_FOR_ENDPOINTS)
-            }
+        let keys = match endpoint {
+            Some(address) => route.map(|route| Key::Endpoint(route, address)).into_iter().collect(),
             None => {
-                let namespace = route
-                    .as_ref()
-                    .map_or(&names.listener.namespace, |route| &route.namespace);
                 let listener = Key::Listener((*names.listener).clone());
-                let mut keys = vec![Key::Cluster, Key::Namespace(namespace.clone()), listener];
+                let mut keys = vec![Key::Cluster, Key::Namespace(names.namespace().to_owned()), listener];
                 keys.extend(route.map(Key::Route));
-                (keys, MAX_SERIES)
+                keys
             }
         };
         let mut table = lock(&self.table);
         table.sweep(now);
         let mut resolved = Vec::new();
         for key in keys {
-            if table.series.len() < limit || table.series.contains_key(&key) {
+            if table.series.contains_key(&key) || table.admit(&key) {
                 resolved.push(Arc::clone(table.series.entry(key).or_default()));
             } else {
                 self.untracked.increment(1);
@@ -140,6 +143,18 @@ impl TrafficRegistry {
 }
 
 impl Table {
+    fn admit(&mut self, key: &Key) -> bool {
+        let namespace = namespace_of(key);
+        if !matches!(key, Key::Endpoint(..)) {
+            self.shares.take(namespace)
+        } else if self.shares.held(namespace) < MAX_SERIES_FOR_ENDPOINTS {
+            self.shares.take_leaving(namespace, RESERVED_SERIES)
+        } else {
+            Shares::count_exceeded("statistics", namespace);
+            false
+        }
+    }
+
     fn sweep(&mut self, now: UnixMillis) {
         if now.0.abs_diff(self.swept.0) < SWEEP_INTERVAL_MS {
             return;
@@ -147,8 +162,22 @@ impl Table {
         self.swept = now;
         let is_full = self.series.len() >= MAX_SERIES_FOR_ENDPOINTS;
         let retention = if is_full { SWEEP_INTERVAL_MS } else { RETENTION_MS };
-        self.series
-            .retain(|_, series| Arc::strong_count(series) > 1 || lock(series).idle_ms(now) < retention);
+        self.series.retain(|key, series| {
+            let is_kept = Arc::strong_count(series) > 1 || lock(series).idle_ms(now) < retention;
+            if !is_kept {
+                self.shares.release(namespace_of(key));
+            }
+            is_kept
+        });
+    }
+}
+
+fn namespace_of(key: &Key) -> &str {
+    match key {
+        Key::Cluster => "",
+        Key::Namespace(namespace) => namespace,
+        Key::Listener(listener) => &listener.namespace,
+        Key::Route(route) | Key::Endpoint(route, _) => &route.namespace,
     }
 }
 
@@ -189,9 +218,9 @@ impl TrafficCounters {
 }
 
 /// The data is consistent between any two statements, so a poisoned lock is still usable.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

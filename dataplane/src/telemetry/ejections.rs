@@ -99,12 +99,9 @@ impl Ejections {
         });
         drop(deciding);
         let (endpoint, route, cause) = (passive_check.endpoint, &*passive_check.route, cause.word());
-        let labels = [
-            ("route", route.to_owned()),
-            ("endpoint", endpoint.to_string()),
-            ("cause", cause.to_owned()),
-        ];
-        metrics::counter!(list::EJECTIONS.name, &labels).increment(1);
+        let mut labels = guideway_accounting::endpoint_labels(route, endpoint);
+        labels.push(metrics::Label::new("cause", cause));
+        metrics::counter!(list::EJECTIONS.name, labels).increment(1);
         let seconds = until.since(now).as_secs_f64();
         tracing::warn!(%endpoint, route, cause, seconds, "endpoint ejected on this node: passive health check failed");
     }

@@ -1,14 +1,15 @@
-//! Active sessions per listener, summed over all workers.
+//! Active sessions per listener and what each namespace holds, summed over all workers.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 
 use guideway_plan::Plan;
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{ListenerName, ListenerService};
 
 use crate::counters::Names;
+use crate::traffic::lock;
 
 type Counters = BTreeMap<(SocketKey, Arc<ListenerName>), Weak<AtomicI64>>;
 
@@ -18,12 +19,40 @@ pub struct FairShare {
     counters: Mutex<Counters>,
     /// The plan has more than one listener. A single one may have everything.
     pub is_enforced: AtomicBool,
+    usages: Mutex<BTreeMap<String, Weak<NamespaceUsage>>>,
+    namespaces: AtomicUsize,
+}
+
+/// What one namespace holds on this node.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct NamespaceUsage {
+    /// Active TCP sessions.
+    pub connections: AtomicI64,
+    /// Active UDP flows.
+    pub flows: AtomicI64,
+    /// Bytes in relay buffers.
+    pub buffered_bytes: AtomicUsize,
 }
 
 impl FairShare {
+    /// How many namespaces the plan has sessions for.
+    pub fn namespaces(&self) -> usize {
+        self.namespaces.load(Ordering::Relaxed)
+    }
+
+    /// The usage of a namespace, the same for all workers and plans.
+    pub(crate) fn usage(&self, namespace: &str) -> Arc<NamespaceUsage> {
+        let mut usages = lock(&self.usages);
+        let known = usages.entry(namespace.to_owned()).or_default();
+        let usage = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&usage);
+        usage
+    }
+
     /// The counter of a listener, the same for all workers and plans.
     pub(crate) fn counter(&self, names: &Names) -> Arc<AtomicI64> {
-        let mut counters = self.counters();
+        let mut counters = lock(&self.counters);
         let key = (names.listener_socket(), Arc::clone(&names.listener));
         let known = counters.entry(key).or_default();
         let counter = known.upgrade().unwrap_or_default();
@@ -37,11 +66,34 @@ impl FairShare {
             [only] => matches!(&only.service, ListenerService::Tls(port) if port.listeners.len() > 1),
             all => !all.is_empty(),
         };
-        self.is_enforced.store(has_several, Ordering::Relaxed);
-        self.counters().retain(|_, counter| counter.strong_count() > 0);
+        let namespaces = namespaces(plan).len();
+        self.namespaces.store(namespaces, Ordering::Relaxed);
+        self.is_enforced.store(has_several || namespaces > 1, Ordering::Relaxed);
+        lock(&self.usages).retain(|_, usage| usage.strong_count() > 0);
+        lock(&self.counters).retain(|_, counter| counter.strong_count() > 0);
     }
+}
 
-    fn counters(&self) -> MutexGuard<'_, Counters> {
-        self.counters.lock().unwrap_or_else(PoisonError::into_inner)
+/// The namespaces of the routes, and of the listeners without one.
+fn namespaces(plan: &Plan) -> BTreeSet<&String> {
+    let mut all = BTreeSet::new();
+    for listener in &plan.listeners {
+        match &listener.service {
+            ListenerService::Opaque(opaque) => {
+                all.insert(
+                    opaque
+                        .route
+                        .as_ref()
+                        .map_or(&opaque.name.namespace, |route| &route.namespace),
+                );
+            }
+            ListenerService::Tls(port) => {
+                for tls in &port.listeners {
+                    all.extend(tls.routes.iter().map(|(_, route)| &route.namespace));
+                    all.extend(tls.routes.is_empty().then_some(&tls.name.namespace));
+                }
+            }
+        }
     }
+    all
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use guideway_plan::diagnosis::{Basis, Cause};
 use metrics::{Counter, Label};
 
-use crate::counters::{Names, add, count, listener_labels};
+use crate::counters::labels::listener_labels;
+use crate::counters::{Names, add, count};
 use crate::drops::DropReason;
 use crate::failure_counters::{FailureCounts, FailureRegistry};
 use crate::metrics as list;

@@ -99,14 +99,17 @@ fn a_namespace_sees_only_its_own_events() {
 }
 
 #[test]
-fn tenants_leave_room_for_an_operator() {
+fn tenants_leave_room_for_each_other_and_an_operator() {
     let tracer = Tracer::default();
     let start = |user, name, namespace| tracer.renew(&query(user, name, namespace), Instant::now());
-    for user in ["a", "b", "c"] {
+    for user in ["a", "b"] {
         let results = ["1", "2", "3"].map(|name| start(user, name, Some("shop")));
         assert_eq!(results, [Ok(()), Ok(()), Err(TraceRefusal::UserLimit(2))]);
     }
-    assert_eq!(start("d", "1", Some("shop")), Err(TraceRefusal::NamespaceLimit(6)));
+    let results = ["1", "2"].map(|name| start("c", name, Some("shop")));
+    assert_eq!(results, [Ok(()), Err(TraceRefusal::NamespaceLimit(5))]);
+    assert_eq!(start("c", "2", Some("bank")), Ok(()));
+    assert_eq!(start("d", "1", Some("mail")), Err(TraceRefusal::NamespaceLimit(6)));
     let results = ["d", "e", "f"].map(|user| start(user, "1", None));
     assert_eq!(results, [Ok(()), Ok(()), Err(TraceRefusal::NodeLimit(8))]);
 }

@@ -1,9 +1,10 @@
 //! The node's recently closed sessions.
 //!
-//! Each [`Class`] has its own budget, so successes never evict failures. Within a class, the listeners and routes with
-//! the most records lose their oldest first, so a flood on one route does not evict the records of another.
+//! Each [`Class`] has its own budget, so successes never evict failures. Within a class, the namespace with the most
+//! records loses some first, and in it the listeners and routes with the most lose their oldest. So a flood on one route
+//! does not evict the records of another.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -19,6 +20,7 @@ use super::outcome::{is_error, outcome};
 use super::{lock, now};
 use crate::close_reason::CloseReason;
 use crate::counters::Names;
+use crate::shares::charged;
 
 /// Records per class. Beyond it, records are evicted until three quarters remain.
 pub(super) const CAPACITY: usize = 4096;
@@ -83,10 +85,13 @@ pub(super) struct ClosedLog {
 /// A listener and the `namespace/name` of a route.
 type Owner = (Arc<ListenerName>, Arc<str>);
 
+/// Records with their serials, oldest first.
+type Queue = VecDeque<(u64, ClosedRecord)>;
+
 #[derive(Clone, Debug, Default)]
 struct Queues {
-    /// Records with their serials, oldest first; no queue is empty.
-    by_owner: BTreeMap<Owner, VecDeque<(u64, ClosedRecord)>>,
+    /// No queue is empty.
+    by_owner: BTreeMap<Owner, Queue>,
     len: usize,
 }
 
@@ -197,22 +202,38 @@ impl ClosedLog {
 
 impl Queues {
     fn evict(&mut self) {
-        while self.len > CAPACITY / 4 * 3 {
-            let longest = self.by_owner.values().map(VecDeque::len).max().unwrap_or(0);
-            if longest > 1 {
-                let kept = longest * 3 / 4;
-                for queue in self.by_owner.values_mut().filter(|queue| queue.len() > kept) {
-                    queue.drain(..queue.len() - kept);
-                    queue.shrink_to(2 * kept);
-                }
-            } else {
-                // Every queue is down to one record, so the oldest quarter of the queues goes.
-                let mut serials: Vec<u64> = self.by_owner.values().map(|queue| queue[0].0).collect();
-                serials.sort_unstable();
-                let oldest_kept = serials[serials.len() / 4];
-                self.by_owner.retain(|_, queue| queue[0].0 >= oldest_kept);
-            }
-            self.len = self.by_owner.values().map(VecDeque::len).sum();
+        let mut by_namespace: BTreeMap<&str, Vec<&mut Queue>> = BTreeMap::new();
+        for ((listener, route), queue) in &mut self.by_owner {
+            by_namespace.entry(charged(listener, route)).or_default().push(queue);
         }
+        let mut namespaces: Vec<Vec<&mut Queue>> = by_namespace.into_values().collect();
+        let records = |queues: &[&mut Queue]| queues.iter().map(|queue| queue.len()).sum::<usize>();
+        let mut largest: BinaryHeap<(usize, usize)> =
+            namespaces.iter().map(|queues| records(queues)).zip(0..).collect();
+        while self.len > CAPACITY / 4 * 3
+            && let Some((before, index)) = largest.pop()
+        {
+            shrink(&mut namespaces[index]);
+            let after = records(&namespaces[index]);
+            self.len -= before - after;
+            largest.push((after, index));
+        }
+        self.by_owner.retain(|_, queue| !queue.is_empty());
+    }
+}
+
+/// Evicts at least one record from the queues of a namespace.
+fn shrink(queues: &mut Vec<&mut Queue>) {
+    let longest = queues.iter().map(|queue| queue.len()).max().unwrap_or(0);
+    if longest > 1 {
+        let kept = longest * 3 / 4;
+        for queue in queues.iter_mut().filter(|queue| queue.len() > kept) {
+            queue.drain(..queue.len() - kept);
+            queue.shrink_to(2 * kept);
+        }
+    } else {
+        // Every queue is down to one record, so the oldest quarter of the queues goes.
+        queues.sort_unstable_by_key(|queue| queue[0].0);
+        queues.drain(..queues.len().div_ceil(4)).for_each(VecDeque::clear);
     }
 }

@@ -12,6 +12,11 @@ use crate::external::{ExternalBatch, ExternalEvent, ExternalSession};
 use crate::failure_counters::FailureRegistry;
 
 fn names(route: &str) -> Arc<Names> {
+    names_of(&format!("shop/{route}"))
+}
+
+/// The names of a route's `namespace/name` on a listener of the namespace `infra`.
+pub(crate) fn names_of(route: &str) -> Arc<Names> {
     Arc::new(Names {
         first_port: None,
         is_quic: false,
@@ -25,7 +30,7 @@ fn names(route: &str) -> Arc<Names> {
             gateway: "edge".to_owned(),
             listener: "db".to_owned(),
         }),
-        route: format!("shop/{route}").into(),
+        route: route.into(),
     })
 }
 
@@ -165,4 +170,37 @@ fn external_sessions_count_across_batches() {
     assert_eq!(failed.len(), 1);
     assert_eq!(failed[0].failed_endpoints, [address(80)]);
     assert_eq!(failed[0].bytes_from_endpoint, None);
+}
+
+#[test]
+fn namespace_with_too_many_series_leaves_room_for_another() {
+    let (registry, start) = (TrafficRegistry::new(), now());
+    let resolved = |route: &str, endpoint| registry.resolve(&names_of(route), endpoint, start).len();
+    for port in (1..).take(MAX_SERIES) {
+        resolved("greedy/db", Some(address(port)));
+    }
+    for number in 0..MAX_SERIES {
+        resolved(&format!("greedy/{number}"), None);
+    }
+    assert_eq!(
+        (resolved("greedy/db", None), resolved("greedy/0", Some(address(1)))),
+        (3, 0)
+    );
+    assert_eq!(
+        (resolved("shop/db", None), resolved("shop/db", Some(address(1)))),
+        (4, 1)
+    );
+}
+
+#[test]
+fn many_routes_of_one_namespace_do_not_evict_the_records_of_another() {
+    let registry = TrafficRegistry::new();
+    close(&registry, "db", CloseReason::ConnectFailed, 100);
+    for number in 0..2 * CAPACITY {
+        let counters = TrafficCounters::default();
+        counters.record(ClosedRecord::new(Protocol::Tcp, address(1), CloseReason::NoEndpoint));
+        counters.flush(&names_of(&format!("greedy/{number}")), None, &registry, now());
+    }
+    let kept = closed(&registry, ClosedField::Reason("connect_failed".to_owned()));
+    assert_eq!(kept.len(), 100);
 }
