@@ -23,6 +23,7 @@ use crate::core::bucket::{Bucket, Full, lesser, together};
 use crate::core::client_limits::{Allowance, Booker, Denied};
 use crate::core::close_reason::CloseReason;
 use crate::core::cluster_limits::LimitKey;
+use crate::core::idle_entries::NamespaceId;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
@@ -41,6 +42,7 @@ struct ClientBounds {
 /// Admission control for one listener and its route.
 #[derive(Debug)]
 pub(crate) struct ListenerGuard {
+    namespace: NamespaceId,
     sources: Option<Arc<SourceFilter>>,
     refusal: Refusal,
     clients: ClientBounds,
@@ -58,6 +60,7 @@ pub(crate) struct ListenerGuard {
 /// Admission control for a TLS port's sessions before routing.
 #[derive(Debug)]
 pub(crate) struct PortGuard {
+    namespace: NamespaceId,
     /// The ACLs of all listeners; empty if one of them has none.
     sources: Vec<Arc<SourceFilter>>,
     refusal: Refusal,
@@ -155,6 +158,7 @@ impl ListenerGuard {
         let sessions_of_route = counted(settings.connections_per_route);
         let route = route.filter(|_| sessions_of_route.is_some());
         Some(ListenerGuard {
+            namespace: NamespaceId::of(&name.namespace),
             sources: settings.sources.clone(),
             refusal: settings.refusal,
             clients: ClientBounds::of(settings, counts_sessions),
@@ -281,7 +285,7 @@ impl ListenerGuard {
             scope: self.listener.number,
             client: self.clients.client(client),
         };
-        let mut entry = track_client(client_key, Some(self.clients), allowance, shared, now)?;
+        let mut entry = track_client(self.namespace, client_key, Some(self.clients), allowance, shared, now)?;
         if self.flows.are_metered() {
             entry.meter = shared.guards.table.meter(entry.hash, entry.slot);
         }
@@ -291,7 +295,11 @@ impl ListenerGuard {
 
 impl PortGuard {
     /// Combines the limits of a port's listeners; `None` if that leaves none.
-    pub(crate) fn of(listeners: &[TlsListener], scope: impl FnOnce() -> Arc<Scope>) -> Option<PortGuard> {
+    pub(crate) fn of(
+        namespace: &str,
+        listeners: &[TlsListener],
+        scope: impl FnOnce() -> Arc<Scope>,
+    ) -> Option<PortGuard> {
         let guards: Vec<&GuardSettings> = listeners.iter().map(|listener| &listener.settings.guard).collect();
         let sources: Option<Vec<_>> = guards.iter().map(|guard| guard.sources.clone()).collect();
         let sources = sources.unwrap_or_default();
@@ -316,6 +324,7 @@ impl PortGuard {
         }
         let drops = guards.iter().all(|guard| guard.refusal == Refusal::Drop);
         Some(PortGuard {
+            namespace: NamespaceId::of(namespace),
             sources,
             refusal: if drops { Refusal::Drop } else { Refusal::Reset },
             clients: Some(clients).filter(ClientBounds::is_bounded),
@@ -343,7 +352,14 @@ impl PortGuard {
                 client: bounds.client(client),
             };
             let of_listener = self.is_common.then_some(bounds);
-            permit.client = Some(track_client(client_key, of_listener, &bounds.allowance, shared, now)?);
+            permit.client = Some(track_client(
+                self.namespace,
+                client_key,
+                of_listener,
+                &bounds.allowance,
+                shared,
+                now,
+            )?);
         }
         if let Some(max) = self.sessions {
             permit.port = Some(Scope::enter(&self.port, max).ok_or(CloseReason::ConnectionLimit)?);
@@ -447,13 +463,14 @@ fn sum<T>(limits: impl Iterator<Item = Option<T>>, add: impl Fn(T, T) -> T) -> O
 
 /// Counts a client's session against `allowance`. `bounds` are its listener's limits, if known.
 fn track_client(
+    namespace: NamespaceId,
     client_key: Booker,
     bounds: Option<ClientBounds>,
     allowance: &Allowance,
     shared: &Arc<Shared>,
     now: Micros,
 ) -> Result<ClientEntry, CloseReason> {
-    let entered = shared.guards.table.enter(client_key, allowance, now);
+    let entered = shared.guards.table.enter(namespace, client_key, allowance, now);
     let (hash, slot) = entered.map_err(|denied| match denied {
         Denied::Sessions => CloseReason::ConnectionLimit,
         Denied::Rate => CloseReason::RateLimited,

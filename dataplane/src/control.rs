@@ -143,6 +143,7 @@ impl Control {
         self.shared.renew_credentials(&plan);
         self.bar_ports(&plan);
         self.shared.guards.fair_share.adopt(&plan);
+        self.shared.affinity.adopt(&plan);
         self.shared.guards.cluster.adopt(&plan, &self.shared.schedulers);
         let change = Arc::new(PlanChange::between(self.current.as_deref(), Arc::clone(&plan)));
         self.shared.broadcast(|| WorkerCommand::Plan(Arc::clone(&change)));

@@ -23,6 +23,7 @@ use guideway_plan::plan::{AffinityKind, Choice, KeyKind, NoChoice, Pool, Why};
 
 use crate::core::desired_pins::{Move, PROVEN};
 use crate::core::flow_table::FlowTable;
+use crate::core::idle_entries::{IdleEntries, NamespaceId};
 use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 
@@ -37,8 +38,10 @@ pub type Disputes<'a> = dyn Fn(&PinKey, SocketAddr) -> bool + 'a;
 pub struct Affinities {
     clients: Slab<Client>,
     table: FlowTable,
-    /// Entries without sessions, ordered by expiry.
-    idle: BTreeSet<(Micros, u32)>,
+    /// Entries without sessions.
+    idle: IdleEntries<Micros>,
+    /// The namespace of each pool of the plan.
+    pub(crate) namespaces: Arc<BTreeMap<PoolNumber, NamespaceId>>,
     /// Redispatched entries, ordered by when they may be pinned.
     unproven: BTreeSet<(Micros, u32)>,
     capacity: usize,
@@ -52,6 +55,7 @@ pub struct Affinities {
 #[derive(Debug)]
 struct Client {
     key: PinKey,
+    namespace: NamespaceId,
     /// The hash for the lookup table.
     hash: u64,
     /// The hash for endpoint selection.
@@ -103,7 +107,8 @@ impl Affinities {
         Affinities {
             clients: Slab::default(),
             table: FlowTable::default(),
-            idle: BTreeSet::new(),
+            idle: IdleEntries::new(),
+            namespaces: Arc::default(),
             unproven: BTreeSet::new(),
             capacity,
             shed: 0,
@@ -146,7 +151,7 @@ impl Affinities {
             && let Some(client) = self.clients.get_mut(key)
         {
             if client.sessions == 0 {
-                self.idle.remove(&(client.ends, key.index));
+                self.idle.remove(client.namespace, client.ends, key.index);
             }
             client.sessions += 1;
             client.timeout = timeout(asker.pool);
@@ -203,22 +208,18 @@ impl Affinities {
             return;
         }
         client.ends = now.after(client.timeout);
-        self.idle.insert((client.ends, place.index));
+        self.idle.insert(client.namespace, client.ends, place.index);
     }
 
     /// Removes up to `most` expired entries; returns whether more may remain.
     pub fn expire(&mut self, now: Micros, most: usize) -> bool {
-        for _ in 0..most {
-            match self.idle.first() {
-                Some((ends, index)) if *ends <= now => {
-                    if let Some(key) = self.clients.key(*index) {
-                        self.remove(key);
-                    }
-                }
-                Some(_) | None => return false,
+        let expired = self.idle.expired(now, most);
+        for index in &expired {
+            if let Some(key) = self.clients.key(*index) {
+                self.remove(key);
             }
         }
-        true
+        expired.len() == most
     }
 
     /// Evaluates the redispatched entries that have lived long enough to be pinned.
@@ -310,17 +311,17 @@ impl Affinities {
         followed.max().map(|(_, entry)| entry)
     }
 
-    /// Inserts an entry. A full table evicts the idle entry that expires first, and fails if none is idle.
+    /// Inserts an entry. A full table evicts an idle entry, and fails if there is none.
     fn insert(&mut self, asker: &Asker<'_>, endpoint: SocketAddr, disputes: &Disputes<'_>) -> Option<Key> {
         if self.clients.len() >= self.capacity {
             self.shed += 1;
-            let (_, oldest) = self.idle.first().copied()?;
-            let oldest = self.clients.key(oldest)?;
-            self.remove(oldest);
+            let victim = self.clients.key(self.idle.victim()?)?;
+            self.remove(victim);
         }
         self.serial += 1;
         let key = self.clients.insert(Client {
             key: asker.key,
+            namespace: self.namespace(asker.key.pool),
             hash: asker.hash,
             choice_hash: asker.choice_hash,
             endpoint,
@@ -337,10 +338,14 @@ impl Affinities {
         Some(key)
     }
 
+    fn namespace(&self, pool: PoolNumber) -> NamespaceId {
+        self.namespaces.get(&pool).copied().unwrap_or_default()
+    }
+
     fn remove(&mut self, key: Key) {
         let Some(client) = self.clients.remove(key) else { return };
         self.table.remove(client.hash, key.index);
-        self.idle.remove(&(client.ends, key.index));
+        self.idle.remove(client.namespace, client.ends, key.index);
         if let Some(proven) = client.proven {
             self.unproven.remove(&(proven, key.index));
         }

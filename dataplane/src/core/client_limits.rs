@@ -8,15 +8,15 @@
 //! ```
 //!
 //! A client with sessions is never evicted, so those are bounded by the session limit. An idle client is kept until its
-//! bucket refills. Beyond `capacity` idle clients, the one that has used the fewest tokens is evicted. A flood of new
-//! sources therefore evicts its own entries: displacing a throttled client takes `capacity` sources that each use as
-//! many tokens.
+//! bucket refills. Beyond `capacity` idle clients, the namespace with the most loses the one that has used the fewest
+//! tokens. A flood of new sources therefore evicts its own entries: displacing a throttled client takes the namespace's
+//! whole share of sources that each use as many tokens.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::core::bucket::{Bucket, Full, nanos};
 use crate::core::flow_table::FlowTable;
+use crate::core::idle_entries::{IdleEntries, NamespaceId};
 use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 
@@ -52,8 +52,8 @@ pub enum Denied {
 pub struct Bookings<M> {
     clients: Slab<Client<M>>,
     table: FlowTable,
-    /// Clients without sessions, ordered by expiry.
-    idle: BTreeSet<(Full, u32)>,
+    /// Clients without sessions.
+    idle: IdleEntries<Full>,
     capacity: usize,
     shed: u64,
 }
@@ -61,6 +61,7 @@ pub struct Bookings<M> {
 #[derive(Debug)]
 struct Client<M> {
     booker: Booker,
+    namespace: NamespaceId,
     /// The hash for the lookup table.
     hash: u64,
     sessions: u32,
@@ -77,7 +78,7 @@ impl<M: Clone> Bookings<M> {
         Bookings {
             clients: Slab::default(),
             table: FlowTable::default(),
-            idle: BTreeSet::new(),
+            idle: IdleEntries::new(),
             capacity,
             shed: 0,
         }
@@ -88,6 +89,18 @@ impl<M: Clone> Bookings<M> {
     /// # Errors
     /// A limit is reached. A rejected session takes no token.
     pub fn enter(&mut self, booker: Booker, hash: u64, allowance: &Allowance, now: Micros) -> Result<Key, Denied> {
+        self.enter_in(NamespaceId::default(), booker, hash, allowance, now)
+    }
+
+    /// As [`Bookings::enter`], for a listener of `namespace`.
+    pub(crate) fn enter_in(
+        &mut self,
+        namespace: NamespaceId,
+        booker: Booker,
+        hash: u64,
+        allowance: &Allowance,
+        now: Micros,
+    ) -> Result<Key, Denied> {
         let found = self.find(booker, hash);
         let (sessions, full) = found
             .and_then(|key| self.clients.get(key))
@@ -99,10 +112,10 @@ impl<M: Clone> Bookings<M> {
             Some(bucket) => bucket.take(full, now, 1).ok_or(Denied::Rate)?,
             None => full,
         };
-        let key = found.unwrap_or_else(|| self.insert(booker, hash));
+        let key = found.unwrap_or_else(|| self.insert(namespace, booker, hash));
         if let Some(client) = self.clients.get_mut(key) {
             if client.sessions == 0 {
-                self.idle.remove(&(client.ends, key.index));
+                self.idle.remove(client.namespace, client.ends, key.index);
             }
             client.sessions += 1;
             client.full = full;
@@ -130,9 +143,9 @@ impl<M: Clone> Bookings<M> {
             self.forget(place);
             return;
         }
-        self.idle.insert((client.ends, place.index));
+        self.idle.insert(client.namespace, client.ends, place.index);
         if self.idle.len() > self.capacity
-            && let Some((_, index)) = self.idle.first().copied()
+            && let Some(index) = self.idle.victim()
             && let Some(least) = self.clients.key(index)
         {
             self.shed += 1;
@@ -142,17 +155,13 @@ impl<M: Clone> Bookings<M> {
 
     /// Removes up to `most` expired clients; returns whether more may remain.
     pub fn expire(&mut self, now: Micros, most: usize) -> bool {
-        let now = nanos(now);
-        for _ in 0..most {
-            match self.idle.first() {
-                Some((ends, index)) if *ends <= now => match self.clients.key(*index) {
-                    Some(key) => self.forget(key),
-                    None => return false,
-                },
-                Some(_) | None => return false,
+        let expired = self.idle.expired(nanos(now), most);
+        for index in &expired {
+            if let Some(key) = self.clients.key(*index) {
+                self.forget(key);
             }
         }
-        true
+        expired.len() == most
     }
 
     /// The number of tracked clients.
@@ -176,9 +185,10 @@ impl<M: Clone> Bookings<M> {
         self.table.find(hash, is).and_then(|index| clients.key(index))
     }
 
-    fn insert(&mut self, booker: Booker, hash: u64) -> Key {
+    fn insert(&mut self, namespace: NamespaceId, booker: Booker, hash: u64) -> Key {
         let key = self.clients.insert(Client {
             booker,
+            namespace,
             hash,
             sessions: 0,
             full: 0,
@@ -191,7 +201,7 @@ impl<M: Clone> Bookings<M> {
 
     fn forget(&mut self, place: Key) {
         if let Some(client) = self.clients.remove(place) {
-            self.idle.remove(&(client.ends, place.index));
+            self.idle.remove(client.namespace, client.ends, place.index);
             self.table.remove(client.hash, place.index);
         }
     }

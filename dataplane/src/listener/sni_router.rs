@@ -184,7 +184,7 @@ impl SniRouter {
     fn guard(&self, shared: &Shared) -> Option<&PortGuard> {
         let scopes = &shared.guards.scopes;
         let scope = || Arc::clone(self.scope.get_or_init(|| scopes.scope(ScopeKey::Port(self.socket))));
-        let make = || PortGuard::of(&self.port.listeners, scope);
+        let make = || PortGuard::of(self.counters.names.namespace(), &self.port.listeners, scope);
         self.guard.get_or_init(make).as_ref()
     }
 

@@ -1,14 +1,17 @@
 //! The node's client-IP affinity table: a sharded [`core::affinity`](crate::core::affinity), consulted once per new
 //! session.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use guideway_plan::Plan;
 use guideway_plan::flow::FlowKey;
-use guideway_plan::plan::{Choice, NoChoice, Pool};
+use guideway_plan::plan::{AffinityKind, Choice, NoChoice, Pool};
 
 use crate::core::affinity::handover::AffinityEntry;
 use crate::core::affinity::{Affinities, Asker, Pools};
+use crate::core::idle_entries::NamespaceId;
 use crate::core::selection::Attempt;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
@@ -53,6 +56,17 @@ impl Affinity {
         Affinity {
             shards: (0..count).map(|_| Mutex::new(Affinities::new(each))).collect(),
             capacity: each * count,
+        }
+    }
+
+    /// Notes the namespaces of a plan's pools. The workers must get the plan only afterwards.
+    pub(crate) fn adopt(&self, plan: &Plan) {
+        let routes = plan.listeners.iter().flat_map(|listener| listener.service.routes());
+        let sticky = routes.filter(|route| matches!(route.pool.affinity.kind, AffinityKind::ClientIp { .. }));
+        let namespaces = sticky.map(|route| (route.pool.number, NamespaceId::of(&route.namespace)));
+        let namespaces: Arc<BTreeMap<_, _>> = Arc::new(namespaces.collect());
+        for slot in 0..self.shards.len() {
+            self.shard(slot).namespaces = Arc::clone(&namespaces);
         }
     }
 

@@ -54,8 +54,10 @@ impl Affinities {
             self.shed += 1;
             return;
         };
+        let namespace = self.namespace(entry.pool);
         let key = self.clients.insert(Client {
             key: PinKey { pool: entry.pool, flow },
+            namespace,
             hash: entry.hash,
             choice_hash: entry.choice_hash,
             endpoint: entry.endpoint,
@@ -69,7 +71,7 @@ impl Affinities {
         });
         self.serial = self.serial.max(entry.serial);
         self.table.insert(entry.hash, key.index);
-        self.idle.insert((Micros(entry.ends), key.index));
+        self.idle.insert(namespace, Micros(entry.ends), key.index);
         self.update_pin(key, pools.get(&entry.pool).map(Arc::as_ref), disputes);
     }
 }

@@ -152,7 +152,26 @@ fn full_table_evicts_oldest_idle_entry() {
     open(&mut entries, &pool, 9, seconds(4));
     assert_eq!((entries.len(), entries.take_shed(), entries.take_shed()), (3, 1, 0));
     assert_eq!(open(&mut entries, &pool, 0, seconds(5)).1, Why::Affinity);
-    assert!(entries.idle.is_empty());
+    assert_eq!(entries.idle.len(), 0);
+}
+
+#[test]
+fn full_table_evicts_from_the_largest_namespace() {
+    let (calm, mut greedy) = (pool(&[1, 2], &[]), pool(&[1, 2], &[]));
+    greedy.number = PoolNumber(8);
+    let mut entries = Affinities::new(10);
+    let namespaces = [(calm.number, "calm"), (greedy.number, "greedy")];
+    entries.namespaces = Arc::new(namespaces.map(|(pool, name)| (pool, NamespaceId::of(name))).into());
+    let mut visit = |pool, client, now| {
+        let (_, why, place) = open(&mut entries, pool, client, now);
+        entries.release(place, now);
+        why
+    };
+    visit(&calm, 0, seconds(0));
+    for client in 1..100 {
+        visit(&greedy, client, seconds(1));
+    }
+    assert_eq!(visit(&calm, 0, seconds(2)), Why::Affinity);
 }
 
 #[test]

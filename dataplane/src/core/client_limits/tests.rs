@@ -169,6 +169,28 @@ fn random_operations_match_reference_map() {
         table.leave(key, 0, Micros(1 << 40));
     }
     table.expire(Micros(1 << 40), usize::MAX);
-    assert!(table.is_empty() && table.idle.is_empty() && table.table.is_empty());
+    assert!(table.is_empty() && table.idle.len() == 0 && table.table.is_empty());
     assert_eq!(table.take_shed(), 0);
+}
+
+#[test]
+fn slow_buckets_of_one_namespace_do_not_evict_the_clients_of_another() {
+    let mut table: Bookings<()> = Bookings::new(10);
+    let mut visit = |namespace, number, per_second| {
+        let allowance = Allowance {
+            sessions: None,
+            rate: Some(rate(per_second, 1)),
+        };
+        let entered = table.enter_in(
+            NamespaceId::of(namespace),
+            booker(number),
+            hash(number),
+            &allowance,
+            Micros(0),
+        );
+        entered.map(|place| table.leave(place, 0, Micros(0)))
+    };
+    assert_eq!(visit("calm", 0, 100), Ok(()));
+    assert!((1..100).all(|number| visit("greedy", number, 1).is_ok()));
+    assert_eq!(visit("calm", 0, 100), Err(Denied::Rate));
 }

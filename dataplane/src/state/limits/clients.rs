@@ -9,6 +9,7 @@ use guideway_maglev::Seed;
 
 use crate::core::bucket::Full;
 use crate::core::client_limits::{Allowance, Booker, Bookings, Denied};
+use crate::core::idle_entries::NamespaceId;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
@@ -53,9 +54,15 @@ impl SourceTable {
     }
 
     /// Counts a client's new session; returns the hash and key of its entry.
-    pub(crate) fn enter(&self, client_key: Booker, allowance: &Allowance, now: Micros) -> Result<(u64, Key), Denied> {
+    pub(crate) fn enter(
+        &self,
+        namespace: NamespaceId,
+        client_key: Booker,
+        allowance: &Allowance,
+        now: Micros,
+    ) -> Result<(u64, Key), Denied> {
         let hash = self.hash(client_key);
-        let slot = self.of(hash).enter(client_key, hash, allowance, now)?;
+        let slot = self.of(hash).enter_in(namespace, client_key, hash, allowance, now)?;
         Ok((hash, slot))
     }
 
