@@ -41,8 +41,8 @@ use crate::core::time::Micros;
 pub const INTERVAL: Duration = Duration::from_millis(200);
 /// The same while a session waits for a share.
 const URGENT_INTERVAL: Duration = Duration::from_millis(10);
-/// The clients for which a node negotiates shares, divided among the per-client limits. Further clients are limited on
-/// each node separately.
+/// The clients for which a node negotiates shares, divided among the namespaces and then among their per-client limits.
+/// Further clients are limited on each node separately.
 const MAX_NEGOTIATED_CLIENTS: usize = 2048;
 /// The least of those that one limit gets.
 const MIN_NEGOTIATED_CLIENTS: usize = 16;
@@ -118,11 +118,17 @@ impl Coordinator {
     pub fn set_limits(&mut self, definitions: BTreeMap<LimitKey, Definition>) {
         let retired = self.limits.keys().filter(|key| !definitions.contains_key(key));
         self.retired = retired.cloned().collect();
-        let per_client = definitions.keys().filter(|key| key.is_per_client()).count();
-        let max_clients = (MAX_NEGOTIATED_CLIENTS / per_client.max(1)).max(MIN_NEGOTIATED_CLIENTS);
+        let mut per_client: BTreeMap<String, usize> = BTreeMap::new();
+        for namespace in definitions.keys().filter_map(LimitKey::per_client_namespace) {
+            *per_client.entry(namespace.to_owned()).or_default() += 1;
+        }
         let next_round = self.sequence + 1;
         for (key, definition) in definitions {
-            let max_clients = key.is_per_client().then_some(max_clients);
+            let siblings = key
+                .per_client_namespace()
+                .and_then(|namespace| per_client.get(namespace));
+            let max_clients = siblings.map(|limits| MAX_NEGOTIATED_CLIENTS / per_client.len() / limits);
+            let max_clients = max_clients.map(|clients| clients.max(MIN_NEGOTIATED_CLIENTS));
             let new = || SharedLimit(Arc::new(Mutex::new(Limit::new(definition, next_round))));
             let limit = self.limits.entry(key).or_insert_with(new);
             limit.lock().redefine(definition, max_clients);

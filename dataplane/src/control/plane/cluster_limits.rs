@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+use guideway_accounting::Shares;
 use guideway_plan::NodeId;
 
 use super::DataPlane;
@@ -57,6 +58,9 @@ impl ClusterLimits {
             coordinator.begin_round(now)
         });
         round.report.loads = self.loads();
+        for namespace in round.report.fit_request(&self.shared.guards.cluster.namespaces.load()) {
+            Shares::count_exceeded("cluster_limit_report", &namespace);
+        }
         self.shared.metrics.cluster_rounds.increment(1);
         round
     }

@@ -182,3 +182,42 @@ fn retired_limit_stays_while_in_use() {
     cluster.round(0, &[]);
     assert!(!cluster.nodes[0].has_limits());
 }
+
+/// A node with 3 000 limits of the namespace `greedy`, whose names are long, and with one of [`listener`].
+fn beside_greedy_namespace(key: fn(ListenerName) -> LimitKey) -> Coordinator {
+    let greedy = (0..3000).map(|number| ListenerName {
+        namespace: "greedy".to_owned(),
+        gateway: "g".repeat(253),
+        listener: format!("{number:0253}"),
+    });
+    let limits = greedy
+        .chain([listener()])
+        .map(|name| (key(name), Definition::connections(1, false)));
+    let mut node = Coordinator::new(NODES[0], 0);
+    node.set_members(&NODES, Micros(0));
+    node.set_limits(limits.collect());
+    node
+}
+
+#[test]
+fn negotiated_clients_are_divided_by_namespace() {
+    let node = beside_greedy_namespace(LimitKey::Client);
+    let limit = node.limit(&LimitKey::Client(listener())).expect("a limit");
+    let enter = |number| limit.lock().enter(Ipv4Addr::from_bits(number).into(), 0, Micros(0));
+    let waiting = (1..3000).filter(|number| matches!(enter(*number), Admission::Waiting(_)));
+    assert_eq!(waiting.count(), MAX_NEGOTIATED_CLIENTS / 2);
+}
+
+#[test]
+fn oversized_request_omits_limits_of_the_largest_namespace() {
+    let mut node = beside_greedy_namespace(LimitKey::Listener);
+    for limit in node.limits.values() {
+        limit.lock().enter(ALL_CLIENTS, 0, Micros(0));
+    }
+    let mut report = node.begin_round(Micros(0)).report;
+    assert!(report.encode().len() > Report::MAX_REQUEST_BYTES);
+    assert_eq!(report.fit_request(&BTreeMap::new()), ["greedy".to_owned()].into());
+    assert!((Report::MAX_REQUEST_BYTES - 1000..=Report::MAX_REQUEST_BYTES).contains(&report.encode().len()));
+    assert!(report.limits.contains_key(&LimitKey::Listener(listener())));
+    assert!(report.fit_request(&BTreeMap::new()).is_empty());
+}

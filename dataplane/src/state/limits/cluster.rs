@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 
+use arc_swap::ArcSwap;
 use guideway_plan::plan::{LimitScope, PoolId};
 use guideway_plan::{NodeId, Plan};
 
@@ -22,6 +23,8 @@ pub(crate) struct ClusterState {
     coordinator: Mutex<Coordinator>,
     /// Of the pools whose least connections counts the whole cluster.
     schedulers: Mutex<BTreeMap<PoolId, Arc<SharedScheduler>>>,
+    /// The namespace of each pool, while there are limits.
+    pub(crate) namespaces: ArcSwap<BTreeMap<PoolId, String>>,
     /// Wakes the task that exchanges reports.
     pub(crate) waker: OnceLock<Waker>,
 }
@@ -61,6 +64,7 @@ impl ClusterState {
         ClusterState {
             coordinator: Mutex::new(Coordinator::new(node, process)),
             schedulers: Mutex::default(),
+            namespaces: ArcSwap::default(),
             waker: OnceLock::new(),
         }
     }
@@ -68,9 +72,12 @@ impl ClusterState {
     /// Defines the limits of a plan. The workers must get the plan only afterwards.
     pub(crate) fn adopt(&self, plan: &Plan, schedulers: &Schedulers) {
         let definitions = definitions(plan);
+        let routes = || plan.listeners.iter().flat_map(|listener| listener.service.routes());
+        let limited = routes().take_while(|_| !definitions.is_empty());
+        let namespaces = limited.map(|route| (route.pool.id.clone(), route.namespace.clone()));
+        self.namespaces.store(Arc::new(namespaces.collect()));
         self.coordinator().set_limits(definitions);
-        let routes = plan.listeners.iter().flat_map(|listener| listener.service.routes());
-        let pools = routes.filter(|route| route.pool.balancing.scope == LimitScope::Cluster);
+        let pools = routes().filter(|route| route.pool.balancing.scope == LimitScope::Cluster);
         let wanted = pools.map(|route| (route.pool.id.clone(), schedulers.of(&route.pool.id)));
         let mut known = self.schedulers();
         for (pool, scheduler) in std::mem::replace(&mut *known, wanted.collect()) {
