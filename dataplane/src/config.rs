@@ -40,9 +40,9 @@ pub struct Config {
     pub udp_max_flows: u32,
     /// Maximum UDP flows per client and listener, enforced in the same way.
     pub udp_max_flows_per_client: u32,
-    /// Maximum client-IP affinity entries over all pools, at about 150 bytes each. When full, the idle entry that
-    /// expires first is evicted (`affinity_entries_shed_total`). If none is idle, a new client is served without an
-    /// entry.
+    /// Maximum client-IP affinity entries over all pools, at about 150 bytes each. When full, the namespace with the
+    /// most idle entries loses the one that expires first (`affinity_entries_shed_total`). If none is idle, a new client
+    /// is served without an entry.
     pub max_affinity_entries: usize,
     /// Maximum clients without sessions that are tracked for rate limits, at about 150 bytes each. When full, the one
     /// that has used the fewest tokens is evicted (`sources_shed_total`). Clients with sessions are never evicted.
@@ -65,7 +65,8 @@ pub struct Config {
     /// Splice pipes of 1 MiB over all workers; beyond them bulk transfers are copied.
     pub max_pipes: usize,
     /// Bytes over all workers that may wait in buffers for a slow receiver. When they are used up a session takes at
-    /// most 4 KiB at a time from its sender while its receiver is slow.
+    /// most 4 KiB at a time from its sender while its receiver is slow, unless its namespace holds less than an equal
+    /// part of a further quarter.
     pub max_buffer_bytes: usize,
     /// The access log.
     pub access_log: AccessLogConfig,

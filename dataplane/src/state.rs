@@ -3,6 +3,7 @@
 pub(crate) mod accepted;
 pub(crate) mod acme;
 pub(crate) mod affinity;
+mod buffers;
 pub(crate) mod descriptors;
 pub(crate) mod desired_pins;
 pub(crate) mod flows;
@@ -21,7 +22,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use guideway_accounting::handover::KernelForwarding;
-use guideway_accounting::{Accounting, ExternalSessions};
+use guideway_accounting::{Accounting, ExternalSessions, Shares};
 use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
 use guideway_plan::health::Watched;
@@ -70,7 +71,7 @@ pub(crate) struct Shared {
     pub(crate) replicas: Arc<FlowReplicas>,
     /// Splice pipes that exist.
     pub(crate) pipes: Budget,
-    /// Bytes that wait for slow receivers.
+    /// Bytes that wait for slow receivers; see [`Shared::take_buffer`].
     pub(crate) buffers: Budget,
     /// One for each worker.
     pub(crate) workers: Vec<WorkerHandle>,
@@ -95,7 +96,7 @@ pub(crate) struct Shared {
     /// Locally unhealthy endpoints, which get no new sessions while others are available.
     pub(crate) avoided: ArcSwap<UnhealthySet>,
     /// Endpoints that sessions could not connect to since they were last taken.
-    pub(crate) suspects: Mutex<BTreeSet<Watched>>,
+    pub(crate) suspects: Mutex<FairSet<Watched>>,
     /// Passive health checks.
     pub(crate) ejections: Arc<Ejections>,
     pub(crate) affinity: Affinity,
@@ -232,9 +233,9 @@ impl Shared {
     }
 
     /// Requests an early health check after a failed connect.
-    pub(crate) fn suspect(&self, suspect: Watched) {
+    pub(crate) fn suspect(&self, namespace: &str, suspect: Watched) {
         let mut suspects = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
-        if suspects.len() < SUSPECTS && suspects.insert(suspect) && suspects.len() == 1 {
+        if suspects.insert(namespace, suspect) && suspects.members.len() == 1 {
             drop(suspects);
             self.inbox.request(|requests| requests.suspected = true);
         }
@@ -247,15 +248,48 @@ impl Shared {
     }
 }
 
-/// Maximum pending suspects. Further endpoints are probed at their usual interval.
+/// A set of which each namespace has a share.
+#[derive(Debug)]
+pub(crate) struct FairSet<T> {
+    pub(crate) members: BTreeSet<T>,
+    shares: Shares,
+}
+
+impl<T: Ord> FairSet<T> {
+    fn new(resource: &'static str, per_namespace: usize) -> FairSet<T> {
+        FairSet {
+            members: BTreeSet::new(),
+            shares: Shares::new(resource, per_namespace),
+        }
+    }
+
+    /// Whether `member` is new and within the namespace's share.
+    fn insert(&mut self, namespace: &str, member: T) -> bool {
+        !self.members.contains(&member) && self.shares.take(namespace) && self.members.insert(member)
+    }
+}
+
+/// Maximum pending suspects of one namespace. Further endpoints are probed at their usual interval.
 const SUSPECTS: usize = 256;
 
+impl Default for FairSet<Watched> {
+    fn default() -> Self {
+        FairSet::new("suspects", SUSPECTS)
+    }
+}
+
 /// The listeners already warned about for an idle timeout that closes sessions with TCP keepalive.
-#[derive(Debug, Default)]
-pub(crate) struct IdleWarnings(Mutex<BTreeSet<ListenerName>>);
+#[derive(Debug)]
+pub(crate) struct IdleWarnings(Mutex<FairSet<ListenerName>>);
+
+impl Default for IdleWarnings {
+    fn default() -> IdleWarnings {
+        IdleWarnings(Mutex::new(FairSet::new("idle_warnings", IdleWarnings::MOST)))
+    }
+}
 
 impl IdleWarnings {
-    /// Beyond this many listeners, no more warnings are logged.
+    /// Beyond this many listeners of one namespace, no more warnings are logged for it.
     const MOST: usize = 4096;
 
     /// Logs the warning once per listener.
@@ -275,7 +309,7 @@ impl IdleWarnings {
 
     fn is_first(&self, listener: &ListenerName) -> bool {
         let mut warned = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        warned.len() < IdleWarnings::MOST && warned.insert(listener.clone())
+        warned.insert(&listener.namespace, listener.clone())
     }
 }
 
@@ -562,5 +596,22 @@ mod tests {
         assert!(!budget.try_take_one() && budget.is_spent());
         budget.release(1);
         assert!(!budget.is_spent() && budget.try_take_one());
+    }
+
+    #[test]
+    fn one_namespace_does_not_use_up_the_warnings() {
+        let warnings = IdleWarnings::default();
+        let is_first = |namespace: &str, number: usize| {
+            warnings.is_first(&ListenerName {
+                namespace: namespace.into(),
+                gateway: "edge".into(),
+                listener: number.to_string(),
+            })
+        };
+        assert_eq!(
+            (0..).find(|number| !is_first("greedy", *number)),
+            Some(IdleWarnings::MOST)
+        );
+        assert!(is_first("calm", 0));
     }
 }

@@ -3,8 +3,12 @@
 //!
 //! So one listener gets 16/17 of the capacity, a second one 16/17 of the rest, and one with few sessions is admitted
 //! until the node is full. No capacity is set aside for listeners that do not use it.
+//!
+//! With several namespaces, a listener is charged the mean of what it holds and what its namespace holds. So any number
+//! of listeners gives a namespace at most 32/33, and a quiet listener still gets in beside the flooded ones of its own
+//! namespace. This covers connections that wait for their first bytes, which the flow quota may not count.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use guideway_accounting::ListenerCounters;
 use guideway_plan::node::Protocol;
@@ -24,8 +28,13 @@ pub(crate) fn admits(listener: &ListenerCounters, shared: &Shared) -> bool {
         Protocol::Tcp => PER_SESSION,
         Protocol::Udp => PER_FLOW,
     };
-    let sessions = u64::try_from(listener.active_on_node(shares).load(Ordering::Relaxed)).unwrap_or(0);
-    let admits = sessions * each / FACTOR <= shared.free_descriptors();
+    let count = |active: &AtomicI64| u64::try_from(active.load(Ordering::Relaxed)).unwrap_or(0);
+    let mut held = count(listener.active_on_node(shares)) * each;
+    if shares.namespaces() > 1 {
+        let usage = listener.namespace_usage(shares);
+        held = held.midpoint(count(&usage.connections) * PER_SESSION + count(&usage.flows) * PER_FLOW);
+    }
+    let admits = held / FACTOR <= shared.free_descriptors();
     if !admits {
         shared.metrics.fair_share_refusals.increment(1);
     }

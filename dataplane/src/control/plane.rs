@@ -211,10 +211,10 @@ impl DataPlane {
         self.shared.avoided.store(Arc::new(unreached.into_iter().collect()));
     }
 
-    /// Takes the health check targets that sessions failed to connect to since the last call. At most 256 are kept.
+    /// Takes the health check targets that sessions failed to connect to since the last call. At most 320 are kept.
     pub fn take_suspects(&self) -> BTreeSet<Watched> {
         let mut suspects = self.shared.suspects.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut *suspects)
+        std::mem::take(&mut *suspects).members
     }
 
     /// The endpoints that this node's passive health checks have ejected.

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use guideway_accounting::Shares;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
@@ -17,7 +18,7 @@ use crate::listener::proxy_policy::ProxyVerdict;
 use crate::listener::service::Service;
 use crate::tcp::sessions::Sessions;
 
-/// Connections that may wait for their first bytes on one worker. Further ones are peeked at only once.
+/// Connections of one namespace that may wait for their first bytes on one worker. Further ones are peeked at only once.
 const MAX_WAITING: usize = 256;
 /// A connection that has not shown itself by then is an ordinary one. This delays protocols whose server speaks first.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,9 +27,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const PEEK_BYTES: usize = 8 << 10;
 
 /// The connections that wait for their first bytes. Each holds session capacity.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Undecided {
     connections: Vec<Connection>,
+    shares: Shares,
     next_poll: Option<Micros>,
 }
 
@@ -41,6 +43,16 @@ struct Connection {
     deadline: Micros,
     /// How many bytes were there last time, so that they are not parsed again.
     peeked: usize,
+}
+
+impl Default for Undecided {
+    fn default() -> Undecided {
+        Undecided {
+            connections: Vec::new(),
+            shares: Shares::new("acme_peeks", MAX_WAITING),
+            next_poll: None,
+        }
+    }
 }
 
 impl Undecided {
@@ -64,7 +76,7 @@ impl Sessions {
             deadline: self.clock.now().after(TIMEOUT),
             peeked: 0,
         };
-        self.decide(connection, self.undecided.connections.len() < MAX_WAITING);
+        self.decide(connection, true);
     }
 
     /// Peeks at the waiting connections again, if it is time.
@@ -93,8 +105,11 @@ impl Sessions {
         let pending = acme
             .as_ref()
             .and_then(|acme| Some((acme, acme.requests.get(&connection.port)?)));
+        let namespace = connection.service.counters().names.namespace();
         match (opening, pending) {
-            (Opening::Partial, Some(_)) if may_wait && now < connection.deadline => {
+            (Opening::Partial, Some(_))
+                if may_wait && now < connection.deadline && self.undecided.shares.take(namespace) =>
+            {
                 self.undecided.connections.push(connection);
                 self.undecided.next_poll.get_or_insert(now.after(POLL_INTERVAL));
             }

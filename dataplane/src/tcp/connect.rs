@@ -234,7 +234,7 @@ impl Sessions {
         record.slot = None;
         let dial = record.dial.as_ref()?;
         if let Some(suspect) = dial.listener_state.suspect(dial.attempt, failure) {
-            self.shared.suspect(suspect);
+            self.shared.suspect(record.stats.listener.names.namespace(), suspect);
         }
         // Unreachability is often reported at once, for example on a host without IPv6.
         let at_once = self.clock.now().since(record.stats.dialed) < FAST_FAILURE;

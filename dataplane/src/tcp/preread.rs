@@ -84,7 +84,7 @@ impl Preread<'_> {
             let Stage::Hello(router, reader) = &mut tls.stage else {
                 return None;
             };
-            let scarce = self.transfer.shared.buffers.is_spent();
+            let scarce = self.shared.are_buffers_spent(&record.stats.listener);
             if scarce && reader.taken() > LOW_MEMORY_READ_BYTES {
                 return Some(refused(CloseReason::Overload, false));
             }
@@ -114,9 +114,9 @@ impl Preread<'_> {
                 return self.pass_hello(hello, &sni_route, first);
             }
             match reader.read(&scratch[..bytes]) {
-                Ok(None) => self.transfer.shared.buffers.take(bytes),
+                Ok(None) => self.shared.take_buffer(&record.stats.listener, bytes),
                 Ok(Some(greeting)) => {
-                    self.transfer.shared.buffers.release(buffered);
+                    self.shared.release_buffer(&record.stats.listener, buffered);
                     return self.route_hello(greeting);
                 }
                 Err(bad) => {
@@ -141,7 +141,7 @@ impl Preread<'_> {
         }
         match reader.read(first) {
             Ok(None) => {
-                self.transfer.shared.buffers.take(first.len());
+                self.shared.take_buffer(&record.stats.listener, first.len());
                 self.read_hello()
             }
             Ok(Some(greeting)) => self.route_hello(greeting),
@@ -166,7 +166,7 @@ impl Preread<'_> {
         let Some(sni_route) = sni_route.filter(|found| matches!(found.termination, Termination::Endpoint)) else {
             return self.refuse(bad.reason, &bad.alert);
         };
-        self.transfer.shared.buffers.release(reader.taken());
+        self.shared.release_buffer(&self.record.stats.listener, reader.taken());
         self.pass_hello(hello, &sni_route, bytes)
     }
 
@@ -187,7 +187,7 @@ impl Preread<'_> {
         };
         let sni_route = router.newest().plaintext_route()?;
         let bytes = bytes.unwrap_or_else(|| reader.with(&[]));
-        self.transfer.shared.buffers.release(reader.taken());
+        self.shared.release_buffer(&self.record.stats.listener, reader.taken());
         match self.route(&sni_route)? {
             Ok(()) => self.pass_through(bytes),
             Err(reason) => Some(refused(reason, false)),
@@ -306,7 +306,7 @@ impl Preread<'_> {
         if !bytes.is_empty() {
             record.stats.inspect(Side::Client, &bytes);
             self.stats.relayed(&mut record.stats, Side::Client, bytes.len());
-            self.transfer.shared.buffers.take(bytes.len());
+            self.shared.take_buffer(&record.stats.listener, bytes.len());
             record.pending[Side::Client.index()] = Pending::keep(bytes.into_boxed_slice());
         }
         Some(Event::Greeted(attempt))

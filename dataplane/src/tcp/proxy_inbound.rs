@@ -118,7 +118,7 @@ impl Preread<'_> {
         loop {
             let record = &mut *self.record;
             let reading = record.proxy_inbound.as_mut()?.reading.as_mut()?;
-            let limit = if self.transfer.shared.buffers.is_spent() {
+            let limit = if self.transfer.shared.are_buffers_spent(&record.stats.listener) {
                 LOW_MEMORY_READ_BYTES
             } else {
                 TAKEN

@@ -39,11 +39,11 @@ impl Upstream<'_> {
                     bytes.extend_from_slice(&scratch[..taken]);
                     record.stats.inspect(Side::Client, &scratch[..taken]);
                     self.stats.relayed(&mut record.stats, Side::Client, taken);
-                    self.transfer.shared.buffers.take(taken);
+                    self.transfer.shared.take_buffer(&record.stats.listener, taken);
                 }
             }
         }
-        self.transfer.shared.buffers.take(header);
+        self.transfer.shared.take_buffer(&record.stats.listener, header);
         record.pending[half] = Pending::keep(bytes.into_boxed_slice());
     }
 

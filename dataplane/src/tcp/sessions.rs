@@ -287,7 +287,7 @@ impl Sessions {
         self.timers.disarm(&mut self.records, key);
         let Some(record) = self.records.remove(key) else { return };
         if let Some(buffered) = record.unrouted() {
-            self.shared.buffers.release(buffered);
+            self.shared.release_buffer(&record.stats.listener, buffered);
             self.stats.unrouted(&record.stats);
         }
         let sockets = record.sockets();
@@ -306,7 +306,7 @@ impl Sessions {
             self.stats.port_freed(&record.stats);
         }
         for pending in record.pending {
-            self.transfer.abandon(pending);
+            self.transfer.abandon(&record.stats.listener, pending);
         }
         self.release_capacity();
     }

@@ -32,7 +32,7 @@ pub(super) enum Flushed {
 impl Transfer {
     /// Receives from a side and decrypts into the scratch buffer.
     pub(super) fn receive_tls(&mut self, record: &mut Record, from: Side, stats: &mut TcpStats) -> Option<Event> {
-        let limit = if self.shared.buffers.is_spent() {
+        let limit = if self.shared.are_buffers_spent(&record.stats.listener) {
             LOW_MEMORY_READ_BYTES
         } else {
             CIPHERTEXT_BYTES
@@ -91,23 +91,23 @@ impl Transfer {
             // Read before the endpoint was connected, such as together with a PROXY header.
             Pending::Buffered(buffered) => {
                 if stream.encrypt(&buffered.bytes).is_err() {
-                    self.abandon(Pending::Buffered(buffered));
+                    self.abandon(&record.stats.listener, Pending::Buffered(buffered));
                     return Some(Event::Reset { side: to });
                 }
                 (buffered.bytes.len(), buffered.bytes.len())
             }
             pending @ (Pending::Empty | Pending::Piped(..)) => {
-                self.abandon(pending);
+                self.abandon(&record.stats.listener, pending);
                 return Some(Event::Reset { side: to });
             }
         };
         let flushed = flush(stream, port);
         if flushed == Flushed::Some {
-            self.shared.buffers.take(length - waited);
+            self.shared.take_buffer(&record.stats.listener, length - waited);
             record.pending[half] = Pending::Encrypted(length);
             return None;
         }
-        self.shared.buffers.release(waited);
+        self.shared.release_buffer(&record.stats.listener, waited);
         match flushed {
             Flushed::All => Some(Event::Sent { to }),
             Flushed::Some | Flushed::Lost => Some(Event::Reset { side: to }),

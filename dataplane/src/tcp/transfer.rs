@@ -5,6 +5,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use guideway_accounting::ListenerCounters;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use rustix::pipe::SpliceFlags;
@@ -49,7 +50,7 @@ impl Transfer {
         if record.terminates_tls(from) {
             return self.receive_tls(record, from, stats);
         }
-        let limit = if self.shared.buffers.is_spent() {
+        let limit = if self.shared.are_buffers_spent(&record.stats.listener) {
             LOW_MEMORY_READ_BYTES
         } else if record.terminates_tls(from.other()) {
             TLS_READ_BYTES
@@ -89,12 +90,12 @@ impl Transfer {
                 port.before_send(length, received == length as u64);
                 let outcome = push(port, &self.scratch[..length]);
                 let left = outcome.map_or(0, |sent| length - sent);
-                let buffered = (left > 0).then(|| self.keep(length - left, length));
+                let buffered = (left > 0).then(|| self.keep(&record.stats.listener, length - left, length));
                 (buffered, outcome.map(|_| left))
             }
             // These bytes were already sent with the connect.
             Pending::Buffered(buffered) if buffered.sent == buffered.bytes.len() => {
-                self.shared.buffers.release(buffered.sent);
+                self.shared.release_buffer(&record.stats.listener, buffered.sent);
                 (None, Ok(0))
             }
             Pending::Buffered(mut buffered) => {
@@ -105,7 +106,7 @@ impl Transfer {
                 buffered.sent += outcome.unwrap_or(0);
                 let left = buffered.bytes.len() - buffered.sent;
                 if outcome.is_err() || left == 0 {
-                    self.shared.buffers.release(buffered.bytes.len());
+                    self.shared.release_buffer(&record.stats.listener, buffered.bytes.len());
                     (None, outcome.map(|_| 0))
                 } else {
                     (Some(Pending::Buffered(buffered)), outcome.map(|_| left))
@@ -200,11 +201,11 @@ impl Transfer {
     }
 
     /// Frees what a session that is being closed still had in flight.
-    pub(super) fn abandon(&mut self, pending: Pending) {
+    pub(super) fn abandon(&mut self, listener: &ListenerCounters, pending: Pending) {
         match pending {
             Pending::Empty | Pending::Scratch(_) => {}
-            Pending::Buffered(buffered) => self.shared.buffers.release(buffered.bytes.len()),
-            Pending::Encrypted(length) => self.shared.buffers.release(length),
+            Pending::Buffered(buffered) => self.shared.release_buffer(listener, buffered.bytes.len()),
+            Pending::Encrypted(length) => self.shared.release_buffer(listener, length),
             Pending::Piped(pipe, _) => self.pipes.discard(pipe),
         }
     }
@@ -215,8 +216,8 @@ impl Transfer {
         self.pipes.release();
     }
 
-    fn keep(&self, sent: usize, length: usize) -> Pending {
-        self.shared.buffers.take(length - sent);
+    fn keep(&self, listener: &ListenerCounters, sent: usize, length: usize) -> Pending {
+        self.shared.take_buffer(listener, length - sent);
         Pending::keep(Box::from(&self.scratch[sent..length]))
     }
 }

@@ -349,7 +349,7 @@ impl RingRelay<'_> {
         let is_eligible = record.is_plain()
             && !record.handover.is_due
             && self.ring.room() >= 2
-            && !self.sessions.shared.buffers.is_spent();
+            && !self.sessions.shared.are_buffers_spent(&record.stats.listener);
         let (true, Some(endpoint)) = (is_eligible, &mut record.endpoint) else {
             return self.sessions.watch(key, Interest::Read);
         };

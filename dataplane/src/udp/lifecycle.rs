@@ -411,7 +411,9 @@ impl Flows {
                 TraceStep::ConnectFailed(failure.word().to_owned())
             });
             if let Some(suspect) = listener_state.base.suspect(attempt, failure) {
-                self.state.shared.suspect(suspect);
+                self.state
+                    .shared
+                    .suspect(listener_state.base.counters.names.namespace(), suspect);
             }
             let limits = self.state.shared.config.try_limits().from(first);
             match listener_state
@@ -443,7 +445,9 @@ impl Flows {
             Choice::Next => {
                 // ICMP reported the endpoint as unreachable.
                 if let Some(suspect) = listener_state.suspect(record.attempt, ConnectFailure::Refused) {
-                    self.state.shared.suspect(suspect);
+                    self.state
+                        .shared
+                        .suspect(listener_state.counters.names.namespace(), suspect);
                 }
                 let limits = if arrival.is_retry {
                     self.state.shared.config.try_limits()

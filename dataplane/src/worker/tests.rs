@@ -189,3 +189,44 @@ fn silent_client_does_not_delay_handshake_ack() {
     worker.join().expect("the thread ends");
     assert!(was_acknowledged);
 }
+
+#[test]
+fn silent_connections_of_one_namespace_do_not_hide_the_acme_validation_of_another() {
+    struct Responder(std::sync::Mutex<Vec<OwnedFd>>);
+    impl crate::AcmeResponder for Responder {
+        fn take(&self, socket: OwnedFd) {
+            self.0.lock().expect("sockets").push(socket);
+        }
+    }
+    let (shared, plan, _, _endpoint) = prepared_worker();
+    let responder = Arc::new(Responder(std::sync::Mutex::default()));
+    let request = crate::core::acme::ValidationRequest::Http("token".into());
+    shared.acme.store(Some(Arc::new(crate::AcmeChallenges {
+        requests: [(80, [request].into())].into(),
+        responder: Arc::<Responder>::clone(&responder),
+    })));
+    let epoll = epoll::create(CreateFlags::CLOEXEC).expect("epoll");
+    let alarm = Alarm::new(&epoll).expect("alarm");
+    let mut worker = Worker::new(Arc::clone(&shared), 0, Arc::new(epoll), alarm);
+    let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
+    let mut connect = |namespace: &str| {
+        let mut listener = Listener::clone(&plan.listeners[0]);
+        listener.service.routes_mut()[0].namespace = namespace.into();
+        let (key, plan) = (listener.socket, Plan::new(1, SEED, vec![listener]));
+        let service = crate::listener::service::Service::of(&plan, key, None, &shared).expect("a service");
+        let client = TcpStream::connect(socket.local_addr().expect("address")).expect("connect");
+        let (accepted, address) = socket.accept().expect("accept");
+        let copy = accepted.try_clone().expect("dup");
+        accepted.set_nonblocking(true).expect("O_NONBLOCK");
+        assert_eq!(shared.reserve_session(), crate::state::Admission::Granted);
+        worker.sessions.accept_on(80, &service, accepted.into(), address);
+        (client, copy)
+    };
+    let _silent: Vec<TcpStream> = (0..330).map(|_| connect("greedy").0).collect();
+    let (mut client, accepted) = connect("calm");
+    (client.write_all(b"GET /.well-known/acme-challenge/token HTTP/1.1\r\n")).expect("write");
+    accepted.set_nonblocking(false).expect("blocking");
+    accepted.peek(&mut [0]).expect("the request arrives");
+    worker.sessions.flush_undecided();
+    assert_eq!(responder.0.lock().expect("sockets").len(), 1);
+}

@@ -1,15 +1,16 @@
-//! One listener does not take all of a node's sessions. The data plane is given loops here, which a node breaks before
-//! they get so far unless they pass through something that it cannot see.
+//! One listener or namespace does not take all of a node's sessions or buffers. The data plane is given loops here, which
+//! a node breaks before they get so far unless they pass through something that it cannot see.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use guideway_dataplane::{Config, Driver};
 use guideway_plan::diagnosis::Cause;
-use guideway_plan::plan::Listener;
+use guideway_plan::plan::{Listener, ListenerService, TlsHandling};
 
 use crate::bed::datagrams::{UdpPort, client};
 use crate::bed::endpoint::Endpoint;
+use crate::bed::tls::{self, Authority, VERSIONS};
 use crate::bed::{DRIVERS, End, Port, TestBed, config, dial, eventually, plans, read_exactly, read_to_end};
 
 const SESSIONS: u16 = 85;
@@ -79,5 +80,75 @@ fn udp_loop_leaves_room_for_another_listener() {
         let mut stream = dial(other.address());
         stream.write_all(b"x").expect("write");
         assert_eq!(read_exactly(&stream, 1), b"x");
+    }
+}
+
+fn in_namespace(namespace: &str, mut listener: Listener) -> Listener {
+    if let ListenerService::Opaque(opaque) = &mut listener.service {
+        opaque.name.namespace = namespace.into();
+    }
+    for route in listener.service.routes_mut() {
+        route.namespace = namespace.into();
+    }
+    listener
+}
+
+#[test]
+fn many_listeners_of_one_namespace_leave_sessions_for_another() {
+    for driver in DRIVERS {
+        let (echo, ports) = (Endpoint::echo(), [(); 8].map(|()| Port::reserve()));
+        let mut listeners = (ports.each_ref()).map(|port| plans::listener(port.loopback_key(), Some(&[echo.share()])));
+        listeners[0] = in_namespace("calm", listeners[0].clone());
+        let bed = TestBed::start(Config {
+            max_sessions: Some(SESSIONS.into()),
+            threads: std::num::NonZeroUsize::MIN,
+            ..config(driver)
+        });
+        bed.activate(plans::plan(1, &listeners));
+        bed.wait_bound();
+        let flood = |port: &Port| {
+            let streams = (0..SESSIONS).map(|_| dial(port.address()));
+            streams.take_while(is_served).collect::<Vec<_>>()
+        };
+        let held: Vec<TcpStream> = ports[1..].iter().flat_map(flood).collect();
+        assert!(held.len() <= usize::from(SESSIONS) * 32 / 33, "{}", held.len());
+        assert!(is_served(&dial(ports[0].address())));
+    }
+}
+
+#[test]
+fn stalled_namespace_does_not_get_the_long_hellos_of_another_refused() {
+    const BUDGET: usize = 128 << 10;
+    let mut client = rustls::ClientConfig::clone(&Authority::new().client(&VERSIONS));
+    client.alpn_protocols = (0..30).map(|number| vec![b'a' + number % 26; 200]).collect();
+    let hello = tls::client_hello("a.test", &std::sync::Arc::new(client));
+    let (start, rest) = hello.split_at(hello.len() - 1);
+    for driver in DRIVERS {
+        let (echo, ports) = (Endpoint::echo(), [(); 2].map(|()| Port::reserve()));
+        let listeners = [("greedy", &ports[0]), ("calm", &ports[1])].map(|(namespace, port)| {
+            let route = tls::route("a.test", &[echo.share()], None);
+            let mut listener = tls::listener("", TlsHandling::Passthrough, &[route]);
+            listener.name.namespace = namespace.into();
+            in_namespace(namespace, tls::port(port.loopback_key(), &[listener]))
+        });
+        // One worker, so that a connection is read before a later one is answered.
+        let bed = TestBed::start(Config {
+            max_buffer_bytes: BUDGET,
+            threads: std::num::NonZeroUsize::MIN,
+            ..config(driver)
+        });
+        bed.activate(plans::plan(1, &listeners));
+        bed.wait_bound();
+        let send = |port: &Port, bytes: &[u8]| {
+            let mut stream = dial(port.address());
+            stream.write_all(bytes).expect("write");
+            stream
+        };
+        let _held: Vec<TcpStream> = (0..BUDGET / 3000).map(|_| send(&ports[0], &hello[..4000])).collect();
+        assert_eq!(read_to_end(&send(&ports[0], start)).0, b"", "it is refused");
+        let mut calm = send(&ports[1], start);
+        assert_eq!(read_exactly(&send(&ports[1], &hello), hello.len()), hello);
+        calm.write_all(rest).expect("write");
+        assert_eq!(read_exactly(&calm, hello.len()), hello);
     }
 }

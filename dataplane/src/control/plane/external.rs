@@ -96,7 +96,8 @@ impl ExternalReporter {
             shared.ejections.record(&passive_check, event, shared.clock.now());
         }
         if let Some(check) = upstream.check.clone().filter(|_| !was_accepted) {
-            shared.suspect(Watched { endpoint, check });
+            let namespace = route.split_once('/').map_or("", |(namespace, _)| namespace);
+            shared.suspect(namespace, Watched { endpoint, check });
         }
     }
 

@@ -106,10 +106,11 @@ impl Sessions {
                     port.unwatch(&self.epoll).ok();
                 }
             }
-            self.shared.buffers.release(record.unrouted().unwrap_or(0));
+            self.shared
+                .release_buffer(&record.stats.listener, record.unrouted().unwrap_or(0));
             self.endpoint_sockets -= u64::from(record.endpoint.is_some());
             for pending in std::mem::take(&mut record.pending) {
-                self.transfer.abandon(pending);
+                self.transfer.abandon(&record.stats.listener, pending);
             }
             self.release_capacity();
         }

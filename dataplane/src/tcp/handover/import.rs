@@ -112,7 +112,7 @@ impl Sessions {
         {
             // These bytes were an incomplete ClientHello before, too.
             reader.read(bytes).ok();
-            self.shared.buffers.take(reader.taken());
+            self.shared.take_buffer(&record.stats.listener, reader.taken());
         }
         let key = self.insert_imported(saved, record);
         self.watch(key, Interest::Read);
@@ -311,7 +311,7 @@ impl Record {
             Half::Buffered { id, sent } => {
                 self.machine.on(received(false));
                 if let Some(bytes) = incoming.buffers.remove(&id) {
-                    shared.buffers.take(bytes.len());
+                    shared.take_buffer(&self.stats.listener, bytes.len());
                     self.pending[from.index()] = Pending::Buffered(Box::new(Buffered { bytes, sent }));
                 }
             }

@@ -52,7 +52,7 @@ impl RingRelay<'_> {
         let scratch = &mut self.sessions.transfer.scratch[..Ring::FIRST_BYTES];
         let result = recv(&mut record.client, scratch);
         if let RecvResult::Bytes(bytes) = result {
-            self.sessions.shared.buffers.take(bytes);
+            self.sessions.shared.take_buffer(&record.stats.listener, bytes);
             *pending = Pending::keep(Box::from(&scratch[..bytes]));
         }
         Some(result)

@@ -73,7 +73,7 @@ impl RingRelay<'_> {
         match result {
             Ok(_) | Err(Errno::AGAIN) => {
                 let rest = bytes.get(result.unwrap_or(0) as usize..).unwrap_or_default();
-                self.sessions.shared.buffers.take(rest.len());
+                self.sessions.shared.take_buffer(&record.stats.listener, rest.len());
                 record.pending[half] = Pending::keep(Box::from(rest));
             }
             // The peer has failed. A receive still gets any data that it sent first.
@@ -150,12 +150,12 @@ impl Record {
         if buffered.is_empty() {
             return;
         }
-        shared.buffers.take(buffered.len());
+        shared.take_buffer(&self.stats.listener, buffered.len());
         let pending = &mut self.pending[from.index()];
         *pending = match std::mem::take(pending) {
             Pending::Buffered(earlier) => {
                 let bytes = [&earlier.bytes[earlier.sent..], &buffered].concat();
-                shared.buffers.release(earlier.sent);
+                shared.release_buffer(&self.stats.listener, earlier.sent);
                 Pending::keep(bytes.into_boxed_slice())
             }
             Pending::Empty | Pending::Scratch(_) | Pending::Encrypted(_) | Pending::Piped(..) => {

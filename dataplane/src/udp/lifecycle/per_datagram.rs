@@ -102,7 +102,9 @@ impl Flows {
         record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
         listener_state.base.suspend(attempt.entry, now);
         if let Some(suspect) = listener_state.base.suspect(attempt, ConnectFailure::Refused) {
-            self.state.shared.suspect(suspect);
+            self.state
+                .shared
+                .suspect(listener_state.base.counters.names.namespace(), suspect);
         }
         false
     }
