@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use guideway_model::command::Part;
 use guideway_model::history::{Frontend, Unconfirmed};
-use guideway_model::serving::{ChangeEffect, route_name};
+use guideway_model::serving::{ChangeEffect, removed_frontends, route_name};
 use guideway_model::traffic::{Key, Stats, StatsQuery};
 use guideway_model::{Command, Kind, ObjectKey, Outcome, State};
 use tokio::time::timeout;
@@ -17,6 +17,7 @@ use crate::http::query::Freshness;
 use crate::http::status::Status;
 use crate::request::caller::Caller;
 use crate::rest::dry_run::{DryRun, shortened};
+use crate::rest::shares;
 
 /// How long a write waits for other nodes at each step of its prediction. It must not be held up by a node that has just failed.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,12 +31,14 @@ pub(crate) struct Prediction {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Applies a command to a copy of the state. The result is empty if the copy refuses it.
+/// Applies a command to a copy of the state. The result is empty if the copy refuses it. An error if the caller's share of the history
+/// is used up.
 pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command) -> Result<Prediction, Status> {
     if !can_stop_routes(command) {
         return Ok(Prediction::default());
     }
     let local = server.state(Freshness::Local).await?;
+    shares::check_history(server, &local, caller, command)?;
     let mut simulated = simulate(Arc::clone(&local), command.clone()).await?;
     if simulated.is_none()
         && let Ok(Ok(current)) = timeout(PEER_TIMEOUT, server.state(Freshness::Linearizable)).await
@@ -49,6 +52,11 @@ pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command)
     let mut warnings = shortened(effect.losses.clone());
     warnings.extend(run.overridden_revisions());
     effect.removed = with_traffic(server, effect.removed).await;
+    if caller.tenant().is_some() {
+        // A full list drops its oldest entries, which may be another tenant's.
+        let free = Unconfirmed::MAX_REMOVED.saturating_sub(removed_frontends(&local, local.time()).count());
+        effect.removed.truncate(free.div_ceil(2));
+    }
     if !effect.losses.is_empty() || run.ends_sessions() {
         match timeout(PEER_TIMEOUT, run.closed_sessions(server, caller)).await {
             Ok(closed) => warnings.extend(closed?),

@@ -151,3 +151,25 @@ async fn rebalances_are_shared() {
         }
     }
 }
+
+#[tokio::test]
+async fn recent_revisions_are_safe_from_a_tenant() {
+    let server = Server::start().await;
+    let [shop, bank] = [tenant(&server, "shop").await, tenant(&server, "bank").await];
+    let maps = |name: &str| format!("{NAMESPACES}/{name}/configmaps");
+    let map = |text: String| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}, "data": {"key": text}});
+    let large = |digit: usize| map(digit.to_string().repeat(1_000_000));
+    shop.post(&maps("shop"), &large(0)).await.expect(201);
+    let path = format!("{}/m", maps("shop"));
+    // Each edit adds a megabyte to a history of 8 MiB.
+    for edit in 1..=8 {
+        shop.put(&path, &large(edit)).await.expect(200);
+    }
+    let refusal = shop.put(&path, &large(9)).await.expect(429);
+    assert!(
+        refusal["details"]["retryAfterSeconds"].as_u64() > Some(3000),
+        "{refusal}"
+    );
+    bank.post(&maps("bank"), &map(String::new())).await.expect(201);
+    Client::new(server.address).put(&path, &large(9)).await.expect(200);
+}

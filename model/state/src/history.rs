@@ -92,6 +92,11 @@ pub struct History {
 }
 
 impl Revision {
+    /// Its length as JSON.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The index of an object in `changes`.
     pub fn position_of(&self, key: &ObjectKey) -> Option<usize> {
         self.changes.binary_search_by(|change| change.key.cmp(key)).ok()

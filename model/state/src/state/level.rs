@@ -1,7 +1,7 @@
 //! The cluster level: the replicated number that selects the commands, fields and `apply` behaviour in force.
 //!
 //! A released level is frozen. At that level `apply` produces exactly the state that the release produced, so that a node can
-//! go back to that release's binary until the operator finalizes the upgrade. `tests/level_6.rs` and `tests/level_7.rs` replay
+//! go back to that release's binary until the operator finalizes the upgrade. The tests `model/tests/level_*.rs` replay
 //! recorded logs to check it.
 
 use std::sync::Arc;
