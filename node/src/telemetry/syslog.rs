@@ -136,9 +136,18 @@ impl AccessLogSink for SyslogSink {
     fn send(&self, lines: &[u8]) {
         let start = self.header.at(clock::now());
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            self.queue.push(|sequence| message::format(&start, sequence, line));
+            self.queue.push(namespace_of(line).unwrap_or_default(), |sequence| {
+                message::format(&start, sequence, line)
+            });
         }
     }
+}
+
+/// The namespace of an access log line's listener, or of an audited object. JSON escapes the quotes within a value, so none can match.
+fn namespace_of(line: &[u8]) -> Option<&str> {
+    let line = std::str::from_utf8(line).ok()?;
+    let (_, rest) = (line.split_once(r#","listener":""#)).or_else(|| line.split_once(r#","namespace":""#))?;
+    rest.split(['/', '"']).next()
 }
 
 impl Drop for SyslogSink {

@@ -44,7 +44,7 @@ pub(crate) fn describe() {
     metrics::describe_gauge!(
         QUEUED,
         Unit::Count,
-        "Syslog messages not yet sent, by log; at syslog.queue, new ones are dropped"
+        "Syslog messages not yet sent, by log; at syslog.queue, the namespace with the most loses its newest"
     );
     metrics::describe_counter!(
         CONNECTION_FAILURES,

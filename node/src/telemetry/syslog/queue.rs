@@ -1,6 +1,6 @@
 //! The bounded queue between a log's writer and its syslog thread.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ const MAX_SEQUENCE: u32 = 2_147_483_647;
 /// The lock is never held during I/O.
 #[derive(Debug)]
 pub(super) struct Queue {
-    /// Messages, including those being sent. Beyond them new ones are dropped and counted.
+    /// Messages, including those being sent. Beyond them the namespace with the most loses its newest, which is counted.
     capacity: usize,
     state: Mutex<State>,
     changed: Condvar,
@@ -21,7 +21,10 @@ pub(super) struct Queue {
 
 #[derive(Debug, Default)]
 struct State {
-    messages: VecDeque<Vec<u8>>,
+    /// Each with its namespace.
+    messages: VecDeque<(String, Vec<u8>)>,
+    /// The number of those for each namespace.
+    counts: BTreeMap<String, usize>,
     /// The waiting messages and those being sent.
     unsent: usize,
     sequence: u32,
@@ -40,15 +43,18 @@ impl Queue {
     }
 
     /// Queues the message that `format` makes for the next sequence number. A dropped message uses its number up.
-    pub(super) fn push(&self, format: impl FnOnce(u32) -> Vec<u8>) {
+    pub(super) fn push(&self, namespace: &str, format: impl FnOnce(u32) -> Vec<u8>) {
         let mut state = self.lock();
         state.sequence = state.sequence % MAX_SEQUENCE + 1;
         if state.unsent >= self.capacity {
             self.metrics.lost_in_queue.increment(1);
-            return;
+            if state.evict_for(namespace).is_none() {
+                return;
+            }
         }
         let message = format(state.sequence);
-        state.messages.push_back(message);
+        state.messages.push_back((namespace.to_owned(), message));
+        *state.counts.entry(namespace.to_owned()).or_default() += 1;
         state.unsent += 1;
         self.metrics.queued.set(state.unsent as f64);
         if state.messages.len() == 1 {
@@ -66,8 +72,7 @@ impl Queue {
     /// Takes the oldest messages. They count against the capacity until [`Queue::finish`].
     pub(super) fn take(&self, most: usize) -> Vec<Vec<u8>> {
         let mut state = self.lock();
-        let count = state.messages.len().min(most);
-        state.messages.drain(..count).collect()
+        std::iter::from_fn(|| state.remove(0)).take(most).collect()
     }
 
     /// Counts taken messages as sent or lost.
@@ -128,6 +133,26 @@ impl Queue {
     }
 }
 
+impl State {
+    /// Drops the newest message of the namespace with the most, unless that is hardly more than this one has.
+    fn evict_for(&mut self, namespace: &str) -> Option<Vec<u8>> {
+        let own = self.counts.get(namespace).copied().unwrap_or(0);
+        let largest = self.counts.iter().max_by_key(|(_, count)| **count);
+        let (largest, _) = largest.filter(|(_, count)| **count > own + 1)?;
+        let message = self.remove(self.messages.iter().rposition(|(other, _)| other == largest)?)?;
+        self.unsent -= 1;
+        Some(message)
+    }
+
+    fn remove(&mut self, index: usize) -> Option<Vec<u8>> {
+        let (namespace, message) = self.messages.remove(index)?;
+        if let Some(count @ 2..) = self.counts.remove(&namespace) {
+            self.counts.insert(namespace, count - 1);
+        }
+        Some(message)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,7 +160,7 @@ mod tests {
     #[test]
     fn full_queue_drops_and_leaves_a_gap() {
         let queue = Queue::new(2, SyslogMetrics::register("test"));
-        let push = || queue.push(|sequence| sequence.to_string().into_bytes());
+        let push = || queue.push("", |sequence| sequence.to_string().into_bytes());
         (0..3).for_each(|_| push());
         assert_eq!(queue.take(9), [b"1", b"2"]);
         push();
@@ -146,10 +171,19 @@ mod tests {
     }
 
     #[test]
+    fn flood_of_one_namespace_displaces_no_other() {
+        let queue = Queue::new(3, SyslogMetrics::register("test"));
+        for namespace in ["a", "a", "a", "a", "b", "a"] {
+            queue.push(namespace, |sequence| format!("{namespace}{sequence}").into_bytes());
+        }
+        assert_eq!(queue.take(9), [b"a1", b"a2", b"b5"]);
+    }
+
+    #[test]
     fn sequence_wraps_to_one() {
         let queue = Queue::new(2, SyslogMetrics::register("test"));
         queue.lock().sequence = MAX_SEQUENCE;
-        queue.push(|sequence| sequence.to_string().into_bytes());
+        queue.push("", |sequence| sequence.to_string().into_bytes());
         assert_eq!(queue.take(1), [b"1"]);
     }
 }
