@@ -236,7 +236,7 @@ pub(crate) const DATA_MAX_AFFINITY_ENTRIES: Key = Key {
     default: Some("1000000"),
     rule: FLOWS,
     meaning: "Maximum number of client-IP affinity entries on this node, about 150 bytes each. At the limit, the \
-        entry without sessions that expires first is evicted.",
+        namespace with the most entries without sessions loses the one that expires first.",
 };
 
 pub(crate) const DATA_DRIVER: Key = Key {
