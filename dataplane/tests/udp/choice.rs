@@ -177,8 +177,8 @@ fn flow_keeps_its_only_endpoint() {
 #[test]
 fn reply_resets_error_count() {
     for driver in DRIVERS {
-        // Answers one datagram, and refuses two: it is closed while they come.
-        let flaky = ClosedPort::at();
+        // Answers one datagram, and refuses two: it is closed while they come. The reservation keeps other tests' clients off its port.
+        let flaky = UdpPort::reserve();
         let address = flaky.address();
         let other = Server::reflecting();
         let shares = [
@@ -188,7 +188,6 @@ fn reply_resets_error_count() {
         let udp_port = UdpPort::reserve();
         let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let client = client();
-        drop(flaky);
         for _ in 0..5 {
             exchange(&client, &udp_port, &UdpSocket::bind(address).expect("the port is ours"));
             for _ in 0..2 {
