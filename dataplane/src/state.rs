@@ -6,6 +6,7 @@ pub(crate) mod affinity;
 mod buffers;
 pub(crate) mod descriptors;
 pub(crate) mod desired_pins;
+mod fair_set;
 pub(crate) mod flows;
 pub(crate) mod handover;
 pub(crate) mod inspect;
@@ -13,7 +14,7 @@ pub(crate) mod limits;
 pub(crate) mod schedulers;
 mod unhealthy;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use guideway_accounting::handover::KernelForwarding;
-use guideway_accounting::{Accounting, ExternalSessions, Shares};
+use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
 use guideway_plan::health::Watched;
@@ -42,6 +43,7 @@ use crate::state::accepted::AcceptedQueue;
 use crate::state::affinity::Affinity;
 use crate::state::descriptors::{Descriptors, PER_FLOW, PER_SESSION};
 use crate::state::desired_pins::Needs;
+use crate::state::fair_set::{FairSet, IdleWarnings};
 use crate::state::flows::Udp;
 use crate::state::flows::replicas::FlowReplicas;
 use crate::state::inspect::QueryRequest;
@@ -245,71 +247,6 @@ impl Shared {
         for worker in &self.workers {
             worker.send(command());
         }
-    }
-}
-
-/// A set of which each namespace has a share.
-#[derive(Debug)]
-pub(crate) struct FairSet<T> {
-    pub(crate) members: BTreeSet<T>,
-    shares: Shares,
-}
-
-impl<T: Ord> FairSet<T> {
-    fn new(resource: &'static str, per_namespace: usize) -> FairSet<T> {
-        FairSet {
-            members: BTreeSet::new(),
-            shares: Shares::new(resource, per_namespace),
-        }
-    }
-
-    /// Whether `member` is new and within the namespace's share.
-    fn insert(&mut self, namespace: &str, member: T) -> bool {
-        !self.members.contains(&member) && self.shares.take(namespace) && self.members.insert(member)
-    }
-}
-
-/// Maximum pending suspects of one namespace. Further endpoints are probed at their usual interval.
-const SUSPECTS: usize = 256;
-
-impl Default for FairSet<Watched> {
-    fn default() -> Self {
-        FairSet::new("suspects", SUSPECTS)
-    }
-}
-
-/// The listeners already warned about for an idle timeout that closes sessions with TCP keepalive.
-#[derive(Debug)]
-pub(crate) struct IdleWarnings(Mutex<FairSet<ListenerName>>);
-
-impl Default for IdleWarnings {
-    fn default() -> IdleWarnings {
-        IdleWarnings(Mutex::new(FairSet::new("idle_warnings", IdleWarnings::MOST)))
-    }
-}
-
-impl IdleWarnings {
-    /// Beyond this many listeners of one namespace, no more warnings are logged for it.
-    const MOST: usize = 4096;
-
-    /// Logs the warning once per listener.
-    pub(crate) fn warn(&self, listener: &ListenerName, idle: Duration) {
-        if !self.is_first(listener) {
-            return;
-        }
-        let ListenerName {
-            namespace,
-            gateway,
-            listener,
-        } = listener;
-        tracing::warn!(
-            "listener {namespace}/{gateway}/{listener}: the idle timeout of {idle:?} is closing sessions whose clients send TCP keepalive probes; probes carry no data, so they do not reset it. Raise the idle timeout in the ClientTrafficPolicy or BackendTrafficPolicy above the protocol's longest idle period"
-        );
-    }
-
-    fn is_first(&self, listener: &ListenerName) -> bool {
-        let mut warned = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        warned.insert(&listener.namespace, listener.clone())
     }
 }
 
@@ -578,40 +515,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_listener_is_warned_about_once() {
-        let warnings = IdleWarnings::default();
-        let name = |listener: &str| ListenerName {
-            namespace: "default".into(),
-            gateway: "edge".into(),
-            listener: listener.into(),
-        };
-        assert!(warnings.is_first(&name("one")) && warnings.is_first(&name("two")));
-        assert!(!warnings.is_first(&name("one")) && !warnings.is_first(&name("two")));
-    }
-
-    #[test]
     fn budget_enforces_its_limit() {
         let budget = Budget::new(2);
         assert!(budget.try_take_one() && budget.try_take_one());
         assert!(!budget.try_take_one() && budget.is_spent());
         budget.release(1);
         assert!(!budget.is_spent() && budget.try_take_one());
-    }
-
-    #[test]
-    fn one_namespace_does_not_use_up_the_warnings() {
-        let warnings = IdleWarnings::default();
-        let is_first = |namespace: &str, number: usize| {
-            warnings.is_first(&ListenerName {
-                namespace: namespace.into(),
-                gateway: "edge".into(),
-                listener: number.to_string(),
-            })
-        };
-        assert_eq!(
-            (0..).find(|number| !is_first("greedy", *number)),
-            Some(IdleWarnings::MOST)
-        );
-        assert!(is_first("calm", 0));
     }
 }
