@@ -160,6 +160,9 @@ fn a_range_that_cannot_be_served_says_why() {
     wait_status(&cluster, &gateway, &format!("cannot bind {busy}"));
     wait_served(&cluster, FIRST);
     drop(squatter);
+    let mut released = gateway.clone();
+    released["metadata"]["annotations"] = json!({"guideway.dev/retry-bind": "1"});
+    cluster.api(0).apply(&released);
     cluster.api(0).wait_condition(&gateway, "Programmed", "True");
 
     expose(&cluster, "TCP", (7440, 7449), &[ip]);
