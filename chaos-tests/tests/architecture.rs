@@ -99,7 +99,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "digest node floating flow pin plan ban diagnosis health session traffic member trace",
+        "fair digest node floating flow pin plan ban diagnosis health session traffic member trace",
     ),
     (
         "model/status",
@@ -131,7 +131,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "node",
-        "admin_kubeconfig fixture parts text client config host_check data_path system telemetry rpc controllers \
+        "admin_kubeconfig fixture parts text client config host_check system data_path telemetry rpc controllers \
          lifecycle compat demo cli",
     ),
 ];

@@ -17,7 +17,6 @@ pub(crate) mod host_ports;
 pub(crate) mod key_rotation;
 pub(crate) mod leader;
 pub(crate) mod observer;
-pub(crate) mod own_addresses;
 pub(crate) mod own_sockets;
 pub(crate) mod pins;
 pub(crate) mod planner;

@@ -3,6 +3,7 @@
 mod acme;
 mod faults;
 pub(crate) mod forwarding;
+pub(crate) mod own_addresses;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -21,9 +21,9 @@ use tokio::sync::watch;
 
 use self::closing::Closer;
 use self::secrets::Secrets;
-use crate::controllers::own_addresses::Restrictions;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::data_path::DataPath;
+use crate::data_path::own_addresses::Restrictions;
 use crate::system::routing::RouteChanges;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::overdue::Overdue;

@@ -2,7 +2,7 @@
 //! is meant only for this host or for members.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_model::Plan;
@@ -11,7 +11,7 @@ use guideway_model::node::Protocol;
 use guideway_model::plan::{Entry, Listener, Pool};
 
 use crate::config::{Config, keys};
-use crate::system::egress::chosen_for;
+use crate::system::egress::is_local;
 
 /// The management sockets, each with its configuration key.
 #[derive(Clone, Debug)]
@@ -133,16 +133,6 @@ fn reaches(endpoint: SocketAddr, listen: SocketAddr) -> bool {
     let (to, at) = (endpoint.ip().to_canonical(), listen.ip().to_canonical());
     // A connection to the unspecified address goes to this host.
     to == at || to.is_unspecified() || (at.is_unspecified() && is_local(to))
-}
-
-/// Whether an address is local: it is its own route source, or it can be bound while non-local binds are disabled.
-pub(super) fn is_local(address: IpAddr) -> bool {
-    let unassigned: IpAddr = match address {
-        IpAddr::V4(_) => Ipv4Addr::new(240, 0, 0, 1).into(),
-        IpAddr::V6(_) => Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1).into(),
-    };
-    let can_bind = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
-    address.is_loopback() || chosen_for(address) == Some(address) || (can_bind(address) && !can_bind(unassigned))
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use guideway_model::{ObjectKey, State, serving};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::controllers::own_addresses::Restrictions;
 use crate::data_path::DataPath;
+use crate::data_path::own_addresses::Restrictions;
 
 /// Connections that one request opens to endpoints without a health check. Routes beyond it are judged by their traffic.
 const MAX_CONNECTS: usize = 128;

@@ -53,6 +53,16 @@ pub(crate) fn chosen_for(endpoint: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip().to_canonical())
 }
 
+/// Whether an address is local: it is its own route source, or it can be bound while non-local binds are disabled.
+pub(crate) fn is_local(address: IpAddr) -> bool {
+    let unassigned: IpAddr = match address {
+        IpAddr::V4(_) => Ipv4Addr::new(240, 0, 0, 1).into(),
+        IpAddr::V6(_) => Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1).into(),
+    };
+    let can_bind = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
+    address.is_loopback() || chosen_for(address) == Some(address) || (can_bind(address) && !can_bind(unassigned))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

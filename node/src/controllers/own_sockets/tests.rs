@@ -1,5 +1,6 @@
 //! Tests of rejecting endpoints that are management sockets.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use guideway_model::health::{Check, Exchange, Probe};

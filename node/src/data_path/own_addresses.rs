@@ -11,7 +11,7 @@ use guideway_model::health::Watched;
 use guideway_model::plan::{Entry, Route};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
 
-use crate::controllers::own_sockets;
+use crate::system::egress::is_local;
 use crate::system::routing::RoutingTable;
 
 /// The namespaces whose endpoints must not be on a node, each with whether its policies grant it loopback addresses by name.
@@ -99,7 +99,7 @@ impl OwnAddresses<'_> {
         }
         let look_up = || {
             let routed = Option::as_ref(&self.routing).and_then(|table| table.is_delivered_here(address).ok());
-            address.is_unspecified() || routed.unwrap_or_else(|| own_sockets::is_local(address))
+            address.is_unspecified() || routed.unwrap_or_else(|| is_local(address))
         };
         *self.known.borrow_mut().entry(address).or_insert_with(look_up)
     }
