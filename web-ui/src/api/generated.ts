@@ -4233,7 +4233,7 @@ export interface components {
              * @description HTTP status code of the response.
              */
             code?: number;
-            /** @description Error message sent to the client. For failed authentication, the cause, which the client is not told. */
+            /** @description Error message sent to the client; for an invalid request, only the reason and the fields. For failed authentication, the cause, which the client is not told. */
             message?: string;
         };
         /** @description An active session: a TCP connection or a UDP flow. Deleting the object closes the session. */
