@@ -802,6 +802,3 @@ impl Flow {
         has_proof || self.packets[FROM_CLIENT] > 2
     }
 }
-
-#[cfg(test)]
-mod released;

@@ -18,6 +18,8 @@ mod offsets;
 mod packets;
 mod problem;
 mod quic;
+#[cfg(test)]
+mod released;
 mod samples;
 mod session;
 mod settings;

@@ -1,4 +1,4 @@
-//! The messages that Guideway 0.3.0 added. `src/abi/released/stream.rs` describes the responses of the cases `handed-over`, `auto` and
+//! The messages that Guideway 0.3.0 added. `src/released/stream.rs` describes the responses of the cases `handed-over`, `auto` and
 //! `quic`; that of `cookie` has a connection that began with a SYN cookie. The other messages are that release's reactions.
 
 use std::net::SocketAddr;

@@ -6,7 +6,7 @@ mod stream;
 use std::mem::offset_of;
 use std::time::Duration;
 
-use super::{Flow, Record, cookie, flag, mode};
+use crate::abi::{Flow, Record, cookie, flag, mode};
 use crate::cookies;
 
 #[test]
