@@ -180,12 +180,14 @@ fn command_output(facts: &mut Inventory, node: &Member) {
             facts.insert(format!("column guideway {} #{position}: {column}", command.join(" ")));
         }
     }
-    let status = node.guideway(&["status", "-o", "json"]).expect("a report");
-    add_shape(
-        facts,
-        "output guideway status ",
-        &serde_json::from_str(&status).expect("JSON"),
-    );
+    // The report has this field only once the dead endpoint has failed its health check.
+    let status = wait::until("a traffic problem in the status report", || {
+        let report = node.guideway(&["status", "-o", "json"]).expect("a report");
+        let status: Value = serde_json::from_str(&report).expect("JSON");
+        let has_problem = items(&status["trafficProblems"]).next().is_some();
+        has_problem.then_some(status).ok_or(report)
+    });
+    add_shape(facts, "output guideway status ", &status);
 }
 
 fn routes(facts: &mut Inventory, node: &Member) {
