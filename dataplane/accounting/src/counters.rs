@@ -386,7 +386,7 @@ impl ListenerCounters {
         self.active_on_node.get_or_init(|| shares.counter(&self.names))
     }
 
-    /// What the namespace of [`Names::namespace`] holds on this node.
+    /// The resource usage of [`Names::namespace`] on this node.
     #[inline]
     pub fn namespace_usage(&self, shares: &FairShare) -> &NamespaceUsage {
         self.namespace_usage

@@ -35,7 +35,7 @@ const MAX_SERIES: usize = 16_384;
 /// A namespace with this many keys adds no endpoints, so that they cannot crowd out its routes and listeners.
 const MAX_SERIES_FOR_ENDPOINTS: usize = MAX_SERIES / 4 * 3;
 
-/// What the endpoints of all namespaces together leave to routes and listeners.
+/// Series reserved for routes and listeners; endpoints cannot take them.
 const RESERVED_SERIES: usize = 2048;
 
 /// Minimum time between two scans for keys to evict.

@@ -153,7 +153,7 @@ pub(crate) fn names(listener: &Listener) -> impl Iterator<Item = &ListenerName> 
     opaque.into_iter().chain(tls.iter().map(|tls| &tls.name))
 }
 
-/// What counts as a change of the listeners. Their routes and the other listeners of their Gateways do not.
+/// The listeners' definitions, compared to detect a change. Routes and the other listeners of their Gateways are left out.
 fn definitions(state: &State, names: &[ListenerName]) -> Value {
     let definition = |name: &ListenerName| {
         let owner = state.get(&name.owner())?;

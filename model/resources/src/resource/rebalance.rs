@@ -164,8 +164,7 @@ impl Rebalance {
     /// Maximum number of unfinished Rebalances in a namespace; a create beyond it is refused.
     pub const MAX_RUNNING_PER_NAMESPACE: usize = 4;
 
-    /// Maximum number of unfinished Rebalances; a create beyond it is refused. Each scans every node's sessions twice a second,
-    /// and occupies one of its 16 slots for peer requests.
+    /// Maximum number of unfinished Rebalances; a create beyond it is refused. Each scans every node's sessions twice a second.
     pub const MAX_RUNNING: usize = 8;
 
     /// Maximum number of endpoints, because every report lists them. A Rebalance of a larger route stops.
