@@ -10,14 +10,15 @@ use guideway_model::meta::{LabelSelector, LabelSelectorRequirement};
 use guideway_model::mirror::{MIRRORED_KINDS, mirrored_from};
 use guideway_model::resource::{EndpointSlice, KubernetesEndpoints, KubernetesSource, Listener};
 use guideway_model::state::CONTROLLER_NAME;
-use guideway_model::{Kind, Object, ObjectKey, State};
+use guideway_model::{Kind, Object, ObjectKey, State, fair};
 
 use crate::cache::{Cache, Watch};
 use crate::node_ports::{self, Node};
 use crate::reclaim;
 use crate::remote::{Links, Remote, object_key};
 
-/// Most Secrets and ConfigMaps of one source, since each has a watch. Further ones are rejected with `TooManyReferences`.
+/// Most Secrets and ConfigMaps of one source, since each has a watch. Namespaces get equal shares, and further objects
+/// are rejected with `TooManyReferences`.
 const NAMED_WATCHES: usize = 1024;
 
 /// Why an object is not mirrored.
@@ -55,6 +56,8 @@ struct Selector<'a> {
     is_refused: &'a dyn Fn(&ObjectKey) -> bool,
     /// References that have not been followed yet: from, to.
     needs: Vec<(ObjectKey, ObjectKey)>,
+    /// The Secrets and ConfigMaps that selected objects refer to.
+    named: BTreeSet<ObjectKey>,
     selection: Selection,
 }
 
@@ -84,6 +87,7 @@ pub(crate) fn select(
         stand_ins: &stand_ins,
         is_refused,
         needs: Vec::new(),
+        named: BTreeSet::new(),
         selection: Selection::default(),
     };
     selector.add_roots();
@@ -97,6 +101,7 @@ pub(crate) fn select(
         KubernetesEndpoints::Pod => selector.add_attached(&[Kind::EndpointSlice]),
         KubernetesEndpoints::NodePort => selector.add_node_ports(),
     }
+    selector.add_named();
     let mut selection = selector.selection;
     let obsolete = stored.keys().filter(|key| !selection.objects.contains_key(*key));
     selection.obsolete = obsolete.cloned().collect();
@@ -226,16 +231,27 @@ impl<'a> Selector<'a> {
     }
 
     fn add_referent(&mut self, key: &ObjectKey) {
-        if key.kind != Kind::Service && !self.selection.watched.contains(key) {
-            if self.selection.watched.len() >= NAMED_WATCHES {
+        if key.kind == Kind::Service {
+            self.add(key);
+        } else {
+            self.named.insert(key.clone());
+        }
+    }
+
+    /// Adds the Secrets and ConfigMaps, which refer to nothing. Within a namespace, those that are stored come first.
+    fn add_named(&mut self) {
+        let mut named = Vec::from_iter(std::mem::take(&mut self.named));
+        named.sort_by_key(|key| !self.stored.contains_key(key));
+        for key in fair::interleave(named, |key| key.namespace.clone()) {
+            if self.selection.watched.len() < NAMED_WATCHES {
+                self.add(&key);
+                self.selection.watched.insert(key);
+            } else {
                 let message = format!("a source mirrors at most {NAMED_WATCHES} Secrets and ConfigMaps");
                 let reason = "TooManyReferences";
-                self.insert(key, Desired::Reject(Problem { reason, message }));
-                return;
+                self.insert(&key, Desired::Reject(Problem { reason, message }));
             }
-            self.selection.watched.insert(key.clone());
         }
-        self.add(key);
     }
 
     fn add(&mut self, key: &ObjectKey) {
@@ -386,4 +402,56 @@ impl<'a> Selector<'a> {
 fn route_selectors(listeners: &mut [Listener]) -> impl Iterator<Item = &mut LabelSelector> {
     let listeners = listeners.iter_mut();
     listeners.filter_map(|listener| listener.allowed_routes.namespaces.selector.as_mut())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cache::{Event, Item};
+
+    fn gateway(namespace: &str, number: usize) -> Value {
+        let listeners = (0..50).map(|index| {
+            let tls = json!({"mode": "Terminate", "certificateRefs": [{"name": format!("s-{number}-{index}")}]});
+            json!({"name": format!("l{index}"), "protocol": "TLS", "port": 1000 + index, "tls": tls})
+        });
+        json!({
+            "metadata": {"name": format!("g{number}"), "namespace": namespace},
+            "spec": {"gatewayClassName": "ours", "listeners": Vec::from_iter(listeners)},
+        })
+    }
+
+    #[test]
+    fn namespaces_share_the_watches_of_secrets() {
+        let mut source = KubernetesSource::default();
+        source.metadata.name = "source".to_owned();
+        let mut cache = Cache::default();
+        let mut list = |kind, objects: Vec<Value>| {
+            let read = |json| Item::Object(Box::new(Remote::read(&source, kind, "v1", json)));
+            cache.add_watch(Watch::All(kind));
+            cache.update(
+                &Watch::All(kind),
+                Event::Listed(objects.into_iter().map(read).collect()),
+            );
+        };
+        let class = json!({"metadata": {"name": "ours"}, "spec": {"controllerName": CONTROLLER_NAME}});
+        list(Kind::GatewayClass, vec![class]);
+        // Whether its name sorts first or last, a large namespace must not displace the small one.
+        let large = (0..25).flat_map(|number| [gateway("a", number), gateway("z", number)]);
+        list(Kind::Gateway, large.chain([gateway("m", 0)]).collect());
+
+        let selection = select(&source, &cache, &State::default(), &|_| false);
+        let watched = |namespace: &str| {
+            selection
+                .watched
+                .iter()
+                .filter(|key| key.namespace == namespace)
+                .count()
+        };
+        assert_eq!(["a", "m", "z"].map(watched), [487, 50, 487]);
+        let is_over =
+            |desired: &&Desired| matches!(desired, Desired::Reject(problem) if problem.reason == "TooManyReferences");
+        assert_eq!(selection.objects.values().filter(is_over).count(), 2550 - NAMED_WATCHES);
+    }
 }
