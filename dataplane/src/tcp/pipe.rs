@@ -1,8 +1,12 @@
-//! Splice pipes: leased while bytes are in them, kept ready between leases, bounded over all workers.
+//! Splice pipes: leased while bytes are in them, kept ready between leases, bounded over all workers and divided between
+//! namespaces.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use guideway_accounting::{ListenerCounters, Shares};
+use guideway_plan::fair;
 use rustix::pipe::PipeFlags;
 
 use crate::core::time::Micros;
@@ -39,8 +43,23 @@ impl Pipes {
         }
     }
 
-    /// An empty pipe; `None` when all are in use or the kernel allows no more.
-    pub(super) fn lease(&mut self, now: Micros) -> Option<Pipe> {
+    /// An empty pipe; `None` when all are in use, the listener's namespace has its share, or the kernel allows no more.
+    pub(super) fn lease(&mut self, listener: &ListenerCounters, now: Micros) -> Option<Pipe> {
+        let shared = &self.shared;
+        let held = leased_pipes(shared, listener).load(Ordering::Relaxed);
+        if held > 0 && shared.guards.fair_share.namespaces() > 1 {
+            let free = shared.pipes.limit().saturating_sub(shared.pipes.used()) + self.pooled.len();
+            if !fair::admits(held, free) {
+                Shares::count_exceeded("pipes", listener.names.namespace());
+                return None;
+            }
+        }
+        let pipe = self.take(now)?;
+        leased_pipes(&self.shared, listener).fetch_add(1, Ordering::Relaxed);
+        Some(pipe)
+    }
+
+    fn take(&mut self, now: Micros) -> Option<Pipe> {
         if let Some(pipe) = self.pooled.pop() {
             return Some(pipe);
         }
@@ -59,11 +78,12 @@ impl Pipes {
     }
 
     /// Takes back an empty pipe.
-    pub(super) fn give_back(&mut self, pipe: Pipe) {
+    pub(super) fn give_back(&mut self, listener: &ListenerCounters, pipe: Pipe) {
         if self.pooled.len() < MAX_POOLED {
+            leased_pipes(&self.shared, listener).fetch_sub(1, Ordering::Relaxed);
             self.pooled.push(pipe);
         } else {
-            self.discard(pipe);
+            self.discard(listener, pipe);
         }
     }
 
@@ -73,10 +93,21 @@ impl Pipes {
     }
 
     /// Closes a pipe that may hold bytes.
-    pub(super) fn discard(&mut self, pipe: Pipe) {
+    pub(super) fn discard(&mut self, listener: &ListenerCounters, pipe: Pipe) {
         drop(pipe);
         self.shared.pipes.release(1);
+        leased_pipes(&self.shared, listener).fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+/// Counts a leased pipe that the previous process has handed over, beyond the budget if need be.
+pub(super) fn adopt(shared: &Shared, listener: &ListenerCounters) {
+    shared.pipes.take(1);
+    leased_pipes(shared, listener).fetch_add(1, Ordering::Relaxed);
+}
+
+fn leased_pipes<'a>(shared: &Shared, listener: &'a ListenerCounters) -> &'a AtomicUsize {
+    &listener.namespace_usage(&shared.guards.fair_share).pipes
 }
 
 fn create() -> Result<Pipe, rustix::io::Errno> {

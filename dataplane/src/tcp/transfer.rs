@@ -134,8 +134,12 @@ impl Transfer {
         if !port.ready.any(Ready::READABLE) {
             return None;
         }
-        let Some(pipe) = self.pipes.lease(now) else {
+        let Some(pipe) = self.pipes.lease(&record.stats.listener, now) else {
             return Some(Event::Unspliced { from });
+        };
+        let Some(port) = record.port(from) else {
+            self.pipes.give_back(&record.stats.listener, pipe);
+            return None;
         };
         let filled = retry(|| rustix::pipe::splice(&port.socket, None, &pipe.write, None, PIPE_BYTES, SPLICE));
         match filled.map(|bytes| NonZeroU32::new(u32::try_from(bytes).unwrap_or(0))) {
@@ -148,20 +152,20 @@ impl Transfer {
             }
             // EOF, a reset or urgent data.
             Ok(None) => {
-                self.pipes.give_back(pipe);
+                self.pipes.give_back(&record.stats.listener, pipe);
                 Some(Event::Unspliced { from })
             }
             Err(Errno::AGAIN) => {
                 port.ready.clear(Ready::READABLE);
-                self.pipes.give_back(pipe);
+                self.pipes.give_back(&record.stats.listener, pipe);
                 None
             }
             Err(Errno::INVAL) => {
-                self.pipes.give_back(pipe);
+                self.pipes.give_back(&record.stats.listener, pipe);
                 Some(Event::Unspliced { from })
             }
             Err(_) => {
-                self.pipes.give_back(pipe);
+                self.pipes.give_back(&record.stats.listener, pipe);
                 Some(Event::Reset { side: from })
             }
         }
@@ -187,13 +191,13 @@ impl Transfer {
                 Ok(bytes) => match NonZeroU32::new(left.get().saturating_sub(u32::try_from(bytes).unwrap_or(0))) {
                     Some(rest) => left = rest,
                     None => {
-                        self.pipes.give_back(pipe);
+                        self.pipes.give_back(&record.stats.listener, pipe);
                         return Some(Event::Drained { to });
                     }
                 },
                 Err(Errno::AGAIN) => port.ready.clear(Ready::WRITABLE),
                 Err(_) => {
-                    self.pipes.discard(pipe);
+                    self.pipes.discard(&record.stats.listener, pipe);
                     return Some(Event::Reset { side: to });
                 }
             }
@@ -206,7 +210,7 @@ impl Transfer {
             Pending::Empty | Pending::Scratch(_) => {}
             Pending::Buffered(buffered) => self.shared.release_buffer(listener, buffered.bytes.len()),
             Pending::Encrypted(length) => self.shared.release_buffer(listener, length),
-            Pending::Piped(pipe, _) => self.pipes.discard(pipe),
+            Pending::Piped(pipe, _) => self.pipes.discard(listener, pipe),
         }
     }
 

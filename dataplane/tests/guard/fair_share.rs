@@ -1,5 +1,5 @@
-//! One listener or namespace does not take all of a node's sessions or buffers. The data plane is given loops here, which
-//! a node breaks before they get so far unless they pass through something that it cannot see.
+//! One listener or namespace does not take all of a node's sessions, buffers or pipes. The data plane is given loops here,
+//! which a node breaks before they get so far unless they pass through something that it cannot see.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,6 +10,7 @@ use guideway_plan::plan::{Listener, ListenerService, TlsHandling};
 
 use crate::bed::datagrams::{UdpPort, client};
 use crate::bed::endpoint::Endpoint;
+use crate::bed::recorder::recorded;
 use crate::bed::tls::{self, Authority, VERSIONS};
 use crate::bed::{DRIVERS, End, Port, TestBed, config, dial, eventually, plans, read_exactly, read_to_end};
 
@@ -150,5 +151,40 @@ fn stalled_namespace_does_not_get_the_long_hellos_of_another_refused() {
         assert_eq!(read_exactly(&send(&ports[1], &hello), hello.len()), hello);
         calm.write_all(rest).expect("write");
         assert_eq!(read_exactly(&calm, hello.len()), hello);
+    }
+}
+
+#[test]
+fn stalled_namespace_leaves_a_pipe_for_another() {
+    let flood = Endpoint::serve(|mut stream| {
+        let chunk = vec![7; 1 << 20];
+        while stream.write_all(&chunk).is_ok() {}
+    });
+    recorded();
+    for (number, driver) in DRIVERS.into_iter().enumerate() {
+        let tenants = ["first", "second"].map(|name| (format!("pipes-{name}-{number}"), Port::reserve()));
+        let listeners = tenants.each_ref().map(|(namespace, port)| {
+            in_namespace(namespace, plans::listener(port.loopback_key(), Some(&[flood.share()])))
+        });
+        let bed = TestBed::start(Config {
+            max_pipes: 6,
+            threads: std::num::NonZeroUsize::MIN,
+            ..config(driver)
+        });
+        bed.activate(plans::plan(1, &listeners));
+        bed.wait_bound();
+        let mut stalled = Vec::new();
+        // Only a namespace that holds a pipe is counted as exceeding its share.
+        for (namespace, port) in &tenants {
+            eventually("the namespace has its share of the pipes", || {
+                let client = dial(port.address());
+                read_exactly(&client, 8 << 20);
+                stalled.push(client);
+                let metrics = recorded().values("");
+                let is_wanted = |name: &String| name.contains("resource=pipes") && name.contains(namespace);
+                let found = metrics.keys().any(is_wanted);
+                found.then_some(()).ok_or_else(|| format!("{} sessions", stalled.len()))
+            });
+        }
     }
 }

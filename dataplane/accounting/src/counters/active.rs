@@ -23,7 +23,7 @@ pub struct FairShare {
     namespaces: AtomicUsize,
 }
 
-/// What one namespace holds on this node.
+/// The resource usage of one namespace on this node.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct NamespaceUsage {
@@ -33,6 +33,8 @@ pub struct NamespaceUsage {
     pub flows: AtomicI64,
     /// Bytes in relay buffers.
     pub buffered_bytes: AtomicUsize,
+    /// Leased splice pipes.
+    pub pipes: AtomicUsize,
 }
 
 impl FairShare {

@@ -320,7 +320,7 @@ impl Record {
                 self.machine.on(Event::Sent { to: from.other() });
                 self.machine.on(Event::Filled { from, bulk: true });
                 if let (Some(read), Some(write)) = (incoming.take(read), incoming.take(write)) {
-                    shared.pipes.take(1);
+                    crate::tcp::pipe::adopt(shared, &self.stats.listener);
                     self.pending[from.index()] = Pending::Piped(Pipe { read, write }, bytes);
                 }
             }
