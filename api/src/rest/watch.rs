@@ -63,7 +63,7 @@ pub(crate) async fn watch(
                 Freshness::Linearizable | Freshness::Local => state.revision(),
             };
             // An expired start version is an HTTP error instead of a watch event.
-            if let Err(expired) = state.changes_since(position).map(drop) {
+            if let Err(expired) = state.changes_since_in(position, target.namespace.as_deref()).map(drop) {
                 return Err(event::expired(expired));
             }
             (Phase::Changes, position)
@@ -212,7 +212,7 @@ impl Watcher {
         if state.revision() <= self.position {
             return lines;
         }
-        let changes = match state.changes_since(self.position) {
+        let changes = match state.changes_since_in(self.position, self.namespace.as_deref()) {
             Ok(changes) => changes,
             Err(expired) => return self.end_with(&event::expired(expired)),
         };

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use guideway_plan::fair::Reserve;
 use guideway_plan::session::SessionRow;
 use metrics::Counter;
 
@@ -57,6 +58,8 @@ struct Ring {
     events: VecDeque<SessionEvent>,
     /// The sequence number of the oldest event.
     first: u64,
+    /// So that a burst in one namespace does not end the watches of another.
+    displaced: Reserve<Arc<SessionEvent>>,
 }
 
 impl Watch {
@@ -80,8 +83,11 @@ impl Watch {
 
 impl Ring {
     fn push(&mut self, event: SessionEvent) {
-        if self.events.len() == CAPACITY {
-            self.events.pop_front();
+        if self.events.len() == CAPACITY
+            && let Some(oldest) = self.events.pop_front().map(Arc::new)
+        {
+            let (SessionEvent::Opened(row) | SessionEvent::Closed(row, _)) = &*oldest;
+            (self.displaced).push(row.namespace(), self.first, 0, Arc::clone(&oldest));
             self.first += 1;
         }
         self.events.push_back(event);
@@ -100,11 +106,24 @@ impl Ring {
         Watched { events, missed, next }
     }
 
+    fn numbered(&self, from: u64, max: usize, namespace: Option<&str>) -> Option<(Vec<(u64, SessionEvent)>, u64)> {
+        let mut events = Vec::new();
+        if from < self.first {
+            let displaced = self.displaced.since(namespace?, from)?;
+            events.extend(displaced.map(|(number, event)| (number, SessionEvent::clone(event))));
+        }
+        let from = from.max(self.first);
+        let watched = self.since(from, max);
+        events.extend((from..).zip(watched.events));
+        Some((events, watched.next))
+    }
+
     /// Discards the buffer when the last watcher leaves. Skips a sequence number, so that a resuming watcher sees the
     /// gap.
     fn reset(&mut self) {
         self.first = self.end() + 1;
         self.events = VecDeque::new();
+        self.displaced = Reserve::starting_at(self.first);
     }
 }
 
@@ -145,6 +164,17 @@ impl SessionWatch {
         let watched = self.watch.ring().since(from, max);
         self.missed.increment(watched.missed);
         watched
+    }
+
+    /// As [`SessionWatch::since`], with each event's number and the number to read from next. Returns `None` if an event is lost: one of
+    /// `namespace`, or any without a namespace. The namespace's displaced events do not count toward `max`.
+    pub fn numbered(&self, from: u64, max: usize, namespace: Option<&str>) -> Option<(Vec<(u64, SessionEvent)>, u64)> {
+        let ring = self.watch.ring();
+        let events = ring.numbered(from, max, namespace);
+        if events.is_none() {
+            self.missed.increment(ring.first - from);
+        }
+        events
     }
 }
 
@@ -216,6 +246,19 @@ mod tests {
         assert_eq!((seen.events.len(), seen.missed), (CAPACITY, 7));
         assert_eq!(seen.events.first(), Some(&event(12)));
         assert_eq!(ring.since(seen.next, 1).events, Vec::new());
+    }
+
+    #[test]
+    fn a_burst_in_another_namespace_loses_no_event() {
+        let (mut ring, mut calm) = (Ring::default(), event(0));
+        let (SessionEvent::Opened(row) | SessionEvent::Closed(row, _)) = &mut calm;
+        row.route = "calm/db".into();
+        ring.push(calm.clone());
+        (0..).take(2 * CAPACITY).for_each(|number| ring.push(event(number)));
+        assert_eq!(ring.numbered(0, 0, Some("calm")), Some((vec![(0, calm)], ring.first)));
+        assert_eq!([Some(""), None].map(|other| ring.numbered(0, 1, other)), [None, None]);
+        ring.reset();
+        assert_eq!(ring.numbered(0, 0, Some("calm")), None);
     }
 
     #[test]

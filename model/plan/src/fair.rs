@@ -3,7 +3,11 @@
 //! A list that is cut to a limit is ordered with [`interleave`] first, a table that refuses new entries asks [`admits`], and one that evicts
 //! takes from the namespace with the most entries.
 
+mod reserve;
+
 use std::collections::BTreeMap;
+
+pub use self::reserve::Reserve;
 
 /// How many times the free capacity one namespace may hold.
 const ALPHA: usize = 4;

@@ -215,6 +215,18 @@ impl State {
         self.changes.since(revision)
     }
 
+    /// As [`State::changes_since`], but only the changes of `namespace` need to be complete. Others may be among them.
+    ///
+    /// # Errors
+    /// A change in the namespace after `revision` is no longer kept.
+    pub fn changes_since_in<'a>(
+        &'a self,
+        revision: u64,
+        namespace: Option<&str>,
+    ) -> Result<impl Iterator<Item = &'a Change> + use<'a>, ChangesExpired> {
+        self.changes.since_in(revision, namespace)
+    }
+
     /// All members, by ID.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
         self.nodes.iter().map(|(id, record)| (*id, record))

@@ -44,13 +44,11 @@ impl EventBuffer {
             // The cursor was never issued.
             return SessionEvents::Lost;
         }
-        let watched = watch.since(from, MAX_EVENTS);
-        drop(lease);
-        if watched.missed > 0 {
+        let Some((numbered, next)) = watch.numbered(from, MAX_EVENTS, query.filter.namespace()) else {
             return SessionEvents::Lost;
-        }
-        let numbered = (from..).zip(watched.events);
-        let events = numbered.filter_map(|(number, event)| {
+        };
+        drop(lease);
+        let events = numbered.into_iter().filter_map(|(number, event)| {
             let (row, closed) = match event {
                 WorkerEvent::Opened(row) => (row, None),
                 WorkerEvent::Closed(row, reason) => (row, Some(reason.word().to_owned())),
@@ -62,8 +60,8 @@ impl EventBuffer {
         });
         SessionEvents::Told {
             events: events.collect(),
-            next: watched.next,
-            more: watched.next < end,
+            next,
+            more: next < end,
         }
     }
 

@@ -54,7 +54,7 @@ fn earlier_versions(
     if state.revision() <= version {
         return Ok(earlier);
     }
-    for change in state.changes_since(version)? {
+    for change in state.changes_since_in(version, namespace)? {
         if change.object.kind() != kind {
             continue;
         }

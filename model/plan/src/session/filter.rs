@@ -103,6 +103,14 @@ impl SessionFilter {
         self
     }
 
+    /// The one namespace whose sessions can match.
+    pub fn namespace(&self) -> Option<&str> {
+        self.tests.iter().find_map(|test| match &test.field {
+            Field::Namespace(namespace) if !test.negated => Some(namespace.as_str()),
+            _ => None,
+        })
+    }
+
     /// Only sessions on this node.
     #[must_use]
     pub fn on_node(mut self, node: NodeId) -> SessionFilter {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use guideway_plan::fair::Reserve;
 use guideway_resources::object::Object;
 use imbl::Vector;
 use serde::Serialize;
@@ -54,6 +55,8 @@ pub(super) struct ChangeRing {
     bytes: usize,
     /// Revision right before the oldest kept change.
     floor: u64,
+    /// So that a burst in one namespace does not end the watches of another.
+    displaced: Reserve<Change>,
 }
 
 /// A change and its size.
@@ -68,6 +71,7 @@ impl ChangeRing {
     pub(super) fn starting_after(revision: u64) -> ChangeRing {
         ChangeRing {
             floor: revision,
+            displaced: Reserve::starting_at(revision + 1),
             ..ChangeRing::default()
         }
     }
@@ -84,7 +88,19 @@ impl ChangeRing {
             };
             self.bytes -= dropped.bytes;
             self.floor = dropped.change.revision;
+            let namespace = dropped.change.object.meta().namespace.clone();
+            (self.displaced).push(&namespace, self.floor, dropped.bytes, dropped.change);
         }
+    }
+
+    pub(super) fn since_in<'a>(
+        &'a self,
+        revision: u64,
+        namespace: Option<&str>,
+    ) -> Result<impl Iterator<Item = &'a Change> + use<'a>, ChangesExpired> {
+        let displaced = namespace.and_then(|namespace| self.displaced.since(namespace, revision.saturating_add(1)));
+        let kept = self.since(displaced.as_ref().map_or(revision, |_| revision.max(self.floor)))?;
+        Ok(displaced.into_iter().flatten().map(|(_, change)| change).chain(kept))
     }
 
     pub(super) fn since(&self, revision: u64) -> Result<impl Iterator<Item = &Change>, ChangesExpired> {
@@ -155,6 +171,18 @@ mod tests {
         assert_eq!(revisions(&ring, 10), [0; 0]);
         assert_eq!(revisions(&ring, 99), [0; 0]);
         assert_eq!(ring.since(6).err(), Some(ChangesExpired { asked: 6, oldest: 7 }));
+    }
+
+    #[test]
+    fn a_burst_in_another_namespace_expires_no_watch() {
+        let mut ring = ChangeRing::default();
+        for revision in 1..=2 * State::CHANGES_KEPT as u64 {
+            let mut change = change(revision);
+            change.object.meta_mut().namespace = if revision == 3 { "calm" } else { "busy" }.to_owned();
+            ring.push(change);
+        }
+        let first = |namespace| Some(ring.since_in(1, namespace).ok()?.next()?.revision);
+        assert_eq!([Some("calm"), Some("busy"), None].map(first), [Some(3), None, None]);
     }
 
     #[test]
