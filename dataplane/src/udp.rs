@@ -523,7 +523,7 @@ impl Flows {
     /// Resends this round's refused datagrams to the next endpoints.
     fn send_retries(&mut self, ring: &mut Option<Reactor>) {
         for retry in self.state.retries.take_pending() {
-            let saved = self.state.retries.datagrams(&retry, self.state.clock.now());
+            let saved = retry.datagrams(self.state.clock.now());
             if let Some(listener) = self.state.listeners.get(retry.listener).filter(|_| saved.is_empty()) {
                 // The saved datagram was overwritten. One ICMP error means one loss.
                 self.state

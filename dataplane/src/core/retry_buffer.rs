@@ -17,7 +17,7 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(4);
 /// Each entry starts with its length, its send time and the position of the flow's previous entry.
 const HEADER: usize = size_of::<u16>() + size_of::<u64>() + size_of::<usize>();
 
-/// The datagrams of one worker's flows.
+/// The datagrams of one namespace's flows on one worker.
 #[derive(Debug, Default)]
 pub struct Unanswered {
     /// Allocated on first use.

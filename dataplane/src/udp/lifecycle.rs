@@ -17,6 +17,7 @@ use crate::core::close_reason::CloseReason;
 use crate::core::desired_pins::PROVEN;
 use crate::core::drops::DropReason;
 use crate::core::flow::{Choice, Event, Flow, Step};
+use crate::core::idle_entries::NamespaceId;
 use crate::core::retry_buffer::Last;
 use crate::core::selection::{self, Attempt, ConnectFailure, TryLimits};
 use crate::core::session::Side;
@@ -227,7 +228,7 @@ impl Flows {
         });
         let queue = self.state.shared.udp.handover_queues.get(worker_index);
         if let (Some(handed), Some(queue)) = (handed, queue)
-            && queue.push(handed)
+            && queue.push(NamespaceId::of(listener_state.base.counters.names.namespace()), handed)
         {
             self.state.shared.workers[worker_index].wake();
             self.state.stats.handed_over(listener_state, datagrams);

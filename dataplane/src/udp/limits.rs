@@ -84,6 +84,7 @@ impl Record {
             (_, Some(guard)) => self.guard = FlowGuard::renewed(self.guard.take(), guard, client, shared, now),
             (_, None) => self.guard = None,
         }
+        self.pass_retry_buffer_to(listener_state);
         self.listener_state = Rc::clone(listener_state);
         true
     }

@@ -1,5 +1,6 @@
 //! UDP listener sockets.
 
+use std::cell::OnceCell;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -16,6 +17,7 @@ use crate::listener::ListenerState;
 use crate::state::Shared;
 use crate::state::flows::counts::{FlowCounts, Limits};
 use crate::udp::quic::port::QuicPort;
+use crate::udp::retry::RetryBuffer;
 use crate::udp::send_queue::SendQueue;
 
 /// A socket that clients send datagrams to, and that replies leave from.
@@ -90,6 +92,7 @@ pub(super) struct UdpListenerState {
     pub(super) datagrams: Rc<DatagramCounters>,
     pub(super) flow_counts: Arc<FlowCounts>,
     pub(super) limits: Limits,
+    pub(super) retry_buffer: OnceCell<RetryBuffer>,
 }
 
 impl UdpListenerState {
@@ -136,6 +139,7 @@ impl UdpListenerState {
             flow_counts: shared.udp.registry.flow_counts(counted_as),
             base,
             limits,
+            retry_buffer: OnceCell::new(),
         })
     }
 

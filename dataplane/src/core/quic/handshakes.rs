@@ -1,9 +1,9 @@
 //! Holds the first datagrams of new connections until their ClientHello is complete.
 //!
-//! Source addresses are unverified, so memory and time are bounded. The oldest handshake is evicted first: a real
-//! client's datagrams arrive back to back, so a flood would have to fill the whole buffer between two of them.
+//! Source addresses are unverified, so memory and time are bounded. The namespace with the most bytes loses
+//! its oldest first: a real client's datagrams arrive back to back, so a flood would have to fill the whole buffer between two of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::header::{ConnectionId, LongHeader, MIN_INITIAL_BYTES, PacketType};
@@ -11,6 +11,7 @@ use super::initial::{CryptoStream, InitialError, crypto_frames};
 use crate::core::client_hello::Hello;
 use crate::core::drops::DropReason;
 use crate::core::flow_id::FlowId;
+use crate::core::idle_entries::NamespaceId;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 
@@ -22,6 +23,8 @@ type HandshakeId = (FlowId, ConnectionId);
 pub struct Handshakes {
     pending: BTreeMap<HandshakeId, Pending>,
     by_age: BTreeMap<u64, HandshakeId>,
+    /// The bytes and serials of each namespace.
+    by_namespace: BTreeMap<NamespaceId, (usize, BTreeSet<u64>)>,
     next_serial: u64,
     bytes: usize,
 }
@@ -29,6 +32,7 @@ pub struct Handshakes {
 #[derive(Debug)]
 struct Pending {
     serial: u64,
+    namespace: NamespaceId,
     listener: Key,
     deadline: Micros,
     stream: CryptoStream,
@@ -80,6 +84,18 @@ impl Handshakes {
         datagram: &[u8],
         now: Micros,
     ) -> Progress {
+        self.push_in((NamespaceId::default(), listener), id, header, datagram, now)
+    }
+
+    /// As [`Handshakes::push`], charged to the namespace of the listener.
+    pub(crate) fn push_in(
+        &mut self,
+        (namespace, listener): (NamespaceId, Key),
+        id: FlowId,
+        header: &LongHeader<'_>,
+        datagram: &[u8],
+        now: Micros,
+    ) -> Progress {
         let Some(destination) = ConnectionId::new(header.destination) else {
             return Progress::Dropped(DropReason::MalformedPacket, 1);
         };
@@ -104,6 +120,7 @@ impl Handshakes {
             self.next_serial += 1;
             Pending {
                 serial: self.next_serial,
+                namespace,
                 listener,
                 deadline: now.after(Handshakes::TIMEOUT),
                 stream: CryptoStream::default(),
@@ -135,14 +152,15 @@ impl Handshakes {
     /// Removes the oldest handshake if it has timed out or memory is exceeded. Call it until it returns `None`, after
     /// each [`Handshakes::push`] and at [`Handshakes::next_deadline`].
     pub fn take_abandoned(&mut self, now: Micros) -> Option<Abandoned> {
-        let reason = if self.next_deadline()? <= now {
-            DropReason::HelloTimeout
+        let (serial, reason) = if self.next_deadline()? <= now {
+            (self.by_age.first_key_value()?.0, DropReason::HelloTimeout)
         } else if self.bytes > Handshakes::MAX_BYTES {
-            DropReason::HelloBufferFull
+            let (_, serials) = self.by_namespace.values().max_by_key(|(bytes, _)| *bytes)?;
+            (serials.first()?, DropReason::HelloBufferFull)
         } else {
             return None;
         };
-        let id = *self.by_age.first_key_value()?.1;
+        let id = *self.by_age.get(serial)?;
         let pending = self.remove(&id)?;
         Some(Abandoned {
             listener: pending.listener,
@@ -165,6 +183,9 @@ impl Handshakes {
 
     fn insert(&mut self, id: HandshakeId, pending: Pending) {
         self.bytes += pending.bytes();
+        let (bytes, serials) = self.by_namespace.entry(pending.namespace).or_default();
+        *bytes += pending.bytes();
+        serials.insert(pending.serial);
         self.by_age.insert(pending.serial, id);
         self.pending.insert(id, pending);
     }
@@ -173,6 +194,12 @@ impl Handshakes {
         let pending = self.pending.remove(id)?;
         self.by_age.remove(&pending.serial);
         self.bytes -= pending.bytes();
+        let (bytes, serials) = self.by_namespace.get_mut(&pending.namespace)?;
+        *bytes -= pending.bytes();
+        serials.remove(&pending.serial);
+        if serials.is_empty() {
+            self.by_namespace.remove(&pending.namespace);
+        }
         Some(pending)
     }
 }

@@ -146,7 +146,11 @@ fn early_data_cannot_crowd_out_the_hello() {
 fn oldest_handshakes_are_evicted_and_the_rest_time_out() {
     let (mut handshakes, datagrams) = (Handshakes::default(), captured("aioquic-four-datagrams"));
     let mut evicted = Vec::new();
-    for port in 1..=1200 {
+    // The oldest of all, but of another namespace.
+    let calm = (crate::core::idle_entries::NamespaceId::of("calm"), LISTENER);
+    let id = FlowId::new(([192, 0, 2, 7], 7).into(), ([192, 0, 2, 8], 443).into());
+    handshakes.push_in(calm, id, &long(&datagrams[3]), &datagrams[3], Micros(0));
+    for port in 1..1200 {
         push(&mut handshakes, port, &datagrams[3]);
         evicted.extend(std::iter::from_fn(|| handshakes.take_abandoned(Micros(0))));
         assert!(handshakes.bytes() <= Handshakes::MAX_BYTES);
@@ -155,6 +159,7 @@ fn oldest_handshakes_are_evicted_and_the_rest_time_out() {
         (evicted[0].id.client().port(), evicted[0].reason),
         (1, DropReason::HelloBufferFull)
     );
+    assert!(evicted.iter().all(|abandoned| abandoned.id != id));
     let deadline = handshakes.next_deadline().expect("handshakes are left");
     let expired = std::iter::from_fn(|| handshakes.take_abandoned(deadline));
     let expired = expired.filter(|abandoned| abandoned.reason == DropReason::HelloTimeout);

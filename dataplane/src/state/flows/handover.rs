@@ -1,14 +1,16 @@
 //! Queues that pass datagrams to the worker that owns their flow.
 
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Mutex, PoisonError};
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use guideway_plan::fair;
 use guideway_plan::node::SocketKey;
 
 use crate::core::flow_id::FlowId;
+use crate::core::idle_entries::NamespaceId;
 
-/// Queue entries per worker, each up to 64 KiB. Beyond this, datagrams are dropped and counted.
-const DEPTH: usize = 256;
+/// Queue entries per worker, each up to 64 KiB. One namespace can take four fifths; its further datagrams are dropped and counted.
+const DEPTH: usize = 320;
 
 /// One datagram or GRO batch.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,29 +26,31 @@ pub(crate) struct Handed {
 
 /// One worker's inbound FIFO queue.
 #[derive(Debug)]
-pub(crate) struct HandoverQueue {
-    sender: SyncSender<Handed>,
-    receiver: Mutex<Receiver<Handed>>,
-}
+pub(crate) struct HandoverQueue(Mutex<VecDeque<(NamespaceId, Handed)>>);
 
 impl HandoverQueue {
     pub(crate) fn new() -> HandoverQueue {
-        let (sender, receiver) = sync_channel(DEPTH);
-        HandoverQueue {
-            sender,
-            receiver: Mutex::new(receiver),
-        }
+        HandoverQueue(Mutex::default())
     }
 
-    /// Returns `false` if the queue is full.
-    pub(crate) fn push(&self, handed: Handed) -> bool {
-        self.sender.try_send(handed).is_ok()
+    /// Returns `false` if the namespace has its share of the queue.
+    pub(crate) fn push(&self, namespace: NamespaceId, handed: Handed) -> bool {
+        let mut queue = self.lock();
+        let held = || queue.iter().filter(|(other, _)| *other == namespace).count();
+        let free = DEPTH - queue.len();
+        let is_admitted = fair::admits(queue.len(), free) || fair::admits(held(), free);
+        if is_admitted {
+            queue.push_back((namespace, handed));
+        }
+        is_admitted
     }
 
     pub(crate) fn pop(&self) -> Option<Handed> {
-        // Locked by the owning thread alone, and only when it was woken.
-        let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
-        receiver.try_recv().ok()
+        self.lock().pop_front().map(|(_, handed)| handed)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(NamespaceId, Handed)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -57,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queue_is_fifo_and_bounded() {
+    fn queue_is_fifo_and_bounded_for_each_namespace() {
         let queue = HandoverQueue::new();
         let handed = |number: usize| Handed {
             listener: SocketKey {
@@ -69,14 +73,16 @@ mod tests {
             bytes: number.to_ne_bytes().into(),
             segment: None,
         };
-        for number in 0..DEPTH {
-            assert!(queue.push(handed(number)));
+        let [busy, calm] = ["busy", "calm"].map(NamespaceId::of);
+        for number in 0..256 {
+            assert!(queue.push(busy, handed(number)));
         }
-        assert!(!queue.push(handed(DEPTH)));
-        for number in 0..DEPTH {
+        assert!(!queue.push(busy, handed(256)));
+        assert!(queue.push(calm, handed(256)));
+        for number in 0..=256 {
             assert_eq!(queue.pop(), Some(handed(number)));
         }
         assert_eq!(queue.pop(), None);
-        assert!(queue.push(handed(0)));
+        assert!(queue.push(busy, handed(0)));
     }
 }

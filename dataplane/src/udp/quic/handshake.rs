@@ -8,6 +8,7 @@ use crate::core::client_hello::Hello;
 use crate::core::close_reason::CloseReason;
 use crate::core::drops::DropReason;
 use crate::core::flow_id::FlowId;
+use crate::core::idle_entries::NamespaceId;
 use crate::core::quic::{LongHeader, MIN_INITIAL_BYTES, PacketType, Progress};
 use crate::core::slab::Key;
 use crate::io::uring::reactor::Reactor;
@@ -30,7 +31,10 @@ impl Flows {
             return true;
         }
         let before = self.handshakes.bytes();
-        let progress = (self.handshakes).push(arrival.listener, arrival.id, header, datagram, self.state.clock.now());
+        let listener = self.state.listeners.get(arrival.listener);
+        let namespace = listener.map_or("", |listener| listener.listener_state.base.counters.names.namespace());
+        let listener = (NamespaceId::of(namespace), arrival.listener);
+        let progress = (self.handshakes).push_in(listener, arrival.id, header, datagram, self.state.clock.now());
         self.report_buffered(before);
         match progress {
             Progress::Undecryptable => return false,
