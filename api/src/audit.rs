@@ -7,6 +7,7 @@
 
 mod entry;
 mod file;
+mod quota;
 mod rate_limit;
 mod reader;
 mod record;
@@ -22,6 +23,7 @@ use guideway_model::admin_request::Errand;
 use tokio::sync::mpsc;
 
 use self::file::RotatedFile;
+use self::quota::Quota;
 use self::rate_limit::RateLimiter;
 use self::writer::Writer;
 use crate::http::metrics::{self, AuditLoss};
@@ -74,6 +76,7 @@ struct Inner {
     kept_files: u32,
     patience: Duration,
     limiter: Arc<RateLimiter>,
+    quota: Arc<Quota>,
     /// `None` only during `drop`.
     lines: Option<mpsc::Sender<String>>,
     writer: Mutex<Option<JoinHandle<()>>>,
@@ -84,6 +87,8 @@ pub(crate) struct Slot {
     reservation: Option<(mpsc::OwnedPermit<String>, Arc<Inner>)>,
     /// The caller, and the records to write on drop.
     on_drop: Option<(Arc<Caller>, Vec<Record>)>,
+    /// The tenant whose quota is charged.
+    tenant: Option<String>,
 }
 
 impl AuditLog {
@@ -107,7 +112,10 @@ impl AuditLog {
         let file = RotatedFile::open(&config.path, config.max_bytes, config.kept_files).map_err(failed)?;
         let (lines, queue) = mpsc::channel(config.queue.max(1));
         let limiter = Arc::new(RateLimiter::default());
-        let writer = Writer::new(file, sink, queue, Arc::clone(&limiter), config.node.clone());
+        let capacity = config.max_bytes.saturating_mul(u64::from(config.kept_files) + 1);
+        let quota = Arc::new(Quota::new(capacity));
+        let limits = (Arc::clone(&limiter), Arc::clone(&quota));
+        let writer = Writer::new(file, sink, queue, limits, config.node.clone());
         let writer = std::thread::Builder::new()
             .name("audit".to_owned())
             .spawn(move || writer.run())
@@ -118,6 +126,7 @@ impl AuditLog {
             kept_files: config.kept_files,
             patience: config.patience,
             limiter,
+            quota,
             lines: Some(lines),
             writer: Mutex::new(Some(writer)),
         }))))
@@ -155,7 +164,25 @@ impl AuditLog {
         Ok(Slot {
             reservation,
             on_drop: None,
+            tenant: None,
         })
+    }
+
+    /// As [`AuditLog::admit`], for a write that counts toward the quota of a group `tenant:NAME`.
+    pub(crate) async fn admit_write(&self, tenant: Option<&str>) -> Result<Slot, Status> {
+        if let Some((inner, tenant)) = self.0.as_ref().zip(tenant)
+            && inner.quota.is_spent(tenant)
+        {
+            metrics::refused(metrics::Bound::Audit);
+            let message = format!(
+                "the group {tenant:?} has used up its share of this node's audit log; nothing was written, try again \
+                 within ten minutes, or have audit.max_bytes raised"
+            );
+            return Err(Status::too_many_requests(message).retry_after(Duration::from_secs(60)));
+        }
+        let mut slot = self.admit().await?;
+        slot.tenant = tenant.map(str::to_owned);
+        Ok(slot)
     }
 
     /// Reserves a queue slot for an admin RPC on the peer port. Returns the function that writes its entry.
@@ -211,6 +238,9 @@ impl Slot {
         };
         let written = records.into_iter().filter(|record| inner.allows(record));
         let lines: Vec<String> = written.map(|record| record.line(&inner.node)).collect();
+        if let Some(tenant) = self.tenant.take() {
+            inner.quota.charge(tenant, lines.iter().map(String::len).sum());
+        }
         if !lines.is_empty() {
             permit.send(lines.join("\n"));
         }

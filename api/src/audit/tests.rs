@@ -141,3 +141,27 @@ fn scan_limit_returns_cursor() {
     }
     assert_eq!(pages, [0, 0, 1], "11 MiB in pages of at most 4 MiB plus a block");
 }
+
+#[tokio::test]
+async fn a_tenant_that_fills_its_share_delays_only_its_own_writes() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
+    let config = AuditConfig {
+        max_bytes: 4 << 20,
+        patience: Duration::from_secs(60),
+        ..config(&path)
+    };
+    let log = AuditLog::open(config).expect("opened");
+    log.admit().await.expect("a queue slot").write(record("earlier"));
+    let mut refusal = None;
+    for _ in 0..1000 {
+        match log.admit_write(Some("tenant:busy")).await {
+            Ok(slot) => slot.write_all((0..100).map(|_| record(&"x".repeat(200)))),
+            Err(status) => refusal = Some(status.code().as_u16()),
+        }
+    }
+    assert_eq!(refusal, Some(429));
+    assert!(log.admit_write(Some("tenant:calm")).await.is_ok() && log.admit_write(None).await.is_ok());
+    drop(log);
+    assert!(std::fs::read_to_string(&path).expect("read").contains("earlier"));
+}

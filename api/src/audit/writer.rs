@@ -9,11 +9,12 @@ use tokio::sync::mpsc;
 
 use super::AuditSink;
 use super::file::RotatedFile;
+use super::quota::Quota;
 use super::rate_limit::RateLimiter;
 use super::record::Record;
 use crate::http::metrics::{self, AuditLoss};
 
-/// The window of the [`RateLimiter`].
+/// The window of the [`RateLimiter`] and the [`Quota`].
 const WINDOW: Duration = Duration::from_secs(600);
 
 /// Writes queued lines to the file, and the drop counts after each window.
@@ -22,6 +23,7 @@ pub(super) struct Writer {
     sink: Option<AuditSink>,
     queue: mpsc::Receiver<String>,
     limiter: Arc<RateLimiter>,
+    quota: Arc<Quota>,
     node: String,
     failing: bool,
 }
@@ -40,7 +42,7 @@ impl Writer {
         file: RotatedFile,
         sink: Option<AuditSink>,
         queue: mpsc::Receiver<String>,
-        limiter: Arc<RateLimiter>,
+        (limiter, quota): (Arc<RateLimiter>, Arc<Quota>),
         node: String,
     ) -> Writer {
         Writer {
@@ -48,6 +50,7 @@ impl Writer {
             sink,
             queue,
             limiter,
+            quota,
             node,
             failing: false,
         }
@@ -75,6 +78,7 @@ impl Writer {
     }
 
     fn end_window(&mut self) {
+        self.quota.end_window();
         for (key, lines) in self.limiter.end_window() {
             let line = Record::left_out(&key, lines).line(&self.node);
             self.write(&line);

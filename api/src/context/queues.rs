@@ -5,9 +5,11 @@
 
 use guideway_model::Command;
 
+use crate::audit::Slot;
 use crate::context::{Server, is_administrator};
 use crate::http::limits::{KeyedPermit, KeyedSemaphore};
 use crate::http::metrics::Waiting;
+use crate::http::status::Status;
 use crate::request::caller::Caller;
 
 /// A write takes one permit, and another for each this many bytes.
@@ -26,6 +28,12 @@ impl Server {
     pub(crate) async fn queue_write(&self, caller: &Caller, command: &Command) -> Option<KeyedPermit> {
         let count = || 1 + serde_json::to_vec(command).map_or(0, |json| json.len() / BYTES_PER_PERMIT);
         self.queue((&self.queues.writes, "writes"), caller, count).await
+    }
+
+    /// Reserves the audit log's queue slot for a write.
+    pub(crate) async fn admit_audited(&self, caller: &Caller) -> Result<Slot, Status> {
+        let tenant = caller.tenant().filter(|_| !is_administrator(self, caller));
+        self.audit.admit_write(tenant).await
     }
 
     /// Waits for the caller's turn to query other nodes.

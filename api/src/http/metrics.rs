@@ -42,7 +42,7 @@ pub(crate) enum Bound {
     ChangeSet,
     /// Failed sign-ins from one address.
     SignIns,
-    /// Audit log queue length.
+    /// Audit log queue length, or a tenant's share of the audit log.
     Audit,
 }
 

@@ -94,7 +94,7 @@ async fn commit(server: &Server, target: &Target, name: &str, revisions: &[u64])
         let record = || Record::of(Event::Write, &target.caller).on_target(Verb::Create, target);
         revisions.iter().map(move |number| record().named(&number.to_string()))
     };
-    let mut slot = server.audit.admit().await?;
+    let mut slot = server.admit_audited(&target.caller).await?;
     slot.begin(&target.caller, records());
     let command = Command::Confirm {
         revisions: revisions.to_vec(),

@@ -168,7 +168,7 @@ pub(crate) async fn delete_collection(
 
 /// Closes sessions and audits the outcome, even if it is unknown.
 async fn close(server: &Server, target: &Target, verb: Verb, ids: Vec<SessionId>) -> Result<ClosedSessions, Status> {
-    let mut slot = server.audit.admit().await?;
+    let mut slot = server.admit_audited(&target.caller).await?;
     let record = Record::of(Event::Write, &target.caller).on_target(verb, target);
     slot.begin(&target.caller, [record.clone()]);
     let closed = server.cluster.close_sessions(ids).await;

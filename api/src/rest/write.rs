@@ -181,7 +181,7 @@ pub(crate) async fn submit(
         confirm_within_ms: None,
         removed: prediction.effect.removed,
     };
-    let mut slot = server.audit.admit().await?;
+    let mut slot = server.admit_audited(&target.caller).await?;
     let planned = Planned::of(&command, &server.cluster.watch().borrow().state);
     slot.begin(&target.caller, [planned.pending_record(target)]);
     let command = authored(server, &target.caller, command, None, safeguards);

@@ -72,7 +72,7 @@ impl Commit<'_> {
         let _turn = server.queue_write(caller, &command).await;
         let prediction = losses::predict(server, caller, &command).await?;
         let command = self.authored(server, command, &prediction.effect);
-        let mut slot = server.audit.admit().await?;
+        let mut slot = server.admit_audited(caller).await?;
         let lines = || planned.iter().zip(items.iter().map(|(_, target)| *target));
         slot.begin(caller, lines().map(|(planned, target)| planned.pending_record(target)));
         let result = match server.cluster.propose(command).await {
