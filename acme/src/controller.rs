@@ -1,5 +1,6 @@
 //! Decides on the leader what each ACMEIssuer and ACMECertificate needs next, and starts a job for it.
 
+mod budget;
 mod jobs;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use guideway_model::resource::{AcmeCertificate, AcmeCertificateStatus, AcmeIssue
 use guideway_model::{Object, ObjectKey, State};
 use tokio::time::{sleep, timeout};
 
+use self::budget::Budget;
 use self::jobs::{Jobs, RunningOrder};
 use crate::issued::Issued;
 use crate::order::Attempt;
@@ -54,6 +56,7 @@ struct Term {
     number: u64,
     store: Store,
     jobs: Jobs,
+    budget: Budget,
     /// By ACMECertificate.
     cache: BTreeMap<ObjectKey, Cached>,
 }
@@ -71,11 +74,13 @@ impl Term {
             number,
             store: Store { cluster },
             jobs: Jobs::default(),
+            budget: Budget::default(),
             cache: BTreeMap::new(),
         }
     }
 
     fn pass(&mut self) {
+        self.budget.expire(Instant::now());
         for (key, interval) in self.jobs.reap() {
             if let Some(cached) = self.cache.get_mut(&key) {
                 cached.renewal_info_due = Instant::now() + interval;
@@ -128,14 +133,17 @@ impl Term {
         match &issuer {
             Ok(issuer) if schedule::is_due(certificate, issuer, issued.as_deref(), now) => {
                 let configuration = order_configuration(state, certificate, issuer);
+                let mut message = "its order waits for others to end";
                 if schedule::may_try(status.backoff.as_ref(), &configuration, now)
                     && self.jobs.can_order(&certificate.key(), &certificate.spec.dns_names)
                 {
-                    return self.start_order(certificate, issuer, issued, configuration);
+                    if self.take_budget(certificate, issuer) {
+                        return self.start_order(certificate, issuer, issued, configuration);
+                    }
+                    message = "its namespace has had its share of the issuer's orders for three hours";
                 }
                 if status.backoff.is_none() && status.order.is_none() {
-                    let message = "its order waits for others to end".to_owned();
-                    queued = Some(Verdict(ConditionStatus::True, "Queued", message));
+                    queued = Some(Verdict(ConditionStatus::True, "Queued", message.to_owned()));
                 }
             }
             Ok(issuer) => {
@@ -161,6 +169,14 @@ impl Term {
             };
             self.jobs.start(key, None, Box::pin(work));
         }
+    }
+
+    /// Trusted namespaces are not limited, and an order that is resumed costs nothing.
+    fn take_budget(&mut self, certificate: &AcmeCertificate, issuer: &AcmeIssuer) -> bool {
+        let namespace = &certificate.metadata.namespace;
+        certificate.status.order.is_some()
+            || self.budget.take(&issuer.metadata.name, namespace, Instant::now())
+            || issuer.spec.trusted_namespaces.contains(namespace)
     }
 
     fn start_order(
