@@ -23,16 +23,34 @@ GLOBAL int is_at_limit(u32 kind, u32 limit)
 	return value && *value >= limit;
 }
 
+static const u64 RESERVE_PERIOD_NS = 60000000000;
+
+/* Adds a full token bucket for `scratch.key`. A race between CPUs lets a listener exceed its share by one. */
+GLOBAL int add_bucket(void)
+{
+	SCRATCH(PACKET, 0);
+	u64 long_ago = 0, now = now_ns();
+	struct usage *usage = map_lookup(&usages, &s->listener.id);
+	if (!usage || !s->listener.reserve_interval_ns || usage->reserve_free_at > now + RESERVE_PERIOD_NS)
+		return map_update(&rates, &s->key, &long_ago, BPF_NOEXIST);
+	usage->reserve_free_at = (usage->reserve_free_at > now ? usage->reserve_free_at : now) + s->listener.reserve_interval_ns;
+	return map_update(&reserved_rates, &s->key, &long_ago, BPF_NOEXIST);
+}
+
+INLINE u64 *find_bucket(struct scratch *s)
+{
+	return map_lookup(&reserved_rates, &s->key) ?: map_lookup(&rates, &s->key);
+}
+
 /* The generic cell rate algorithm: the map holds the time at which the token bucket is full again. */
 GLOBAL int exceeds_rate(u32 kind, u64 interval_ns, u64 burst_ns)
 {
 	SCRATCH(PACKET, 0);
 	scope_key(&s->key, kind, s->listener.id, s->listener.route, &s->mapping);
-	u64 *full_at = map_lookup(&rates, &s->key);
+	u64 *full_at = find_bucket(s);
 	if (!full_at) {
-		u64 long_ago = 0;
-		map_update(&rates, &s->key, &long_ago, BPF_NOEXIST);
-		full_at = map_lookup(&rates, &s->key);
+		add_bucket();
+		full_at = find_bucket(s);
 		if (!full_at)
 			return 0;
 	}

@@ -81,6 +81,7 @@ enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
 struct listener {
 	struct rate rate, client_rate;
+	u64 reserve_interval_ns;
 	u32 id, route, scope, table, acl, limits[3], affinity_seconds, connect_ms;
 	be16 key_port;
 	u8 key_protocol, mode, flags, algorithm, client_prefix, affinity_prefix;
@@ -100,7 +101,7 @@ struct allowance {
 
 struct usage {
 	s64 taken[2];
-	u64 attempts, successes, sampled, last_stray;
+	u64 attempts, successes, sampled, last_stray, reserve_free_at;
 };
 
 struct cookie_key {
@@ -321,6 +322,8 @@ MAP(listeners, MAP_HASH, struct key, struct listener, 1, BPF_F_NO_PREALLOC);
 MAP(pins, MAP_HASH, struct tuple, struct key, 1, BPF_F_NO_PREALLOC);
 MAP(counts, MAP_HASH, struct key, s64, 1, BPF_F_NO_PREALLOC);
 MAP(rates, MAP_LRU_HASH, struct key, u64, 1, 0);
+/* As `rates`, but each listener adds to it only at its own pace, so that a flood on one evicts nothing of the others. */
+MAP(reserved_rates, MAP_LRU_HASH, struct key, u64, 1, 0);
 /* Of proxied connections that may be handed over. */
 MAP(last_segments, MAP_LRU_HASH, struct tuple, struct last_segment, 1, 0);
 /* From the addresses and identification of a fragmented packet to its ports. */

@@ -107,6 +107,8 @@ shared! {
     struct Listener {
         rate: Rate,
         client_rate: Rate,
+        /// The time between two of its buckets in `reserved_rates`; 0 if it does not use that map.
+        reserve_interval_ns: u64,
         id: u32,
         route: u32,
         /// The pool number under which pins and affinity entries are stored.
@@ -152,6 +154,8 @@ shared! {
         /// When an attempt was last reported, and when a packet that opens no flow was last forwarded without one.
         sampled: i64,
         last_stray: i64,
+        /// Paces its buckets in `reserved_rates`.
+        reserve_free_at: i64,
     }
 
     /// The key of the SYN cookies of one epoch.

@@ -14,6 +14,7 @@ mod listener_sources;
 mod listing;
 mod local_endpoints;
 mod merge;
+mod namespace_shares;
 mod peer_probes;
 mod peers;
 mod probes;

@@ -56,6 +56,10 @@ const INNER_MAP: u32 = 1 << 12;
 pub(crate) const MAX_PORTS: u32 = 131_072;
 /// Clients whose rate is tracked, sockets that may be handed over, and fragmented packets in flight. The least recently used is forgotten.
 const RECENT: u32 = 65_536;
+/// Further clients whose rate is tracked, divided between namespaces.
+pub(crate) const RESERVED_RATES: u32 = 16_384;
+/// Endpoint addresses of all forwarded routes together. The map `hops` has that many entries.
+pub(crate) const MAX_HOPS: usize = 65_536;
 /// QUIC flows whose connection IDs the program has. The proxy relays the client's datagrams of further ones.
 const MAX_QUIC_FLOWS: u32 = 32_768;
 
@@ -197,6 +201,7 @@ impl Kernel {
             .map_max_entries("allowances", scaled(abi::MAX_TABLES))
             .map_max_entries("usages", scaled(abi::MAX_TABLES))
             .map_max_entries("rates", scaled(RECENT))
+            .map_max_entries("reserved_rates", scaled(RESERVED_RATES))
             .map_max_entries("last_segments", scaled(RECENT))
             .map_max_entries("connection_ids", scaled(MAX_QUIC_FLOWS))
             .map_max_entries("recent_clients", scaled(abi::RECENT_CLIENTS))

@@ -13,6 +13,7 @@ use guideway_plan::plan::{
 use guideway_plan::resource::{ForwardingMode, PortRange};
 
 use super::floods::reserved_ports;
+use super::namespace_shares::reserve_intervals;
 use super::services::{Service, scope};
 use super::{Inputs, Routes, Running, now, number};
 use crate::abi::{
@@ -263,12 +264,21 @@ impl Running {
         self.program_hops()?;
         let (mut wanted, mut used, mut ids) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
         let reserved_ports = reserved_ports(inputs);
+        let reserve_intervals = reserve_intervals(inputs.forwarded().filter_map(|(service, _)| {
+            let guard = &service.settings.guard;
+            let (namespace, _) = service.names.route.split_once('/')?;
+            guard
+                .rate
+                .or(guard.rate_per_client)
+                .map(|_| (namespace, service.names.socket))
+        }));
         for ((service, pool), reach) in inputs.forwarded().zip(reaches) {
             let listener = abi::Listener {
                 id: self.listener_id(&service.names.listener),
                 table: self.program_table(service, pool, reach)?,
                 acl: self.program_acl(service)?,
                 reserved_ports: reserved_ports.get(&service.names.socket).copied().unwrap_or_default(),
+                reserve_interval_ns: reserve_intervals.get(&service.names.socket).copied().unwrap_or(0),
                 ..encode_listener(inputs, service, pool)
             };
             used.extend([listener.table, listener.acl]);

@@ -19,6 +19,7 @@ use siphasher::sip::SipHasher24;
 
 use super::Inputs;
 use super::affinity::AffinityPools;
+use super::namespace_shares::HopShares;
 use super::transparent::TransparentRoute;
 use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
 use crate::kernel::MAX_PORTS;
@@ -183,7 +184,10 @@ impl Services {
             sticky: BTreeMap::new(),
             affinity_pools: AffinityPools::default(),
         };
-        let mut used = (0, 0);
+        let routes = plan.listeners.iter().flat_map(|listener| attachments(listener));
+        let routes = routes.filter_map(|attachment| attachment.route);
+        let routes: Vec<&Route> = (routes.filter(|route| support::mode(route) != ForwardingMode::Proxy)).collect();
+        let mut used = (0, 0, HopShares::new(routes.iter().copied()));
         // Namespaces take turns, so that the limits of the program cut the largest.
         for listener in fair::interleave(&plan.listeners, |listener| forwarding_namespace(listener)) {
             for attachment in attachments(listener) {
@@ -216,13 +220,13 @@ impl Services {
         }
     }
 
-    /// The mode that a route gets. `ports` and `tables` count what the program holds so far.
+    /// The mode that a route gets. `ports`, `tables` and `hops` count what the program holds so far.
     fn grant(
         &mut self,
         listener: &Listener,
         attachment: Attachment<'_>,
         allows_handover: bool,
-        (ports, tables): &mut (usize, u32),
+        (ports, tables, hops): &mut (usize, u32, HopShares),
     ) -> ForwardingMode {
         let Some(route) = attachment
             .route
@@ -244,7 +248,8 @@ impl Services {
                 format!("the cluster forwards its maximum of {MAX_PORTS} ports or {listeners} listeners")
             }),
         };
-        let Some(obstacle) = support::obstacle_on(listener, front, route).or_else(limit) else {
+        let obstacle = support::obstacle_on(listener, front, route).or_else(limit);
+        let Some(obstacle) = obstacle.or_else(|| hops.refusal(route)) else {
             if !starts_in_proxy {
                 (*ports, *tables) = (*ports + listener.ports().len(), *tables + 1);
             }
@@ -482,23 +487,31 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn greedy_namespace_leaves_a_table_for_another() {
-        let (seed, address) = (Seed([7; 16]), SocketAddr::from(([192, 0, 2, 11], 80)));
-        let target = Target::Endpoint(address);
+    /// The ports that are refused if each of `count` listeners has so many endpoints of its own, and only the last is of another namespace.
+    fn refused(count: u16, endpoints: u32) -> Vec<u16> {
+        let seed = Seed([7; 16]);
+        let address = |number: u32| SocketAddr::from(((0x0a00_0000 + number).to_be_bytes(), 80));
+        let target = Target::Endpoint(address(0));
         let table = Table::build(TableSize::DEFAULT, seed, &[Weighted { target, weight: 1 }]).expect("a table");
         let mut upstream = Upstream::default();
         upstream.settings.forwarding = ForwardingMode::Nat;
-        let entry = Entry::Endpoint {
-            address,
-            origin: String::new(),
-            upstream: Arc::new(upstream),
-            standing: Standing::Ready,
+        let (table, upstream) = (Arc::new(table), Arc::new(upstream));
+        let pool = |port: u16| {
+            let entries = (0..endpoints).map(|number| Entry::Endpoint {
+                address: address(u32::from(port) * endpoints + number),
+                origin: String::new(),
+                upstream: Arc::clone(&upstream),
+                standing: Standing::Ready,
+            });
+            let route = Uid("route".into());
+            Arc::new(Pool::new(
+                PoolId { route, rule: 0 },
+                Arc::clone(&table),
+                entries.collect(),
+            ))
         };
-        let route = Uid("route".into());
-        let pool = Arc::new(Pool::new(PoolId { route, rule: 0 }, Arc::new(table), vec![entry]));
-        let listeners = (1..=4096).map(|port| {
-            let namespace = if port == 4096 { "other" } else { "greedy" };
+        let listeners = (1..=count).map(|port| {
+            let namespace = if port == count { "other" } else { "greedy" };
             let name = ListenerName {
                 namespace: namespace.into(),
                 gateway: "edge".into(),
@@ -507,7 +520,7 @@ mod tests {
             let route = Some(Route {
                 namespace: namespace.into(),
                 name: "main".into(),
-                pool: Arc::clone(&pool),
+                pool: pool(port),
             });
             let (protocol, address) = (Protocol::Tcp, BindAddress::Exactly([192, 0, 2, 1].into()));
             let settings = Arc::default();
@@ -521,7 +534,13 @@ mod tests {
             }
         });
         let services = Services::of(&Plan::new(1, seed, listeners.collect()), true);
-        let refused = Vec::from_iter(services.refused.keys().map(|(socket, _)| socket.port));
-        assert_eq!(refused, [4095]);
+        services.refused.keys().map(|(socket, _)| socket.port).collect()
+    }
+
+    #[test]
+    fn greedy_namespace_leaves_a_table_and_next_hops_for_another() {
+        assert_eq!(refused(4096, 1), [4095]);
+        assert_eq!(refused(4, 16_000), [0; 0]);
+        assert_eq!(refused(5, 16_000), [3, 4]);
     }
 }
