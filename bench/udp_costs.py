@@ -22,7 +22,7 @@ from statistics import median
 from harness import processes, testbed
 from harness.processes import ROOT, Json
 
-INITIAL = ROOT / "fuzz/corpus/quic_initial/ngtcp2-v1"
+INITIAL = ROOT / "chaos-tests/fuzz/corpus/quic_initial/ngtcp2-v1"
 SERVER_NAME = "localhost"
 # By listener: port, protocol, and the `udp` settings of its route. Short timeouts keep flows from piling up.
 LISTENERS: dict[str, tuple[int, str, Json]] = {

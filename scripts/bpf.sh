@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Compiles forwarding/bpf/forward.c into the committed object forwarding/bpf/forward.o. With --check it only compares.
+# Compiles dataplane/forwarding/bpf/forward.c into the committed object dataplane/forwarding/bpf/forward.o. With --check it only compares.
 # Then it reports the call depth and stack use, and fails above the limits of the oldest supported verifier.
 # The object depends on the compiler, so its major version is pinned: apt-get install clang-19 llvm-19.
 set -euo pipefail
-cd "$(dirname "$0")/../forwarding/bpf"
+cd "$(dirname "$0")/../dataplane/forwarding/bpf"
 
 built=$(mktemp)
 trap 'rm -f "$built"' EXIT
@@ -15,7 +15,7 @@ llvm-strip-19 --strip-debug --remove-section=.comment --remove-section=.llvm_add
 if [[ ${1:-} != --check ]]; then
   cat "$built" >forward.o
 elif ! cmp --quiet "$built" forward.o; then
-  echo "forwarding/bpf/forward.o is not what its source compiles to; run scripts/bpf.sh" >&2
+  echo "dataplane/forwarding/bpf/forward.o is not what its source compiles to; run scripts/bpf.sh" >&2
   exit 1
 fi
-../../scripts/bpf_limits.py forward.o
+../../../scripts/bpf_limits.py forward.o

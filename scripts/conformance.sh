@@ -38,10 +38,10 @@ source scripts/go-flags.sh
 rm -rf "$folder/nodes"
 mkdir -p "$folder"
 
-cd conformance
+cd chaos-tests/conformance
 unformatted=$("$go" run cmd/gofmt -l .)
 if [[ -n $unformatted ]]; then
-  printf 'not formatted by gofmt: conformance/%s\n' $unformatted >&2
+  printf 'not formatted by gofmt: chaos-tests/conformance/%s\n' $unformatted >&2
   exit 1
 fi
 "$go" vet ./...

@@ -61,7 +61,7 @@ generated docs/config.md config_page
 generated docs/check-host.md check_host_page
 generated docs/metrics.md "$guideway" metrics-reference
 generated docs/cli.md "$guideway" cli-reference
-python3 maglev/testdata/vectors.py --"${mode#--}"
+python3 model/maglev/testdata/vectors.py --"${mode#--}"
 schemas="${CARGO_TARGET_DIR:-target}/debug/examples/schemas"
 generated docs/fields.md "$schemas" --fields
 if [[ $mode == --check ]]; then

@@ -198,7 +198,7 @@ def main() -> int:
     parser.add_argument("--times", type=Path, metavar="FILE", help="write the wall and CPU seconds of every test")
     arguments = parser.parse_args()
     if arguments.list:
-        sources = sorted(ROOT.glob("*/tests/**/*.rs"))
+        sources = sorted([*ROOT.glob("*/tests/**/*.rs"), *ROOT.glob("*/*/tests/**/*.rs")])
         print("not run:", *(source.relative_to(ROOT) for source in sources if needs_any(source, arguments.without)))
         return 0
     if arguments.artifacts is None:

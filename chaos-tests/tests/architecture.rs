@@ -180,17 +180,17 @@ const ONE_OWNER: [(&str, &str); 2] = [("openraft", "consensus"), ("sled", "conse
 /// Text that never appears in the code of a crate, and why.
 const NEVER_SAYS: [(&str, &[&str], &str); 7] = [
     (
-        "vip/src/core",
+        "dataplane/vip/src/core",
         &["Instant", "SystemTime", "Socket", "thread::"],
         "the core of vip is given times and packets",
     ),
     (
-        "maglev/src",
+        "model/maglev/src",
         &["SystemTime", "Instant::now", "std::net::Tcp", "std::fs", "thread::"],
         "maglev is pure",
     ),
     (
-        "identity/src",
+        "consensus/identity/src",
         &[
             "SystemTime",
             "Instant::now",
@@ -204,12 +204,12 @@ const NEVER_SAYS: [(&str, &[&str], &str); 7] = [
         "identity never reads a clock and does no I/O: times are given to it",
     ),
     (
-        "health/src/core",
+        "dataplane/health/src/core",
         &["Instant::now", "tokio", "std::net::Tcp", "async fn", "thread::"],
         "the core of health is given times and results",
     ),
     (
-        "duties/src",
+        "model/duties/src",
         &[
             "SystemTime",
             "std::net::Tcp",
@@ -221,7 +221,7 @@ const NEVER_SAYS: [(&str, &[&str], &str); 7] = [
         "duties are decided by states, needs and times that are given",
     ),
     (
-        "simulation/src",
+        "chaos-tests/simulation/src",
         &[
             "SystemTime",
             "std::net::Tcp",
@@ -329,7 +329,12 @@ fn some_packages_have_one_owner() {
 fn pure_crates_never_name_clock_disk_or_threads() {
     for (folder, words, why) in NEVER_SAYS {
         let mut sources = rust_files_below(folder);
-        sources.retain(|path| path.iter().any(|part| part == "src"));
+        // A crate with rules of its own follows only those.
+        let has_own_rules = |path: &PathBuf| {
+            let mut others = NEVER_SAYS.iter().filter(|(other, ..)| *other != folder);
+            others.any(|(other, ..)| path.starts_with(other))
+        };
+        sources.retain(|path| path.iter().any(|part| part == "src") && !has_own_rules(path));
         assert!(!sources.is_empty(), "{folder} has no sources");
         for path in sources {
             for (number, line) in repository::read(&path).lines().enumerate() {

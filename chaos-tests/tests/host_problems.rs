@@ -18,7 +18,7 @@ const VERDICT: &str = "unknown#9999";
 /// Makes the embedded program call a helper that no kernel has, as if the kernel lacked `bpf_redirect_neigh`.
 fn break_program(binary: &Path) {
     let script = r"s/\x85\0\0\0\x98\0\0\0/\x85\0\0\0\x0f\x27\0\0/g for substr($_, index($_, qq(\x01\0\xf7\0\x01\0\0\0\0\0\0\0\0\0\0\0)), -s $ENV{OBJECT})";
-    let object = repository::root().join("forwarding/bpf/forward.o");
+    let object = repository::root().join("dataplane/forwarding/bpf/forward.o");
     program::must(
         program::command("perl")
             .env("OBJECT", object)

@@ -308,7 +308,7 @@ fn assert_ban_applies(site: &Site, routes: &[Route]) {
     }
 }
 
-/// The tests of `forwarding/tests/`, which compare the program's output byte by byte.
+/// The tests of `dataplane/forwarding/tests/`, which compare the program's output byte by byte.
 #[test]
 fn packet_tests_pass_on_linux_6_1() {
     let tests = std::env::var_os("FORWARDING_TESTS").expect("make test-kernels names the executable");

@@ -1,4 +1,4 @@
-//! Single exchanges between coordinators. `simulation/src/limits.rs` runs them under load and faults.
+//! Single exchanges between coordinators. `chaos-tests/simulation/src/limits.rs` runs them under load and faults.
 
 mod released;
 

@@ -12,7 +12,10 @@ const LISTENER: Key = Key {
 
 /// The datagrams of a client's first flight, from the fuzz corpus.
 fn captured(name: &str) -> Vec<Vec<u8>> {
-    let path = format!("{}/../fuzz/corpus/quic_initial/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!(
+        "{}/../chaos-tests/fuzz/corpus/quic_initial/{name}",
+        env!("CARGO_MANIFEST_DIR")
+    );
     let file = std::fs::read(path).expect("a corpus file");
     file.chunks(2 + MIN_INITIAL_BYTES)
         .map(|framed| framed[2..].to_vec())
@@ -84,7 +87,7 @@ fn name_is_found_in_any_order() {
 fn scrambled_frames_are_reassembled() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../fuzz/corpus/quic_initial/plaintext-frames"
+        "/../chaos-tests/fuzz/corpus/quic_initial/plaintext-frames"
     );
     let frames = payload_frames(&std::fs::read(path).expect("a corpus file")).expect("valid frames");
     let mut stream = CryptoStream::default();

@@ -5,9 +5,9 @@ use serde_json::json;
 
 use crate::{Files, spec};
 
-const KEEPALIVED: &str = include_str!("../../fuzz/corpus/keepalived_config/web");
-const NGINX: &str = include_str!("../../fuzz/corpus/nginx_config/stream");
-const METALLB: &str = include_str!("../../fuzz/corpus/metallb_config/pools");
+const KEEPALIVED: &str = include_str!("../../../chaos-tests/fuzz/corpus/keepalived_config/web");
+const NGINX: &str = include_str!("../../../chaos-tests/fuzz/corpus/nginx_config/stream");
+const METALLB: &str = include_str!("../../../chaos-tests/fuzz/corpus/metallb_config/pools");
 
 fn import(format: Format, bytes: &[u8]) -> Import {
     guideway_import::import(format, File { name: "a", bytes }, &Options::default(), &Files).expect("valid syntax")

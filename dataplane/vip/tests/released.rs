@@ -32,7 +32,7 @@ fn handover_state_matches_the_release() {
 }
 
 fn golden(release: &str, name: &str) -> String {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released");
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
     std::fs::read_to_string(format!("{directory}/{release}/formats/{name}")).expect("a golden file")
 }
 

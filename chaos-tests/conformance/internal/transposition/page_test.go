@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	page  = "../../../docs/conformance/README.md"
+	page  = "../../../../docs/conformance/README.md"
 	begin = "<!-- written by `make conformance` from conformance/internal/transposition/table.go -->\n"
 	end   = "<!-- end -->\n"
 )

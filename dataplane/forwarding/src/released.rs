@@ -149,6 +149,6 @@ fn cookie_keys() -> String {
 }
 
 fn golden(file: &str) -> String {
-    let path = format!("{}/../chaos-tests/released/{file}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../chaos-tests/released/{file}", env!("CARGO_MANIFEST_DIR"));
     std::fs::read_to_string(path).expect("a golden file")
 }

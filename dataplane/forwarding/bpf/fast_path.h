@@ -1,7 +1,7 @@
 /* The fast path: data and acknowledgements of established flows, and traffic that is not Guideway's.
  *
  * It takes only packets that change no state but counters and sequence numbers, and decides that before it writes anything. For those it
- * must do exactly what `classify` does (forwarding/tests/fast_path.rs). Everything is inlined and kept in the scratch area, because each
+ * must do exactly what `classify` does (dataplane/forwarding/tests/fast_path.rs). Everything is inlined and kept in the scratch area, because each
  * store to the stack costs a speculation barrier. */
 #pragma once
 #include "local.h"

@@ -130,7 +130,7 @@ impl Release {
             Release::Level7 => "0.2.0",
             Release::Level8 => "0.3.0",
         };
-        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released");
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
         let text =
             std::fs::read_to_string(format!("{directory}/{version}/formats/forwarding.txt")).expect("a golden file");
         let lines = text

@@ -104,7 +104,7 @@ fn run_input(target: &Target, input: &[u8]) {
             .map(char::from)
             .collect();
         panic!(
-            "{} fails on b\"{escaped}\"; keep it in fuzz/corpus/{}/",
+            "{} fails on b\"{escaped}\"; keep it in chaos-tests/fuzz/corpus/{}/",
             target.name, target.name
         );
     }

@@ -6,7 +6,7 @@ use crate::wire::HeartbeatKey;
 /// Each line is a datagram in hexadecimal, then its content in JSON.
 #[test]
 fn routed_heartbeats_match_the_release() {
-    let golden = include_str!("../../../../chaos-tests/released/0.3.0/formats/routed-heartbeats.txt");
+    let golden = include_str!("../../../../../chaos-tests/released/0.3.0/formats/routed-heartbeats.txt");
     assert_eq!(golden.lines().count(), 2);
     let key = HeartbeatKey::new(b"golden");
     for line in golden.lines() {

@@ -17,7 +17,7 @@ fn syn_cookie_secret_matches_the_release() {
 
 /// A CA, and the secret that the release derived from it.
 fn golden(file: &str) -> (Authority, String) {
-    let path = format!("{}/../chaos-tests/released/{file}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../chaos-tests/released/{file}", env!("CARGO_MANIFEST_DIR"));
     let golden: Value = serde_json::from_slice(&std::fs::read(path).expect("a golden file")).expect("JSON");
     let [certificate, key, secret] =
         ["certificate", "key", "secret"].map(|field| golden[field].as_str().expect("a string"));
