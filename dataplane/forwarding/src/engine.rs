@@ -1,5 +1,6 @@
 //! The forwarder's state: what the node has told it, and the program that it runs accordingly.
 
+mod addresses;
 mod affinity;
 mod auto;
 mod bypass;
@@ -7,13 +8,11 @@ mod endpoint_probes;
 mod events;
 mod findings;
 mod floods;
-mod handover;
-mod import;
+mod flow_table;
 mod keys;
 mod listener_sources;
-mod listing;
+mod listeners;
 mod local_endpoints;
-mod merge;
 mod namespace_shares;
 mod peer_probes;
 mod peers;
@@ -21,55 +20,44 @@ mod probes;
 mod problems;
 mod program;
 mod proxy_sources;
-mod quic;
 mod routes;
+mod running;
 mod second_chance;
 mod services;
-mod sweep;
+mod stream_source;
 mod traces;
-mod tracked;
 mod transparent;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Condvar};
 
 use arc_swap::ArcSwapOption;
 use guideway_accounting::Tracer;
 use guideway_plan::NodeId;
 use guideway_plan::ban::BanTable;
-use guideway_plan::node::{Protocol, SocketKey};
+use guideway_plan::node::SocketKey;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
 
-use self::affinity::AffinityPins;
-use self::bypass::BypassProbes;
 use self::endpoint_probes::EndpointProbes;
-use self::findings::Shortages;
 use self::floods::Floods;
-pub(crate) use self::handover::{Handovers, Readmit};
-use self::import::CatchUp;
+use self::flow_table::{FlowTable, import_new};
+pub(crate) use self::flow_table::{Handovers, Readmit, Sweep};
 use self::keys::RecordKey;
 use self::peer_probes::PeerProbes;
 use self::peers::Peer;
-use self::probes::Probes;
-use self::program::Programmed;
+use self::program::Program;
 pub(crate) use self::proxy_sources::ProxySources;
 pub(crate) use self::routes::Routes;
+use self::running::Running;
 pub(crate) use self::services::{AutoKey, Services};
-pub(crate) use self::sweep::Sweep;
-use self::traces::Traces;
-use self::tracked::Tracked;
-use self::transparent::ReturnPaths;
-use crate::host::LocalDelivery;
-use crate::kernel::{Attachments, Kernel, LoadError, Slots};
+use crate::kernel::{Attachments, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
-use crate::problem::{HostProblem, ProbeResults};
-use crate::session::Report;
+use crate::problem::HostProblem;
 use crate::settings::{Cluster, Config};
-use crate::stream::Log;
 
 /// The desired state, from the node and its peers.
 pub(crate) struct Inputs {
@@ -110,6 +98,8 @@ pub(crate) struct Inputs {
 pub(crate) struct Engine {
     pub(crate) inputs: Inputs,
     pub(crate) running: Option<Running>,
+    /// Wakes the threads that wait with the engine's lock for `running`.
+    pub(crate) loaded: Arc<Condvar>,
     /// Why the program is not running although it is needed.
     pub(crate) error: Option<String>,
     /// Whether the maps must be written again.
@@ -126,46 +116,6 @@ pub(crate) struct Engine {
     pub(crate) proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     metrics: Metrics,
-}
-
-/// A loaded program.
-pub(crate) struct Running {
-    pub(crate) kernel: Kernel,
-    pub(crate) routes: Routes,
-    attachments: Attachments,
-    programmed: Programmed,
-    /// Random; identifies this flow table to the peers.
-    session: u64,
-    index_key: [u64; 10],
-    record_key: [u64; 2],
-    local_delivery: LocalDelivery,
-    bypass: BypassProbes,
-    /// Why the maps or filters could not be updated.
-    update_error: Option<String>,
-    /// By slot.
-    tracked: Vec<Tracked>,
-    /// Sessions that this node carries.
-    pub(crate) carried: u64,
-    /// Whether the next sweep must judge every flow again.
-    needs_full_sweep: bool,
-    /// Whether the table is nearly full.
-    is_crowded: bool,
-    log: Log,
-    /// When a peer last read a snapshot.
-    snapshot_read: Option<i64>,
-    /// When the copy of the previous process's table began.
-    imported: i64,
-    catch_up: Option<CatchUp>,
-    probes: Probes,
-    peer_probes: PeerProbes,
-    endpoint_probes: EndpointProbes,
-    return_paths: ReturnPaths,
-    shortages: Shortages,
-    pub(crate) affinity_pins: AffinityPins,
-    floods: Floods,
-    traces: Traces,
-    pub(crate) handovers: Handovers,
-    pub(crate) reports: Vec<Report>,
 }
 
 /// Nanoseconds on the clock that the program reads.
@@ -216,6 +166,7 @@ impl Engine {
                 connections_updated: now(),
             },
             running: None,
+            loaded: Arc::default(),
             error: None,
             is_stale: false,
             is_standing_by: false,
@@ -237,7 +188,7 @@ impl Engine {
         if (inputs.cluster.peers.keys().chain(inputs.peers.keys())).any(|node| !cluster.peers.contains_key(node)) {
             self.inherited_key = None;
             if let Some(running) = &mut self.running {
-                running.record_key = random();
+                running.program.record_key = random();
             }
         }
         inputs.peers.retain(|node, _| cluster.peers.contains_key(node));
@@ -252,9 +203,9 @@ impl Engine {
 
     pub(crate) fn set_bans(&mut self, bans: Arc<BanTable>) {
         self.inputs.bans = bans;
-        if let Some(running) = self.running.as_mut().filter(|running| running.has_table()) {
+        if let Some(running) = self.running.as_mut().filter(|running| running.program.has_table()) {
             // The next tick tries again, and reports the error.
-            self.is_stale |= running.program_bans(&self.inputs).is_err();
+            self.is_stale |= running.program.program_bans(&self.inputs).is_err();
         }
     }
 
@@ -274,7 +225,7 @@ impl Engine {
     }
 
     fn needs_load(&self) -> bool {
-        self.wanted_slots() > self.running.as_ref().map(|running| running.kernel.slots.len())
+        self.wanted_slots() > self.running.as_ref().map(|running| running.program.kernel.slots.len())
     }
 
     /// Loads the program if that is needed, and writes its maps. After a failure to load, only `may_retry` tries again.
@@ -294,7 +245,7 @@ impl Engine {
         let Some(running) = self.running.as_mut().filter(|_| self.is_stale) else {
             return;
         };
-        running.needs_full_sweep = true;
+        running.flows.request_full_sweep();
         let result = running.program(&self.inputs).map_err(LoadError::from);
         let result = result.and_then(|()| {
             if self.is_standing_by {
@@ -304,60 +255,44 @@ impl Engine {
             }
         });
         self.is_stale = false;
-        self.proxy_sources
-            .store(running.proxy_sources(&self.inputs).map(Arc::new));
-        running.programmed.has_failed |= result.is_err();
+        self.proxy_sources.store(
+            running
+                .flows
+                .handovers
+                .proxy_sources(&running.program, &self.inputs)
+                .map(Arc::new),
+        );
+        running.program.has_failed |= result.is_err();
         running.update_error = result.err().map(|error| error.to_string());
     }
 
     fn load(&mut self, slots: u32) -> Result<(), LoadError> {
-        let mut running = Running {
-            kernel: Kernel::load(slots)?,
-            routes: Routes::open()?,
-            attachments: Attachments::default(),
-            programmed: Programmed::default(),
-            session: random(),
-            index_key: random(),
-            record_key: random(),
-            local_delivery: LocalDelivery::default(),
-            bypass: BypassProbes::default(),
-            update_error: None,
-            tracked: Tracked::table(slots),
-            carried: 0,
-            needs_full_sweep: true,
-            is_crowded: false,
-            log: Log::default(),
-            snapshot_read: None,
-            imported: 0,
-            catch_up: None,
-            probes: Probes::default(),
-            peer_probes: PeerProbes::default(),
-            endpoint_probes: EndpointProbes::default(),
-            return_paths: ReturnPaths::default(),
-            shortages: Shortages::default(),
-            affinity_pins: AffinityPins::default(),
-            floods: Floods::default(),
-            traces: Traces::default(),
-            handovers: Handovers::default(),
-            reports: Vec::new(),
-        };
+        let mut running = Running::load(slots)?;
         if self.running.is_some() {
             self.inputs.peers.values_mut().for_each(Peer::start_over);
         }
         if let Some(key) = self.inherited_key.take() {
-            running.inherit_keys(&self.inputs, key)?;
+            running.program.inherit_keys(&self.inputs, key)?;
         }
         running.program(&self.inputs)?;
         if let Some(inherited) = &self.inherited {
-            running.import_all(inherited);
+            running
+                .import
+                .import_all(&mut running.flows, &mut running.program, inherited);
         }
         if !self.is_standing_by {
             running.attach(&self.inputs)?;
         }
         tracing::info!(max_flows = (slots > 1).then_some(slots), "loaded the BPF program");
-        self.proxy_sources
-            .store(running.proxy_sources(&self.inputs).map(Arc::new));
+        self.proxy_sources.store(
+            running
+                .flows
+                .handovers
+                .proxy_sources(&running.program, &self.inputs)
+                .map(Arc::new),
+        );
         self.running = Some(running);
+        self.loaded.notify_all();
         Ok(())
     }
 
@@ -372,54 +307,63 @@ impl Engine {
         let began = now();
         inherited
             .iter()
-            .for_each(|table| running.import_new(table, running.imported));
+            .for_each(|table| import_new(&mut running.flows, &mut running.program, table, running.import.imported));
         // The lease dates from before the lock was taken.
         self.is_stale = running.renew(&self.inputs).is_err() | running.attach(&self.inputs).is_err();
         if let Some(table) = inherited {
-            running.import_new(&table, began);
-            running.begin_catch_up(table);
+            import_new(&mut running.flows, &mut running.program, &table, began);
+            running
+                .import
+                .begin_catch_up(&mut running.flows, &mut running.program, table);
         }
-        running.handovers.resume();
+        running.flows.handovers.resume();
     }
 
     /// Periodic work: leases, probes and peer timeouts.
     pub(crate) fn tick(&mut self) {
         self.is_stale |= !self.is_standing_by && self.inputs.update_connections(now());
         if let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) {
-            self.is_stale |= running.probe_peers(&self.inputs);
+            self.is_stale |= running.peer_probes.probe_peers(&mut running.program, &self.inputs);
         }
         self.reconcile(false);
         self.update_problems();
         self.sync_traces();
         let Some(running) = &mut self.running else { return };
-        running.programmed.has_failed |= running.renew(&self.inputs).is_err();
-        running.log.trim(now());
+        running.program.has_failed |= running.renew(&self.inputs).is_err();
+        running.flows.stream.log.trim(now());
         if !self.is_standing_by {
-            running.close_quic_flows(&self.inputs);
-            running.probe(&self.inputs);
-            running.probe_from_sources(&self.inputs);
-            running.probe_return_paths(&self.inputs);
-            self.metrics
-                .order_repairs
-                .increment(running.probe_interfaces(&self.inputs));
+            running.flows.close_quic_flows(&mut running.program, &self.inputs);
+            running.probes.probe(&mut running.program, &self.inputs);
+            running
+                .endpoint_probes
+                .probe_from_sources(&mut running.program, &self.inputs);
+            running
+                .return_paths
+                .probe_return_paths(&mut running.program, &self.inputs);
+            self.metrics.order_repairs.increment(running.bypass.probe_interfaces(
+                &mut running.program,
+                &mut running.attachments,
+                &self.inputs,
+            ));
         }
     }
 
     /// Takes the result of a survey, and restores the filters, rules and routes that something else has removed.
     pub(crate) fn repair_host(&mut self, found: Option<Routes>) {
         let Some(running) = &mut self.running else { return };
-        self.is_stale |= found.is_some_and(|found| running.routes.update(found)) | running.take_failure();
+        self.is_stale |=
+            found.is_some_and(|found| running.program.routes.update(found)) | running.program.take_failure();
         self.reconcile(false);
         let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) else {
             return;
         };
-        let netlink = &running.routes.netlink;
-        let routing = running.local_delivery.restore(netlink) + running.return_paths.delivery.restore(netlink);
+        let netlink = &running.program.routes.netlink;
+        let routing = running.program.local_delivery.restore(netlink) + running.return_paths.delivery.restore(netlink);
         let filters = running
             .attachments
-            .restore(&mut running.kernel, netlink)
+            .restore(&mut running.program.kernel, netlink)
             .unwrap_or_else(|error| {
-                (running.update_error, running.programmed.has_failed) = (Some(error.to_string()), true);
+                (running.update_error, running.program.has_failed) = (Some(error.to_string()), true);
                 0
             });
         self.metrics.routing_repairs.increment(routing);
@@ -445,43 +389,11 @@ impl Engine {
         self.proxy_sources.store(None);
         if let Some(mut running) = self.running.take().filter(|_| !self.is_standing_by) {
             running.attachments.detach();
-            running.local_delivery.remove(&running.routes.netlink);
+            running.program.local_delivery.remove(&running.program.routes.netlink);
             running
                 .return_paths
                 .delivery
-                .set(&running.routes.netlink, BTreeSet::new());
+                .set(&running.program.routes.netlink, BTreeSet::new());
         }
-    }
-}
-
-impl Running {
-    pub(crate) fn has_table(&self) -> bool {
-        self.kernel.slots.len() > 1
-    }
-
-    pub(crate) fn probe_results(&self) -> ProbeResults {
-        ProbeResults {
-            answered: Some(self.endpoint_probes.answered().collect()),
-            blocked: self.endpoint_probes.blocked().map(|(endpoint, _)| endpoint).collect(),
-            isolated: self.peer_probes.isolated().map(|(address, _)| address).collect(),
-        }
-    }
-
-    /// Whether a map could not be written since the last call.
-    pub(crate) fn take_failure(&mut self) -> bool {
-        std::mem::take(&mut self.programmed.has_failed)
-    }
-
-    fn attach(&mut self, inputs: &Inputs) -> Result<(), LoadError> {
-        self.deliver_transparently();
-        let Routes { netlink, host, .. } = &self.routes;
-        self.local_delivery.set_addresses(netlink, inputs.local.clone());
-        self.attachments.update(&mut self.kernel, netlink, host)?;
-        let mut used = self.routes.used_interfaces().into_keys();
-        used.try_for_each(|index| self.attachments.mark_used(&mut self.kernel, netlink, index))?;
-        let mut handed_over = inputs.handed_over();
-        let has_tcp = handed_over.any(|(service, _)| service.names.socket.protocol == Protocol::Tcp);
-        self.attachments.set_egress(&mut self.kernel, has_tcp);
-        Ok(())
     }
 }

@@ -42,6 +42,8 @@ const CENSUS_SWEEPS: u32 = 25;
 const CENSUS_SLOTS: u32 = 16_384;
 /// The shortest time between two rounds of events.
 const EVENT_INTERVAL: Duration = Duration::from_millis(10);
+/// Without a program, host problems and expired traces are looked at this often.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Forwards the plan's NAT and DirectReturn listeners, and gives proxied connections their second chance. It needs no privileges
@@ -238,7 +240,9 @@ impl Forwarder {
     pub fn probe_endpoints(&self, endpoints: &BTreeSet<SocketAddr>) {
         let engine = &mut *self.shared.engine();
         if let Some(running) = &mut engine.running {
-            running.probe_endpoints(&engine.inputs, endpoints);
+            running
+                .endpoint_probes
+                .probe_endpoints(&mut running.program, &engine.inputs, endpoints);
         }
     }
 
@@ -396,7 +400,7 @@ impl Forwarder {
     pub fn export(&self) -> io::Result<(Vec<u8>, Option<OwnedFd>)> {
         let engine = self.shared.engine();
         let running = engine.running.as_ref().filter(|running| running.has_table());
-        let table = running.map(|running| running.kernel.slots.as_fd().try_clone_to_owned());
+        let table = running.map(|running| running.program.kernel.slots.as_fd().try_clone_to_owned());
         Ok((engine.inputs.export(), table.transpose()?))
     }
 
@@ -453,7 +457,7 @@ impl Forwarder {
     pub fn test_run(&self, frame: &[u8]) -> Result<TestRun, LoadError> {
         let mut engine = self.shared.engine();
         let running = engine.running.as_mut().ok_or(LoadError::Missing("loaded program"))?;
-        running.kernel.run("forward", frame)
+        running.program.kernel.run("forward", frame)
     }
 }
 
@@ -461,6 +465,7 @@ impl Drop for Forwarder {
     fn drop(&mut self) {
         *self.shared.is_stopping.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.shared.stopped.notify_all();
+        self.shared.engine().loaded.notify_all();
         let _waits_for_timeout = rustix::io::write(&self.shared.stop_event, &1_u64.to_ne_bytes()).is_err();
         for thread in self.threads.drain(..) {
             // The panic hook has already reported it.
@@ -485,6 +490,15 @@ impl Shared {
         !*waited.unwrap_or_else(PoisonError::into_inner).0
     }
 
+    /// Waits until the program is loaded, at most for [`IDLE_INTERVAL`].
+    fn wait_for_program(&self) {
+        let engine = self.engine();
+        if engine.running.is_none() {
+            let loaded = Arc::clone(&engine.loaded);
+            drop(loaded.wait_timeout(engine, IDLE_INTERVAL));
+        }
+    }
+
     fn run(&self, observer: &dyn Observer) {
         let (mut next_sweep, mut until_census) = (Instant::now(), CENSUS_SWEEPS);
         let mut pause = Duration::ZERO;
@@ -499,7 +513,10 @@ impl Shared {
                 }
             }
             let events = (self.engine().running.as_ref())
-                .and_then(|running| running.kernel.events.as_fd().try_clone_to_owned().ok());
+                .and_then(|running| running.program.kernel.events.as_fd().try_clone_to_owned().ok());
+            if events.is_none() {
+                self.wait_for_program();
+            }
             let time = next_sweep.saturating_duration_since(Instant::now());
             pause = events.map_or(time, |events| {
                 let timeout = Timespec::try_from(time).ok();
@@ -534,7 +551,8 @@ impl Shared {
         let mut engine = self.engine();
         engine.tick();
         (self.problems.lock().unwrap_or_else(PoisonError::into_inner)).clone_from(&engine.problems);
-        let stale = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.handovers.stale_conntrack));
+        let stale =
+            (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.handovers.stale_conntrack));
         drop(engine);
         // They would stay established for five days, and fill the table.
         if let Err(error) = guideway_netlink::forget_connections(&stale.unwrap_or_default()) {
@@ -549,10 +567,10 @@ impl Shared {
         let reports = engine
             .running
             .as_mut()
-            .map(|running| std::mem::take(&mut running.reports));
-        let pin_moves = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.affinity_pins.moves));
+            .map(|running| std::mem::take(&mut running.flows.reports));
+        let pin_moves = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.affinity_pins.moves));
         self.sessions.store(
-            engine.running.as_ref().map_or(0, |running| running.carried),
+            engine.running.as_ref().map_or(0, |running| running.flows.carried()),
             Ordering::Relaxed,
         );
         drop(engine);
@@ -567,8 +585,14 @@ impl Shared {
     fn follow_routes(&self) {
         let (mut monitor, mut pause) = (None, Duration::ZERO);
         while self.pause(pause) {
-            let Some(survey) = self.engine().running.as_ref().map(|running| running.routes.survey()) else {
-                pause = SWEEP_INTERVAL;
+            let Some(survey) = self
+                .engine()
+                .running
+                .as_ref()
+                .map(|running| running.program.routes.survey())
+            else {
+                self.wait_for_program();
+                pause = Duration::ZERO;
                 continue;
             };
             monitor = monitor.or_else(|| Monitor::open().ok());

@@ -10,9 +10,9 @@ use guideway_plan::node::SocketKey;
 use guideway_plan::plan::Pool;
 
 use super::endpoint_probes::Evidence;
-use super::program::path_problem;
+use super::listeners::path_problem;
 use super::services::{AutoKey, Service};
-use super::{Engine, Inputs, Running, Services};
+use super::{EndpointProbes, Engine, Inputs, Routes, Services};
 
 /// The mode that a listener should have on this node.
 #[derive(Debug, PartialEq, Eq)]
@@ -59,85 +59,98 @@ impl Engine {
         let mut running = self.running.as_mut().filter(|running| running.has_table());
         let auto = inputs.forwardable().filter(|(service, _)| service.is_auto);
         auto.map(|(service, pool)| match &mut running {
-            Some(running) => (service, running.decide(inputs, service, pool)),
+            Some(running) => (
+                service,
+                decide(
+                    &running.endpoint_probes,
+                    &mut running.program.routes,
+                    inputs,
+                    service,
+                    pool,
+                ),
+            ),
             None => (service, Decision::Proxy(error.clone())),
         })
         .collect()
     }
 }
 
-impl Running {
-    fn decide(&mut self, inputs: &Inputs, service: &Service, pool: &Pool) -> Decision {
-        if let Some(obstacle) = self.obstacle(inputs, service, pool) {
-            return Decision::Proxy(Some(obstacle));
-        }
-        // The proxy needs the same return path, so a probe of it decides nothing.
-        if service.preserves_client_address {
-            return Decision::Nat;
-        }
-        let (key, address) = (service.auto_key(), service.address);
-        let mut peers = inputs.connected().map(|(_, status)| status);
-        if inputs.is_standby(address) {
-            let is_forwarded = peers.any(|peer| peer.held.contains(&address) && peer.auto_nat.contains(&key));
-            return if is_forwarded {
-                Decision::Nat
-            } else {
-                Decision::Proxy(None)
-            };
-        }
-        let has_source = inputs.is_listener_source(address)
-            || Running::own_sources(inputs).any(|source| source.is_ipv4() == address.is_ipv4());
-        let proxy = |reason: &str| Decision::Proxy(Some(reason.to_owned()));
-        match self.endpoint_probes.evidence(inputs, service, pool) {
-            _ if !has_source => proxy("the node does not hold its NAT source address"),
-            Evidence::Blocked(endpoint, source) if self.is_on_node(inputs, endpoint.ip()) => proxy(&format!(
-                "endpoint {endpoint} is on a node, and does not answer the NAT source address {source}; admit that address in the \
-                 node's firewall, and run a container in the host's network instead of publishing its port"
-            )),
-            Evidence::Blocked(endpoint, source) => proxy(&format!("endpoint {endpoint}: {}", blocked(source))),
-            Evidence::Answered => Decision::Nat,
-            Evidence::Pending if inputs.auto_nat.contains(&key) || peers.any(|peer| peer.auto_nat.contains(&key)) => {
-                Decision::Nat
-            }
-            Evidence::Pending => Decision::Probing,
-            Evidence::Silent => proxy(
-                "no endpoint answers a TCP SYN, so NAT cannot be verified; if a firewall drops it, set forwarding.mode to NAT",
-            ),
-        }
+fn decide(
+    endpoint_probes: &EndpointProbes,
+    routes: &mut Routes,
+    inputs: &Inputs,
+    service: &Service,
+    pool: &Pool,
+) -> Decision {
+    if let Some(obstacle) = obstacle(routes, inputs, service, pool) {
+        return Decision::Proxy(Some(obstacle));
     }
-
-    fn is_on_node(&self, inputs: &Inputs, address: IpAddr) -> bool {
-        self.routes.host.addresses.contains(&address) || inputs.peer_addresses().contains(&address)
+    // The proxy needs the same return path, so a probe of it decides nothing.
+    if service.preserves_client_address {
+        return Decision::Nat;
     }
-
-    /// Why NAT would not serve every client that the proxy serves, whatever the probes say.
-    fn obstacle(&mut self, inputs: &Inputs, service: &Service, pool: &Pool) -> Option<String> {
-        if let Some(interface) = self.routes.host.lro.first() {
-            return Some(format!(
-                "LRO is on for {interface}; run `ethtool -K {interface} lro off`"
-            ));
-        }
-        // With both families, each listener address takes the endpoints of its own.
-        let is_same_family = |endpoint: &std::net::SocketAddr| endpoint.is_ipv4() == service.address.is_ipv4();
-        let (same, other): (Vec<_>, Vec<_>) = pool
-            .ready()
-            .filter_map(|entry| pool.address(entry))
-            .partition(is_same_family);
-        if let (None, Some(endpoint)) = (same.first(), other.first()) {
-            return Some(format!(
-                "endpoint {endpoint}: the kernel does not translate between IPv4 and IPv6"
-            ));
-        }
-        let unreachable = |endpoint| {
-            Some(format!(
-                "endpoint {endpoint}: {}",
-                path_problem(&mut self.routes, service, endpoint)?
-            ))
+    let (key, address) = (service.auto_key(), service.address);
+    let mut peers = inputs.connected().map(|(_, status)| status);
+    if inputs.is_standby(address) {
+        let is_forwarded = peers.any(|peer| peer.held.contains(&address) && peer.auto_nat.contains(&key));
+        return if is_forwarded {
+            Decision::Nat
+        } else {
+            Decision::Proxy(None)
         };
-        inputs
-            .source_problem(service)
-            .or_else(|| same.into_iter().find_map(unreachable))
     }
+    let has_source =
+        inputs.is_listener_source(address) || inputs.own_sources().any(|source| source.is_ipv4() == address.is_ipv4());
+    let proxy = |reason: &str| Decision::Proxy(Some(reason.to_owned()));
+    match endpoint_probes.evidence(inputs, service, pool) {
+        _ if !has_source => proxy("the node does not hold its NAT source address"),
+        Evidence::Blocked(endpoint, source) if is_on_node(routes, inputs, endpoint.ip()) => proxy(&format!(
+            "endpoint {endpoint} is on a node, and does not answer the NAT source address {source}; admit that address in the \
+             node's firewall, and run a container in the host's network instead of publishing its port"
+        )),
+        Evidence::Blocked(endpoint, source) => proxy(&format!("endpoint {endpoint}: {}", blocked(source))),
+        Evidence::Answered => Decision::Nat,
+        Evidence::Pending if inputs.auto_nat.contains(&key) || peers.any(|peer| peer.auto_nat.contains(&key)) => {
+            Decision::Nat
+        }
+        Evidence::Pending => Decision::Probing,
+        Evidence::Silent => proxy(
+            "no endpoint answers a TCP SYN, so NAT cannot be verified; if a firewall drops it, set forwarding.mode to NAT",
+        ),
+    }
+}
+
+fn is_on_node(routes: &Routes, inputs: &Inputs, address: IpAddr) -> bool {
+    routes.host.addresses.contains(&address) || inputs.peer_addresses().contains(&address)
+}
+
+/// Why NAT would not serve every client that the proxy serves, whatever the probes say.
+fn obstacle(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool) -> Option<String> {
+    if let Some(interface) = routes.host.lro.first() {
+        return Some(format!(
+            "LRO is on for {interface}; run `ethtool -K {interface} lro off`"
+        ));
+    }
+    // With both families, each listener address takes the endpoints of its own.
+    let is_same_family = |endpoint: &std::net::SocketAddr| endpoint.is_ipv4() == service.address.is_ipv4();
+    let (same, other): (Vec<_>, Vec<_>) = pool
+        .ready()
+        .filter_map(|entry| pool.address(entry))
+        .partition(is_same_family);
+    if let (None, Some(endpoint)) = (same.first(), other.first()) {
+        return Some(format!(
+            "endpoint {endpoint}: the kernel does not translate between IPv4 and IPv6"
+        ));
+    }
+    let unreachable = |endpoint| {
+        Some(format!(
+            "endpoint {endpoint}: {}",
+            path_problem(routes, service, endpoint)?
+        ))
+    };
+    inputs
+        .source_problem(service)
+        .or_else(|| same.into_iter().find_map(unreachable))
 }
 
 impl Inputs {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::{Inputs, Running};
+use super::{Attachments, Inputs, Program};
 use crate::packets;
 
 /// Probes that are lost in a row before the program moves to the head of the TCX programs, and before the bypass is reported.
@@ -24,21 +24,25 @@ impl BypassProbes {
             .filter(|(_, lost)| **lost >= REPORT_AFTER)
             .map(|(index, _)| *index)
     }
-}
 
-impl Running {
     /// Evaluates the last round of probes and sends the next. Returns the number of repairs.
-    pub(super) fn probe_interfaces(&mut self, inputs: &Inputs) -> u64 {
-        let mut lost = std::mem::take(&mut self.bypass.0);
-        lost.retain(|index, _| self.kernel.pending_probes.remove(index).is_ok());
+    pub(super) fn probe_interfaces(
+        &mut self,
+        program: &mut Program,
+        attachments: &mut Attachments,
+        inputs: &Inputs,
+    ) -> u64 {
+        let mut lost = std::mem::take(&mut self.0);
+        lost.retain(|index, _| program.kernel.pending_probes.remove(index).is_ok());
         let mut repairs = 0;
-        for (index, address) in self.routes.used_interfaces() {
+        for (index, address) in program.routes.used_interfaces() {
             let lost = lost.get(&index).map_or(0, |before| before.saturating_add(1));
-            repairs += u64::from(lost == REPAIR_AFTER && self.attachments.move_first(&mut self.kernel, index));
+            repairs += u64::from(lost == REPAIR_AFTER && attachments.move_first(&mut program.kernel, index));
             let socket = SocketAddr::new(address, inputs.config.port);
             let frame = [&packets::reset(socket, socket, 0, None)[..], &index.to_ne_bytes()].concat();
-            if self.kernel.pending_probes.insert(index, 0, 0).is_ok() && self.kernel.run("probe", &frame).is_ok() {
-                self.bypass.0.insert(index, lost);
+            if program.kernel.pending_probes.insert(index, 0, 0).is_ok() && program.kernel.run("probe", &frame).is_ok()
+            {
+                self.0.insert(index, lost);
             }
         }
         repairs

@@ -5,16 +5,15 @@
 //! A node that holds the source address keeps the answers of its own endpoints, so it probes those for its peers too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
+use std::hash::Hasher;
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
-use siphasher::sip::SipHasher24;
 
-use super::program::endpoints;
+use super::listeners::endpoints;
 use super::services::Service;
-use super::{Inputs, Running, now, random};
+use super::{Inputs, Program, now, random};
 use crate::abi::{self, FIRST_PORT, TCP_SYN};
 use crate::lifetime::SECOND;
 use crate::packets;
@@ -44,7 +43,7 @@ pub(super) enum Evidence {
 }
 
 #[derive(Default)]
-pub(super) struct EndpointProbes {
+pub(crate) struct EndpointProbes {
     nat: BTreeMap<ProbeKey, SourceProbe>,
     next_round: i64,
     /// The endpoints of the last [`Running::probe_endpoints`], and whether each has answered.
@@ -102,34 +101,32 @@ impl EndpointProbes {
             keys(inputs, service, pool).map(|key| self.nat.get(&key).map_or(Evidence::Pending, |probe| probe.evidence));
         each.max().unwrap_or(Evidence::Silent)
     }
-}
 
-impl Running {
     /// Sends a SYN to each endpoint from the node's own address.
-    pub(crate) fn probe_endpoints(&mut self, inputs: &Inputs, endpoints: &BTreeSet<SocketAddr>) {
-        let is_local = |endpoint: &SocketAddr| self.routes.host.addresses.contains(&endpoint.ip());
-        self.endpoint_probes.requested = endpoints
+    pub(crate) fn probe_endpoints(&mut self, program: &mut Program, inputs: &Inputs, endpoints: &BTreeSet<SocketAddr>) {
+        let is_local = |endpoint: &SocketAddr| program.routes.host.addresses.contains(&endpoint.ip());
+        self.requested = endpoints
             .iter()
             .map(|endpoint| (*endpoint, is_local(endpoint)))
             .collect();
         endpoints
             .iter()
-            .for_each(|endpoint| self.send_syn(inputs, None, *endpoint));
+            .for_each(|endpoint| program.send_syn(inputs, None, *endpoint));
     }
 
-    pub(super) fn probe_from_sources(&mut self, inputs: &Inputs) {
+    pub(super) fn probe_from_sources(&mut self, program: &mut Program, inputs: &Inputs) {
         let now = now();
-        if now < self.endpoint_probes.next_round {
+        if now < self.next_round {
             return;
         }
-        self.endpoint_probes.next_round = now + UNANSWERED_INTERVAL;
-        let own = |is_ipv4| Vec::from_iter(Running::own_sources(inputs).filter(|source| source.is_ipv4() == is_ipv4));
+        self.next_round = now + UNANSWERED_INTERVAL;
+        let own = |is_ipv4| Vec::from_iter(inputs.own_sources().filter(|source| source.is_ipv4() == is_ipv4));
         let (sources, nodes) = ([own(false), own(true)], inputs.cluster.peers.len() + 1);
         let limit = match inputs.shares_sources() {
             true => MISSES_PER_NODE * u32::try_from(nodes).unwrap_or(1),
             false => MISSES,
         };
-        let (mut before, mut sent) = (std::mem::take(&mut self.endpoint_probes.nat), 0);
+        let (mut before, mut sent) = (std::mem::take(&mut self.nat), 0);
         for (key @ (endpoint, listener), is_required) in wanted_probes(inputs) {
             let held = listener
                 .filter(|address| inputs.cluster.held.contains(address) && !inputs.cluster.unrouted.contains(address));
@@ -141,7 +138,7 @@ impl Running {
             let Some(first) = sources.first() else { continue };
             let mut probe = before.remove(&key).unwrap_or_else(|| SourceProbe::new(*first, now));
             probe.is_required = is_required;
-            let is_local = self
+            let is_local = program
                 .routes
                 .endpoint_path(endpoint.ip())
                 .is_some_and(|path| path.is_local());
@@ -151,41 +148,19 @@ impl Running {
                 sent += 1;
                 probe.is_reachable |= is_local;
                 if probe.advance(endpoint, sources, if is_local { MISSES } else { limit }, now) {
-                    self.send_syn(inputs, None, endpoint);
+                    program.send_syn(inputs, None, endpoint);
                 }
-                self.send_syn(inputs, Some(probe.from), endpoint);
+                program.send_syn(inputs, Some(probe.from), endpoint);
             }
-            self.endpoint_probes.nat.insert(key, probe);
+            self.nat.insert(key, probe);
         }
     }
 
-    pub(super) fn send_syn(&mut self, inputs: &Inputs, source: Option<SocketAddr>, endpoint: SocketAddr) {
-        let path = match source {
-            Some(_) => self.routes.endpoint_path(endpoint.ip()),
-            None => self.routes.path(endpoint.ip()),
-        };
-        let Some(path) = path else {
-            return;
-        };
-        if let Some(from) = source.or(path.own.map(|own| SocketAddr::new(own, inputs.config.port))) {
-            let syn = packets::syn(from, endpoint, self.probe_sequence(from, endpoint));
-            self.kernel.inject(&syn, path.hop);
-        }
-    }
-
-    /// A keyed hash, so that nobody off the path can forge an answer.
-    pub(super) fn probe_sequence(&self, from: SocketAddr, to: SocketAddr) -> u32 {
-        let mut hasher = SipHasher24::new_with_keys(self.index_key[0], self.index_key[1]);
-        (from, to).hash(&mut hasher);
-        (hasher.finish() >> 32) as u32
-    }
-
-    pub(super) fn endpoint_answered(&mut self, answer: &abi::Event) {
+    pub(super) fn endpoint_answered(&mut self, program: &mut Program, answer: &abi::Event) {
         let (endpoint, to) = (answer.tuple.source(), answer.tuple.destination());
-        let is_own = answer.ack.wrapping_sub(1) == self.probe_sequence(to, endpoint);
-        let probes = &mut self.endpoint_probes;
+        let is_own = answer.ack.wrapping_sub(1) == program.probe_sequence(to, endpoint);
         let mut is_probed = false;
-        let of_endpoint = probes
+        let of_endpoint = self
             .nat
             .range_mut((endpoint, None)..)
             .take_while(|((other, _), _)| *other == endpoint);
@@ -201,15 +176,16 @@ impl Running {
         if !(is_own || is_probed) {
             return;
         }
-        if let Some(has_answered) = probes.requested.get_mut(&endpoint) {
+        if let Some(has_answered) = self.requested.get_mut(&endpoint) {
             *has_answered |= is_own;
         }
-        if let Some(path) = self
+        if let Some(path) = program
             .routes
             .path(endpoint.ip())
             .filter(|_| answer.tcp_flags & TCP_SYN != 0)
         {
-            self.kernel
+            program
+                .kernel
                 .inject(&packets::reset(to, endpoint, answer.ack, None), path.hop);
         }
     }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::resource::ForwardingMode;
 
-use super::{Engine, Inputs, Running, listing, now};
+use super::flow_table::listing;
+use super::{Engine, Inputs, Program, Running, now};
 use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, event, flag, mode};
 use crate::host::Path;
 use crate::session::{Event, Reason, Report};
@@ -20,7 +21,7 @@ impl Engine {
     pub(crate) fn handle_events(&mut self) {
         let Some(running) = &mut self.running else { return };
         for _ in 0..EVENTS {
-            let Some(item) = running.kernel.events.next() else {
+            let Some(item) = running.program.kernel.events.next() else {
                 break;
             };
             let read = bytemuck::try_pod_read_unaligned::<abi::Event>(&item);
@@ -29,32 +30,33 @@ impl Engine {
                 running.handle(&self.inputs, &event);
             }
         }
-        running.fragment_replies();
+        running.program.fragment_replies();
     }
 }
 
 impl Running {
     fn handle(&mut self, inputs: &Inputs, event: &abi::Event) {
         let (sender, receiver) = (event.tuple.source(), event.tuple.destination());
-        let back = match self.local_delivery.endpoints.contains(&sender.ip()) {
+        let back = match self.program.local_delivery.endpoints.contains(&sender.ip()) {
             true => Path::local(sender.ip()).hop,
-            false => self.kernel.routes.hop_back(event.ifindex, sender.ip()),
+            false => self.program.kernel.routes.hop_back(event.ifindex, sender.ip()),
         };
         match event.kind {
             event::REFUSED => self.refuse(inputs, event, back),
             event::ABORTED => self
+                .program
                 .kernel
                 .inject(&packets::reset(receiver, sender, event.ack, None), back),
-            event::TOO_BIG => self.kernel.inject(
+            event::TOO_BIG => self.program.kernel.inject(
                 &packets::too_big(receiver.ip(), sender.ip(), event.value, &event.quote),
                 back,
             ),
             event::PROBE => {
-                self.probe_answered(event);
-                self.return_path_answered(inputs, event);
-                self.endpoint_answered(event);
+                self.probes.probe_answered(&mut self.program, event);
+                self.return_paths.return_path_answered(&self.program, inputs, event);
+                self.endpoint_probes.endpoint_answered(&mut self.program, event);
             }
-            event::FLOOD => self.floods.sample(event.value, sender.ip()),
+            event::FLOOD => self.flows.floods.sample(event.value, sender.ip()),
             event::PEER_PROBE => self.peer_probes.received(event),
             _ => {}
         }
@@ -87,7 +89,7 @@ impl Running {
                 0,
                 Some(event.sequence.wrapping_add(1)),
             );
-            self.kernel.inject(&reset, back);
+            self.program.kernel.inject(&reset, back);
         }
         if let Some(cause) = shortage {
             self.shortages.note(service.names.socket, cause, now());
@@ -99,7 +101,7 @@ impl Running {
         } else {
             mode::DIRECT_RETURN
         };
-        self.reports.push(Report {
+        self.flows.reports.push(Report {
             row: listing::row(u32::MAX, &flow, &service.names, None),
             socket: service.names.socket,
             local: event.tuple.destination(),
@@ -109,7 +111,9 @@ impl Running {
             event: Event::Refused(reason),
         });
     }
+}
 
+impl Program {
     /// A number that a peer has reported may be out of date, and a reset below the window is ignored. So a keepalive follows it, whose
     /// answer gets an exact reset.
     pub(super) fn reset_both_sides(&mut self, flow: &Flow) {

@@ -10,9 +10,9 @@ use guideway_plan::resource::ForwardingMode;
 
 use super::auto::{Decision, blocked};
 use super::endpoint_probes::Evidence;
-use super::program::{endpoints, path_problem};
+use super::listeners::{endpoints, path_problem};
 use super::services::Service;
-use super::{Engine, Inputs, Running, now};
+use super::{EndpointProbes, Engine, Inputs, Running, now};
 use crate::lifetime::SECOND;
 
 /// How long a shortage is named after the last packet that it cost.
@@ -77,7 +77,7 @@ impl Engine {
         if let Some(running) = &mut self.running {
             running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
             for (service, pool) in self.inputs.in_kernel() {
-                let of_source = running.source_finding(&self.inputs, service, pool);
+                let of_source = running.endpoint_probes.source_finding(&self.inputs, service, pool);
                 running
                     .findings(service, pool)
                     .into_iter()
@@ -122,14 +122,14 @@ impl Engine {
     }
 }
 
-impl Running {
+impl EndpointProbes {
     /// The result of the probes from the address of a listener in mode NAT. For a source pool it is a host problem instead.
     fn source_finding(&self, inputs: &Inputs, service: &Service, pool: &Pool) -> Option<Finding> {
         let is_explicit = service.mode == ForwardingMode::Nat && !service.is_auto && !service.preserves_client_address;
         if !is_explicit || !inputs.is_listener_source(service.address) || inputs.is_standby(service.address) {
             return None;
         }
-        match self.endpoint_probes.evidence(inputs, service, pool) {
+        match self.evidence(inputs, service, pool) {
             Evidence::Pending => Some(finding(Cause::ProbePending, None, None)),
             Evidence::Blocked(endpoint, source) => Some(finding(
                 Cause::EndpointNotForwardable,
@@ -139,13 +139,15 @@ impl Running {
             Evidence::Silent | Evidence::Answered => None,
         }
     }
+}
 
+impl Running {
     fn findings(&mut self, service: &Service, pool: &Pool) -> Vec<Finding> {
         let shortages = [Cause::NatPortsExhausted, Cause::FlowTableFull].into_iter();
         let shortages = shortages.filter(|cause| self.shortages.0.contains_key(&(service.names.socket, *cause)));
         let mut found: Vec<Finding> = shortages.map(|cause| finding(cause, None, None)).collect();
-        let id = self.programmed.listener_ids.get(&service.names.listener);
-        let flood = id.and_then(|id| self.floods.summary(*id));
+        let id = self.program.listener_ids.get(&service.names.listener);
+        let flood = id.and_then(|id| self.flows.floods.summary(*id));
         found.extend(flood.map(|summary| finding(Cause::Flooded, None, Some(summary.clone()))));
         let mut ready = endpoints(service, pool)
             .filter(|(entry, _)| pool.is_ready(*entry))
@@ -162,7 +164,7 @@ impl Running {
             ));
         }
         for (_, endpoint) in ready {
-            if let Some(problem) = path_problem(&mut self.routes, service, endpoint) {
+            if let Some(problem) = path_problem(&mut self.program.routes, service, endpoint) {
                 found.push(finding(
                     Cause::EndpointNotForwardable,
                     Some(endpoint),

@@ -10,10 +10,10 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::{ListenerName, Pool};
 use guideway_plan::resource::ForwardingMode;
 
-use super::program::endpoints;
+use super::flow_table::tracked::{Tracked, state};
+use super::listeners::endpoints;
 use super::services::Service;
-use super::tracked::{Tracked, state};
-use super::{Inputs, Running, now};
+use super::{Inputs, Program, now};
 use crate::abi::{
     Allowance, FOR_HALF_OPEN, FOR_SLOTS, Flow, PortSpan, SPARE, Usage, allowance_flag, config_flag, flag,
 };
@@ -46,6 +46,8 @@ pub(super) struct Floods {
     next_spare: Usage,
     /// What the cookie keys in the kernel were derived from.
     keys: Option<([u8; 16], u64)>,
+    /// Whether a listener's pressure has changed, so that its flows must be judged again.
+    pub(super) needs_full_sweep: bool,
 }
 
 #[derive(Default)]
@@ -126,6 +128,107 @@ impl Floods {
     pub(super) fn under_pressure(&self) -> usize {
         self.listeners.values().filter(|share| share.pressure.is_on()).count()
     }
+
+    /// Sets the forwarded listeners, after their IDs are assigned.
+    pub(super) fn program_shares(
+        &mut self,
+        program: &mut Program,
+        inputs: &Inputs,
+        ids: &BTreeMap<Arc<ListenerName>, u32>,
+    ) -> Result<(), MapError> {
+        let namespaces: Vec<&str> = ids.keys().map(|name| name.namespace.as_str()).collect();
+        let mut old = std::mem::take(&mut self.listeners);
+        for ((name, id), divisor) in ids.iter().zip(shares::divisors(&namespaces)) {
+            let share = old.remove(id).unwrap_or_default();
+            let share = Share {
+                name: Some(Arc::clone(name)),
+                divisor,
+                most_half_open: i64::MAX / 2,
+                ..share
+            };
+            self.listeners.insert(*id, share);
+        }
+        for (service, pool) in inputs.forwarded() {
+            let id = ids.get(&service.names.listener);
+            if let Some(share) = id.and_then(|id| self.listeners.get_mut(id)) {
+                share.most_half_open = share.most_half_open.min(most_half_open(inputs, service, pool));
+                share.memory = memory(inputs, service, pool);
+            }
+        }
+        let wanted = ids.values().chain([&SPARE]).map(|id| (*id, Usage::default()));
+        // The mirror's copies stay zero, so it writes only new entries.
+        program.kernel.usages.replace(wanted.collect())?;
+        self.write_allowances(program)
+    }
+
+    /// Reads the program's counts. The sweep that follows finds every flow that they include.
+    pub(super) fn begin_counting(&mut self, program: &Program) {
+        for (id, share) in &mut self.listeners {
+            share.next_usage = program.kernel.usages.read(id).unwrap_or(share.usage);
+        }
+        self.next_spare = program.kernel.usages.read(&SPARE).unwrap_or(self.spare);
+    }
+
+    pub(super) fn end_counting(&mut self, program: &mut Program, inputs: &Inputs, used_slots: u32) {
+        let (now, capacity) = (now(), program.max_half_open().into());
+        (self.used_slots, self.spare) = (used_slots.into(), self.next_spare);
+        for share in self.listeners.values_mut() {
+            let was_on = share.pressure.is_on();
+            let is_flooded = share.name.as_ref().is_some_and(|name| inputs.flooded.contains(&**name));
+            share.observe(now, capacity, is_flooded);
+            self.needs_full_sweep |= share.pressure.is_on() != was_on;
+        }
+        program.has_failed |= self.write_allowances(program).is_err();
+    }
+
+    fn write_allowances(&mut self, program: &mut Program) -> Result<(), MapError> {
+        let capacities = [program.kernel.slots.len(), program.max_half_open()].map(i64::from);
+        if self.listeners.is_empty() {
+            return program.kernel.allowances.replace(BTreeMap::new());
+        }
+        let short_lived: i64 = self.listeners.values().map(|share| share.short_lived).sum();
+        let used = [self.used_slots, self.half_open + short_lived];
+        let rooms = [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| {
+            let listeners = self.listeners.values();
+            let listeners: Vec<(u32, i64)> = listeners.map(|share| (share.divisor, share.in_use(budget))).collect();
+            shares::divide(capacities[budget], used[budget], &listeners)
+        });
+        let spare = Allowance {
+            own: [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| self.spare.taken[budget] + rooms[budget].spare),
+            ..Allowance::default()
+        };
+        let (mut wanted, now) = (BTreeMap::from([(SPARE, spare)]), now());
+        for (index, (id, share)) in self.listeners.iter_mut().enumerate() {
+            let (half_open, room, taken) = (share.in_use(FOR_HALF_OPEN), &rooms[FOR_HALF_OPEN], share.usage.taken);
+            let limit = share.most_half_open.min(half_open + room.own[index] + room.spare);
+            let is_crowded = share.pressure.is_on() || half_open * 4 > limit * 3;
+            self.needs_full_sweep |= is_crowded && !share.is_crowded;
+            share.is_crowded = is_crowded;
+            let allowance = Allowance {
+                own: [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| taken[budget] + rooms[budget].own[index]),
+                most: [i64::MAX, taken[FOR_HALF_OPEN] + share.most_half_open - half_open],
+                flags: u64::from(share.pressure.is_on()) * allowance_flag::UNDER_PRESSURE
+                    + u64::from(now < share.flooded_until) * allowance_flag::WAS_FLOODED,
+            };
+            wanted.insert(*id, allowance);
+        }
+        program.kernel.allowances.replace(wanted)
+    }
+
+    /// Writes the keys of this epoch and the last. Returns the flags of the program's settings that go with them.
+    pub(super) fn program_cookie_keys(&mut self, program: &mut Program, inputs: &Inputs) -> Result<u8, MapError> {
+        let Some(secret) = inputs.cookie_secret else {
+            return Ok(0);
+        };
+        let epoch = cookies::epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+        if self.keys != Some((secret, epoch)) {
+            for epoch in [epoch.wrapping_sub(1), epoch] {
+                (program.kernel.cookie_keys).set(u32::from(epoch % 2 == 1), cookies::key(&secret, epoch), 0)?;
+            }
+            self.keys = Some((secret, epoch));
+        }
+        Ok(config_flag::HAS_COOKIES + u8::from(epoch % 2 == 1) * config_flag::ODD_EPOCH)
+    }
 }
 
 impl Share {
@@ -156,108 +259,7 @@ impl Share {
     }
 }
 
-impl Running {
-    /// Sets the forwarded listeners, after their IDs are assigned.
-    pub(super) fn program_shares(
-        &mut self,
-        inputs: &Inputs,
-        ids: &BTreeMap<Arc<ListenerName>, u32>,
-    ) -> Result<(), MapError> {
-        let namespaces: Vec<&str> = ids.keys().map(|name| name.namespace.as_str()).collect();
-        let mut old = std::mem::take(&mut self.floods.listeners);
-        for ((name, id), divisor) in ids.iter().zip(shares::divisors(&namespaces)) {
-            let share = old.remove(id).unwrap_or_default();
-            let share = Share {
-                name: Some(Arc::clone(name)),
-                divisor,
-                most_half_open: i64::MAX / 2,
-                ..share
-            };
-            self.floods.listeners.insert(*id, share);
-        }
-        for (service, pool) in inputs.forwarded() {
-            let id = ids.get(&service.names.listener);
-            if let Some(share) = id.and_then(|id| self.floods.listeners.get_mut(id)) {
-                share.most_half_open = share.most_half_open.min(most_half_open(inputs, service, pool));
-                share.memory = memory(inputs, service, pool);
-            }
-        }
-        let wanted = ids.values().chain([&SPARE]).map(|id| (*id, Usage::default()));
-        // The mirror's copies stay zero, so it writes only new entries.
-        self.kernel.usages.replace(wanted.collect())?;
-        self.write_allowances()
-    }
-
-    /// Reads the program's counts. The sweep that follows finds every flow that they include.
-    pub(super) fn begin_counting(&mut self) {
-        for (id, share) in &mut self.floods.listeners {
-            share.next_usage = self.kernel.usages.read(id).unwrap_or(share.usage);
-        }
-        self.floods.next_spare = self.kernel.usages.read(&SPARE).unwrap_or(self.floods.spare);
-    }
-
-    pub(super) fn end_counting(&mut self, inputs: &Inputs, used_slots: u32) {
-        let (now, capacity) = (now(), self.max_half_open().into());
-        (self.floods.used_slots, self.floods.spare) = (used_slots.into(), self.floods.next_spare);
-        for share in self.floods.listeners.values_mut() {
-            let was_on = share.pressure.is_on();
-            let is_flooded = share.name.as_ref().is_some_and(|name| inputs.flooded.contains(&**name));
-            share.observe(now, capacity, is_flooded);
-            self.needs_full_sweep |= share.pressure.is_on() != was_on;
-        }
-        self.programmed.has_failed |= self.write_allowances().is_err();
-    }
-
-    fn write_allowances(&mut self) -> Result<(), MapError> {
-        let capacities = [self.kernel.slots.len(), self.max_half_open()].map(i64::from);
-        let floods = &mut self.floods;
-        if floods.listeners.is_empty() {
-            return self.kernel.allowances.replace(BTreeMap::new());
-        }
-        let short_lived: i64 = floods.listeners.values().map(|share| share.short_lived).sum();
-        let used = [floods.used_slots, floods.half_open + short_lived];
-        let rooms = [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| {
-            let listeners = floods.listeners.values();
-            let listeners: Vec<(u32, i64)> = listeners.map(|share| (share.divisor, share.in_use(budget))).collect();
-            shares::divide(capacities[budget], used[budget], &listeners)
-        });
-        let spare = Allowance {
-            own: [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| floods.spare.taken[budget] + rooms[budget].spare),
-            ..Allowance::default()
-        };
-        let (mut wanted, now) = (BTreeMap::from([(SPARE, spare)]), now());
-        for (index, (id, share)) in floods.listeners.iter_mut().enumerate() {
-            let (half_open, room, taken) = (share.in_use(FOR_HALF_OPEN), &rooms[FOR_HALF_OPEN], share.usage.taken);
-            let limit = share.most_half_open.min(half_open + room.own[index] + room.spare);
-            let is_crowded = share.pressure.is_on() || half_open * 4 > limit * 3;
-            self.needs_full_sweep |= is_crowded && !share.is_crowded;
-            share.is_crowded = is_crowded;
-            let allowance = Allowance {
-                own: [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| taken[budget] + rooms[budget].own[index]),
-                most: [i64::MAX, taken[FOR_HALF_OPEN] + share.most_half_open - half_open],
-                flags: u64::from(share.pressure.is_on()) * allowance_flag::UNDER_PRESSURE
-                    + u64::from(now < share.flooded_until) * allowance_flag::WAS_FLOODED,
-            };
-            wanted.insert(*id, allowance);
-        }
-        self.kernel.allowances.replace(wanted)
-    }
-
-    /// Writes the keys of this epoch and the last. Returns the flags of the program's settings that go with them.
-    pub(super) fn program_cookie_keys(&mut self, inputs: &Inputs) -> Result<u8, MapError> {
-        let Some(secret) = inputs.cookie_secret else {
-            return Ok(0);
-        };
-        let epoch = cookies::epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-        if self.floods.keys != Some((secret, epoch)) {
-            for epoch in [epoch.wrapping_sub(1), epoch] {
-                (self.kernel.cookie_keys).set(u32::from(epoch % 2 == 1), cookies::key(&secret, epoch), 0)?;
-            }
-            self.floods.keys = Some((secret, epoch));
-        }
-        Ok(config_flag::HAS_COOKIES + u8::from(epoch % 2 == 1) * config_flag::ODD_EPOCH)
-    }
-
+impl Program {
     /// A client that got a cookie does not retransmit its SYN, so this does, and the program redispatches as it would for the client.
     /// Returns when that is due next.
     pub(super) fn retransmit_syn(&mut self, flow: &Flow, now: i64) -> i64 {

@@ -8,7 +8,7 @@ use guideway_plan::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::peers::Peer;
-use super::{Engine, Inputs, Running};
+use super::{Engine, Inputs, Program};
 use crate::stream::{self, Status};
 
 /// More records than the previous process sends until it is replaced. Under one key no sequence number may repeat.
@@ -29,8 +29,8 @@ struct Keys {
 impl Engine {
     pub(crate) fn export_keys(&self) -> Vec<u8> {
         let own = self.running.as_ref().map(|running| RecordKey {
-            key: running.record_key,
-            sequence: running.kernel.state().sequence,
+            key: running.program.record_key,
+            sequence: running.program.kernel.state().sequence,
         });
         let disconnected = (self.inputs.disconnected()).map(|(node, peer)| (node, peer.status.clone()));
         let disconnected = disconnected.collect();
@@ -55,7 +55,7 @@ impl Inputs {
     }
 }
 
-impl Running {
+impl Program {
     /// Call it before the program is attached.
     pub(super) fn inherit_keys(&mut self, inputs: &Inputs, own: RecordKey) -> Result<(), MapError> {
         self.record_key = own.key;

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use guideway_plan::node::BindAddress;
 use guideway_plan::resource::ForwardingMode;
 
+use super::Inputs;
 use super::services::Service;
-use super::{Inputs, Running};
 use crate::abi::{FIRST_PORT, PortSpan};
 
 impl Inputs {
@@ -88,7 +88,9 @@ impl Inputs {
 
     /// The ports from which this node can open flows of a listener's address to one endpoint.
     pub(super) fn port_capacity(&self, address: IpAddr) -> u32 {
-        let pooled = Running::own_sources(self).filter(|source| source.is_ipv4() == address.is_ipv4());
+        let pooled = self
+            .own_sources()
+            .filter(|source| source.is_ipv4() == address.is_ipv4());
         match self.nat_ports(address) {
             Some(ports) => ports.count,
             None => u32::try_from(pooled.count()).unwrap_or(1).max(1) * (65_536 - FIRST_PORT),

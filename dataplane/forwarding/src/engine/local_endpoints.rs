@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use aya::maps::MapError;
 
-use super::{Inputs, Running, random};
+use super::{EndpointProbes, Inputs, Program, random};
 use crate::abi::{self, MAX_SOURCES};
 use crate::packets;
 use crate::stream::Status;
@@ -13,7 +13,7 @@ use crate::stream::Status;
 /// Oversized replies handled in one call; as many as the program's buffer holds.
 const REPLIES: usize = 64;
 
-impl Running {
+impl Program {
     /// Tells the program the node's own addresses that are endpoints, and routes its packets for them.
     pub(super) fn program_local_endpoints(&mut self) -> Result<(), MapError> {
         let wanted: BTreeSet<IpAddr> = self.routes.local_endpoints().collect();
@@ -48,12 +48,14 @@ impl Running {
             }
         }
     }
+}
 
+impl EndpointProbes {
     /// The results of the probes that only this node can send, for its peers. Nodes before cluster level 8 could not read them.
-    pub(super) fn local_probe_results(&self, inputs: &Inputs) -> BTreeMap<SocketAddr, bool> {
+    pub(super) fn local_probe_results(&self, program: &Program, inputs: &Inputs) -> BTreeMap<SocketAddr, bool> {
         let mut results = BTreeMap::new();
-        for (endpoint, has_answered) in self.endpoint_probes.results() {
-            if inputs.allows_listener_sources && self.local_delivery.endpoints.contains(&endpoint.ip()) {
+        for (endpoint, has_answered) in self.results() {
+            if inputs.allows_listener_sources && program.local_delivery.endpoints.contains(&endpoint.ip()) {
                 *results.entry(endpoint).or_insert(true) &= has_answered;
             }
         }

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use guideway_plan::NodeId;
 use siphasher::sip::SipHasher24;
 
-use super::{Inputs, Running, now, number};
+use super::{Inputs, Program, Routes, now, number};
 use crate::abi::{self, Hop};
 use crate::lifetime::SECOND;
 use crate::packets;
@@ -159,12 +159,10 @@ impl PeerProbes {
         let mut states = on_segment.map(|(_, state)| *state).peekable();
         states.peek().is_some() && states.all(|state| state == PathState::Broken)
     }
-}
 
-impl Running {
     /// Judges the probes that have arrived, and sends the next. Returns whether a path has changed its state.
-    pub(super) fn probe_peers(&mut self, inputs: &Inputs) -> bool {
-        let segments = self.update_segments(inputs);
+    pub(super) fn probe_peers(&mut self, program: &mut Program, inputs: &Inputs) -> bool {
+        let segments = self.update_segments(&mut program.routes, inputs);
         let peers = inputs.peers.iter();
         let peers = peers.filter(|(node, peer)| peer.status.is_running && inputs.probing_peers.contains(node));
         let (mut probed, now) = (BTreeSet::new(), now());
@@ -173,68 +171,55 @@ impl Running {
                 continue;
             };
             if !peer.is_connected {
-                self.peer_probes.forget_if_silent(*node);
+                self.forget_if_silent(*node);
             }
-            let records = self.routes.path(address).map(|path| (Path::Records, path.hop));
+            let records = program.routes.path(address).map(|path| (Path::Records, path.hop));
             let mut paths: Vec<(Path, Hop)> = records.into_iter().collect();
             for interface in &segments {
-                let hop = self.hop_to(&peer.status, address.is_ipv4(), Some(*interface));
+                let hop = program.routes.hop_to(&peer.status, address.is_ipv4(), Some(*interface));
                 let hop = hop.filter(|hop| hop.ifindex == *interface);
                 paths.extend(hop.map(|hop| (Path::Segment(*interface), hop)));
             }
             for (path, hop) in paths {
-                self.peer_probes.expect(*node, path, now);
-                if let Some(frame) = self.probe_frame(inputs, address, (path, hop)) {
-                    self.kernel.inject(&frame, hop);
+                self.expect(*node, path, now);
+                if let Some(frame) = probe_frame(program, inputs, address, (path, hop)) {
+                    program.kernel.inject(&frame, hop);
                 }
             }
             probed.insert(*node);
         }
-        self.peer_probes.heard.retain(|node, paths| {
+        self.heard.retain(|node, paths| {
             paths.retain(|path, _| !matches!(path, Path::Segment(interface) if !segments.contains(interface)));
             probed.contains(node)
         });
-        self.peer_probes.judge(now)
+        self.judge(now)
     }
 
     /// The interfaces of the floating addresses.
-    fn update_segments(&mut self, inputs: &Inputs) -> BTreeSet<u32> {
-        let (addresses, known) = (&inputs.cluster.addresses, &mut self.peer_probes.interfaces);
+    fn update_segments(&mut self, routes: &mut Routes, inputs: &Inputs) -> BTreeSet<u32> {
+        let (addresses, known) = (&inputs.cluster.addresses, &mut self.interfaces);
         known.retain(|address, _| addresses.contains_key(address));
         for (address, floating) in addresses {
-            let interface = self.routes.client_interface(*address, floating.interface.as_deref());
+            let interface = routes.client_interface(*address, floating.interface.as_deref());
             known.extend(interface.map(|interface| (*address, interface)));
         }
         known.values().copied().collect()
     }
+}
 
-    fn probe_frame(&self, inputs: &Inputs, peer: IpAddr, (path, hop): (Path, Hop)) -> Option<Vec<u8>> {
-        let mut record = abi::Record {
-            magic: abi::RECORD_MAGIC,
-            node: number(inputs.config.node),
-            ..abi::Record::default()
-        };
-        record.mapping.initial = (path != Path::Records).into();
-        let mut hasher = SipHasher24::new_with_keys(self.record_key[0], self.record_key[1]);
-        hasher.write(&bytemuck::bytes_of(&record)[..std::mem::offset_of!(abi::Record, mac)]);
-        record.mac = hasher.finish();
-        let [from, to] =
-            [self.source_toward(inputs, peer, hop)?, peer].map(|ip| SocketAddr::new(ip, inputs.config.port));
-        Some(packets::datagram(from, to, bytemuck::bytes_of(&record)))
-    }
-
-    /// The source address of a datagram for a peer address that leaves by this hop.
-    pub(super) fn source_toward(&self, inputs: &Inputs, peer: IpAddr, hop: Hop) -> Option<IpAddr> {
-        let routed = self.routes.paths.get(&peer).copied().flatten();
-        let routed = routed.filter(|path| path.hop == hop).and_then(|path| path.own);
-        let on_interface = self.routes.host.interfaces.get(&hop.ifindex);
-        let on_interface = on_interface.into_iter().flat_map(|interface| &interface.addresses);
-        let mut candidates = routed
-            .into_iter()
-            .chain(on_interface.copied())
-            .chain(inputs.cluster.own_address);
-        candidates.find(|own| own.is_ipv4() == peer.is_ipv4())
-    }
+fn probe_frame(program: &Program, inputs: &Inputs, peer: IpAddr, (path, hop): (Path, Hop)) -> Option<Vec<u8>> {
+    let mut record = abi::Record {
+        magic: abi::RECORD_MAGIC,
+        node: number(inputs.config.node),
+        ..abi::Record::default()
+    };
+    record.mapping.initial = (path != Path::Records).into();
+    let mut hasher = SipHasher24::new_with_keys(program.record_key[0], program.record_key[1]);
+    hasher.write(&bytemuck::bytes_of(&record)[..std::mem::offset_of!(abi::Record, mac)]);
+    record.mac = hasher.finish();
+    let [from, to] =
+        [program.routes.source_toward(inputs, peer, hop)?, peer].map(|ip| SocketAddr::new(ip, inputs.config.port));
+    Some(packets::datagram(from, to, bytemuck::bytes_of(&record)))
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use aya::maps::MapError;
 use guideway_plan::NodeId;
 
 use super::peer_probes::{Path, PathState};
-use super::{Engine, Inputs, Running, now, number};
+use super::{Engine, Inputs, PeerProbes, Program, Routes, Running, now, number};
 use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
 use crate::cluster_limits::ClusterShare;
 use crate::lifetime::SECOND;
-use crate::stream::{self, BATCH, Cursor, Header, Request, Status};
+use crate::stream::{self, Cursor, Header, Request, Status};
 
 /// A peer that has not answered for this long is lost; one that the cluster holds for dead, after the shorter time.
 const LOST: i64 = 3 * SECOND;
@@ -23,9 +23,6 @@ const CURRENT: i64 = 6 * SECOND / 10;
 
 /// Consecutive responses that report new records, of which none has arrived, after which that is a problem.
 const LOST_BATCHES: u32 = 5;
-
-/// Slots that one response scans for a snapshot.
-const SCANNED: u32 = 65_536;
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {
@@ -124,7 +121,7 @@ impl Inputs {
 
     /// Whether replies to this node's NAT source addresses may arrive at other nodes, as with BGP.
     pub(super) fn shares_sources(&self) -> bool {
-        Running::own_sources(self)
+        self.own_sources()
             .chain(self.listener_sources())
             .any(|source| self.connected().any(|(_, status)| status.held.contains(&source)))
     }
@@ -198,7 +195,7 @@ impl Engine {
             wants_flows: running.has_table() && self.inputs.config.replicates,
             cursor: self.inputs.peers.get(&node).and_then(|peer| peer.cursor),
         };
-        Some((running.session, stream::encode(&request, &[])))
+        Some((running.flows.stream.session, stream::encode(&request, &[])))
     }
 
     /// Whether the response to a request would have no flows.
@@ -207,9 +204,9 @@ impl Engine {
             return true;
         };
         let end = Cursor {
-            session: running.session,
+            session: running.flows.stream.session,
             snapshot: None,
-            position: running.log.end(),
+            position: running.flows.stream.log.end(),
         };
         !request.wants_flows || !running.has_table() || request.cursor == Some(end)
     }
@@ -226,22 +223,32 @@ impl Engine {
         let mut flows = Vec::new();
         if let Some(running) = &mut self.running {
             header.status = running.status(&self.inputs);
-            header.floor = running.kernel.state().sequence;
+            header.floor = running.program.kernel.state().sequence;
             if request.wants_flows && running.has_table() {
-                let (next, is_new) = running.read_stream(request.cursor, &mut flows);
+                let (next, is_new) = running
+                    .flows
+                    .stream
+                    .read_stream(&running.program, request.cursor, &mut flows);
                 self.metrics.snapshots.increment(is_new.into());
-                header.has_more = next.snapshot.is_some() || next.position < running.log.end();
+                header.has_more = next.snapshot.is_some() || next.position < running.flows.stream.log.end();
                 header.next = Some(next);
             }
         }
-        let labels = self.running.as_ref().map(|running| running.handovers.labels_of(&flows));
+        let labels = self
+            .running
+            .as_ref()
+            .map(|running| running.flows.handovers.labels_of(&flows));
         let response = stream::with_auto(stream::encode(&header, &flows), [&header.status]);
         Some(stream::with_labels(response, &labels.unwrap_or_default()))
     }
 
     /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether the peer has more.
     pub(crate) fn receive(&mut self, node: NodeId, (session, asked): (u64, i64), response: Option<&[u8]>) -> bool {
-        let Some(running) = self.running.as_mut().filter(|running| running.session == session) else {
+        let Some(running) = self
+            .running
+            .as_mut()
+            .filter(|running| running.flows.stream.session == session)
+        else {
             return true;
         };
         if !self.inputs.cluster.peers.contains_key(&node) {
@@ -257,7 +264,7 @@ impl Engine {
         let session_of = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.session);
         let is_new_session = session_of(peer.cursor) != session_of(header.next);
         if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
-            let window = running.kernel.windows.get(&number(node), 0);
+            let window = running.program.kernel.windows.get(&number(node), 0);
             let has_arrived = window.is_ok_and(|window| window.iter().any(|sequence| *sequence > peer.floor));
             peer.lost_batches = if has_arrived {
                 0
@@ -267,16 +274,17 @@ impl Engine {
         }
         self.is_stale |= peer.status != header.status;
         (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
-        let written = running.program_sender(node, peer, is_new_session);
-        running.programmed.has_failed |= written.is_err();
-        running.handovers.expect(labels.unwrap_or_default());
+        let written = running.program.program_sender(node, peer, is_new_session);
+        running.program.has_failed |= written.is_err();
+        running.flows.handovers.expect(labels.unwrap_or_default());
         // Dating the response to the request makes a delayed flow look older, never newer than its successor.
         self.metrics
             .repairs
-            .increment(running.merge(&flows, asked - header.now));
-        running.handovers.expect(Vec::new());
+            .increment(running.flows.merge(&mut running.program, &flows, asked - header.now));
+        running.flows.handovers.expect(Vec::new());
         if !peer.is_settled && !header.has_more {
-            (peer.is_settled, running.needs_full_sweep) = (true, true);
+            peer.is_settled = true;
+            running.flows.request_full_sweep();
         }
         self.is_stale |= self.inputs.update_connections(now());
         self.reconcile(false);
@@ -286,16 +294,16 @@ impl Engine {
 
 impl Running {
     fn status(&self, inputs: &Inputs) -> Status {
-        let interfaces = self.routes.host.interfaces.values();
+        let interfaces = self.program.routes.host.interfaces.values();
         Status {
             is_running: true,
-            has_table: self.has_table(),
-            has_flows: self.carried > 0,
-            record_key: self.record_key,
+            has_table: self.program.has_table(),
+            has_flows: self.flows.carried() > 0,
+            record_key: self.program.record_key,
             held: inputs.cluster.held.clone(),
             local: inputs.local.clone(),
             auto_nat: inputs.auto_nat.clone(),
-            local_endpoints: self.local_probe_results(inputs),
+            local_endpoints: self.endpoint_probes.local_probe_results(&self.program, inputs),
             addresses: interfaces
                 .flat_map(|interface| &interface.addresses)
                 .copied()
@@ -303,46 +311,31 @@ impl Running {
                 .collect(),
         }
     }
+}
 
-    /// Returns the next cursor, and whether a snapshot has begun.
-    fn read_stream(&mut self, cursor: Option<Cursor>, flows: &mut Vec<Flow>) -> (Cursor, bool) {
-        let cursor = cursor.filter(|cursor| cursor.session == self.session);
-        let resumed = cursor.and_then(|cursor| Some((cursor, self.log.since(cursor.position, BATCH)?)));
-        let is_new = resumed.is_none();
-        let start = Cursor {
-            session: self.session,
-            snapshot: Some(0),
-            position: self.log.end(),
-        };
-        let (mut cursor, changes) = resumed.unwrap_or((start, Vec::new()));
-        cursor.position += changes.len() as u64;
-        *flows = changes;
-        if let Some(first) = cursor.snapshot {
-            self.snapshot_read = Some(now());
-            let (used, most) = (self.kernel.used_slots(), flows.len() + BATCH);
-            let mut slot = first;
-            while slot < used.min(first.saturating_add(SCANNED)) && flows.len() < most {
-                flows.extend(self.kernel.slots.get(slot).map(|slot| slot.read()).filter(is_open));
-                slot += 1;
-            }
-            cursor.snapshot = (slot < used).then_some(slot);
-        }
-        (cursor, is_new)
-    }
-
+impl PeerProbes {
     pub(super) fn peers_with_lost_records(&self, inputs: &Inputs) -> impl Iterator<Item = IpAddr> {
-        let misses_probes = |node, peer: &Peer| {
-            peer.status.has_table
-                && peer
-                    .answered
-                    .is_some_and(|at| self.peer_probes.misses_records(node, at))
-        };
+        let misses_probes =
+            |node, peer: &Peer| peer.status.has_table && peer.answered.is_some_and(|at| self.misses_records(node, at));
         let peers = inputs.peers.iter().filter(move |(node, peer)| {
             peer.is_connected && (peer.lost_batches >= LOST_BATCHES || misses_probes(**node, peer))
         });
         peers.filter_map(|(node, _)| inputs.cluster.peers.get(node)?.address)
     }
 
+    /// The route to the peer address. While that is broken, records take a segment of floating addresses on which the peer is heard.
+    fn record_hop(&self, routes: &mut Routes, node: NodeId, peer: &Status, address: IpAddr) -> Option<Hop> {
+        let routed = routes.path(address).map(|path| path.hop);
+        if self.state(node, Path::Records) != PathState::Broken {
+            return routed;
+        }
+        let mut hops = routes.hops_to(peer, address.is_ipv4()).into_iter();
+        let detour = hops.find(|hop| self.state(node, Path::Segment(hop.ifindex)) == PathState::Working);
+        detour.or(routed)
+    }
+}
+
+impl Program {
     pub(super) fn program_sender(&mut self, node: NodeId, peer: &Peer, is_new_session: bool) -> Result<(), MapError> {
         let node = number(node);
         if is_new_session {
@@ -357,7 +350,7 @@ impl Running {
         self.kernel.senders.set(node, sender)
     }
 
-    pub(super) fn program_peers(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+    pub(super) fn program_peers(&mut self, peer_probes: &PeerProbes, inputs: &Inputs) -> Result<(), MapError> {
         let is_member = |sender: &u32| inputs.peers.keys().any(|node| number(*node) == *sender);
         self.kernel
             .senders
@@ -381,30 +374,19 @@ impl Running {
                 continue;
             };
             // The stream alone serves a peer that is not reached through an Ethernet interface.
-            let Some(hop) = self.record_hop(node, &peer.status, address) else {
+            let Some(hop) = peer_probes.record_hop(&mut self.routes, node, &peer.status, address) else {
                 continue;
             };
             let peer = abi::Peer {
                 address: abi::address(address),
-                own: (self.source_toward(inputs, address, hop).map(abi::address)).unwrap_or_default(),
+                own: (self.routes.source_toward(inputs, address, hop).map(abi::address)).unwrap_or_default(),
                 hop,
             };
             self.kernel.peers.set(count, peer, 0)?;
             count += 1;
         }
-        self.programmed.peers = count;
+        self.peers = count;
         Ok(())
-    }
-
-    /// The route to the peer address. While that is broken, records take a segment of floating addresses on which the peer is heard.
-    fn record_hop(&mut self, node: NodeId, peer: &Status, address: IpAddr) -> Option<Hop> {
-        let routed = self.routes.path(address).map(|path| path.hop);
-        if self.peer_probes.state(node, Path::Records) != PathState::Broken {
-            return routed;
-        }
-        let mut hops = self.hops_to(peer, address.is_ipv4()).into_iter();
-        let detour = hops.find(|hop| self.peer_probes.state(node, Path::Segment(hop.ifindex)) == PathState::Working);
-        detour.or(routed)
     }
 }
 

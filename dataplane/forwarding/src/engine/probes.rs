@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::resource::ForwardingMode;
 
-use super::program::endpoints;
-use super::{Inputs, Running, now, random};
+use super::listeners::endpoints;
+use super::{Inputs, Program, now, random};
 use crate::abi::{self, TCP_SYN};
 use crate::lifetime::SECOND;
 use crate::packets;
@@ -49,15 +49,13 @@ impl Probes {
             .get(&(address, endpoint))
             .is_some_and(|probe| probe.misses >= MISSES)
     }
-}
 
-impl Running {
-    pub(super) fn probe(&mut self, inputs: &Inputs) {
+    pub(super) fn probe(&mut self, program: &mut Program, inputs: &Inputs) {
         let now = now();
-        if now < self.probes.next_round {
+        if now < self.next_round {
             return;
         }
-        self.probes.next_round = now + UNANSWERED_INTERVAL;
+        self.next_round = now + UNANSWERED_INTERVAL;
         let (mut wanted, mut sent) = (BTreeSet::new(), 0);
         for (service, pool) in inputs
             .forwarded()
@@ -66,13 +64,13 @@ impl Running {
             let ready = endpoints(service, pool)
                 .filter(|(entry, _)| pool.is_ready(*entry) && inputs.cluster.holds(service.address));
             for (_, endpoint) in ready.filter(|(_, endpoint)| !inputs.avoided.contains(&(pool.id.clone(), *endpoint))) {
-                let path = self.routes.path(endpoint.ip()).filter(|path| path.is_on_link);
+                let path = program.routes.path(endpoint.ip()).filter(|path| path.is_on_link);
                 let Some((own, hop)) = path.and_then(|path| Some((path.own?, path.hop))) else {
                     continue;
                 };
                 let key = (service.address, endpoint.ip());
                 wanted.insert(key);
-                let probe = self.probes.all.entry(key).or_insert_with(|| Probe {
+                let probe = self.all.entry(key).or_insert_with(|| Probe {
                     sequence: random(),
                     due: now,
                     misses: 0,
@@ -85,26 +83,31 @@ impl Running {
                         SocketAddr::new(own, inputs.config.port),
                         SocketAddr::new(service.address, service.names.socket.port),
                     );
-                    self.kernel.inject(&packets::syn(from, to, probe.sequence), hop);
+                    program.kernel.inject(&packets::syn(from, to, probe.sequence), hop);
                 }
             }
         }
-        self.probes.all.retain(|key, _| wanted.contains(key));
-        self.probes.by_sequence = (self.probes.all.iter())
+        self.all.retain(|key, _| wanted.contains(key));
+        self.by_sequence = (self.all.iter())
             .map(|((_, endpoint), probe)| (probe.sequence, *endpoint))
             .collect();
     }
 
-    pub(super) fn probe_answered(&mut self, answer: &abi::Event) {
+    pub(super) fn probe_answered(&mut self, program: &mut Program, answer: &abi::Event) {
         let (address, own) = (answer.tuple.source(), answer.tuple.destination());
-        let Some(endpoint) = self.probes.by_sequence.get(&answer.ack.wrapping_sub(1)).copied() else {
+        let Some(endpoint) = self.by_sequence.get(&answer.ack.wrapping_sub(1)).copied() else {
             return;
         };
-        if let Some(probe) = self.probes.all.get_mut(&(address.ip(), endpoint)) {
+        if let Some(probe) = self.all.get_mut(&(address.ip(), endpoint)) {
             (probe.due, probe.misses, probe.has_answered) = (now() + ANSWERED_INTERVAL, 0, true);
         }
-        if let Some(path) = self.routes.path(endpoint).filter(|_| answer.tcp_flags & TCP_SYN != 0) {
-            self.kernel
+        if let Some(path) = program
+            .routes
+            .path(endpoint)
+            .filter(|_| answer.tcp_flags & TCP_SYN != 0)
+        {
+            program
+                .kernel
                 .inject(&packets::reset(own, address, answer.ack, None), path.hop);
         }
     }

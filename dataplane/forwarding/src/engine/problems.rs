@@ -47,13 +47,13 @@ impl Engine {
         if let Some(error) = &running.update_error {
             found.insert(HostProblem::ProgramNotAttached, error.clone());
         }
-        if let Some(error) = &running.local_delivery.error {
+        if let Some(error) = &running.program.local_delivery.error {
             found.insert(HostProblem::SecondChanceUnavailable, format!("{RESETS}: {error}"));
         }
         if let Some(interface) = running
             .bypass
             .bypassed()
-            .find_map(|index| running.routes.host.interfaces.get(&index))
+            .find_map(|index| running.program.routes.host.interfaces.get(&index))
         {
             let message = format!(
                 "another program keeps the packets of {0} from Guideway's, so nothing is forwarded and {RESETS}; find it with \
@@ -63,7 +63,7 @@ impl Engine {
             found.insert(HostProblem::ProgramBypassed, message);
         }
         found.extend(running.path_problems(&self.inputs));
-        let lro = &running.routes.host.lro;
+        let lro = &running.program.routes.host.lro;
         if let Some(first) = lro.first() {
             let message = format!(
                 "LRO is on for {}, which stalls forwarded connections; run `ethtool -K {first} lro off` for each, also at boot",
@@ -79,7 +79,7 @@ impl Running {
     /// The problems that probes of peers and endpoints show.
     fn path_problems(&self, inputs: &Inputs) -> impl Iterator<Item = (HostProblem, String)> {
         let port = inputs.config.port;
-        let records = self.peers_with_lost_records(inputs).next().map(|peer| {
+        let records = self.peer_probes.peers_with_lost_records(inputs).next().map(|peer| {
             let message = format!(
                 "the last replication records from {peer} did not arrive, so its newest connections would not survive it; allow UDP \
                  port {port} between the nodes' peer addresses"
@@ -87,7 +87,7 @@ impl Running {
             (HostProblem::RecordsLost, message)
         });
         let isolated = self.peer_probes.isolated().next().map(|(address, index)| {
-            let interface = self.routes.host.interfaces.get(&index);
+            let interface = self.program.routes.host.interfaces.get(&index);
             let message = format!(
                 "no probe of another node arrives on {}, the interface of {address}, so {RESETS}; check its cable and switch port, \
                  and allow UDP port {port} between the nodes there",

@@ -12,7 +12,7 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use siphasher::sip::SipHasher13;
 
-use super::{Inputs, Running, random};
+use super::{Handovers, Inputs, Program, Routes, random};
 use crate::abi::{self, FIRST_PORT, PortSpan, Tuple};
 use crate::kernel::Lookups;
 
@@ -50,50 +50,45 @@ impl Default for Cursors {
     }
 }
 
-impl Running {
-    pub(super) fn proxy_sources(&self, inputs: &Inputs) -> Option<ProxySources> {
+impl Handovers {
+    pub(super) fn proxy_sources(&self, program: &Program, inputs: &Inputs) -> Option<ProxySources> {
         let (mut routes, mut sources) = (BTreeMap::new(), BTreeMap::new());
         for (service, pool) in inputs.handed_over() {
             routes.insert((service.names.socket, pool.number), service.address);
-            (sources.entry(service.address)).or_insert_with(|| self.sources_of(inputs, service.address));
+            (sources.entry(service.address)).or_insert_with(|| sources_of(&program.routes, inputs, service.address));
         }
-        self.has_table().then(|| ProxySources {
+        program.has_table().then(|| ProxySources {
             routes,
             sources,
             floating: inputs.cluster.addresses.keys().copied().collect(),
-            lookups: Arc::clone(&self.kernel.lookups),
-            index_key: self.index_key,
-            cursors: Arc::clone(&self.handovers.cursors),
+            lookups: Arc::clone(&program.kernel.lookups),
+            index_key: program.index_key,
+            cursors: Arc::clone(&self.cursors),
         })
     }
+}
 
-    fn sources_of(&self, inputs: &Inputs, listener: IpAddr) -> Sources {
-        let (mut addresses, ports): (Vec<IpAddr>, _) = match inputs.nat_ports(listener) {
-            Some(ports) => (vec![listener], ports),
-            None => {
-                let (first, count) = (FIRST_PORT, 65_536 - FIRST_PORT);
-                (Running::own_sources(inputs).collect(), PortSpan { first, count })
-            }
-        };
-        addresses.retain(|source| source.is_ipv4() == listener.is_ipv4() && inputs.cluster.held.contains(source));
-        let peers = inputs.connected().map(|(_, status)| status);
-        let peers = peers.filter(|peer| addresses.iter().any(|source| peer.held.contains(source)));
-        let own = self
-            .routes
-            .host
-            .interfaces
-            .values()
-            .map(|interface| &interface.addresses);
-        Sources {
-            holders: peers
-                .map(|peer| &peer.addresses)
-                .chain(own)
-                .flatten()
-                .copied()
-                .collect(),
-            addresses,
-            ports,
+fn sources_of(routes: &Routes, inputs: &Inputs, listener: IpAddr) -> Sources {
+    let (mut addresses, ports): (Vec<IpAddr>, _) = match inputs.nat_ports(listener) {
+        Some(ports) => (vec![listener], ports),
+        None => {
+            let (first, count) = (FIRST_PORT, 65_536 - FIRST_PORT);
+            (inputs.own_sources().collect(), PortSpan { first, count })
         }
+    };
+    addresses.retain(|source| source.is_ipv4() == listener.is_ipv4() && inputs.cluster.held.contains(source));
+    let peers = inputs.connected().map(|(_, status)| status);
+    let peers = peers.filter(|peer| addresses.iter().any(|source| peer.held.contains(source)));
+    let own = routes.host.interfaces.values().map(|interface| &interface.addresses);
+    Sources {
+        holders: peers
+            .map(|peer| &peer.addresses)
+            .chain(own)
+            .flatten()
+            .copied()
+            .collect(),
+        addresses,
+        ports,
     }
 }
 
@@ -116,7 +111,7 @@ impl ProxySources {
     }
 
     pub(crate) fn of_quic_flow(&self, path: &QuicPath) -> Option<SocketAddr> {
-        super::quic::source(&self.lookups, &self.index_key, path)
+        super::flow_table::quic::source(&self.lookups, &self.index_key, path)
     }
 
     fn free_port(

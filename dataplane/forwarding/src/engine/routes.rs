@@ -6,7 +6,10 @@ use std::net::IpAddr;
 
 use guideway_netlink::Netlink;
 
+use super::Inputs;
+use crate::abi::Hop;
 use crate::host::{Host, Path};
+use crate::stream::Status;
 
 pub(crate) struct Routes {
     pub(crate) netlink: Netlink,
@@ -52,6 +55,32 @@ impl Routes {
     pub(crate) fn client_interface(&mut self, address: IpAddr, named: Option<&str>) -> Option<u32> {
         let entry = self.client_interfaces.entry((address, named.map(str::to_owned)));
         *entry.or_insert_with(|| self.host.client_interface(&self.netlink, address, named))
+    }
+
+    /// One of [`Running::hops_to`], on `interface` if there is one: elsewhere a reverse path filter may drop the packet.
+    pub(super) fn hop_to(&mut self, peer: &Status, is_ipv4: bool, interface: Option<u32>) -> Option<Hop> {
+        let hops = self.hops_to(peer, is_ipv4).into_iter();
+        hops.min_by_key(|hop| Some(hop.ifindex) != interface)
+    }
+
+    /// The next hops that are the peer itself. An IPv4 packet can have an IPv6 next hop, but not the other way round.
+    pub(super) fn hops_to(&mut self, peer: &Status, is_ipv4: bool) -> Vec<Hop> {
+        let addresses = peer.addresses.iter().filter(|address| is_ipv4 || address.is_ipv6());
+        let paths = addresses.filter_map(|address| self.path(*address));
+        paths.filter(|path| path.is_on_link).map(|path| path.hop).collect()
+    }
+
+    /// The source address of a datagram for a peer address that leaves by this hop.
+    pub(super) fn source_toward(&self, inputs: &Inputs, peer: IpAddr, hop: Hop) -> Option<IpAddr> {
+        let routed = self.paths.get(&peer).copied().flatten();
+        let routed = routed.filter(|path| path.hop == hop).and_then(|path| path.own);
+        let on_interface = self.host.interfaces.get(&hop.ifindex);
+        let on_interface = on_interface.into_iter().flat_map(|interface| &interface.addresses);
+        let mut candidates = routed
+            .into_iter()
+            .chain(on_interface.copied())
+            .chain(inputs.cluster.own_address);
+        candidates.find(|own| own.is_ipv4() == peer.is_ipv4())
     }
 
     /// The interfaces with carrier toward clients, endpoints and peers, each with an address that is reached through it.

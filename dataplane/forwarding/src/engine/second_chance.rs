@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use guideway_plan::NodeId;
 
 use super::peer_probes::{Path, PathState};
-use super::{Engine, Inputs, Running};
+use super::{Engine, Inputs, PeerProbes, Routes};
 use crate::abi::Hop;
 use crate::stream::Status;
 
@@ -17,7 +17,7 @@ impl Engine {
             return false;
         };
         let is_listener = |address| (inputs.cluster.addresses.get(&address)).is_some_and(|found| found.home.is_none());
-        if running.local_delivery.error.is_some()
+        if running.program.local_delivery.error.is_some()
             || running.bypass.bypassed().next().is_some()
             || running.peer_probes.isolated().any(|(address, _)| is_listener(address))
         {
@@ -29,23 +29,30 @@ impl Engine {
         let mut is_reachable = |peer| {
             families
                 .iter()
-                .all(|is_ipv4| !running.hops_to(peer, *is_ipv4).is_empty())
+                .all(|is_ipv4| !running.program.routes.hops_to(peer, *is_ipv4).is_empty())
         };
         !alive.is_empty() && alive.into_iter().all(|peer| peer.is_running && is_reachable(peer))
     }
 }
 
-impl Running {
+impl PeerProbes {
     /// How many other nodes may have proxied connections on an address, and the way to the next one in the ring of node numbers.
-    pub(super) fn second_chance(&mut self, inputs: &Inputs, address: IpAddr, interface: Option<u32>) -> (u32, Hop) {
-        self.ring(inputs, address.is_ipv4(), interface, |peer| {
+    pub(super) fn second_chance(
+        &self,
+        routes: &mut Routes,
+        inputs: &Inputs,
+        address: IpAddr,
+        interface: Option<u32>,
+    ) -> (u32, Hop) {
+        self.ring(routes, inputs, address.is_ipv4(), interface, |peer| {
             peer.local.contains(&address)
         })
     }
 
     /// The same among the peers that `is_candidate` selects.
     pub(super) fn ring(
-        &mut self,
+        &self,
+        routes: &mut Routes,
         inputs: &Inputs,
         is_ipv4: bool,
         interface: Option<u32>,
@@ -55,9 +62,9 @@ impl Running {
         for (node, peer) in &inputs.peers {
             if peer.status.is_running
                 && is_candidate(&peer.status)
-                && let Some(hop) = self.hop_to(&peer.status, is_ipv4, interface)
+                && let Some(hop) = routes.hop_to(&peer.status, is_ipv4, interface)
             {
-                let on = |interface| self.peer_probes.state(*node, Path::Segment(interface));
+                let on = |interface| self.state(*node, Path::Segment(interface));
                 // A peer that has lost the clients' segment would pass packets on by a link where reverse path filters drop them.
                 let broken = interface.map(on).filter(|state| *state == PathState::Broken);
                 let is_alive = peer.is_connected || on(hop.ifindex) == PathState::Working;
@@ -76,18 +83,5 @@ impl Running {
             u32::try_from(ring.len()).unwrap_or(0),
             next.map(|(_, hop, _)| *hop).unwrap_or_default(),
         )
-    }
-
-    /// One of [`Running::hops_to`], on `interface` if there is one: elsewhere a reverse path filter may drop the packet.
-    pub(super) fn hop_to(&mut self, peer: &Status, is_ipv4: bool, interface: Option<u32>) -> Option<Hop> {
-        let hops = self.hops_to(peer, is_ipv4).into_iter();
-        hops.min_by_key(|hop| Some(hop.ifindex) != interface)
-    }
-
-    /// The next hops that are the peer itself. An IPv4 packet can have an IPv6 next hop, but not the other way round.
-    pub(super) fn hops_to(&mut self, peer: &Status, is_ipv4: bool) -> Vec<Hop> {
-        let addresses = peer.addresses.iter().filter(|address| is_ipv4 || address.is_ipv6());
-        let paths = addresses.filter_map(|address| self.routes.path(*address));
-        paths.filter(|path| path.is_on_link).map(|path| path.hop).collect()
     }
 }

@@ -12,9 +12,8 @@ use guideway_plan::node::Protocol;
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::trace::{MAX_TRACES, TraceEvent, TraceFilter};
 
-use super::services::Names;
-use super::{Engine, Inputs, Running, now};
-use crate::abi::{self, Flow, Tuple, mode, trace};
+use super::{Engine, FlowTable, Inputs, Program, now};
+use crate::abi::{self, Tuple, mode, trace};
 use crate::lifetime::nanoseconds;
 use crate::verdict;
 
@@ -44,8 +43,10 @@ impl Engine {
         let active = tracer.active(Instant::now());
         let Some(running) = &mut self.running else { return };
         let was_idle = running.traces.until == 0;
-        running.read_trace_events(&self.inputs, tracer);
-        let mut result = running.program_traces(&self.inputs, tracer, &active);
+        read_trace_events(&running.flows, &mut running.program, &self.inputs, tracer);
+        let mut result = running
+            .traces
+            .program_traces(&mut running.program, &self.inputs, tracer, &active);
         if was_idle != (running.traces.until == 0) {
             result = result.and(running.renew(&self.inputs));
         }
@@ -55,48 +56,15 @@ impl Engine {
     }
 }
 
-impl Running {
-    /// Ends, because the program reports no more than the budgets.
-    fn read_trace_events(&mut self, inputs: &Inputs, tracer: &Tracer) {
-        let (monotonic, unix_us) = (now(), Tracer::unix_us());
-        while let Some(raw) = self.kernel.traces.next_event() {
-            let (client, names) = (raw.mapping.client, self.traced_names(inputs, &raw));
-            for step in verdict::steps(&raw) {
-                let event = TraceEvent {
-                    unix_us: unix_us.saturating_add_signed((raw.time - monotonic) / 1000),
-                    protocol: client.protocol(),
-                    client: client.source(),
-                    to: client.destination(),
-                    listener: names.as_ref().map(|names| Arc::clone(&names.listener)),
-                    route: (names.as_ref().map(|names| Arc::clone(&names.route))).filter(|route| !route.is_empty()),
-                    mode: traced_mode(inputs, &raw),
-                    packet: Some(verdict::packet(&raw)),
-                    endpoint: verdict::endpoint(&raw),
-                    step,
-                };
-                tracer.record_in(raw.id, &event);
-            }
-        }
-    }
-
-    /// A flow keeps the names that it began with, even if its listener has another route by now.
-    fn traced_names(&self, inputs: &Inputs, raw: &abi::TraceEvent) -> Option<Arc<Names>> {
-        let flow = Flow {
-            mapping: raw.mapping,
-            ..Flow::default()
-        };
-        if flow.is_handed_over() {
-            return self.handovers.labels(&flow).map(|labels| Arc::new(Names::of(labels)));
-        }
-        let slot = self.kernel.slots.get(raw.slot);
-        let is_in_slot = raw.has_flow() && slot.is_some_and(|slot| slot.read().mapping.id == raw.mapping.id);
-        let tracked = self.tracked.get(raw.slot as usize).filter(|_| is_in_slot);
-        (tracked.and_then(|tracked| tracked.names.clone()))
-            .or_else(|| Some(Arc::clone(&inputs.service(&raw.mapping.client)?.names)))
-    }
-
-    fn program_traces(&mut self, inputs: &Inputs, tracer: &Tracer, active: &[ActiveTrace]) -> Result<(), MapError> {
-        let (installed, maps) = (&mut self.traces.installed, &mut self.kernel.traces);
+impl Traces {
+    fn program_traces(
+        &mut self,
+        program: &mut Program,
+        inputs: &Inputs,
+        tracer: &Tracer,
+        active: &[ActiveTrace],
+    ) -> Result<(), MapError> {
+        let (installed, maps) = (&mut self.installed, &mut program.kernel.traces);
         let is_waiting = |trace: &&ActiveTrace| !installed.iter().flatten().any(|other| other.id == trace.id);
         let mut waiting: Vec<&ActiveTrace> = active.iter().filter(is_waiting).collect();
         let mut until = 0;
@@ -123,8 +91,31 @@ impl Running {
             until = filter.until.max(until);
             maps.set_filter(index, filter)?;
         }
-        self.traces.until = until;
+        self.until = until;
         Ok(())
+    }
+}
+
+/// Ends, because the program reports no more than the budgets.
+fn read_trace_events(flows: &FlowTable, program: &mut Program, inputs: &Inputs, tracer: &Tracer) {
+    let (monotonic, unix_us) = (now(), Tracer::unix_us());
+    while let Some(raw) = program.kernel.traces.next_event() {
+        let (client, names) = (raw.mapping.client, flows.traced_names(program, inputs, &raw));
+        for step in verdict::steps(&raw) {
+            let event = TraceEvent {
+                unix_us: unix_us.saturating_add_signed((raw.time - monotonic) / 1000),
+                protocol: client.protocol(),
+                client: client.source(),
+                to: client.destination(),
+                listener: names.as_ref().map(|names| Arc::clone(&names.listener)),
+                route: (names.as_ref().map(|names| Arc::clone(&names.route))).filter(|route| !route.is_empty()),
+                mode: traced_mode(inputs, &raw),
+                packet: Some(verdict::packet(&raw)),
+                endpoint: verdict::endpoint(&raw),
+                step,
+            };
+            tracer.record_in(raw.id, &event);
+        }
     }
 }
 

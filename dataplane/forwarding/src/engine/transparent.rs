@@ -14,7 +14,7 @@ use guideway_plan::plan::{Listener, Pool, Route};
 use guideway_plan::resource::PortRange;
 
 use super::findings::finding;
-use super::{Engine, Inputs, Running, now, number};
+use super::{Engine, Inputs, PeerProbes, Program, Routes, now, number};
 use crate::abi::transparent::{
     ENDPOINT_HOST, FIRST_PROBE_PORT, FOR_HOST, FOR_PORT, FOR_PORTS, OWN_HOST, PEER_HOST, PROBE_HOST, PROBE_PORTS,
 };
@@ -154,21 +154,24 @@ impl ReturnPaths {
         self.retired.drain(..self.retired.len().saturating_sub(MAX_RETIRED));
         self.current = current;
     }
-}
 
-impl Running {
-    pub(super) fn program_return_paths(&mut self, inputs: &Inputs) -> Result<(), MapError> {
+    pub(super) fn program_return_paths(
+        &mut self,
+        program: &mut Program,
+        peer_probes: &PeerProbes,
+        inputs: &Inputs,
+    ) -> Result<(), MapError> {
         let all = inputs.transparent_routes().flat_map(|route| {
             let endpoints = route.endpoints();
             endpoints.map(|(_, endpoint)| (route.namespace.as_str(), endpoint))
         });
-        self.return_paths.set_endpoints(bounded(all.collect()));
+        self.set_endpoints(bounded(all.collect()));
         let (mut wanted, mut rings) = (BTreeMap::<Key, Floating>::new(), BTreeMap::new());
-        for endpoint in Vec::from_iter(self.return_paths.endpoints().copied()) {
+        for endpoint in Vec::from_iter(self.endpoints().copied()) {
             let (host, first) = (endpoint.address.ip(), endpoint.address.port());
-            let interface = self.routes.path(host).map(|path| path.hop.ifindex);
+            let interface = program.routes.path(host).map(|path| path.hop.ifindex);
             let (candidates, next) = *(rings.entry((host.is_ipv4(), interface)))
-                .or_insert_with(|| self.ring(inputs, host.is_ipv4(), interface, |_| true));
+                .or_insert_with(|| peer_probes.ring(&mut program.routes, inputs, host.is_ipv4(), interface, |_| true));
             let key = match first == endpoint.last_port {
                 true => Key::new(endpoint.address, FOR_PORT),
                 false => Key::new(SocketAddr::new(host, 0), FOR_PORTS),
@@ -179,8 +182,8 @@ impl Running {
             path.nat_ports = hull(path.nat_ports, first.into(), endpoint.last_port.into());
         }
         if !wanted.is_empty() {
-            let own = self.routes.host.interfaces.values().flat_map(|own| &own.addresses);
-            let hosts = (self.return_paths.hosts().map(|host| (host, ENDPOINT_HOST)))
+            let own = program.routes.host.interfaces.values().flat_map(|own| &own.addresses);
+            let hosts = (self.hosts().map(|host| (host, ENDPOINT_HOST)))
                 .chain(own.chain(&inputs.cluster.held).map(|host| (*host, OWN_HOST)))
                 .chain(inputs.peer_addresses().into_iter().map(|host| (host, PEER_HOST)))
                 .chain(PROBE_SOURCES.map(|host| (host, PROBE_HOST)));
@@ -189,15 +192,15 @@ impl Running {
                 wanted.entry(key).or_default().flags |= flag;
             }
         }
-        self.kernel.return_paths.replace(wanted)
+        program.kernel.return_paths.replace(wanted)
     }
 
     /// Installs the routing rules for the proxy's transparent sockets.
-    pub(super) fn deliver_transparently(&mut self) {
+    pub(super) fn deliver_transparently(&mut self, routes: &mut Routes) {
         let mut selectors = BTreeSet::new();
-        for endpoint in self.return_paths.endpoints() {
-            let path = self.routes.path(endpoint.address.ip());
-            let Some(interface) = path.and_then(|path| self.routes.host.interfaces.get(&path.hop.ifindex)) else {
+        for endpoint in self.endpoints() {
+            let path = routes.path(endpoint.address.ip());
+            let Some(interface) = path.and_then(|path| routes.host.interfaces.get(&path.hop.ifindex)) else {
                 continue;
             };
             let udp_ports = endpoint.is_udp.then_some((endpoint.address.port(), endpoint.last_port));
@@ -207,18 +210,18 @@ impl Running {
                 udp_ports,
             }));
         }
-        self.return_paths.delivery.set(&self.routes.netlink, selectors);
+        self.delivery.set(&routes.netlink, selectors);
     }
 
-    pub(super) fn probe_return_paths(&mut self, inputs: &Inputs) {
+    pub(super) fn probe_return_paths(&mut self, program: &mut Program, inputs: &Inputs) {
         let now = now();
-        if now < self.return_paths.next_round {
+        if now < self.next_round {
             return;
         }
-        self.return_paths.next_round = now + UNANSWERED_INTERVAL;
+        self.next_round = now + UNANSWERED_INTERVAL;
         let healthy = (inputs.transparent_routes()).flat_map(|route| route.healthy_endpoints(inputs));
         let wanted: BTreeSet<SocketAddr> = healthy.map(|endpoint| endpoint.address).collect();
-        let probes = &mut self.return_paths.probes;
+        let probes = &mut self.probes;
         probes.retain(|endpoint, _| wanted.contains(endpoint));
         let mut due = Vec::from_iter(
             (wanted.into_iter())
@@ -227,29 +230,29 @@ impl Running {
         );
         due.sort_unstable();
         for (_, endpoint) in due.into_iter().take(AT_ONCE) {
-            let probe = self.return_paths.probes.entry(endpoint).or_default();
+            let probe = self.probes.entry(endpoint).or_default();
             (probe.due, probe.misses) = (now + UNANSWERED_INTERVAL, probe.misses.saturating_add(1));
-            self.send_syn(inputs, Some(probe_source(inputs, endpoint)), endpoint);
+            program.send_syn(inputs, Some(probe_source(inputs, endpoint)), endpoint);
         }
     }
 
-    pub(super) fn return_path_answered(&mut self, inputs: &Inputs, answer: &abi::Event) {
+    pub(super) fn return_path_answered(&mut self, program: &Program, inputs: &Inputs, answer: &abi::Event) {
         let (endpoint, to) = (answer.tuple.source(), answer.tuple.destination());
         if to == probe_source(inputs, endpoint)
-            && answer.ack.wrapping_sub(1) == self.probe_sequence(to, endpoint)
-            && let Some(probe) = self.return_paths.probes.get_mut(&endpoint)
+            && answer.ack.wrapping_sub(1) == program.probe_sequence(to, endpoint)
+            && let Some(probe) = self.probes.get_mut(&endpoint)
         {
             (probe.due, probe.misses) = (now() + ANSWERED_INTERVAL, 0);
         }
     }
 
-    fn return_path_finding(&mut self, endpoint: Endpoint) -> Option<Finding> {
-        let (address, paths) = (endpoint.address, &self.return_paths);
-        let interfaces = self.routes.host.interfaces.values();
+    fn return_path_finding(&self, routes: &mut Routes, endpoint: Endpoint) -> Option<Finding> {
+        let (address, paths) = (endpoint.address, &self);
+        let interfaces = routes.host.interfaces.values();
         let is_own = interfaces
             .flat_map(|own| &own.addresses)
             .any(|own| *own == address.ip());
-        let detail = if is_own || self.routes.path(address.ip()).is_none() {
+        let detail = if is_own || routes.path(address.ip()).is_none() {
             "preserveClientAddress needs it on another host, reached through an Ethernet interface".to_owned()
         } else if !paths.current.contains(&endpoint) {
             format!("more than {MAX_ENDPOINTS} endpoints have preserveClientAddress")
@@ -285,7 +288,11 @@ impl Engine {
             }
             if let Some(running) = &mut self.running {
                 let mut endpoints = route.healthy_endpoints(&self.inputs);
-                if let Some(finding) = endpoints.find_map(|endpoint| running.return_path_finding(endpoint)) {
+                if let Some(finding) = endpoints.find_map(|endpoint| {
+                    running
+                        .return_paths
+                        .return_path_finding(&mut running.program.routes, endpoint)
+                }) {
                     add(finding);
                 }
             }

@@ -27,20 +27,20 @@ impl Forwarder {
     /// For an in-place upgrade: what [`Forwarder::import_labels`] needs in the next process. No connection is handed over from then on.
     pub fn export_labels(&self) -> Vec<u8> {
         let mut engine = self.shared.engine();
-        (engine.running.as_mut()).map_or_else(Vec::new, |running| running.handovers.export())
+        (engine.running.as_mut()).map_or_else(Vec::new, |running| running.flows.handovers.export())
     }
 
     /// Undoes [`Forwarder::export_labels`] after a failed upgrade.
     pub fn resume_handovers(&self) {
         if let Some(running) = &mut self.shared.engine().running {
-            running.handovers.resume();
+            running.flows.handovers.resume();
         }
     }
 
     /// Takes the names of the sessions that the previous process had handed over. Call it before [`Forwarder::activate`].
     pub fn import_labels(&self, labels: &[u8]) {
         if let Some(running) = &mut self.shared.engine().running {
-            running.handovers.import(labels);
+            running.flows.handovers.import(labels);
         }
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow, SessionState};
 
-use super::peers::is_open;
-use super::services::{Names, Service};
-use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{Flow, flag, mode};
+use crate::engine::peers::is_open;
+use crate::engine::services::{Names, Service};
+use crate::engine::{Engine, FlowTable, Inputs, Program, Running, now, number};
 use crate::lifetime;
 use crate::session::{Event, Reason, Report};
 use crate::tables::WHYS;
@@ -36,7 +36,7 @@ fn source(flow: &Flow) -> Option<SocketAddr> {
     (flow.mapping.mode == mode::NAT).then(|| flow.mapping.reply.destination())
 }
 
-pub(super) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Option<SocketAddr>) -> SessionRow {
+pub(in crate::engine) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Option<SocketAddr>) -> SessionRow {
     let now = now();
     let elapsed = |since: i64| Duration::from_nanos(u64::try_from(now - since).unwrap_or(0));
     SessionRow {
@@ -65,8 +65,8 @@ pub(super) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Option<Socket
     }
 }
 
-impl Running {
-    pub(super) fn report(&mut self, slot: u32, flow: &Flow, service: Option<&Service>, event: Event) {
+impl FlowTable {
+    pub(in crate::engine) fn report(&mut self, slot: u32, flow: &Flow, service: Option<&Service>, event: Event) {
         let Some((tracked, names)) =
             (self.tracked.get(slot as usize)).and_then(|tracked| Some((tracked, tracked.names.as_ref()?)))
         else {
@@ -82,18 +82,6 @@ impl Running {
             pool: service.and_then(|service| service.pool.clone()),
             event,
         });
-    }
-
-    /// The flow in a slot, if it is a session of this node. One that the next sweep takes over counts, so that a drain never misses it.
-    fn session(&self, inputs: &Inputs, slot: u32) -> Option<Flow> {
-        self.open_flow(slot)
-            .filter(|flow| flow.carrier == number(inputs.config.node) || inputs.adopts(flow))
-    }
-
-    fn open_flow(&self, slot: u32) -> Option<Flow> {
-        let flow = self.kernel.slots.get(slot)?.read();
-        let is_session = !flow.is_affinity_entry() && !flow.is_quic();
-        (is_open(&flow) && is_session && lifetime::ending(&flow).is_none()).then_some(flow)
     }
 
     fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow) -> SessionRow {
@@ -119,19 +107,28 @@ impl Running {
     }
 }
 
+/// The flow in a slot, if it is a session of this node. One that the next sweep takes over counts, so that a drain never misses it.
+fn session(program: &Program, inputs: &Inputs, slot: u32) -> Option<Flow> {
+    open_flow(program, slot).filter(|flow| flow.carrier == number(inputs.config.node) || inputs.adopts(flow))
+}
+
+fn open_flow(program: &Program, slot: u32) -> Option<Flow> {
+    let flow = program.kernel.slots.get(slot)?.read();
+    let is_session = !flow.is_affinity_entry() && !flow.is_quic();
+    (is_open(&flow) && is_session && lifetime::ending(&flow).is_none()).then_some(flow)
+}
+
 impl Engine {
     /// The sessions in a slice of the table, and where the next begins.
     pub(crate) fn rows(&self, first: u32) -> (Vec<SessionRow>, Option<u32>) {
-        self.select_rows(first, |running, slot| running.session(&self.inputs, slot))
+        self.select_rows(first, |running, slot| session(&running.program, &self.inputs, slot))
     }
 
     /// Like [`Engine::rows`], for the sessions that no peer is known to list.
     pub(crate) fn unclaimed_rows(&self, first: u32) -> (Vec<SessionRow>, Option<u32>) {
         let now = now();
         self.select_rows(first, |running, slot| {
-            running
-                .open_flow(slot)
-                .filter(|flow| !self.inputs.has_current_carrier(flow, now))
+            open_flow(&running.program, slot).filter(|flow| !self.inputs.has_current_carrier(flow, now))
         })
     }
 
@@ -143,26 +140,27 @@ impl Engine {
         let Some(running) = &self.running else {
             return (Vec::new(), None);
         };
-        let (used, inputs) = (running.kernel.used_slots(), &self.inputs);
+        let (used, inputs) = (running.program.kernel.used_slots(), &self.inputs);
         let end = used.min(first.saturating_add(SLICE));
-        let rows = (first..end).filter_map(|slot| Some(running.session_row(inputs, slot, &select(running, slot)?)));
+        let rows =
+            (first..end).filter_map(|slot| Some(running.flows.session_row(inputs, slot, &select(running, slot)?)));
         (rows.collect(), (end < used).then_some(end))
     }
 
     /// A session's slot and flow.
     fn find(&self, wanted: LocalSessionId) -> Option<(u32, Flow)> {
         let running = self.running.as_ref()?;
-        if let Some(slot) = running.handovers.slot(wanted) {
-            return Some((slot, running.session(&self.inputs, slot)?));
+        if let Some(slot) = running.flows.handovers.slot(wanted) {
+            return Some((slot, session(&running.program, &self.inputs, slot)?));
         }
-        let flow = running.session(&self.inputs, wanted.index)?;
+        let flow = session(&running.program, &self.inputs, wanted.index)?;
         (id(wanted.index, &flow) == wanted).then_some((wanted.index, flow))
     }
 
     pub(crate) fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
         let (slot, flow) = self.find(id)?;
         Some(SessionDetail {
-            row: self.running.as_ref()?.session_row(&self.inputs, slot, &flow),
+            row: self.running.as_ref()?.flows.session_row(&self.inputs, slot, &flow),
             local: Some(flow.mapping.client.destination()),
             source: source(&flow),
             tcp: [None; 2],
@@ -178,11 +176,15 @@ impl Engine {
             return false;
         };
         let mut operations = Vec::new();
-        running.visit(&self.inputs, slot, now(), &mut operations);
-        if let Some(flow) = running.session(&self.inputs, slot) {
-            running.close(&self.inputs, slot, &flow, reason, &mut operations);
+        running
+            .flows
+            .visit(&mut running.program, &self.inputs, slot, now(), &mut operations);
+        if let Some(flow) = session(&running.program, &self.inputs, slot) {
+            running
+                .flows
+                .close(&mut running.program, &self.inputs, slot, &flow, reason, &mut operations);
         }
-        running.operate(&mut operations);
+        running.program.operate(&mut operations);
         true
     }
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::services::Service;
 use super::tracked::{Kind, Tracked, state, tenths};
-use super::{Engine, Inputs, Running, now, number};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
+use crate::engine::services::Service;
+use crate::engine::{Engine, FlowTable, Inputs, Program, now, number};
 use crate::kernel::{DirtySlots, Slot};
 use crate::lifetime::{self, SECOND, Situation, Terms, Verdict};
 use crate::session::{Event, Failure, Reason};
@@ -75,37 +75,49 @@ impl Engine {
         let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) else {
             return false;
         };
-        if running.continue_catch_up() {
+        if running
+            .import
+            .continue_catch_up(&mut running.flows, &mut running.program)
+        {
             return true;
         }
         let inputs = &self.inputs;
         if sweep.next == 0 {
-            sweep.is_full = std::mem::take(&mut running.needs_full_sweep);
-            running.begin_counting();
+            sweep.is_full = running.flows.is_full_sweep_due();
+            (running.flows.needs_full_sweep, running.flows.floods.needs_full_sweep) = (false, false);
+            running.flows.floods.begin_counting(&running.program);
             if let Some(census) = &mut sweep.census {
-                census.sources = Running::own_sources(inputs).collect();
+                census.sources = inputs.own_sources().collect();
                 let ports = |source| Some((source, inputs.nat_ports(source)?));
                 census.listener_sources = inputs.listener_sources().into_iter().filter_map(ports).collect();
             }
         }
-        let (used, now) = (running.kernel.used_slots(), now());
+        let (used, now) = (running.program.kernel.used_slots(), now());
         let mut operations = Vec::new();
         let end = used.min(sweep.next.saturating_add(SLICE));
-        for slot in running.slots_to_read(sweep, end, now) {
-            running.sweep_slot(inputs, slot, now, sweep, &mut operations);
+        for slot in running.flows.slots_to_read(&running.program, sweep, end, now) {
+            running
+                .flows
+                .sweep_slot(&mut running.program, inputs, slot, now, sweep, &mut operations);
         }
-        running.operate(&mut operations);
-        running.free_unlinked(&operations);
+        running.program.operate(&mut operations);
+        running.flows.free_unlinked(&running.program, &operations);
         sweep.next = end;
         if end < used {
             return true;
         }
-        let (capacity, half_open) = (running.kernel.slots.len(), running.kernel.state().half_open);
+        let (capacity, half_open) = (
+            running.program.kernel.slots.len(),
+            running.program.kernel.state().half_open,
+        );
         let is_crowded = u64::from(sweep.counts.iter().sum::<u32>()) * 4 > u64::from(capacity) * 3;
-        running.needs_full_sweep |= std::mem::replace(&mut running.is_crowded, is_crowded) != is_crowded;
-        running.end_counting(inputs, sweep.counts.iter().sum());
-        self.metrics.flooded.set(running.floods.under_pressure() as f64);
-        self.metrics.follow(|counter| running.kernel.counter(counter));
+        running.flows.needs_full_sweep |= std::mem::replace(&mut running.flows.is_crowded, is_crowded) != is_crowded;
+        running
+            .flows
+            .floods
+            .end_counting(&mut running.program, inputs, sweep.counts.iter().sum());
+        self.metrics.flooded.set(running.flows.floods.under_pressure() as f64);
+        self.metrics.follow(|counter| running.program.kernel.counter(counter));
         self.metrics.limit.set(if running.has_table() { capacity } else { 0 });
         self.metrics.half_open.set(half_open as f64);
         self.metrics.synchronized.set(synchronized as f64);
@@ -151,21 +163,21 @@ impl Census {
     }
 }
 
-impl Running {
+impl FlowTable {
     /// The slots up to `end` that have changed or are due. The others are counted by their cached [`Kind`].
-    fn slots_to_read(&mut self, sweep: &mut Sweep, end: u32, now: i64) -> Vec<u32> {
+    fn slots_to_read(&mut self, program: &Program, sweep: &mut Sweep, end: u32, now: i64) -> Vec<u32> {
         let (reads_all, now, mut slots) = (sweep.is_full || sweep.census.is_some(), tenths(now), Vec::new());
         if self.tracked.len() < end as usize {
             self.tracked.resize_with(end as usize, Tracked::default);
         }
         for first in (sweep.next..end).step_by(DirtySlots::WORD as usize) {
-            let marks = self.kernel.dirty.take(first);
+            let marks = program.kernel.dirty.take(first);
             for (bit, slot) in (0..DirtySlots::WORD).zip(first..) {
                 let is_dirty = marks >> bit & 1 != 0;
                 let Some(tracked) = self.tracked.get(slot as usize).filter(|_| slot < end) else {
                     // It has come into use since the slice began.
                     if is_dirty {
-                        self.kernel.dirty.mark(slot);
+                        program.kernel.dirty.mark(slot);
                     }
                     continue;
                 };
@@ -180,8 +192,16 @@ impl Running {
         slots
     }
 
-    fn sweep_slot(&mut self, inputs: &Inputs, slot: u32, now: i64, sweep: &mut Sweep, operations: &mut Vec<Operation>) {
-        let Some(cell) = self.kernel.slots.get(slot) else {
+    fn sweep_slot(
+        &mut self,
+        program: &mut Program,
+        inputs: &Inputs,
+        slot: u32,
+        now: i64,
+        sweep: &mut Sweep,
+        operations: &mut Vec<Operation>,
+    ) {
+        let Some(cell) = program.kernel.slots.get(slot) else {
             return;
         };
         let tracked = Tracked::of(&mut self.tracked, slot);
@@ -215,13 +235,20 @@ impl Running {
             || flags & flag::CHANGED != 0
             || (tracked.has(state::QUIET) && flags & ACTIVE != 0)
         {
-            self.visit(inputs, slot, now, operations);
+            self.visit(program, inputs, slot, now, operations);
         }
     }
 
     /// Brings everything that follows from a flow up to date, and sets when it is due next.
-    pub(super) fn visit(&mut self, inputs: &Inputs, slot: u32, now: i64, operations: &mut Vec<Operation>) {
-        let Some(cell) = self.kernel.slots.get(slot) else {
+    pub(in crate::engine) fn visit(
+        &mut self,
+        program: &mut Program,
+        inputs: &Inputs,
+        slot: u32,
+        now: i64,
+        operations: &mut Vec<Operation>,
+    ) {
+        let Some(cell) = program.kernel.slots.get(slot) else {
             return;
         };
         let before = cell.flags.fetch_and(!(ACTIVE | flag::CHANGED), Relaxed);
@@ -233,7 +260,7 @@ impl Running {
             return linger(tracked, slot, end, now, operations);
         }
         // The visit may change the cached `Kind`, so the next sweep must recompute it.
-        self.kernel.dirty.mark(slot);
+        program.kernel.dirty.mark(slot);
         let is_live = !flow.has(flag::CLOSED | flag::UNLINKED);
         let takes_over =
             is_live && flow.carrier != own && (before & flag::ACTIVE[FROM_CLIENT] != 0 || inputs.adopts(&flow));
@@ -250,9 +277,9 @@ impl Running {
         if flow.is_affinity_entry() {
             self.affinity_pins.update(inputs, slot, &flow);
         } else if flow.is_quic() {
-            self.ensure_hop(&flow);
+            program.ensure_hop(&flow);
         } else {
-            self.account(slot, &flow, service, is_carrier, operations);
+            self.account(program, slot, &flow, service, is_carrier, operations);
         }
         if flow.is_handed_over() {
             self.handovers
@@ -260,7 +287,7 @@ impl Running {
         }
         if flow.has(flag::UNLINKED) {
             if is_carrier && !flow.is_affinity_entry() {
-                self.close_replaced(inputs, slot, &flow, operations);
+                self.close_replaced(program, inputs, slot, &flow, operations);
             }
             return self.free_soon(slot, now);
         }
@@ -268,7 +295,7 @@ impl Running {
         let situation = self.situation(slot, now, is_carrier);
         match lifetime::judge(&flow, &terms, &situation) {
             Verdict::Forget => operations.push(Operation::on(Code::Unlink, slot)),
-            Verdict::Close(reason) => self.close(inputs, slot, &flow, reason, operations),
+            Verdict::Close(reason) => self.close(program, inputs, slot, &flow, reason, operations),
             Verdict::Keep(mut due) => {
                 let tracked = Tracked::of(&mut self.tracked, slot);
                 let is_active = before & ACTIVE != 0;
@@ -280,7 +307,7 @@ impl Running {
                     && tracked.set(state::RELAYED, true);
                 let has_changed = is_verified || (is_active && is_live && before & flag::CHANGED != 0);
                 let is_urgent = takes_over || relays || has_changed || is_promoted;
-                due = due.min(self.retransmit_syn(&flow, now));
+                due = due.min(program.retransmit_syn(&flow, now));
                 due = due.min(self.replicate(slot, &flow, &terms, &situation, is_urgent));
                 if is_carrier && flow.has(flag::STICKY) {
                     operations.push(Operation::on(Code::RefreshAffinity, slot));
@@ -318,7 +345,7 @@ impl Running {
         if is_urgent || (tracked.has(state::UNREPORTED) && (tracked.reported == 0 || situation.now >= due)) {
             tracked.reported = tenths(situation.now);
             tracked.set(state::UNREPORTED, false);
-            self.log.push(situation.now, *flow);
+            self.stream.log.push(situation.now, *flow);
         }
         if tracked.has(state::UNREPORTED) { due } else { i64::MAX }
     }
@@ -326,6 +353,7 @@ impl Running {
     /// Tells the node of a session's start, its bytes, and of takeovers.
     fn account(
         &mut self,
+        program: &mut Program,
         slot: u32,
         flow: &Flow,
         service: Option<&Service>,
@@ -333,7 +361,7 @@ impl Running {
         operations: &mut Vec<Operation>,
     ) {
         let (tracked, endpoint) = (Tracked::of(&mut self.tracked, slot), flow.mapping.reply.source());
-        let ids = &self.programmed.listener_ids;
+        let ids = &program.listener_ids;
         self.floods
             .count(tracked, flow, || ids.get(&service?.names.listener).copied());
         // A replica may arrive before the plan that has its listener.
@@ -367,21 +395,11 @@ impl Running {
         if !is_carrier && self.set_open(slot, false) {
             self.report(slot, flow, service, Event::Released);
         }
-        self.ensure_hop(flow);
-    }
-
-    /// The endpoint of a replica may have left the plan before this node started.
-    fn ensure_hop(&mut self, flow: &Flow) {
-        let endpoint = flow.mapping.reply.source();
-        if self.kernel.hops.get(&flow.mapping.reply.source).is_none() {
-            let hop = self.routes.endpoint_path(endpoint.ip()).map(|path| path.hop);
-            self.programmed.has_failed |= self.program_local_endpoints().is_err();
-            self.programmed.has_failed |= self.kernel.hops.set(abi::address(endpoint.ip()), hop).is_err();
-        }
+        program.ensure_hop(flow);
     }
 
     /// Returns whether that changes it.
-    pub(super) fn set_open(&mut self, slot: u32, is_open: bool) -> bool {
+    pub(in crate::engine) fn set_open(&mut self, slot: u32, is_open: bool) -> bool {
         let has_changed = Tracked::of(&mut self.tracked, slot).set(state::OPEN, is_open);
         self.carried = self
             .carried
@@ -390,21 +408,28 @@ impl Running {
     }
 
     /// The program has given the flow's tuple to a new flow.
-    fn close_replaced(&mut self, inputs: &Inputs, slot: u32, flow: &Flow, operations: &mut Vec<Operation>) {
+    fn close_replaced(
+        &mut self,
+        program: &mut Program,
+        inputs: &Inputs,
+        slot: u32,
+        flow: &Flow,
+        operations: &mut Vec<Operation>,
+    ) {
         let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
             (true, true) => Reason::ConnectFailed,
             (_, false) => Reason::EndpointGone,
             (false, true) if flow.has(flag::FIN[FROM_CLIENT]) => lifetime::ending(flow).unwrap_or(Reason::ClientFin),
             (false, true) => lifetime::ending(flow).unwrap_or(Reason::ClientRst),
         };
-        self.close(inputs, slot, flow, reason, operations);
+        self.close(program, inputs, slot, flow, reason, operations);
     }
 
     /// Schedules the freeing of closed flows that were just unlinked, without another visit.
-    fn free_unlinked(&mut self, done: &[Operation]) {
+    fn free_unlinked(&mut self, program: &Program, done: &[Operation]) {
         let now = now();
         for operation in done.iter().filter(|operation| operation.code == Code::Unlink as u32) {
-            let flow = self.kernel.slots.get(operation.slot).map(Slot::read);
+            let flow = program.kernel.slots.get(operation.slot).map(Slot::read);
             if flow.is_some_and(|flow| {
                 flow.has(flag::CLOSED) && Tracked::of(&mut self.tracked, operation.slot).is_settled(&flow)
             }) {
@@ -420,15 +445,16 @@ impl Running {
     }
 
     /// Ends a session that this node carries, here and on the peers.
-    pub(super) fn close(
+    pub(in crate::engine) fn close(
         &mut self,
+        program: &mut Program,
         inputs: &Inputs,
         slot: u32,
         flow: &Flow,
         reason: Reason,
         operations: &mut Vec<Operation>,
     ) {
-        let Some(cell) = self.kernel.slots.get(slot) else {
+        let Some(cell) = program.kernel.slots.get(slot) else {
             return;
         };
         let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
@@ -441,17 +467,17 @@ impl Running {
         let flags = flag::CLOSED | if aborts { flag::ABORTED } else { 0 } | if has_expired { flag::EXPIRED } else { 0 };
         cell.seen.store(now(), Relaxed);
         cell.flags.fetch_or(flags | flag::CHANGED, Relaxed);
-        self.kernel.dirty.mark(slot);
+        program.kernel.dirty.mark(slot);
         if !flow.has(flag::UNREPLICATED) {
             let flags = flow.flags | flags;
-            self.log.push(now(), Flow { flags, ..*flow });
+            self.stream.log.push(now(), Flow { flags, ..*flow });
         }
         if flow.has(flag::STICKY) {
             operations.push(Operation::on(Code::RefreshAffinity, slot));
         }
         operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
         if (aborts || fails_client) && inputs.cluster.holds(flow.mapping.client.destination().ip()) {
-            self.reset_both_sides(flow);
+            program.reset_both_sides(flow);
         }
         let service = self.handovers.service(inputs, flow);
         self.handovers.update_permits(inputs, flow, None, false);
@@ -471,23 +497,6 @@ impl Running {
         }
         if self.set_open(slot, false) || has_failed {
             self.report(slot, flow, service, Event::Closed(reason));
-        }
-    }
-
-    /// Drops the cached routes that neither the plan, a peer nor a flow needs.
-    fn forget_routes(&mut self, inputs: &Inputs, mut wanted: BTreeSet<IpAddr>, was_full: bool) {
-        for (service, pool) in inputs.forwardable() {
-            wanted.insert(service.address);
-            wanted.extend(super::program::endpoints(service, pool).map(|(_, endpoint)| endpoint.ip()));
-        }
-        wanted.extend(inputs.cluster.addresses.keys());
-        wanted.extend(self.return_paths.hosts());
-        wanted.extend(inputs.cluster.peers.values().filter_map(|member| member.address));
-        wanted.extend(inputs.peers.values().flat_map(|peer| &peer.status.addresses));
-        // The plan may have changed during the sweep, after flows to an endpoint that it no longer has.
-        if !was_full && !self.needs_full_sweep {
-            self.routes.retain(|address| wanted.contains(&address));
-            self.programmed.has_failed |= self.program_hops().is_err();
         }
     }
 }

@@ -10,15 +10,15 @@ use guideway_accounting::handover::HandoverError;
 use guideway_accounting::handover::quic::{KernelFlow, KernelFlowState, QuicPath, Traffic};
 use guideway_plan::session::HandoverFailure;
 
-use super::peers::is_open;
-use super::{Engine, Inputs, Running, now, number, random};
 use crate::abi::{self, Code, FROM_CLIENT, Flow, Operation, QuicIds, Tuple, flag};
+use crate::engine::peers::is_open;
+use crate::engine::{Engine, FlowTable, Inputs, Program, now, number, random};
 use crate::kernel::Lookups;
 use crate::quic;
 use crate::session::Reason;
 
 /// The slots and IDs of the flows that the proxy has closed since the last tick. The flow table bounds it.
-pub(super) type ClosedFlows = Arc<Mutex<Vec<(u32, u64)>>>;
+pub(in crate::engine) type ClosedFlows = Arc<Mutex<Vec<(u32, u64)>>>;
 
 /// A worker's handle on a flow. It needs no lock of the engine.
 struct Handle {
@@ -40,15 +40,18 @@ impl Engine {
     ) -> Result<(Box<dyn KernelFlow>, Traffic), HandoverError> {
         let running = self.running.as_mut().filter(|running| running.has_table());
         let running = running.ok_or(HandoverError::Failed(HandoverFailure::SystemError))?;
-        if self.is_standing_by || running.handovers.is_suspended {
+        if self.is_standing_by || running.flows.handovers.is_suspended {
             return Err(HandoverError::Busy);
         }
-        running.close_quic_flows(&self.inputs);
+        running.flows.close_quic_flows(&mut running.program, &self.inputs);
         let (slot, flow) =
-            (running.find_or_install(&self.inputs, path, source, idle_timeout)).map_err(HandoverError::Failed)?;
+            (running
+                .flows
+                .find_or_install(&mut running.program, &self.inputs, path, source, idle_timeout))
+            .map_err(HandoverError::Failed)?;
         let handle = Handle {
-            lookups: Arc::clone(&running.kernel.lookups),
-            closed: Arc::clone(&running.handovers.closed_quic),
+            lookups: Arc::clone(&running.program.kernel.lookups),
+            closed: Arc::clone(&running.flows.handovers.closed_quic),
             node: number(self.inputs.config.node),
             slot,
             flow_id: flow.mapping.id,
@@ -57,15 +60,17 @@ impl Engine {
         // The visit makes this node the carrier, and puts the flow into the replication stream.
         handle.touch(flag::CHANGED);
         let mut operations = Vec::new();
-        running.visit(&self.inputs, slot, now(), &mut operations);
-        running.operate(&mut operations);
+        running
+            .flows
+            .visit(&mut running.program, &self.inputs, slot, now(), &mut operations);
+        running.program.operate(&mut operations);
         Ok((Box::new(handle), traffic(&flow)))
     }
 }
 
-impl Running {
+impl FlowTable {
     /// Ends the flows that the proxy has closed, unless their clients have moved to another node.
-    pub(super) fn close_quic_flows(&mut self, inputs: &Inputs) {
+    pub(in crate::engine) fn close_quic_flows(&mut self, program: &mut Program, inputs: &Inputs) {
         let closed = std::mem::take(
             &mut *self
                 .handovers
@@ -75,24 +80,29 @@ impl Running {
         );
         let mut operations = Vec::new();
         for (slot, flow_id) in closed {
-            let flow = open_flow(&self.kernel.lookups, slot, flow_id);
+            let flow = open_flow(&program.kernel.lookups, slot, flow_id);
             if let Some(flow) = flow.filter(|flow| flow.carrier == number(inputs.config.node)) {
-                self.close(inputs, slot, &flow, Reason::EndpointGone, &mut operations);
+                self.close(program, inputs, slot, &flow, Reason::EndpointGone, &mut operations);
             }
         }
-        self.operate(&mut operations);
+        program.operate(&mut operations);
     }
 
     /// A flow of the path from another source is replaced.
     fn find_or_install(
         &mut self,
+        program: &mut Program,
         inputs: &Inputs,
         path: &QuicPath,
         source: SocketAddr,
         idle_timeout: Duration,
     ) -> Result<(u32, Flow), HandoverFailure> {
-        let lookups = Arc::clone(&self.kernel.lookups);
-        let find = |tuple: &Tuple| lookups.flow(&self.index_key, tuple).filter(|(_, flow)| is_open(flow));
+        let lookups = Arc::clone(&program.kernel.lookups);
+        let find = |tuple: &Tuple| {
+            lookups
+                .flow(&program.index_key, tuple)
+                .filter(|(_, flow)| is_open(flow))
+        };
         if let Some((slot, flow)) = find(&Tuple::udp(path.endpoint, source)) {
             let (own, client) = (Tuple::udp(path.client, path.listener), &flow.mapping.client);
             let is_same = (own.source(), own.destination()) == (client.source(), client.destination());
@@ -104,19 +114,22 @@ impl Running {
         if self.is_crowded {
             return Err(HandoverFailure::FlowTableFull);
         }
-        let ifindex = lookups.client_interface(&self.index_key, &Tuple::udp(path.client, path.listener));
+        let ifindex = lookups.client_interface(&program.index_key, &Tuple::udp(path.client, path.listener));
         let ifindex = ifindex.ok_or(HandoverFailure::PathNotSupported)?;
         let mut tuples = quic::client_tuples(path);
         let client = tuples.find(|tuple| find(tuple).is_none_or(|(_, flow)| quic::is_of_path(&flow, path)));
         let client = client.ok_or(HandoverFailure::FlowTableFull)?;
-        let route = (self.routes.path(path.endpoint.ip())).ok_or(HandoverFailure::PathNotSupported)?;
-        (self.kernel.hops.set(abi::address(path.endpoint.ip()), Some(route.hop)))
-            .map_err(|_| HandoverFailure::SystemError)?;
+        let route = (program.routes.path(path.endpoint.ip())).ok_or(HandoverFailure::PathNotSupported)?;
+        (program
+            .kernel
+            .hops
+            .set(abi::address(path.endpoint.ip()), Some(route.hop)))
+        .map_err(|_| HandoverFailure::SystemError)?;
         let mapping = quic::mapping(path, client, source, idle_timeout, random());
         let mut operations = [Operation::with(Code::Install, 0, mapping)];
-        self.operate(&mut operations);
+        program.operate(&mut operations);
         let slot = operations[0].slot;
-        let cell = self.kernel.slots.get(slot).ok_or(HandoverFailure::FlowTableFull)?;
+        let cell = program.kernel.slots.get(slot).ok_or(HandoverFailure::FlowTableFull)?;
         cell.ifindex.store(ifindex, Relaxed);
         cell.carrier.store(number(inputs.config.node), Relaxed);
         let without_traffic = Flow {
@@ -128,7 +141,7 @@ impl Running {
 }
 
 /// The source of the flow that a path has.
-pub(super) fn source(lookups: &Lookups, index_key: &[u64; 10], path: &QuicPath) -> Option<SocketAddr> {
+pub(in crate::engine) fn source(lookups: &Lookups, index_key: &[u64; 10], path: &QuicPath) -> Option<SocketAddr> {
     let mut flows = quic::client_tuples(path).filter_map(|tuple| lookups.flow(index_key, &tuple));
     let (_, flow) = flows.find(|(_, flow)| is_open(flow) && quic::is_of_path(flow, path))?;
     Some(flow.mapping.reply.destination())

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::tracked::{Tracked, state};
-use super::{Running, now};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, cookie, flag, mode};
+use crate::engine::{FlowTable, Program, now};
 use crate::lifetime::SECOND;
 
 /// The flags that mean the same on every node, and are never cleared.
@@ -19,9 +19,9 @@ const RELAY: i64 = 10 * SECOND;
 /// A packet this much later than the last that the carrier knew of overrules its idle timeout.
 const LATER: i64 = 2 * SECOND;
 
-impl Running {
+impl FlowTable {
     /// `offset` turns the flows' times into this node's. Returns how many flows were missing.
-    pub(super) fn merge(&mut self, flows: &[Flow], offset: i64) -> u64 {
+    pub(in crate::engine) fn merge(&mut self, program: &mut Program, flows: &[Flow], offset: i64) -> u64 {
         // Of the changes to one flow, only the last counts.
         let mut flows: Vec<&Flow> = flows.iter().rev().collect();
         flows.sort_by_cached_key(|flow| flow.mapping.id);
@@ -31,80 +31,53 @@ impl Running {
             .iter()
             .map(|flow| Operation::with(Code::Find, 0, flow.mapping))
             .collect();
-        self.operate(&mut finds);
+        program.operate(&mut finds);
         let (mut operations, mut missing) = (Vec::new(), Vec::new());
         for (&(mut remote), found) in flows.into_iter().zip(finds) {
             (remote.seen, remote.created) = (
                 remote.seen.saturating_add(offset),
                 remote.created.saturating_add(offset),
             );
-            match self.kernel.slots.get(found.slot).map(|slot| slot.read()) {
+            match program.kernel.slots.get(found.slot).map(|slot| slot.read()) {
                 Some(own) if own.mapping.id == remote.mapping.id => {
-                    self.update(found.slot, &own, &remote, &mut operations)
+                    self.update(program, found.slot, &own, &remote, &mut operations)
                 }
                 Some(own) if own.created > remote.created => {}
                 _ if remote.has(flag::CLOSED) => {}
                 _ => missing.push(remote),
             }
         }
-        self.operate(&mut operations);
-        let missing = self.without_reused_ports(missing);
-        self.install(&missing)
+        program.operate(&mut operations);
+        let missing = without_reused_ports(program, missing);
+        self.install(program, &missing)
     }
 
-    /// Leaves out the NAT flows whose source port a later flow has by now.
-    fn without_reused_ports(&mut self, flows: Vec<Flow>) -> Vec<Flow> {
-        let find = |flow: &Flow| {
-            Operation::with(
-                Code::Find,
-                0,
-                Mapping {
-                    client: flow.mapping.reply,
-                    ..flow.mapping
-                },
-            )
-        };
-        let mut finds: Vec<Operation> = flows.iter().map(find).collect();
-        self.operate(&mut finds);
-        let is_latest = |flow: &Flow, slot| {
-            self.kernel
-                .slots
-                .get(slot)
-                .is_none_or(|other| other.read().created <= flow.created)
-        };
-        let kept = flows
-            .into_iter()
-            .zip(finds)
-            .filter(|(flow, found)| flow.mapping.mode != mode::NAT || is_latest(flow, found.slot));
-        kept.map(|(flow, _)| flow).collect()
-    }
-
-    fn install(&mut self, flows: &[Flow]) -> u64 {
+    fn install(&mut self, program: &mut Program, flows: &[Flow]) -> u64 {
         let install = |flow: &Flow| Operation::with(Code::Install, flow.flags & HANDSHAKE, flow.mapping);
         let mut installs: Vec<Operation> = flows.iter().map(install).collect();
-        self.operate(&mut installs);
+        program.operate(&mut installs);
         let (mut operations, mut installed) = (Vec::new(), 0);
         for (remote, Operation { slot, .. }) in flows.iter().zip(installs) {
             // The program has counted why there was no room.
-            let Some(cell) = self.kernel.slots.get(slot) else {
+            let Some(cell) = program.kernel.slots.get(slot) else {
                 continue;
             };
             cell.created.store(remote.created, Relaxed);
             cell.seen.store(remote.seen, Relaxed);
             let own = cell.read();
             Tracked::of(&mut self.tracked, slot).state |= state::IMPORTED;
-            self.update(slot, &own, remote, &mut operations);
+            self.update(program, slot, &own, remote, &mut operations);
             installed += 1;
         }
-        self.operate(&mut operations);
+        program.operate(&mut operations);
         installed
     }
 
-    fn update(&mut self, slot: u32, own: &Flow, remote: &Flow, operations: &mut Vec<Operation>) {
-        let Some(cell) = self.kernel.slots.get(slot).filter(|_| !own.has(flag::CLOSED)) else {
+    fn update(&mut self, program: &Program, slot: u32, own: &Flow, remote: &Flow, operations: &mut Vec<Operation>) {
+        let Some(cell) = program.kernel.slots.get(slot).filter(|_| !own.has(flag::CLOSED)) else {
             return;
         };
-        self.kernel.dirty.mark(slot);
+        program.kernel.dirty.mark(slot);
         let tracked = Tracked::of(&mut self.tracked, slot);
         if remote.is_handed_over() && self.handovers.attach(slot, remote) {
             tracked.names = None;
@@ -159,18 +132,38 @@ impl Running {
             if !lingers || own.has(flag::COUNTED) {
                 operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
             }
-            if self.snapshot_read.is_some_and(|read| now() < read + RELAY) {
-                self.log.push(now(), *remote);
+            if self.stream.snapshot_read.is_some_and(|read| now() < read + RELAY) {
+                self.stream.log.push(now(), *remote);
             }
         }
         cell.flags.fetch_or(added, Relaxed);
     }
+}
 
-    /// Failed operations leave their slot beyond the table.
-    pub(super) fn operate(&mut self, operations: &mut [Operation]) {
-        if let Err(error) = self.kernel.operate(operations) {
-            tracing::error!(%error, "failed to change the flow table");
-            operations.iter_mut().for_each(|operation| operation.slot = u32::MAX);
-        }
-    }
+/// Leaves out the NAT flows whose source port a later flow has by now.
+fn without_reused_ports(program: &mut Program, flows: Vec<Flow>) -> Vec<Flow> {
+    let find = |flow: &Flow| {
+        Operation::with(
+            Code::Find,
+            0,
+            Mapping {
+                client: flow.mapping.reply,
+                ..flow.mapping
+            },
+        )
+    };
+    let mut finds: Vec<Operation> = flows.iter().map(find).collect();
+    program.operate(&mut finds);
+    let is_latest = |flow: &Flow, slot| {
+        program
+            .kernel
+            .slots
+            .get(slot)
+            .is_none_or(|other| other.read().created <= flow.created)
+    };
+    let kept = flows
+        .into_iter()
+        .zip(finds)
+        .filter(|(flow, found)| flow.mapping.mode != mode::NAT || is_latest(flow, found.slot));
+    kept.map(|(flow, _)| flow).collect()
 }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::services::Names;
 use crate::abi::Flow;
+use crate::engine::services::Names;
 use crate::lifetime::SECOND;
 
 /// [`Tracked::state`]
-pub(super) mod state {
+pub(in crate::engine) mod state {
     /// The node counts the session as active here.
     pub(crate) const OPEN: u8 = 1;
     /// The flow came from the stream, so it is not a new session.
@@ -45,7 +45,7 @@ pub(crate) struct Tracked {
     pub(super) due: u32,
     pub(super) reported: u32,
     /// The ID of the listener whose share it counts toward, or 0.
-    pub(super) listener: u32,
+    pub(in crate::engine) listener: u32,
     /// The endpoint's port in the pool, which on a port range is not the flow's.
     pub(super) endpoint_port: u16,
     pub(super) state: u8,
@@ -78,12 +78,12 @@ impl Tracked {
         !self.has(state::OPEN) && self.accounted == flow.bytes
     }
 
-    pub(super) fn has(&self, state: u8) -> bool {
+    pub(in crate::engine) fn has(&self, state: u8) -> bool {
         self.state & state != 0
     }
 
     /// Sets or clears a state, and returns whether that changed it.
-    pub(super) fn set(&mut self, state: u8, is_set: bool) -> bool {
+    pub(in crate::engine) fn set(&mut self, state: u8, is_set: bool) -> bool {
         let has_changed = self.has(state) != is_set;
         self.state = if is_set {
             self.state | state

@@ -9,12 +9,12 @@ use guideway_accounting::handover::{Connection, HandoverError, Permits, SessionL
 use guideway_plan::plan::{ClientSettings, Pool};
 use guideway_plan::session::{Handover, HandoverFailure, LocalSessionId, SessionRow};
 
-use super::proxy_sources::Cursors;
 use super::quic::ClosedFlows;
-use super::services::{Names, Service};
 use super::tracked::Tracked;
-use super::{Engine, Inputs, Running, now, number, random};
 use crate::abi::{self, Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag};
+use crate::engine::proxy_sources::Cursors;
+use crate::engine::services::{Names, Service};
+use crate::engine::{Engine, FlowTable, Inputs, Program, now, number, random};
 use crate::lifetime::nanoseconds;
 use crate::offsets;
 use crate::stream::Labels;
@@ -39,12 +39,12 @@ pub(crate) struct Handovers {
     expected: BTreeMap<u64, (Arc<SessionLabels>, Option<LocalSessionId>)>,
     /// Connections that netfilter saw begin, but will not see end, by source and destination.
     pub(crate) stale_conntrack: Vec<(SocketAddr, SocketAddr)>,
-    pub(super) cursors: Arc<Cursors>,
-    pub(super) closed_quic: ClosedFlows,
+    pub(in crate::engine) cursors: Arc<Cursors>,
+    pub(in crate::engine) closed_quic: ClosedFlows,
     /// Whether the proxy may have connected from a NAT source address.
-    pub(super) is_used: bool,
+    pub(in crate::engine) is_used: bool,
     /// Set once the labels have gone to the next process.
-    pub(super) is_suspended: bool,
+    pub(in crate::engine) is_suspended: bool,
 }
 
 struct Session {
@@ -64,15 +64,18 @@ impl Engine {
     ) -> Result<(), HandoverError> {
         match self.running.as_mut().filter(|running| running.has_table()) {
             None => Err(HandoverError::Failed(HandoverFailure::SystemError)),
-            Some(running) if self.is_standing_by || running.handovers.is_suspended => Err(HandoverError::Busy),
-            Some(running) => running.hand_over(&self.inputs, connection, permits),
+            Some(running) if self.is_standing_by || running.flows.handovers.is_suspended => Err(HandoverError::Busy),
+            Some(running) => running
+                .flows
+                .hand_over(&mut running.program, &self.inputs, connection, permits),
         }
     }
 }
 
-impl Running {
+impl FlowTable {
     fn hand_over(
         &mut self,
+        program: &mut Program,
         inputs: &Inputs,
         connection: &Connection,
         permits: &mut Option<Permits>,
@@ -84,21 +87,24 @@ impl Running {
         let [client, endpoint] = &connection.sockets;
         // The acknowledgement proves that the segment is of this connection, and not forged.
         let segments = [client, endpoint].map(|socket| {
-            let last = self.kernel.lookups.last_segment(&offsets::incoming(socket));
+            let last = program.kernel.lookups.last_segment(&offsets::incoming(socket));
             last.filter(|last| last.ack == socket.next_to_send)
         });
         let [Some(of_client), Some(of_endpoint)] = segments else {
             return Err(HandoverError::SegmentMissing);
         };
-        let path = self.routes.path(endpoint.peer.ip());
+        let path = program.routes.path(endpoint.peer.ip());
         let path = path.ok_or(HandoverError::Failed(HandoverFailure::PathNotSupported))?;
-        (self.kernel.hops.set(abi::address(endpoint.peer.ip()), Some(path.hop)))
-            .map_err(|_| HandoverError::Failed(HandoverFailure::SystemError))?;
+        (program
+            .kernel
+            .hops
+            .set(abi::address(endpoint.peer.ip()), Some(path.hop)))
+        .map_err(|_| HandoverError::Failed(HandoverFailure::SystemError))?;
         let mapping = offsets::mapping(connection, [of_client.timestamp, of_endpoint.timestamp], random());
         let mut operations = vec![Operation::with(Code::Install, 0, mapping)];
-        self.operate(&mut operations);
+        program.operate(&mut operations);
         let slot = operations[0].slot;
-        let cell = (self.kernel.slots.get(slot)).ok_or(HandoverError::Failed(HandoverFailure::FlowTableFull))?;
+        let cell = (program.kernel.slots.get(slot)).ok_or(HandoverError::Failed(HandoverFailure::FlowTableFull))?;
         // Packets pass from here on. The program takes a sequence number from the first if it has none yet.
         let mut flags = flag::ACTIVE[FROM_CLIENT] | flag::CHANGED;
         for (direction, next) in [
@@ -128,8 +134,8 @@ impl Running {
         (self.handovers.stale_conntrack).extend([(client.peer, client.local), (endpoint.local, endpoint.peer)]);
         // This puts the flow into the replication stream.
         operations.clear();
-        self.visit(inputs, slot, now(), &mut operations);
-        self.operate(&mut operations);
+        self.visit(program, inputs, slot, now(), &mut operations);
+        program.operate(&mut operations);
         Ok(())
     }
 }
@@ -145,7 +151,7 @@ impl Handovers {
     }
 
     /// Forgets the session in a slot that is freed.
-    pub(super) fn remove(&mut self, slot: u32) {
+    pub(in crate::engine) fn remove(&mut self, slot: u32) {
         let session = self.flow_ids.remove(&slot).and_then(|id| self.sessions.remove(&id));
         if let Some(id) = session.and_then(|session| session.id) {
             self.slots.remove(&id);
@@ -156,16 +162,16 @@ impl Handovers {
         flow.is_handed_over().then(|| self.sessions.get(&flow.mapping.id))?
     }
 
-    pub(super) fn slot(&self, id: LocalSessionId) -> Option<u32> {
+    pub(in crate::engine) fn slot(&self, id: LocalSessionId) -> Option<u32> {
         self.slots.get(&id).copied()
     }
 
-    pub(super) fn labels(&self, flow: &Flow) -> Option<&Arc<SessionLabels>> {
+    pub(in crate::engine) fn labels(&self, flow: &Flow) -> Option<&Arc<SessionLabels>> {
         self.session(flow).map(|session| &session.labels)
     }
 
     /// The service of any flow.
-    pub(super) fn service<'a>(&self, inputs: &'a Inputs, flow: &Flow) -> Option<&'a Service> {
+    pub(in crate::engine) fn service<'a>(&self, inputs: &'a Inputs, flow: &Flow) -> Option<&'a Service> {
         match self.labels(flow) {
             Some(labels) => inputs.services.as_ref()?.labeled(labels),
             None => inputs.service(&flow.mapping.client),
@@ -173,12 +179,12 @@ impl Handovers {
     }
 
     /// The names of a flow without a service.
-    pub(super) fn names(&self, flow: &Flow) -> Names {
+    pub(in crate::engine) fn names(&self, flow: &Flow) -> Names {
         (self.labels(flow)).map_or_else(|| Names::unknown(&flow.mapping.client), |labels| Names::of(labels))
     }
 
     /// Adds what the proxy knew to the row of a flow.
-    pub(super) fn label(&self, mut row: SessionRow, flow: &Flow) -> SessionRow {
+    pub(in crate::engine) fn label(&self, mut row: SessionRow, flow: &Flow) -> SessionRow {
         row.handover = flow.is_handed_over().then_some(Handover::Done);
         if let Some(Session { labels, id, .. }) = self.session(flow) {
             let protocols = labels.hello.as_ref().and_then(|hello| hello.protocols.as_deref());
@@ -192,7 +198,13 @@ impl Handovers {
     }
 
     /// Makes a session count toward the proxy's limits on the node that carries it, and on no other.
-    pub(super) fn update_permits(&mut self, inputs: &Inputs, flow: &Flow, service: Option<&Service>, is_carrier: bool) {
+    pub(in crate::engine) fn update_permits(
+        &mut self,
+        inputs: &Inputs,
+        flow: &Flow,
+        service: Option<&Service>,
+        is_carrier: bool,
+    ) {
         let Some(session) = self.sessions.get_mut(&flow.mapping.id) else {
             return;
         };
@@ -212,14 +224,14 @@ impl Handovers {
     }
 
     /// The labels that a peer needs for these flows.
-    pub(super) fn labels_of(&self, flows: &[Flow]) -> Labels {
+    pub(in crate::engine) fn labels_of(&self, flows: &[Flow]) -> Labels {
         let open = flows.iter().filter(|flow| !flow.has(flag::CLOSED));
         open.filter_map(|flow| Some((flow.mapping.id, Arc::clone(self.labels(flow)?))))
             .collect()
     }
 
     /// Sets the labels for the next merge. Those of the previous process stay until they are used.
-    pub(super) fn expect(&mut self, labels: Labels) {
+    pub(in crate::engine) fn expect(&mut self, labels: Labels) {
         if !self.is_suspended {
             self.expected.clear();
         }
@@ -229,7 +241,7 @@ impl Handovers {
     }
 
     /// Gives a flow that is being merged its labels. Returns whether it had none.
-    pub(super) fn attach(&mut self, slot: u32, flow: &Flow) -> bool {
+    pub(in crate::engine) fn attach(&mut self, slot: u32, flow: &Flow) -> bool {
         let Some((labels, id)) = self.expected.remove(&flow.mapping.id) else {
             return false;
         };

@@ -1,0 +1,82 @@
+//! The user-space side of the flow table: what this node knows of each flow, reports about it and replicates.
+
+mod handover;
+mod import;
+pub(super) mod listing;
+mod merge;
+pub(super) mod quic;
+mod sweep;
+pub(super) mod tracked;
+
+use std::sync::Arc;
+
+pub(crate) use self::handover::{Handovers, Readmit};
+pub(super) use self::import::{Import, import_new};
+pub(crate) use self::sweep::Sweep;
+use self::tracked::Tracked;
+use super::affinity::AffinityPins;
+use super::services::Names;
+use super::stream_source::StreamSource;
+use super::{Floods, Inputs, Program};
+use crate::abi::{self, Flow};
+use crate::session::Report;
+
+pub(crate) struct FlowTable {
+    /// By slot.
+    tracked: Vec<Tracked>,
+    carried: u64,
+    needs_full_sweep: bool,
+    /// Whether the table is nearly full.
+    is_crowded: bool,
+    pub(super) stream: StreamSource,
+    pub(super) floods: Floods,
+    pub(crate) affinity_pins: AffinityPins,
+    pub(crate) handovers: Handovers,
+    pub(crate) reports: Vec<Report>,
+}
+
+impl FlowTable {
+    pub(super) fn new(slots: u32) -> FlowTable {
+        FlowTable {
+            tracked: Tracked::table(slots),
+            carried: 0,
+            needs_full_sweep: true,
+            is_crowded: false,
+            stream: StreamSource::new(),
+            floods: Floods::default(),
+            affinity_pins: AffinityPins::default(),
+            handovers: Handovers::default(),
+            reports: Vec::new(),
+        }
+    }
+
+    /// Sessions that this node carries.
+    pub(crate) fn carried(&self) -> u64 {
+        self.carried
+    }
+
+    /// Has the next sweep judge every flow again.
+    pub(super) fn request_full_sweep(&mut self) {
+        self.needs_full_sweep = true;
+    }
+
+    pub(super) fn is_full_sweep_due(&self) -> bool {
+        self.needs_full_sweep || self.floods.needs_full_sweep
+    }
+
+    /// A flow keeps the names that it began with, even if its listener has another route by now.
+    pub(super) fn traced_names(&self, program: &Program, inputs: &Inputs, raw: &abi::TraceEvent) -> Option<Arc<Names>> {
+        let flow = Flow {
+            mapping: raw.mapping,
+            ..Flow::default()
+        };
+        if flow.is_handed_over() {
+            return self.handovers.labels(&flow).map(|labels| Arc::new(Names::of(labels)));
+        }
+        let slot = program.kernel.slots.get(raw.slot);
+        let is_in_slot = raw.has_flow() && slot.is_some_and(|slot| slot.read().mapping.id == raw.mapping.id);
+        let tracked = self.tracked.get(raw.slot as usize).filter(|_| is_in_slot);
+        (tracked.and_then(|tracked| tracked.names.clone()))
+            .or_else(|| Some(Arc::clone(&inputs.service(&raw.mapping.client)?.names)))
+    }
+}

@@ -1,0 +1,354 @@
+//! Writes the forwarded listeners, with their tables, ACLs and pins. Only what has changed costs a system call.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use aya::maps::MapError;
+use guideway_plan::node::{Protocol, SocketKey};
+use guideway_plan::pin::{PinKey, Pins, PoolNumber};
+use guideway_plan::plan::{self, AffinityKind, Algorithm, Entry, ListenerName, Pool, Refusal, SourceFilter};
+use guideway_plan::resource::{ForwardingMode, PortRange};
+
+use super::floods::reserved_ports;
+use super::namespace_shares::reserve_intervals;
+use super::services::{Service, scope};
+use super::{Floods, Inputs, Program, Routes};
+use crate::abi::{self, Key, PROXIED_KEY, Tuple, listener_flag, mode};
+use crate::cluster_limits::{ClusterShare, counts_replicas, listener_kinds};
+use crate::lifetime::nanoseconds;
+use crate::tables::{self, Reach};
+
+/// What the mirrors of the maps do not hold.
+#[derive(Default)]
+pub(super) struct Listeners {
+    /// Each with its index in the array of tables. By pool and whether the family is IPv4.
+    pools: BTreeMap<(PoolNumber, bool), (u32, Arc<Pool>, Reach)>,
+    /// By listener.
+    acls: BTreeMap<SocketKey, (u32, Arc<SourceFilter>)>,
+    free_tables: Vec<u32>,
+    last_table: u32,
+    last_listener_id: u32,
+    /// The pools whose pins are written, with their scopes, and those pins.
+    pinned: BTreeMap<PoolNumber, u32>,
+    pins: Arc<Pins>,
+}
+
+/// Why the kernel cannot forward a listener's packets to an endpoint of its address family.
+pub(super) fn path_problem(routes: &mut Routes, service: &Service, endpoint: SocketAddr) -> Option<&'static str> {
+    match routes.endpoint_path(endpoint.ip()) {
+        None if endpoint.ip().is_loopback() => {
+            Some("a loopback address is another host on each node; use the node's own address on the network")
+        }
+        None if routes.host.has_vrf => Some("the node has no route to it through an Ethernet interface outside a VRF"),
+        None => Some("the node has no route to it through an Ethernet interface"),
+        Some(path) if service.preserves_client_address && path.is_local() => {
+            Some("it is on a node itself, where preserveClientAddress does not work; use the PROXY protocol")
+        }
+        Some(path) if service.mode == ForwardingMode::DirectReturn && path.is_local() => {
+            Some("it is on a node itself, which DirectReturn cannot forward to; use NAT")
+        }
+        Some(path) if service.mode == ForwardingMode::DirectReturn && !path.is_on_link => {
+            Some("it is behind a router, and DirectReturn needs it on the node's segment")
+        }
+        Some(_) => None,
+    }
+}
+
+/// The endpoints of a listener's address family, with their places in the pool.
+pub(super) fn endpoints<'a>(service: &'a Service, pool: &'a Pool) -> impl Iterator<Item = (u16, SocketAddr)> + 'a {
+    let all = (0..)
+        .take(pool.entries.len())
+        .filter_map(|entry| Some((entry, pool.address(entry)?)));
+    all.filter(|(_, endpoint)| endpoint.is_ipv4() == service.address.is_ipv4())
+}
+
+impl Listeners {
+    pub(super) fn program_listeners(
+        &mut self,
+        program: &mut Program,
+        floods: &mut Floods,
+        inputs: &Inputs,
+    ) -> Result<(), MapError> {
+        let reaches: Vec<Reach> = (inputs.forwarded())
+            .map(|(service, pool)| reach(&mut program.routes, inputs, service, pool))
+            .collect();
+        program.program_hops()?;
+        let (mut wanted, mut used, mut ids) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let reserved_ports = reserved_ports(inputs);
+        let reserve_intervals = reserve_intervals(inputs.forwarded().filter_map(|(service, _)| {
+            let guard = &service.settings.guard;
+            let (namespace, _) = service.names.route.split_once('/')?;
+            guard
+                .rate
+                .or(guard.rate_per_client)
+                .map(|_| (namespace, service.names.socket))
+        }));
+        for ((service, pool), reach) in inputs.forwarded().zip(reaches) {
+            let listener = abi::Listener {
+                id: self.listener_id(program, &service.names.listener),
+                table: self.program_table(program, service, pool, reach)?,
+                acl: self.program_acl(program, service)?,
+                reserved_ports: reserved_ports.get(&service.names.socket).copied().unwrap_or_default(),
+                reserve_interval_ns: reserve_intervals.get(&service.names.socket).copied().unwrap_or(0),
+                ..encode_listener(inputs, service, pool)
+            };
+            used.extend([listener.table, listener.acl]);
+            ids.insert(Arc::clone(&service.names.listener), listener.id);
+            if inputs.unbound.contains(&service.names.socket) {
+                continue;
+            }
+            for port in service.ports() {
+                let is_unbound = service.ports().len() > PortRange::MAX_PROXIED && port != service.names.socket.port;
+                let socket = pool.key_socket(
+                    SocketKey {
+                        port,
+                        ..service.names.socket
+                    },
+                    service.range,
+                );
+                let key = Tuple::of_key(0, &pool.flow_key(socket, SocketAddr::new(service.address, 0)));
+                let of_port = abi::Listener {
+                    key_port: key.destination_port,
+                    key_protocol: key.protocol,
+                    flags: listener.flags | if is_unbound { listener_flag::UNBOUND } else { 0 },
+                    ..listener
+                };
+                wanted.insert(
+                    Key::new(
+                        SocketAddr::new(service.address, port),
+                        abi::protocol_number(socket.protocol),
+                    ),
+                    of_port,
+                );
+            }
+        }
+        let shared = floods.program_shares(program, inputs, &ids);
+        program.listener_ids = ids;
+        program.program_bans(inputs)?;
+        shared?;
+        self.program_pins(program, inputs)?;
+        program.kernel.listeners.replace(wanted)?;
+        self.free_tables(program, &used)
+    }
+
+    fn listener_id(&mut self, program: &mut Program, name: &Arc<ListenerName>) -> u32 {
+        *program.listener_ids.entry(Arc::clone(name)).or_insert_with(|| {
+            self.last_listener_id = self.last_listener_id.wrapping_add(1);
+            self.last_listener_id
+        })
+    }
+
+    fn program_table(
+        &mut self,
+        program: &mut Program,
+        service: &Service,
+        pool: &Arc<Pool>,
+        reach: Reach,
+    ) -> Result<u32, MapError> {
+        let key = (pool.number, service.address.is_ipv4());
+        let index = match self.pools.get(&key) {
+            Some((index, known, known_reach)) if known == pool && *known_reach == reach => return Ok(*index),
+            Some((index, ..)) => *index,
+            None => self.allocate_table(),
+        };
+        program.kernel.set_table(index, &tables::of_pool(pool, &reach))?;
+        self.pools.insert(key, (index, Arc::clone(pool), reach));
+        Ok(index)
+    }
+
+    fn program_acl(&mut self, program: &mut Program, service: &Service) -> Result<u32, MapError> {
+        let Some(filter) = &service.settings.guard.sources else {
+            return Ok(0);
+        };
+        let index = match self.acls.get(&service.names.socket) {
+            Some((index, known)) if known == filter => return Ok(*index),
+            Some((index, _)) => *index,
+            None => self.allocate_table(),
+        };
+        program
+            .kernel
+            .set_table(index, &tables::of_acl(filter, service.address.is_ipv4()))?;
+        self.acls.insert(service.names.socket, (index, Arc::clone(filter)));
+        Ok(index)
+    }
+
+    fn free_tables(&mut self, program: &mut Program, used: &BTreeSet<u32>) -> Result<(), MapError> {
+        let indexes =
+            (self.pools.values().map(|(index, ..)| *index)).chain(self.acls.values().map(|(index, _)| *index));
+        let unused: Vec<u32> = indexes.filter(|index| !used.contains(index)).collect();
+        self.pools.retain(|_, (index, ..)| used.contains(index));
+        self.acls.retain(|_, (index, _)| used.contains(index));
+        self.free_tables.extend(&unused);
+        unused
+            .into_iter()
+            .try_for_each(|index| program.kernel.set_table(index, &tables::empty()))
+    }
+
+    fn program_pins(&mut self, program: &mut Program, inputs: &Inputs) -> Result<(), MapError> {
+        let mut pinned = BTreeMap::new();
+        for (_, pool) in inputs.forwarded().filter(|(service, pool)| follows_pins(service, pool)) {
+            let group = pool.group.iter().flat_map(|group| &group.pools);
+            pinned.extend(group.chain([&pool.number]).map(|number| (*number, scope(pool))));
+        }
+        if pinned != self.pinned {
+            self.pinned = pinned;
+            program
+                .kernel
+                .pins
+                .replace_where(BTreeMap::new(), |key| key.protocol != PROXIED_KEY)?;
+            inputs
+                .pins
+                .iter()
+                .for_each(|(key, _)| self.write_pin(program, &inputs.pins, &key));
+        }
+        let proxied = inputs.proxied.iter().filter_map(|(listener, client)| {
+            let mut key = Tuple {
+                source: abi::address(client.ip()),
+                source_port: client.port().to_be_bytes(),
+                protocol: PROXIED_KEY,
+                ..Tuple::default()
+            };
+            key.destination[..4].copy_from_slice(&program.listener_ids.get(listener)?.to_ne_bytes());
+            Some((key, Key::default()))
+        });
+        let proxied = proxied.take(program.kernel.slots.len() as usize / 2).collect();
+        program
+            .kernel
+            .pins
+            .replace_where(proxied, |key| key.protocol == PROXIED_KEY)
+    }
+
+    /// Writes the pins that have changed.
+    pub(super) fn update_pins(&mut self, program: &mut Program, inputs: &Inputs) {
+        let before = std::mem::replace(&mut self.pins, Arc::clone(&inputs.pins));
+        if !self.pinned.is_empty() {
+            inputs
+                .pins
+                .differing(&before)
+                .for_each(|key| self.write_pin(program, &inputs.pins, &key));
+        }
+    }
+
+    /// A pin that does not fit is left out, and its key goes by the table.
+    fn write_pin(&self, program: &mut Program, pins: &Pins, key: &PinKey) {
+        let Some(scope) = self.pinned.get(&key.pool) else {
+            return;
+        };
+        let endpoint = pins.get(key).map(|endpoint| Key::new(endpoint, 0));
+        if let Err(error) = program.kernel.pins.set(Tuple::of_key(*scope, &key.flow), endpoint) {
+            tracing::debug!(%error, "failed to write a pin");
+        }
+    }
+
+    fn allocate_table(&mut self) -> u32 {
+        self.free_tables.pop().unwrap_or_else(|| {
+            self.last_table += 1;
+            self.last_table
+        })
+    }
+}
+
+fn reach(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool) -> Reach {
+    let usable = endpoints(service, pool).filter(|(_, endpoint)| path_problem(routes, service, *endpoint).is_none());
+    let is_avoided = |endpoint| !inputs.avoided.is_empty() && inputs.avoided.contains(&(pool.id.clone(), endpoint));
+    let avoided = endpoints(service, pool).filter(|(_, endpoint)| is_avoided(*endpoint));
+    Reach {
+        kind: pool.key_kind(service.names.socket.protocol),
+        usable: usable.map(|(entry, _)| entry).collect(),
+        avoided: avoided.map(|(entry, _)| entry).collect(),
+        // Other tables are not built again when peers come and go.
+        share: if has_cluster_scope(pool) {
+            inputs.cluster_share()
+        } else {
+            ClusterShare::WHOLE
+        },
+    }
+}
+
+/// Whether any endpoint counts other nodes' flows.
+pub(super) fn has_cluster_scope(pool: &Pool) -> bool {
+    let mut entries = pool.entries.iter();
+    entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if counts_replicas(pool, &upstream.settings)))
+}
+
+fn follows_pins(service: &Service, pool: &Pool) -> bool {
+    pool.key_kind(service.names.socket.protocol).is_pinned()
+}
+
+/// Without what differs between its ports, and without its ID and tables.
+fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::Listener {
+    let (settings, config) = (&service.settings, &inputs.config);
+    let guard = inputs.cluster_share().of_guard(&settings.guard);
+    let (cluster_limits, cluster_rates) = listener_kinds(&guard, service.names.socket.protocol);
+    let prefix = |v4: u8, v6: u8| if service.address.is_ipv4() { 96 + v4.min(32) } else { v6 };
+    let connect_timeout = pool
+        .ready()
+        .filter_map(|entry| service.backend_settings(entry)?.connect_timeout)
+        .max();
+    // A limit that the table cannot reach needs no counting.
+    let binding = |limit: u32| Some(limit).filter(|limit| *limit < config.max_flows);
+    let limits = match service.names.socket.protocol {
+        Protocol::Tcp => [
+            guard.connections,
+            guard.connections_per_route,
+            guard.connections_per_client,
+        ],
+        Protocol::Udp => [
+            binding(settings.max_flows.unwrap_or(config.udp_max_flows)),
+            None,
+            binding(settings.max_flows_per_client.unwrap_or(config.udp_max_flows_per_client)),
+        ],
+    };
+    let flags = [
+        (service.range.is_some(), listener_flag::SAME_PORT),
+        (guard.refusal == Refusal::Drop, listener_flag::DROP_REFUSED),
+        (follows_pins(service, pool), listener_flag::HAS_PINS),
+        (!inputs.proxied.is_empty(), listener_flag::HAS_PROXIED),
+        (pool.group.is_some(), listener_flag::ANY_PORT),
+        (service.preserves_client_address, listener_flag::PRESERVES_CLIENT),
+    ];
+    abi::Listener {
+        rate: encode_rate(guard.rate),
+        client_rate: encode_rate(guard.rate_per_client),
+        route: pool.number.0,
+        scope: scope(pool),
+        limits: limits.map(|limit| limit.unwrap_or(0)),
+        cluster_limits,
+        cluster_rates,
+        affinity_seconds: service.affinity_seconds(),
+        connect_ms: connect_timeout.map_or(0, |timeout| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
+        mode: if service.mode == ForwardingMode::Nat {
+            mode::NAT
+        } else {
+            mode::DIRECT_RETURN
+        },
+        flags: flags
+            .into_iter()
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, flag)| flag)
+            .sum(),
+        algorithm: match pool.balancing.algorithm {
+            Algorithm::Maglev => 0,
+            Algorithm::RoundRobin => 1,
+            Algorithm::LeastConnections => 2,
+        },
+        client_prefix: prefix(guard.client.v4, guard.client.v6),
+        affinity_prefix: match pool.affinity.kind {
+            AffinityKind::ClientIp {
+                v4_prefix, v6_prefix, ..
+            } => prefix(v4_prefix, v6_prefix),
+            AffinityKind::FiveTuple => 128,
+        },
+        ..abi::Listener::default()
+    }
+}
+
+fn encode_rate(rate: Option<plan::Rate>) -> abi::Rate {
+    let Some(rate) = rate else { return abi::Rate::default() };
+    let interval_ns = (nanoseconds(rate.period).unsigned_abs() / rate.amount.max(1)).max(1);
+    abi::Rate {
+        interval_ns,
+        burst_ns: interval_ns.saturating_mul(rate.burst).min(u64::MAX / 4),
+    }
+}

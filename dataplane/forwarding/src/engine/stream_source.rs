@@ -1,0 +1,58 @@
+//! Serves this node's side of the replication stream: a snapshot of the flow table, then its changes.
+
+use super::peers::is_open;
+use super::{Program, now, random};
+use crate::abi::Flow;
+use crate::stream::{BATCH, Cursor, Log};
+
+/// Slots that one response scans for a snapshot.
+const SCANNED: u32 = 65_536;
+
+pub(super) struct StreamSource {
+    /// Random; identifies this flow table to the peers.
+    pub(super) session: u64,
+    pub(super) log: Log,
+    /// When a peer last read a snapshot.
+    pub(super) snapshot_read: Option<i64>,
+}
+
+impl StreamSource {
+    pub(super) fn new() -> StreamSource {
+        StreamSource {
+            session: random(),
+            log: Log::default(),
+            snapshot_read: None,
+        }
+    }
+
+    /// Returns the next cursor, and whether a snapshot has begun.
+    pub(super) fn read_stream(
+        &mut self,
+        program: &Program,
+        cursor: Option<Cursor>,
+        flows: &mut Vec<Flow>,
+    ) -> (Cursor, bool) {
+        let cursor = cursor.filter(|cursor| cursor.session == self.session);
+        let resumed = cursor.and_then(|cursor| Some((cursor, self.log.since(cursor.position, BATCH)?)));
+        let is_new = resumed.is_none();
+        let start = Cursor {
+            session: self.session,
+            snapshot: Some(0),
+            position: self.log.end(),
+        };
+        let (mut cursor, changes) = resumed.unwrap_or((start, Vec::new()));
+        cursor.position += changes.len() as u64;
+        *flows = changes;
+        if let Some(first) = cursor.snapshot {
+            self.snapshot_read = Some(now());
+            let (used, most) = (program.kernel.used_slots(), flows.len() + BATCH);
+            let mut slot = first;
+            while slot < used.min(first.saturating_add(SCANNED)) && flows.len() < most {
+                flows.extend(program.kernel.slots.get(slot).map(|slot| slot.read()).filter(is_open));
+                slot += 1;
+            }
+            cursor.snapshot = (slot < used).then_some(slot);
+        }
+        (cursor, is_new)
+    }
+}
