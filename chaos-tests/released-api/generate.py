@@ -41,7 +41,7 @@ CRATES = [
 ]
 
 # Of these crates, only the items that one of the above re-exports are stable.
-INTERNAL_CRATES = ["compiler", "plan", "resources", "state", "status"]
+INTERNAL_CRATES = ["client", "compiler", "config", "plan", "resources", "state", "status"]
 
 # Traits that the compiler implements and that programs cannot name or do not rely on.
 UNCHECKED_TRAITS = {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 30] = [
+const MAY_SEE: [(&str, &[&str]); 37] = [
     ("maglev", &[]),
     ("resources", &["maglev"]),
     ("plan", &["maglev", "resources"]),
@@ -32,15 +32,62 @@ const MAY_SEE: [(&str, &[&str]); 30] = [
     ("duties", &["model"]),
     ("oidc", &["model", "x509"]),
     ("api", &["identity", "model", "oidc"]),
+    ("system", &["model"]),
+    ("config", &["consensus", "dataplane", "model", "system"]),
+    ("client", &["identity", "model", "oidc", "system"]),
+    (
+        "admin",
+        &[
+            "client",
+            "config",
+            "consensus",
+            "dataplane",
+            "identity",
+            "model",
+            "system",
+        ],
+    ),
+    (
+        "host-check",
+        &["admin", "client", "config", "dataplane", "forwarding", "model", "vip"],
+    ),
+    (
+        "demo",
+        &["admin", "client", "config", "consensus", "identity", "system"],
+    ),
+    (
+        "cli",
+        &[
+            "admin",
+            "client",
+            "config",
+            "consensus",
+            "dataplane",
+            "demo",
+            "host-check",
+            "identity",
+            "import",
+            "kubernetes",
+            "model",
+            "oidc",
+            "system",
+            "vip",
+        ],
+    ),
     (
         "node",
         &[
             "acme",
+            "admin",
+            "cli",
+            "client",
+            "config",
+            "host-check",
+            "system",
             "api",
             "consensus",
             "dataplane",
             "duties",
-            "import",
             "forwarding",
             "health",
             "identity",
@@ -131,8 +178,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "node",
-        "admin_kubeconfig fixture parts text client config host_check system data_path telemetry rpc controllers \
-         lifecycle compat demo cli",
+        "fixture parts system data_path telemetry rpc controllers lifecycle compat cli",
     ),
 ];
 

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, watch};
 pub(crate) use self::acme::{ChallengeState, ChallengeStates};
 pub(crate) use self::faults::{AddressFaults, Fault};
 use self::forwarding::Forwarding;
-use crate::text::duration;
+use guideway_system::text::duration;
 
 /// Concurrent blocking calls on the data plane; further calls wait.
 const MAX_BLOCKING_CALLS: u32 = 4;

@@ -1,27 +1,35 @@
-//! The `guideway` binary: command line, configuration, and the wiring of one node.
+//! The `guideway` binary: the wiring of one node.
 //!
 //! This is the composition root: the only crate that depends on all the others. It starts, connects and stops the
-//! components, and leaves their logic to them.
+//! components, and leaves their logic to them. The command line and what it shares with the node are crates below it.
 #![forbid(unsafe_code)]
 
-mod admin_kubeconfig;
 pub mod cli;
-pub mod client;
 mod compat;
-pub mod config;
 mod controllers;
 mod data_path;
-mod demo;
 #[cfg(test)]
 mod fixture;
-mod host_check;
 pub mod lifecycle;
 pub mod parts;
 mod rpc;
 mod system;
 mod telemetry;
-mod text;
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "the released path must stay reachable")]
 pub use self::compat::node;
+
+/// The command line's client of the REST API.
+pub mod client {
+    pub use guideway_client::{Access, AccessError, Client, RequestError};
+}
+
+/// The TOML configuration file, parsed once into validated types.
+pub mod config {
+    pub use guideway_config::{
+        AccessLog, AccessLogTarget, Acme, Audit, AuditTarget, BackupSchedule, BgpDaemon, Config, Data, Dns, Effective,
+        Failover, Fault, Faults, Hooks, LoadError, Log, LogFormat, Raft, Store, Syslog, SyslogCollector,
+        SyslogTransport, explain,
+    };
+}

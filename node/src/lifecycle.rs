@@ -9,8 +9,6 @@
 
 mod api;
 mod api_backend;
-pub(crate) mod membership;
-pub(crate) mod node_info;
 pub(crate) mod run;
 mod start;
 mod stop;

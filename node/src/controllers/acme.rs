@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use guideway_acme::{Cluster, Readiness};
+use guideway_config::Acme;
 use guideway_consensus::Consensus;
 use guideway_model::meta::UnixMillis;
 use guideway_model::node::Role;
@@ -17,11 +18,10 @@ use guideway_model::state::Applied;
 use guideway_model::{Command, Outcome};
 use tokio::sync::watch;
 
-use crate::config::Acme;
+use crate::controllers::node_name::node_name;
 use crate::data_path::ChallengeState;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 use crate::system::hook::{self, HookError};
-use crate::text::node_name::node_name;
 
 /// How long a report may take to be committed and applied; then the client reads the state again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,15 +8,15 @@ mod directory;
 
 use std::time::Duration;
 
+use guideway_config::BackupSchedule;
 use guideway_consensus::{Consensus, ReadError};
 use guideway_model::meta::UnixMillis;
+use guideway_system::clock;
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 
 use self::directory::{BackupDirectory, DirectoryError};
-use crate::config::BackupSchedule;
-use crate::system::clock;
 use crate::telemetry::backup_metrics::BackupMetrics;
 
 /// The longest time between two listings of the directory, and before a failed backup is retried.

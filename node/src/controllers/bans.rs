@@ -18,7 +18,7 @@ use guideway_model::{Kind, State};
 use tokio::sync::watch;
 
 use crate::data_path::DataPath;
-use crate::system::clock;
+use guideway_system::clock;
 use crate::system::timers::aligned_interval;
 use crate::telemetry::metrics::NodeMetrics;
 

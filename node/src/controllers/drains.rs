@@ -17,14 +17,14 @@ use guideway_model::Incarnation;
 use guideway_model::meta::Uid;
 use guideway_model::node::Role;
 use guideway_model::session::LocalSessionId;
+use guideway_system::text::duration;
 use tokio::sync::watch;
 
 use self::closing::{Closing, Step};
 use self::work::{Selector, Work};
+use crate::controllers::node_name::node_name;
 use crate::data_path::DataPath;
 use crate::telemetry::readiness::Readiness;
-use crate::text::duration;
-use crate::text::node_name::node_name;
 
 /// Maximum pause between checks, because leadership may have changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

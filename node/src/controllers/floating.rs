@@ -26,10 +26,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub(crate) use self::settings::Sources;
-use crate::config::Failover;
 use crate::controllers::key_rotation;
 use crate::data_path::DataPath;
 use crate::telemetry::metrics::NodeMetrics;
+use guideway_config::Failover;
 
 /// How long a node that shuts down waits for other nodes to take its addresses. After that they fail over.
 const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);

@@ -11,6 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use guideway_config::Config;
 use guideway_consensus::Consensus;
 use guideway_forwarding::{Cluster, FloatingAddress, Member};
 use guideway_model::diagnosis::Cause;
@@ -19,7 +20,6 @@ use guideway_model::{NodeId, State};
 use guideway_vip::View;
 use tokio::sync::watch;
 
-use crate::config::Config;
 use crate::data_path::DataPath;
 use crate::data_path::forwarding::Forwarding;
 use crate::system::timers::aligned_interval;

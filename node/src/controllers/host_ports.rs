@@ -14,11 +14,11 @@ use guideway_model::node::{BindFailure, SocketKey};
 use guideway_model::plan::{Listener, ListenerName, ListenerService};
 use guideway_model::state::Applied;
 use guideway_model::{Object, State};
+use guideway_system::private_file::write_private_bytes;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::admin_kubeconfig::write_private_bytes;
 use crate::system::host_services::HostServices;
 
 /// In the data directory.

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use guideway_admin::kubeconfig::{ADMIN_KUBECONFIG, AdminError};
 use guideway_api::ServerTls;
 use guideway_consensus::{Consensus, Credentials, Keyring};
 use guideway_identity::{CookieKey, has_authority, with_credentials};
@@ -11,8 +12,6 @@ use guideway_model::state::Applied;
 use guideway_vip::Announcer;
 use guideway_vip::wire::HeartbeatKey;
 use tokio::sync::watch;
-
-use crate::admin_kubeconfig::{ADMIN_KUBECONFIG, AdminError};
 
 /// Keeps the API's server certificate, client CAs and cookie key current.
 pub(crate) async fn update_api(credentials: Credentials, tls: ServerTls, cookie_key: CookieKey) {
@@ -91,8 +90,8 @@ fn reissue(keyring: &Keyring, path: &Path) -> Result<(), AdminError> {
     if has_authority(&text, &bundle) {
         return Ok(());
     }
-    let (certificate, key) = crate::admin_kubeconfig::admin_certificate(keyring)?;
+    let (certificate, key) = guideway_admin::kubeconfig::admin_certificate(keyring)?;
     let text = with_credentials(&text, &bundle, &certificate, &key);
     let text = text.ok_or_else(|| failed(std::io::Error::other("it contains other users or clusters")))?;
-    crate::admin_kubeconfig::write_private(path, &text)
+    guideway_admin::kubeconfig::write_private(path, &text)
 }

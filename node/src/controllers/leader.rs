@@ -20,9 +20,9 @@ use tokio::time::{MissedTickBehavior, sleep, timeout};
 
 use self::reports::Counted;
 use super::rebalances::RebalanceTask;
+use crate::controllers::node_name::node_name;
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 use crate::telemetry::metrics::NodeMetrics;
-use crate::text::node_name::node_name;
 
 /// Minimum pause between passes, used while a generation is being prepared.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use guideway_config::{Config, keys};
 use guideway_model::Plan;
 use guideway_model::health::Watched;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{Entry, Listener, Pool};
-
-use crate::config::{Config, keys};
-use crate::system::egress::is_local;
+use guideway_system::egress::is_local;
 
 /// The management sockets, each with its configuration key.
 #[derive(Clone, Debug)]

@@ -19,11 +19,11 @@ use guideway_duties::pins::{Answer, Ended, Reconciler, View};
 use guideway_model::pin::{Holder, PinKey, Pins};
 use guideway_model::state::Applied;
 use guideway_model::{Command, Outcome};
+use guideway_system::text::duration;
 use tokio::sync::watch;
 
 use crate::parts::Parts;
 use crate::telemetry::metrics::NodeMetrics;
-use crate::text::duration;
 
 /// Pin changes fetched per batch, and batches between yields.
 const STEP: usize = 16_384;

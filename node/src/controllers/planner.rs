@@ -38,7 +38,7 @@ use crate::data_path::own_addresses::{Forbidden, Restrictions};
 use crate::parts::Parts;
 use crate::system::routing::RouteChanges;
 use crate::telemetry::metrics::NodeMetrics;
-use crate::text::duration;
+use guideway_system::text::duration;
 
 const LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -8,20 +8,20 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use guideway_config::Config;
 use guideway_dataplane::DataPlane;
 use guideway_model::node::{BindFailure, BindResult, Protocol, SocketKey};
 use guideway_model::plan::Listener;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
+use guideway_system::egress::chosen_for;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
-use crate::config::Config;
 use crate::controllers::host_ports::names;
 use crate::data_path::forwarding::{Forwarding, proxied_ports};
 use crate::parts::Parts;
-use crate::system::egress::chosen_for;
 use crate::system::host_services::overlap;
 
 /// File descriptors that listeners leave to the store, peers and the API; half of the limit if that is less.

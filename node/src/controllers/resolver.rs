@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use guideway_config::Dns;
 use guideway_consensus::Consensus;
 use guideway_model::srv::{self, SrvGroup};
 use guideway_model::{Command, Incarnation, State};
@@ -20,7 +21,6 @@ use tokio::sync::watch;
 
 use self::answers::{Answers, Resolved, ResolvedSrv};
 use self::client::Client;
-use crate::config::Dns;
 use crate::telemetry::metrics::NodeMetrics;
 use crate::telemetry::overdue::Overdue;
 

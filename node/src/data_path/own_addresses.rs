@@ -10,8 +10,8 @@ use std::sync::Arc;
 use guideway_model::health::Watched;
 use guideway_model::plan::{Entry, Route};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
+use guideway_system::egress::is_local;
 
-use crate::system::egress::is_local;
 use crate::system::routing::RoutingTable;
 
 /// The namespaces whose endpoints must not be on a node, each with whether its policies grant it loopback addresses by name.

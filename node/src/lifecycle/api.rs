@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use guideway_admin::node_info::VERSION;
 use guideway_api::{AuditLog, Limits, Options, ServerTls, Transport};
+use guideway_config::Config;
 use guideway_consensus::Consensus;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::{StartError, Tasks};
-use crate::config::Config;
 use crate::controllers::floating::api::ApiAddresses;
 use crate::controllers::key_rotation;
 use crate::lifecycle::api_backend::ConsensusCluster;
-use crate::lifecycle::node_info::VERSION;
 
 /// Binds the API's port before a Gateway listener can take it.
 pub(super) async fn bind(config: &Config) -> Result<TcpListener, StartError> {

@@ -6,23 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use guideway_admin::control::{self, ControlSocket, Request, Response};
+use guideway_admin::node_info::VERSION;
+use guideway_config::{Config, Effective, LoadError};
 use guideway_dataplane::DataPlane;
+use guideway_system::channel::Channel;
+use guideway_system::parent_watch::{ParentWatch, ParentWatchError};
+use guideway_system::signals::Stop;
+use guideway_system::text::duration;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::config::{Config, Effective, LoadError};
-use crate::lifecycle::node_info::VERSION;
 use crate::lifecycle::upgrade::CONTROL_SOCKET;
-use crate::lifecycle::upgrade::control::{self, ControlSocket, Request, Response};
 use crate::lifecycle::upgrade::hand_over::{Committed, Origin};
 use crate::lifecycle::upgrade::take_over::{self, Predecessor};
 use crate::lifecycle::{Node, StartError, TaskEnded};
 use crate::parts::Parts;
-use crate::system::channel::Channel;
 use crate::system::old_processes::Registration;
-use crate::system::parent_watch::{ParentWatch, ParentWatchError};
-use crate::system::signals::Stop;
 use crate::system::{logging, notify, process};
-use crate::text::duration;
 
 /// The longest time between two checks for the watchdog.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
+use guideway_config::{Config, Effective};
 use guideway_model::Incarnation;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -18,7 +19,6 @@ use uuid::Uuid;
 use super::upgrade::take_over::Predecessor;
 use super::upgrade::{API_SOCKET, METRICS_SOCKET, PEER_SOCKET};
 use super::{Node, StartError, Tasks, api};
-use crate::config::{Config, Effective};
 use crate::lifecycle::api_backend::ConsensusCluster;
 use crate::parts::Parts;
 use crate::rpc::Phase;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use guideway_consensus::{Consensus, TransferError};
 use guideway_dataplane::{DataPlane, ShutdownReport};
 use guideway_model::NodeId;
+use guideway_system::text::duration;
 use tokio::time::timeout;
 
 use super::{Node, Tasks};
-use crate::text::duration;
-use crate::text::node_name::node_name;
+use crate::controllers::node_name::node_name;
 
 /// How long tasks may take to end before they are aborted: longer than compiling a large plan.
 pub(super) const WORKERS_DEADLINE: Duration = Duration::from_secs(2);

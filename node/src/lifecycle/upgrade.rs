@@ -22,9 +22,8 @@
 //! timeout, which a busy new process extends unless traffic is paused.
 //! The new one waits until the old one answers, kills it or exits.
 
-pub(crate) mod control;
 pub(super) mod hand_over;
-pub(crate) mod progress;
+mod progress;
 mod protocol;
 pub(super) mod retire;
 mod successor;

@@ -13,13 +13,13 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use guideway_api::AuditLog;
 use guideway_api::ports::{DiagnosticFiles, NodeDiagnostics};
+use guideway_config::{AccessLogTarget, Config};
 use guideway_consensus::Consensus;
+use guideway_host_check::Report;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::{RpcRequest, RpcResponse, encode};
-use crate::config::{AccessLogTarget, Config};
-use crate::host_check::Report;
 use crate::system::recent_log;
 
 /// Timeout of each file.

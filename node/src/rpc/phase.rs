@@ -9,10 +9,10 @@ use guideway_api::AuditLog;
 use guideway_health::Prober;
 use guideway_model::node::NodeFigures;
 use guideway_model::state::Applied;
+use guideway_system::egress;
 use tokio::sync::watch;
 
 use crate::data_path::DataPath;
-use crate::system::egress;
 
 /// The last startup phase that has completed, with the handles returned so far.
 #[derive(Clone)]

@@ -6,6 +6,8 @@
 use std::io::{self, IsTerminal, StderrLock, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use guideway_config::{Log, LogFormat};
+use guideway_system::text::terminal;
 use tracing::{Level, Metadata};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt;
@@ -14,9 +16,7 @@ use tracing_subscriber::fmt::writer::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
-use crate::config::{Log, LogFormat};
 use crate::system::recent_log;
-use crate::text::terminal;
 
 /// Read and set under the lock of standard error.
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);

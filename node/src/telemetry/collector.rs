@@ -15,10 +15,10 @@ use guideway_model::resource::Announce;
 use guideway_model::serving::{self, Problems};
 use guideway_model::traffic::{Availability, Key, inventory_with};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
+use guideway_system::clock;
 use metrics::Unit;
 
 use crate::data_path::CurrentPlan;
-use crate::system::clock;
 use crate::system::process::ProcessStats;
 
 const fn gauge(name: &'static str, unit: Unit, labels: &'static [&'static str], help: &'static str) -> Metric {

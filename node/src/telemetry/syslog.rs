@@ -14,15 +14,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use guideway_config::{Config, Syslog, SyslogCollector, SyslogTransport};
 use guideway_dataplane::AccessLogSink;
+use guideway_system::clock;
 
 use self::connection::Connection;
 use self::message::Header;
 use self::metrics::SyslogMetrics;
 use self::queue::Queue;
 use self::tls::SyslogTlsError;
-use crate::config::{Config, Syslog, SyslogCollector, SyslogTransport};
-use crate::system::clock;
 
 pub(crate) use self::metrics::describe;
 

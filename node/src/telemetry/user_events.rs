@@ -4,9 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_model::Incarnation;
 use guideway_model::user_event::{About, Act, Deed, Deeds};
+use guideway_system::clock::now;
 use metrics::Gauge;
-
-use crate::system::clock::now;
 
 /// The gauge of retained events.
 pub(crate) const GAUGE: &str = "guideway_node_deeds";

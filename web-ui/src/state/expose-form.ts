@@ -1,4 +1,4 @@
-// Validates the Expose form and builds the same objects as `guideway expose` (node/src/cli/expose.rs).
+// Validates the Expose form and builds the same objects as `guideway expose` (node/cli/src/expose.rs).
 import { type Resource, apiVersion, resources } from "../api/resources";
 import type { Thing } from "../api/types";
 import { word } from "./shell";

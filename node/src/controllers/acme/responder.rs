@@ -24,7 +24,7 @@ use tokio::time::sleep;
 
 use super::ports::{self, Ports};
 use crate::data_path::{ChallengeState, ChallengeStates, DataPath};
-use crate::system::clock;
+use guideway_system::clock;
 use crate::system::host_services::HostServices;
 use crate::system::timers::aligned_interval;
 

@@ -4,12 +4,11 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use guideway_config::BgpDaemon;
 use guideway_model::resource::AddressRange;
 use guideway_vip::bgp::{self, BirdLine};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 use tokio::net::UnixStream;
-
-use crate::config::BgpDaemon;
 
 /// The deadline of a whole query.
 const TIMEOUT: Duration = Duration::from_secs(3);

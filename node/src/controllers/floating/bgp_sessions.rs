@@ -9,6 +9,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use guideway_config::BgpDaemon;
 use guideway_model::floating::BgpState;
 use guideway_model::resource::Announce;
 use guideway_netlink::TcpSocket;
@@ -16,7 +17,6 @@ use guideway_vip::View;
 use tokio::sync::watch;
 
 use super::bgp_daemon::{self, Advertisements};
-use crate::config::BgpDaemon;
 use crate::data_path::DataPath;
 
 const BGP_PORT: u16 = 179;

@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use guideway_config::Hooks;
 use guideway_vip::core::HookCall;
 use guideway_vip::{Announcer, View};
 use rustix::fs::{Access, access};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::config::Hooks;
 use crate::system::hook::{self, HookError};
 use crate::telemetry::metrics::NodeMetrics;
 

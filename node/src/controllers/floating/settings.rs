@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use guideway_config::{BgpDaemon, Hooks};
 use guideway_consensus::Consensus;
 use guideway_model::floating::{Assignment, MoveReason};
 use guideway_model::node::{BindAddress, BindResult};
@@ -14,7 +15,6 @@ use guideway_vip::{Announcer, HookSettings, Listening, Settings};
 use tokio::sync::watch;
 
 use super::hooks;
-use crate::config::{BgpDaemon, Hooks};
 use crate::controllers::reserved::Binds;
 use crate::data_path::DataPath;
 use crate::parts::Parts;

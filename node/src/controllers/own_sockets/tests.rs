@@ -3,13 +3,13 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+use guideway_admin::node_info;
 use guideway_model::health::{Check, Exchange, Probe};
 use guideway_model::{Kind, plan};
 use serde_json::{Value, json};
 
 use super::*;
 use crate::fixture;
-use crate::lifecycle::node_info;
 
 fn config(more: &str) -> Config {
     let text = format!("name = \"one\"\nmetrics.listen = \"127.0.0.1:7445\"\n{more}");

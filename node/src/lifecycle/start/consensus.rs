@@ -5,17 +5,18 @@ use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use guideway_admin::node_info;
 use guideway_api::{AuditConfig, AuditError, AuditLog, AuditSink};
+use guideway_config::{AuditTarget, Config};
 use guideway_consensus::{Consensus, Tuning};
 use guideway_dataplane::AccessLogSink;
 use tokio::sync::watch;
 
 use super::Startup;
 use super::telemetry::Telemetry;
-use crate::config::{AuditTarget, Config};
 use crate::data_path::CurrentPlan;
 use crate::lifecycle::upgrade::take_over::Predecessor;
-use crate::lifecycle::{StartError, TakeOverError, Tasks, node_info};
+use crate::lifecycle::{StartError, TakeOverError, Tasks};
 use crate::rpc::{Phase, Replica, RpcServer};
 use crate::system::old_processes;
 use crate::telemetry::readiness::Readiness;

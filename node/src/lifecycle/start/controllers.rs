@@ -1,5 +1,6 @@
 //! Startup phase 5: the controllers.
 
+use guideway_config::Config;
 use guideway_health::Prober;
 use guideway_model::Incarnation;
 use guideway_model::pin::Holder;
@@ -9,7 +10,6 @@ use super::consensus::Member;
 use super::data_path::Planes;
 use super::telemetry::Telemetry;
 use super::traffic::Traffic;
-use crate::config::Config;
 use crate::controllers::backups::BackupTask;
 use crate::controllers::binds::BindReporter;
 use crate::controllers::diagnosis::Diagnosis;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use guideway_config::{AccessLogTarget, Config};
 use guideway_consensus::Consensus;
 use guideway_dataplane::plane::handover::Import;
 use guideway_dataplane::{AccessLogSink, DataPlane};
@@ -10,7 +11,6 @@ use guideway_model::{Incarnation, NodeId};
 use super::Startup;
 use super::consensus::Member;
 use super::telemetry::Telemetry;
-use crate::config::{AccessLogTarget, Config};
 use crate::controllers::host_ports::HostPorts;
 use crate::controllers::observer::{WakeUps, Wakes};
 use crate::controllers::pins::{PinPublisher, Pinned};

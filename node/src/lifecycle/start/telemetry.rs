@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use guideway_config::Effective;
 use tokio::net::TcpListener;
 
 use super::Startup;
-use crate::config::Effective;
 use crate::lifecycle::StartError;
 use crate::lifecycle::upgrade::METRICS_SOCKET;
 use crate::rpc::diagnostics::Diagnostics;

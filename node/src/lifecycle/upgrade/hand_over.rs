@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
+use guideway_admin::control::{ControlSocket, Request, Response, Upgraded};
 use guideway_consensus::Suspended;
 use guideway_dataplane::plane::handover::{ExportError, Frozen};
 
-use super::control::{ControlSocket, Request, Response, Upgraded};
 use super::protocol::{FORMATS, Message, Offer};
 use super::successor::{Successor, SuccessorError};
 use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, FORWARDING_KEYS, FORWARDING_LABELS, PEER_SOCKET};

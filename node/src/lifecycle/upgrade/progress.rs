@@ -4,10 +4,8 @@
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use crate::system::channel::Channel;
-
-/// After this long, being busy extends no timeout, because the process may be in an endless loop.
-pub(crate) const MAX_EXTENSION: Duration = Duration::from_secs(300);
+use guideway_admin::control::MAX_EXTENSION;
+use guideway_system::channel::Channel;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 

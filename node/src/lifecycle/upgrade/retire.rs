@@ -4,10 +4,11 @@ use std::path::Path;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use super::control;
+use guideway_admin::control;
+use guideway_system::text::duration;
+
 use crate::lifecycle::{Node, stop};
 use crate::system::old_processes::Registration;
-use crate::text::duration;
 
 /// How often the remaining sessions are counted.
 const INTERVAL: Duration = Duration::from_millis(250);

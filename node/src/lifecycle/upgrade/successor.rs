@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
+use guideway_system::channel::Channel;
+use guideway_system::text::duration;
+
 use super::progress::{self, Waited};
 use super::protocol::Message;
-use crate::system::channel::Channel;
 use crate::system::notify;
 use crate::system::sections::Sections;
-use crate::text::duration;
 
 /// The exit code of a binary that does not know `--handover`.
 const USAGE: i32 = 2;
@@ -42,7 +43,7 @@ pub(super) enum SuccessorError {
     #[error(
         "the new process was still {step} after {}, and was killed; reduce the node's load, or allow more time with \
          --timeout 600",
-        duration::format(progress::MAX_EXTENSION)
+        duration::format(guideway_admin::control::MAX_EXTENSION)
     )]
     TooSlow { step: &'static str },
     #[error("the new binary is too old: it cannot take over from a running node; restart the node to run it")]

@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use guideway_admin::node_info::VERSION;
+use guideway_config::Config;
 use guideway_consensus::{Consensus, CredentialsError, shown_identity};
 use guideway_dataplane::plane::handover::{Import, ImportError};
 use guideway_model::{Incarnation, State};
+use guideway_system::channel::{Channel, Frame};
 use guideway_vip::Handover;
 
 use super::FLOATING_ADDRESSES;
 use super::protocol::{FORMATS, Message, Offer};
-use crate::config::Config;
-use crate::lifecycle::node_info::VERSION;
 use crate::parts::Parts;
-use crate::system::channel::{Channel, Frame};
 use crate::system::notify;
 use crate::system::sections::{Section, Sections};
 

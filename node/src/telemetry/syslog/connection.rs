@@ -5,12 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs,
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use guideway_config::{Syslog, SyslogCollector, SyslogTransport};
 use rustls::{ClientConnection, StreamOwned};
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 
 use super::tls;
-use crate::config::{Syslog, SyslogCollector, SyslogTransport};
 
 /// Timeout of a connection attempt, and of each read of the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

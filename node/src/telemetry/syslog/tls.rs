@@ -4,13 +4,12 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use guideway_config::{Syslog, keys};
 use guideway_x509::{Roots, ServerVerifier, Violation};
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-
-use crate::config::{Syslog, keys};
 
 /// Why the TLS settings of syslog are unusable.
 #[derive(Debug, thiserror::Error)]

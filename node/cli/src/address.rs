@@ -1,0 +1,150 @@
+//! `guideway address`: lists and moves floating addresses through the public API.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use guideway_client::addresses::{GROUP, failures, list};
+use guideway_client::{self as client, Access, Client, RequestError};
+use guideway_model::meta::Condition;
+use guideway_model::resource::{AddressUserKind, FloatingAddress};
+use guideway_system::text::columns;
+use hyper::StatusCode;
+use serde_json::Value;
+
+/// Longer than the API waits for a quorum.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a move may take before the request is withdrawn.
+const MOVE_DEADLINE: Duration = Duration::from_secs(15);
+
+const POLL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Task {
+    /// List floating addresses with their pool, users, owner and last move
+    List,
+    /// Move a Layer2 or Hook address to another node
+    Move {
+        /// Floating address to move
+        address: IpAddr,
+        /// Name of the new owner. Default: the first successor
+        #[arg(long, value_name = "NODE")]
+        to: Option<String>,
+        /// Report how many connections would be reset, without moving the address
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// Why a command failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AddressError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("floating address {0} not found; `guideway address list` shows those in use")]
+    NotFound(IpAddr),
+    #[error(
+        "{0} has no successor: only a Layer2 address or one with a hook can be moved, and only to a live node that is not drained"
+    )]
+    NoSuccessor(IpAddr),
+    #[error("{address} did not move to node {to}; `kubectl describe floatingaddress {address}` shows its conditions")]
+    NotMoved { address: IpAddr, to: String },
+}
+
+/// Runs a command and returns its output.
+pub(crate) async fn execute(access: Access, task: Task) -> Result<String, AddressError> {
+    let client = Client::new(access, REQUEST_TIMEOUT);
+    match task {
+        Task::List => Ok(match list(&client).await?.as_slice() {
+            [] => "No floating address is in use.\n".to_owned(),
+            addresses => table(addresses),
+        }),
+        Task::Move { address, to, dry_run } => move_address(&client, address.to_canonical(), to, dry_run).await,
+    }
+}
+
+/// One row for each address, then their problems.
+pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
+    let mut rows = vec![["ADDRESS", "POOL", "USER", "OWNER", "LAST MOVE", "REASON"].map(str::to_owned)];
+    let mut problems = Vec::new();
+    for address in addresses {
+        let (name, status) = (&address.metadata.name, &address.status);
+        let users = status.users.iter().map(|user| match user.kind {
+            AddressUserKind::Api => "API".to_owned(),
+            AddressUserKind::Nat => "NAT".to_owned(),
+            AddressUserKind::Gateway | AddressUserKind::Service => user.key().to_string(),
+        });
+        let last = status.last_move.as_ref();
+        let cells = [
+            name.clone(),
+            status.pool.clone(),
+            users.collect::<Vec<String>>().join(", "),
+            status.nodes.join(","),
+            last.map(|last| last.time.to_string()).unwrap_or_default(),
+            last.map(|last| last.reason.to_string()).unwrap_or_default(),
+        ];
+        rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }));
+        for Condition {
+            condition_type,
+            reason,
+            message,
+            ..
+        } in failures(address)
+        {
+            problems.push([
+                name.clone(),
+                format!("{condition_type}=False ({reason})"),
+                message.clone(),
+            ]);
+        }
+        let failing = status.hook.as_ref().filter(|hook| hook.failures > 0);
+        if let Some((hook, error)) = failing.and_then(|hook| Some((&hook.name, hook.last_error.clone()?))) {
+            problems.push([name.clone(), format!("hook {hook}"), error]);
+        }
+    }
+    columns::aligned(&rows, "") + &super::problems::grouped(problems)
+}
+
+async fn move_address(
+    client: &Client,
+    address: IpAddr,
+    to: Option<String>,
+    dry_run: bool,
+) -> Result<String, AddressError> {
+    let path = format!("{GROUP}/floatingaddresses/{address}");
+    let before = client.get(&path).await.map_err(|error| match error {
+        RequestError::Refused {
+            status: StatusCode::NOT_FOUND,
+            ..
+        } => AddressError::NotFound(address),
+        error => error.into(),
+    })?;
+    let successor = before["status"]["successors"][0].as_str().map(str::to_owned);
+    let to = to.or(successor).ok_or(AddressError::NoSuccessor(address))?;
+    if before["status"]["owner"] == to.as_str() {
+        return Ok(format!("{address} is already on node {to}\n"));
+    }
+    let request = |to: Value| serde_json::json!({"spec": {"moveTo": to}});
+    let query = if dry_run { "?dryRun=All" } else { "" };
+    let (_, warnings) = client
+        .merge_patch(&format!("{path}{query}"), &request(to.as_str().into()))
+        .await?;
+    client::warn(&warnings);
+    if dry_run {
+        return Ok(format!("{address} would move to node {to} (dry run)\n"));
+    }
+    let deadline = Instant::now() + MOVE_DEADLINE;
+    loop {
+        // The API may be on the address that is moving, so a request can fail on the way.
+        match client.get(&path).await {
+            Ok(now) if now["status"]["owner"] == to.as_str() => return Ok(format!("{address} moved to node {to}\n")),
+            Ok(now) if now["spec"]["moveTo"] != to.as_str() => return Err(AddressError::NotMoved { address, to }),
+            _ if Instant::now() >= deadline => {
+                client.merge_patch(&path, &request(Value::Null)).await?;
+                return Err(AddressError::NotMoved { address, to });
+            }
+            _ => tokio::time::sleep(POLL).await,
+        }
+    }
+}

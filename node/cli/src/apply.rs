@@ -1,0 +1,339 @@
+//! `guideway apply`: applies manifests atomically.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use guideway_client::{self as client, Access, Client, RequestError};
+use guideway_model::Kind;
+use serde_json::{Value, json};
+
+use super::exit::Failure;
+use super::output::print;
+use super::rollout::{self, RolloutArgs};
+
+/// Matches the API's request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The field manager for server-side apply.
+const MANAGER: &str = "guideway";
+
+/// File extensions that are read from a directory.
+const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+
+/// Arguments of `guideway apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    /// YAML or JSON manifest, directory of manifests, or - for standard input; repeatable
+    #[arg(short, long = "filename", value_name = "FILE", required = true)]
+    filenames: Vec<PathBuf>,
+    /// Namespace for objects that do not specify one
+    #[arg(short, long, value_name = "NAMESPACE", default_value = "default")]
+    namespace: String,
+    /// Show the changes and their effect on traffic, without applying them
+    #[arg(long)]
+    dry_run: bool,
+    /// Take ownership of fields that another field manager owns
+    #[arg(long)]
+    force_conflicts: bool,
+    /// Skip objects of unsupported kinds, such as Deployments, and apply the rest
+    #[arg(long)]
+    skip_unknown: bool,
+    #[command(flatten)]
+    rollout: RolloutArgs,
+}
+
+/// Why nothing was applied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    /// A file or directory cannot be read.
+    #[error("cannot read {}: {source}; nothing was applied", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    /// A file is not a valid manifest.
+    #[error("{}: {problem}; nothing was applied", path.display())]
+    Content { path: PathBuf, problem: String },
+    /// The files hold no object.
+    #[error("no objects found in the input given with -f")]
+    Nothing,
+    /// The cluster refused one of the objects.
+    #[error("{message}\nNothing was applied: the objects are applied atomically.")]
+    Refused {
+        /// The server's message, with the object's file name.
+        message: String,
+    },
+    /// The API request failed.
+    #[error("{0}")]
+    Request(RequestError),
+}
+
+/// A manifest, and its location for messages.
+#[derive(Debug, PartialEq)]
+struct Manifest {
+    location: String,
+    object: Value,
+}
+
+impl Manifest {
+    /// A known kind with a misspelt version, or in a misspelt case, is a mistake to report and not an object to skip.
+    fn is_of_unknown_kind(&self) -> bool {
+        let (Some(version), Some(kind)) = (self.object["apiVersion"].as_str(), self.object["kind"].as_str()) else {
+            return false;
+        };
+        let group = version.split_once('/').map_or("", |(group, _)| group);
+        let mut known = Kind::all().map(Kind::info);
+        group != "guideway.dev" && !known.any(|info| info.group == group && info.name.eq_ignore_ascii_case(kind))
+    }
+}
+
+/// Applies the manifests.
+pub(super) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<(), Failure> {
+    let mut manifests = Vec::new();
+    for path in &arguments.filenames {
+        read(path, &mut manifests)?;
+    }
+    if manifests.is_empty() {
+        return Err(ApplyError::Nothing.into());
+    }
+    let skipped = manifests.extract_if(.., |manifest| arguments.skip_unknown && manifest.is_of_unknown_kind());
+    let skipped: String = skipped
+        .map(|manifest| format!("{} skipped (unknown kind)\n", manifest.location.escape_debug()))
+        .collect();
+    if manifests.is_empty() {
+        client::warn(&["every object was skipped; nothing was applied".to_owned()]);
+        return print(&skipped);
+    }
+    let client = Client::new(access, REQUEST_TIMEOUT);
+    let options = (arguments.force_conflicts, arguments.dry_run);
+    let confirm_within = arguments.rollout.confirm_within.as_deref();
+    let (status, warnings) = send(&client, &manifests, &arguments.namespace, options, confirm_within).await?;
+    client::warn(&warnings);
+    let done = status["objects"].as_array().into_iter().flatten();
+    // A closed standard output must not prevent the rollback.
+    let printed = print(&String::from_iter(
+        done.map(|one| line(one, arguments.dry_run)).chain([skipped]),
+    ));
+    rollout::follow(&client, &arguments.rollout, &status).await?;
+    printed
+}
+
+/// Dry-runs the files, whoever owns their fields. Returns the ChangeSet's `status.objects` and the warnings.
+pub(super) async fn preview(
+    client: &Client,
+    filenames: &[PathBuf],
+    namespace: &str,
+) -> Result<(Value, Vec<String>), ApplyError> {
+    let mut found = Vec::new();
+    filenames.iter().try_for_each(|file| read(file, &mut found))?;
+    if found.is_empty() {
+        return Err(ApplyError::Nothing);
+    }
+    let (status, warnings) = send(client, &found, namespace, (true, true), None).await?;
+    Ok((status["objects"].clone(), warnings))
+}
+
+/// Sends the manifests as a ChangeSet. Returns its status and the warnings.
+async fn send(
+    client: &Client,
+    manifests: &[Manifest],
+    namespace: &str,
+    (force, dry_run): (bool, bool),
+    confirm_within: Option<&str>,
+) -> Result<(Value, Vec<String>), ApplyError> {
+    let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
+    let mut set = json!({
+        "apiVersion": "guideway.dev/v1alpha1",
+        "kind": "ChangeSet",
+        "metadata": { "name": "apply" },
+        "spec": { "objects": objects },
+    });
+    if let Some(within) = confirm_within {
+        set["spec"]["confirmWithin"] = Value::from(within);
+    }
+    let path = format!(
+        "/apis/guideway.dev/v1alpha1/namespaces/{namespace}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={force}{}",
+        if dry_run { "&dryRun=All" } else { "" },
+    );
+    let response = client.post_warned(&path, &set).await;
+    let (response, warnings) = response.map_err(|error| refused(error, manifests))?;
+    let warnings = warnings.iter().map(|warning| located(warning, manifests)).collect();
+    Ok((response["status"].clone(), warnings))
+}
+
+/// Formats a result like kubectl: `gateway.gateway.networking.k8s.io/edge created`.
+fn line(done: &Value, dry_run: bool) -> String {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let object = &done["object"];
+    let kind = text(&object["kind"]).to_lowercase();
+    let version = text(&object["apiVersion"]);
+    let group = version
+        .split_once('/')
+        .map_or(String::new(), |(group, _)| format!(".{group}"));
+    let (name, result) = (text(&object["metadata"]["name"]), text(&done["result"]).to_lowercase());
+    let tried = if dry_run { " (server dry run)" } else { "" };
+    format!("{kind}{group}/{name} {result}{tried}\n")
+}
+
+/// The objects of these files, each with its file, kind and name for messages.
+pub(super) fn objects_of(filenames: &[PathBuf]) -> Result<Vec<(String, Value)>, ApplyError> {
+    let mut found = Vec::new();
+    filenames.iter().try_for_each(|file| read(file, &mut found))?;
+    Ok(found.into_iter().map(|one| (one.location, one.object)).collect())
+}
+
+/// Reads a file, the files of a directory in the order of their names, or standard input.
+fn read(path: &Path, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
+    let failed = |source| ApplyError::Read {
+        path: path.to_owned(),
+        source,
+    };
+    if path == Path::new("-") {
+        let mut text = String::new();
+        io::stdin().read_to_string(&mut text).map_err(failed)?;
+        return parse(path, &text, manifests);
+    }
+    if !path.is_dir() {
+        let text = std::fs::read_to_string(path).map_err(failed)?;
+        return parse(path, &text, manifests);
+    }
+    let entries = std::fs::read_dir(path).map_err(failed)?;
+    let files = entries.map(|entry| entry.map(|entry| entry.path()));
+    let mut files: Vec<PathBuf> = files.collect::<io::Result<_>>().map_err(failed)?;
+    files.sort();
+    let is_manifest = |file: &PathBuf| {
+        let extension = file.extension().and_then(|extension| extension.to_str());
+        file.is_file() && extension.is_some_and(|extension| EXTENSIONS.contains(&extension))
+    };
+    files
+        .iter()
+        .filter(|file| is_manifest(file))
+        .try_for_each(|file| read(file, manifests))
+}
+
+/// Parses YAML documents. Expands a `List` and skips empty documents.
+fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
+    let wrong = |problem: String| ApplyError::Content {
+        path: path.to_owned(),
+        problem,
+    };
+    let documents: Result<Vec<Value>, _> = serde_saphyr::from_multiple(text);
+    // A ConfigMap or a Secret may hold another product's configuration.
+    let is_manifest = |document: &Value| {
+        document.is_null()
+            || document["apiVersion"]
+                .as_str()
+                .is_some_and(|version| !version.starts_with("metallb.io/"))
+    };
+    let may_be_metallb =
+        |document: &Value| document["metadata"]["namespace"] == "metallb-system" || document["items"].is_array();
+    let is_foreign = !documents.as_ref().is_ok_and(|all| {
+        all.iter()
+            .all(|document| is_manifest(document) && !may_be_metallb(document))
+    });
+    if let Some(format) = is_foreign
+        .then(|| guideway_import::Format::detect(text.as_bytes()))
+        .flatten()
+    {
+        return Err(wrong(super::import::pointer(format, &path.display().to_string())));
+    }
+    let documents = documents.map_err(|error| wrong(error.to_string()))?;
+    for document in documents {
+        let objects = match &document {
+            Value::Null => continue,
+            Value::Object(fields)
+                if fields.contains_key("items")
+                    && document["kind"].as_str().is_some_and(|kind| kind.ends_with("List")) =>
+            {
+                document["items"].as_array().cloned().unwrap_or_default()
+            }
+            Value::Object(_) => vec![document],
+            _ => {
+                return Err(wrong(
+                    "a document is not an object with apiVersion, kind and metadata".to_owned(),
+                ));
+            }
+        };
+        manifests.extend(objects.into_iter().map(|object| {
+            let text = |value: &Value| value.as_str().unwrap_or("?").to_owned();
+            let (kind, name) = (text(&object["kind"]), text(&object["metadata"]["name"]));
+            let location = format!("{}, {kind} {name}", path.display());
+            Manifest { location, object }
+        }));
+    }
+    Ok(())
+}
+
+/// Converts a rejection, replacing ChangeSet paths with file names.
+fn refused(error: RequestError, manifests: &[Manifest]) -> ApplyError {
+    match error {
+        _ if error.is_conflict() && error.message().contains("Apply failed with") => ApplyError::Refused {
+            message: located(&error.message(), manifests) + "\nUse --force-conflicts to overwrite these fields.",
+        },
+        RequestError::Refused { message, status, .. } if status.is_client_error() => ApplyError::Refused {
+            message: located(&message, manifests),
+        },
+        error => ApplyError::Request(error),
+    }
+}
+
+/// Replaces each `spec.objects[N]` with that manifest's location.
+fn located(text: &str, manifests: &[Manifest]) -> String {
+    let mut parts = text.split("spec.objects[");
+    let mut located = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let found = part.split_once(']').and_then(|(number, rest)| {
+            let manifest = manifests.get(number.parse::<usize>().ok()?)?;
+            Some((&manifest.location, rest))
+        });
+        match found {
+            Some((location, rest)) => located.extend([location.as_str(), rest]),
+            None => located.extend(["spec.objects[", part]),
+        }
+    }
+    located
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn documents_lists_and_json_are_read_in_order() {
+        let text = "# first\n---\nkind: A\nmetadata: {name: a}\n---\nkind: List\nitems:\n- {kind: B, metadata: {name: b}}\n\
+                    - {kind: C, metadata: {name: c}}\n---\n{\"kind\": \"D\", \"metadata\": {\"name\": \"d\"}}\n";
+        let mut manifests = Vec::new();
+        parse(Path::new("f.yaml"), text, &mut manifests).expect("four objects");
+        let locations: Vec<&str> = manifests.iter().map(|manifest| manifest.location.as_str()).collect();
+        assert_eq!(locations, ["f.yaml, A a", "f.yaml, B b", "f.yaml, C c", "f.yaml, D d"]);
+        for wrong in ["- 1\n", "a: [\n", "--- 7\n"] {
+            parse(Path::new("f.yaml"), wrong, &mut manifests).expect_err(wrong);
+        }
+    }
+
+    #[test]
+    fn messages_name_file() {
+        let manifest = |location: &str| Manifest {
+            location: location.to_owned(),
+            object: Value::Null,
+        };
+        let manifests = [manifest("a.yaml, Gateway g"), manifest("b.yaml, Backend b")];
+        let cases = [
+            ("spec.objects[1]: no", "b.yaml, Backend b: no"),
+            ("x: spec.objects[0].kind: y", "x: a.yaml, Gateway g.kind: y"),
+            ("spec.objects[7]: no", "spec.objects[7]: no"),
+            ("plain", "plain"),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(located(text, &manifests), expected);
+        }
+    }
+
+    #[test]
+    fn result_lines_match_kubectl() {
+        let done = |version: &str, kind: &str| json!({"result": "Created", "object": {"apiVersion": version, "kind": kind, "metadata": {"name": "db"}}});
+        let line = |version, kind, dry_run| line(&done(version, kind), dry_run);
+        assert_eq!(line("v1", "Service", false), "service/db created\n");
+        let backend = "backend.guideway.dev/db created (server dry run)\n";
+        assert_eq!(line("guideway.dev/v1alpha1", "Backend", true), backend);
+    }
+}

@@ -1,0 +1,334 @@
+//! `guideway drain` and `undrain`: create, follow and delete the Drain of an endpoint or a node.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use guideway_client::addresses::GROUP;
+use guideway_client::change_set::delete_all;
+use guideway_client::list::matching;
+use guideway_client::nodes::NODES;
+use guideway_client::{self as client, Client, RequestError};
+use guideway_system::text::percent::encoded;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+use super::manifest;
+use super::wait::{self, Progress, WaitError, condition, message, report};
+
+const DRAINS: &str = "/apis/guideway.dev/v1alpha1/drains";
+
+#[derive(Debug, Args)]
+pub(super) struct DrainArgs {
+    /// An endpoint as IP:PORT, or the name of a node
+    #[arg(value_parser = target)]
+    target: Target,
+    /// Close the sessions that remain this long after the drain began. Default: never close them
+    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
+    close_after: Option<String>,
+    /// Sessions to close per second, across the cluster. Default: 50
+    #[arg(long, value_name = "N", requires = "close_after", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    rate: Option<u32>,
+    /// Drain even the last healthy endpoint of a route, or the last live node
+    #[arg(long)]
+    force: bool,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
+    reset: Vec<Setting>,
+    /// Return once the drain has begun
+    #[arg(long)]
+    no_wait: bool,
+    /// Stop waiting after this time; the drain continues. Default: wait until no session is left
+    #[arg(long, value_name = "DURATION", conflicts_with = "no_wait", value_parser = wait::positive_duration)]
+    timeout: Option<Duration>,
+}
+
+/// A flag whose value is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    CloseAfter,
+    Rate,
+    Force,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct UndrainArgs {
+    /// An endpoint as IP:PORT, or the name of a node
+    #[arg(value_parser = target)]
+    target: Target,
+    /// Return once the drain is deleted
+    #[arg(long)]
+    no_wait: bool,
+    /// How long to wait until the endpoint is healthy or the node is ready
+    #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
+    #[arg(value_parser = wait::positive_duration)]
+    timeout: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Endpoint(SocketAddr),
+    Node(String),
+}
+
+/// Why a target was not drained or undrained.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DrainError {
+    #[error("{}", .0.message().replace("set spec.force", "use --force"))]
+    Request(#[from] RequestError),
+    #[error(
+        "{problem}; `guideway get backends,endpointslices -A` lists endpoints, and `guideway get nodes` lists nodes"
+    )]
+    NoTarget { problem: String },
+    #[error("the drain of {0} was cancelled")]
+    Cancelled(Target),
+    #[error("{cause}\nThe drain of {target} continues; `guideway undrain` cancels it.")]
+    Unfinished { target: Target, cause: WaitError },
+    #[error("{0} has no Drain; `guideway get drains` lists them")]
+    NotDrained(Target),
+    #[error("{cause}\nThe Drain of {target} is deleted.")]
+    NotInService { target: Target, cause: WaitError },
+}
+
+/// Starts a drain, or updates the one that the target has, and follows it.
+pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<String, DrainError> {
+    let target = &args.target;
+    let (drain, warnings) = match drains_of(client, target).await?.first() {
+        Some(drain) => client.merge_patch(&path_of(drain), &args.patch()).await?,
+        None => create(client, args).await?,
+    };
+    client::warn(&warnings);
+    if args.no_wait {
+        return Ok(format!("{target} is draining\n"));
+    }
+    report(&format!(
+        "draining {target}; Ctrl-C stops waiting, and `guideway undrain` cancels the drain"
+    ));
+    let path = path_of(&drain);
+    match wait::until(args.timeout, || poll_drain(client, &path)).await {
+        Ok(()) => Ok(format!("{target} is drained\n")),
+        Err(WaitError::Request(error)) if error.has_status(StatusCode::NOT_FOUND) => {
+            Err(DrainError::Cancelled(target.clone()))
+        }
+        Err(cause) => Err(DrainError::Unfinished {
+            target: target.clone(),
+            cause,
+        }),
+    }
+}
+
+/// Deletes every Drain of the target, and waits until it takes sessions.
+pub(super) async fn undrain(client: &Client, args: &UndrainArgs) -> Result<String, DrainError> {
+    let target = &args.target;
+    let drains = drains_of(client, target).await?;
+    client::warn(&match drains.as_slice() {
+        [] => return Err(DrainError::NotDrained(target.clone())),
+        [drain] => client.delete(&path_of(drain)).await?.1,
+        drains => delete_all(client, drains, false).await?,
+    });
+    if args.no_wait {
+        return Ok(format!("the Drain of {target} is deleted\n"));
+    }
+    let state = wait::until(Some(args.timeout), || poll_service(client, target)).await;
+    let state = state.map_err(|cause| DrainError::NotInService {
+        target: target.clone(),
+        cause,
+    })?;
+    Ok(format!("{target} {state}\n"))
+}
+
+async fn create(client: &Client, args: &DrainArgs) -> Result<(Value, Vec<String>), DrainError> {
+    let mut spec = args.settings();
+    spec["target"] = args.target.manifest();
+    let name = args
+        .target
+        .to_string()
+        .to_lowercase()
+        .replace(']', "")
+        .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let metadata = json!({ "name": name.trim_end_matches('-') });
+    let drain = manifest::object("guideway.dev/v1alpha1", "Drain", &metadata, &spec);
+    // The API stores a Drain of an unknown target. Here that is a typing error, and the real target would keep its
+    // sessions.
+    let tried = client.post(&format!("{DRAINS}?dryRun=All"), &drain).await?;
+    let accepted = condition(&tried["status"], "Accepted");
+    if accepted["status"] == "False" {
+        let problem = message(accepted).to_owned();
+        return Err(DrainError::NoTarget { problem });
+    }
+    Ok(client.post_warned(DRAINS, &drain).await?)
+}
+
+/// References to the target's Drains, whoever created them.
+async fn drains_of(client: &Client, target: &Target) -> Result<Vec<Value>, RequestError> {
+    let drains = matching(client, DRAINS, None).await?;
+    let own = drains.iter().filter(|drain| Target::of(drain).as_ref() == Some(target));
+    Ok(own
+        .map(|drain| manifest::reference("guideway.dev/v1alpha1", "Drain", &drain["metadata"]))
+        .collect())
+}
+
+fn path_of(drain: &Value) -> String {
+    format!(
+        "{DRAINS}/{}",
+        encoded(drain["metadata"]["name"].as_str().unwrap_or("-"))
+    )
+}
+
+async fn poll_drain(client: &Client, path: &str) -> Result<Progress<()>, RequestError> {
+    let drain = client.get(path).await?;
+    let drained = condition(&drain["status"], "Drained");
+    if drained["status"] == "True" {
+        return Ok(Progress::Done(()));
+    }
+    Ok(Progress::Pending(match drain["status"]["estimatedEnd"].as_str() {
+        Some(end) => format!("{}; estimated end {end}", message(drained)),
+        None => message(drained).to_owned(),
+    }))
+}
+
+/// Polls once. When done, returns the target's state.
+async fn poll_service(client: &Client, target: &Target) -> Result<Progress<&'static str>, RequestError> {
+    const IN_SERVICE: &str = "is in service";
+    let address = match target {
+        Target::Endpoint(address) => address.to_string(),
+        Target::Node(name) => {
+            let Some(node) = client.find(&format!("{NODES}/{}", encoded(name))).await? else {
+                return Ok(Progress::Done("is no longer drained, and is not a member"));
+            };
+            let ready = condition(&node["status"], "Ready");
+            return Ok(if ready["status"] == "True" {
+                Progress::Done(IN_SERVICE)
+            } else {
+                Progress::Pending(format!("{target} is not ready: {}", message(ready)))
+            });
+        }
+    };
+    let mut state = "is no longer drained, and no route uses it";
+    for pool in matching(client, &format!("{GROUP}/pools"), None).await? {
+        let mut endpoints = pool["status"]["endpoints"].as_array().into_iter().flatten();
+        let Some(endpoint) = endpoints.find(|endpoint| endpoint["endpoint"] == address.as_str()) else {
+            continue;
+        };
+        let problem = match endpoint["standing"].as_str() {
+            _ if endpoint["rows"] != endpoint["nextRows"] => "waits for the nodes to activate the new table",
+            Some("Down") => "fails its health check",
+            Some("Draining") => "is terminating, or its Backend has a Drain",
+            _ => {
+                state = IN_SERVICE;
+                continue;
+            }
+        };
+        let route = pool["spec"]["route"].as_str().unwrap_or_default();
+        return Ok(Progress::Pending(format!("{target} of {route} {problem}")));
+    }
+    Ok(Progress::Done(state))
+}
+
+impl DrainArgs {
+    /// The merge patch for an existing Drain.
+    fn patch(&self) -> Value {
+        let mut spec = self.settings();
+        for (setting, field) in [
+            (Setting::CloseAfter, "deadline"),
+            (Setting::CloseAfter, "atDeadline"),
+            (Setting::Rate, "pace"),
+            (Setting::Force, "force"),
+        ] {
+            if self.reset.contains(&setting) && spec.get(field).is_none() {
+                spec[field] = Value::Null;
+            }
+        }
+        json!({ "spec": spec })
+    }
+
+    /// The fields of `spec` that flags set.
+    fn settings(&self) -> Value {
+        let mut spec = json!({});
+        if let Some(deadline) = &self.close_after {
+            spec["deadline"] = json!(deadline);
+            spec["atDeadline"] = json!("Close");
+        }
+        if let Some(rate) = self.rate {
+            spec["pace"] = json!({ "sessionsPerSecond": rate });
+        }
+        if self.force {
+            spec["force"] = json!(true);
+        }
+        spec
+    }
+}
+
+impl Target {
+    fn endpoint(address: SocketAddr) -> Target {
+        Target::Endpoint(SocketAddr::new(address.ip().to_canonical(), address.port()))
+    }
+
+    /// The target of a Drain; `None` if it is a Backend.
+    fn of(drain: &Value) -> Option<Target> {
+        let target = &drain["spec"]["target"];
+        if let Some(name) = target["node"]["name"].as_str() {
+            return Some(Target::Node(name.to_owned()));
+        }
+        let ip = target["endpoint"]["ip"].as_str()?.parse().ok()?;
+        let port = u16::try_from(target["endpoint"]["port"].as_u64()?).ok()?;
+        Some(Target::endpoint(SocketAddr::new(ip, port)))
+    }
+
+    /// `spec.target` of a Drain.
+    fn manifest(&self) -> Value {
+        match self {
+            Target::Endpoint(address) => json!({ "endpoint": { "ip": address.ip(), "port": address.port() } }),
+            Target::Node(name) => json!({ "node": { "name": name } }),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Endpoint(address) => write!(f, "endpoint {address}"),
+            Target::Node(name) => write!(f, "node {name}"),
+        }
+    }
+}
+
+fn target(text: &str) -> Result<Target, String> {
+    if let Ok(address) = text.parse() {
+        return Ok(Target::endpoint(address));
+    }
+    let name = text.strip_prefix("node/").unwrap_or(text);
+    if name.is_empty() || name.contains([':', '/']) {
+        let rule = "must be the name of a node, or an endpoint as IP:PORT; `guideway get endpointhealths` shows the \
+                    addresses of DNS endpoints";
+        return Err(rule.to_owned());
+    }
+    Ok(Target::Node(name.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn target_round_trips_through_drain_spec() {
+        for (text, shown) in [
+            ("10.0.0.1:80", "endpoint 10.0.0.1:80"),
+            ("[::ffff:10.0.0.1]:80", "endpoint 10.0.0.1:80"),
+            ("[2001:db8::1]:80", "endpoint [2001:db8::1]:80"),
+            ("box-1", "node box-1"),
+            ("node/box-1", "node box-1"),
+        ] {
+            let parsed = target(text).expect(text);
+            assert_eq!(parsed.to_string(), shown);
+            assert_eq!(
+                Target::of(&json!({ "spec": { "target": parsed.manifest() } })),
+                Some(parsed)
+            );
+        }
+        for wrong in ["", "node/", "db.example:80", "backend/db", "10.0.0.1:"] {
+            assert!(target(wrong).is_err(), "{wrong}");
+        }
+    }
+}

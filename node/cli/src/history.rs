@@ -1,0 +1,144 @@
+//! `guideway history`, `diff`, `rollback` and `confirm`.
+
+mod confirm;
+mod diff;
+mod rollback;
+
+use std::io;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use guideway_client::{self as client, Client, RequestError};
+use guideway_system::text::columns;
+use serde_json::Value;
+
+use super::exit::Failure;
+use super::output::print;
+use super::{Output, ServerArgs, access};
+
+/// Matches the API's request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+const REVISIONS: &str = "/apis/guideway.dev/v1alpha1/revisions";
+
+/// Objects that a row names; the others are counted.
+const NAMED_OBJECTS: usize = 3;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Task {
+    /// List configuration changes, newest first
+    History(HistoryArgs),
+    /// Show what a revision changed, or what applying manifests would change
+    Diff(diff::DiffArgs),
+    /// Undo the last configuration change, or restore an earlier revision, atomically
+    Rollback(rollback::RollbackArgs),
+    /// Keep a change that awaits confirmation
+    Confirm(confirm::ConfirmArgs),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct HistoryArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    /// Number of revisions to list
+    #[arg(long, value_name = "COUNT", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+/// Why `history`, `diff` or `rollback` failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HistoryError {
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("the history has no change that you may read")]
+    Empty,
+    #[error("revision {0} is not in the history, or you may not read it; `guideway history` lists the revisions")]
+    NotFound(u64),
+    #[error("revision {0} was too large to keep, so its objects cannot be shown")]
+    Truncated(u64),
+    #[error("standard input is not a terminal; pass --yes to roll back without confirmation. Nothing was changed")]
+    NoTerminal,
+    #[error("cannot ask for confirmation: {0}; nothing was changed")]
+    Prompt(io::Error),
+    #[error("cancelled; nothing was changed")]
+    Cancelled,
+}
+
+pub(super) async fn execute(task: Task) -> Result<(), Failure> {
+    match task {
+        Task::History(args) => list(&args).await,
+        Task::Diff(args) => diff::execute(&args).await,
+        Task::Confirm(args) => confirm::execute(&args).await,
+        Task::Rollback(args) => rollback::execute(&args).await,
+    }
+}
+
+async fn list(args: &HistoryArgs) -> Result<(), Failure> {
+    let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
+    let list = newest(&client, args.limit).await?;
+    if args.output == Output::Json {
+        return print(&format!("{list:#}\n"));
+    }
+    let mut rows = vec![["REVISION", "TIME", "AUTHOR", "CHANGES"].map(str::to_owned)];
+    rows.extend(items(&list["items"]).iter().map(row));
+    print(&columns::aligned(&rows, ""))?;
+    if list["metadata"]["continue"].is_string() {
+        client::warn(&["older revisions are not shown; raise --limit".to_owned()]);
+    }
+    Ok(())
+}
+
+async fn newest(client: &Client, limit: u32) -> Result<Value, HistoryError> {
+    Ok(client.get(&format!("{REVISIONS}?limit={limit}")).await?)
+}
+
+fn row(revision: &Value) -> [String; 4] {
+    let spec = &revision["spec"];
+    let mut author = text(&spec["author"]).to_owned();
+    if let Some(impersonator) = spec["impersonatedBy"].as_str() {
+        author += &format!(" (by {impersonator})");
+    }
+    let changes = items(&spec["changes"]);
+    let named: Vec<String> = changes.iter().take(NAMED_OBJECTS).map(summary).collect();
+    let mut what = named.join(", ");
+    if changes.len() > named.len() {
+        what += &format!(" and {} more", changes.len() - named.len());
+    }
+    if let Some(to) = spec["rollbackTo"].as_u64() {
+        what = format!("rollback to {to}: {what}");
+    }
+    if spec["truncated"] == true {
+        what += " (too large to undo)";
+    }
+    if let Some(deadline) = revision["status"]["confirmBy"].as_str() {
+        what += &format!(" (awaits confirmation until {deadline})");
+    }
+    let time = text(&revision["metadata"]["creationTimestamp"]).to_owned();
+    [spec["number"].to_string(), time, author, what]
+}
+
+/// `Backend shop/db configured`
+fn summary(change: &Value) -> String {
+    let action = text(&change["action"]).to_lowercase();
+    format!("{} {action}", object_name(&change["kind"], change))
+}
+
+/// `Backend shop/db`, from the `namespace` and `name` in `metadata`.
+fn object_name(kind: &Value, metadata: &Value) -> String {
+    let (kind, name) = (text(kind), text(&metadata["name"]));
+    match text(&metadata["namespace"]) {
+        "" => format!("{kind} {name}"),
+        namespace => format!("{kind} {namespace}/{name}"),
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}

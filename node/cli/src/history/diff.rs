@@ -1,0 +1,127 @@
+//! `guideway diff`: unified diffs of manifests.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use guideway_client::{self as client, Client, RequestError};
+use guideway_model::Kind;
+use guideway_model::history::comparable_manifests;
+use guideway_system::text::percent;
+use hyper::StatusCode;
+use serde_json::Value;
+use similar::TextDiff;
+
+use super::{HistoryError, REQUEST_TIMEOUT, REVISIONS, items, newest, object_name, text};
+use crate::exit::Failure;
+use crate::output::print;
+use crate::{ServerArgs, access, apply};
+
+#[derive(Debug, Args)]
+pub(crate) struct DiffArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    /// Revision whose change to show. Default: the latest
+    #[arg(value_name = "REVISION")]
+    revision: Option<u64>,
+    /// A later revision: show all changes between the two
+    #[arg(value_name = "LATER")]
+    later: Option<u64>,
+    /// Compare the cluster with a manifest, a directory of manifests, or - for standard input; repeatable
+    #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "revision")]
+    filenames: Vec<PathBuf>,
+    /// Namespace for manifests that do not specify one. Default: default
+    #[arg(
+        short,
+        long,
+        value_name = "NAMESPACE",
+        requires = "filenames",
+        conflicts_with = "revision"
+    )]
+    namespace: Option<String>,
+}
+
+pub(super) async fn execute(args: &DiffArgs) -> Result<(), Failure> {
+    let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
+    if args.filenames.is_empty() {
+        return print(&of_revisions(&client, args).await?);
+    }
+    let namespace = args.namespace.as_deref().unwrap_or("default");
+    let (results, warnings) = apply::preview(&client, &args.filenames, namespace).await?;
+    print(&of_results(&client, &results).await?)?;
+    client::warn(&warnings);
+    Ok(())
+}
+
+async fn of_revisions(client: &Client, args: &DiffArgs) -> Result<String, HistoryError> {
+    let (number, query) = match (args.revision, args.later) {
+        (Some(since), Some(later)) => (later, format!("?since={since}")),
+        (Some(number), None) => (number, String::new()),
+        (None, _) => {
+            let latest = newest(client, 1).await?["items"][0]["spec"]["number"].as_u64();
+            (latest.ok_or(HistoryError::Empty)?, String::new())
+        }
+    };
+    let revision = match client.get(&format!("{REVISIONS}/{number}{query}")).await {
+        Err(RequestError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => {
+            return Err(HistoryError::NotFound(number));
+        }
+        result => result?,
+    };
+    if revision["spec"]["truncated"] == true {
+        return Err(HistoryError::Truncated(number));
+    }
+    Ok(of_changes(&revision["spec"]["changes"]))
+}
+
+/// Compares the results of a ChangeSet's dry run with the stored objects.
+async fn of_results(client: &Client, results: &Value) -> Result<String, HistoryError> {
+    let mut diff = String::new();
+    for result in items(results).iter().filter(|result| result["result"] != "Unchanged") {
+        let object = &result["object"];
+        let stored = match path_of(object).filter(|_| result["result"] != "Created") {
+            Some(path) => Some(client.get(&path).await?),
+            None => None,
+        };
+        let (before, after) = comparable_manifests(stored, Some(object.clone()));
+        let name = object_name(&object["kind"], &object["metadata"]);
+        diff += &unified(&name, before.as_ref(), after.as_ref());
+    }
+    Ok(diff)
+}
+
+/// The diff of the `changes` of a Revision or Rollback.
+pub(super) fn of_changes(changes: &Value) -> String {
+    let diffs = items(changes).iter().map(|change| {
+        let name = object_name(&change["kind"], change);
+        unified(&name, change.get("before"), change.get("after"))
+    });
+    diffs.collect()
+}
+
+fn unified(name: &str, before: Option<&Value>, after: Option<&Value>) -> String {
+    let side = |manifest: Option<&Value>| match manifest {
+        // JSON is YAML too.
+        Some(manifest) => (
+            name,
+            serde_saphyr::to_string(manifest).unwrap_or_else(|_| format!("{manifest:#}\n")),
+        ),
+        None => ("/dev/null", String::new()),
+    };
+    let ((old_name, old), (new_name, new)) = (side(before), side(after));
+    let diff = TextDiff::from_lines(old.as_str(), new.as_str());
+    diff.unified_diff().header(old_name, new_name).to_string()
+}
+
+fn path_of(object: &Value) -> Option<String> {
+    let version = text(&object["apiVersion"]);
+    let (root, group) = version
+        .split_once('/')
+        .map_or(("api", ""), |(group, _)| ("apis", group));
+    let info = Kind::by_name(group, text(&object["kind"]))?.info();
+    let scope = match text(&object["metadata"]["namespace"]) {
+        "" => String::new(),
+        namespace => format!("/namespaces/{namespace}"),
+    };
+    let name = percent::encoded(text(&object["metadata"]["name"]));
+    Some(format!("/{root}/{version}{scope}/{}/{name}", info.plural))
+}

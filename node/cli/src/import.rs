@@ -1,0 +1,223 @@
+//! `guideway import`: manifests from the configuration of another load balancer.
+
+use std::io::{self, Read, Write};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use guideway_import::{File, Format, Host, Options, SyntaxError};
+use guideway_system::text::terminal;
+
+use super::exit::Failure;
+use super::manifest::{self, YamlError};
+use super::output::print;
+
+/// A larger file is an error.
+const MAX_FILE_BYTES: u64 = 16 << 20;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Task {
+    /// Print manifests for the TCP-mode sections of an HAProxy configuration; exits with 7 if a service is left out
+    Haproxy(Proxy),
+    /// Print pools and forwarded routes for a keepalived configuration; exits with 7 if a service is left out
+    Keepalived {
+        /// keepalived configuration file, or - for standard input
+        file: PathBuf,
+        /// HAProxy configuration to import with it; its wildcard binds listen on the virtual addresses
+        #[arg(long, value_name = "FILE")]
+        haproxy: Option<PathBuf>,
+    },
+    /// Print manifests for the stream servers of an nginx configuration; exits with 7 if a service is left out
+    Nginx(Proxy),
+    /// Print pools for MetalLB's pools and advertisements; exits with 7 if a pool is left out
+    Metallb {
+        /// YAML file with MetalLB's resources or ConfigMap, or - for standard input
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Proxy {
+    /// Configuration file, or - for standard input
+    file: PathBuf,
+    /// Floating address for all wildcard binds; repeat it for several
+    #[arg(long = "address", value_name = "IP")]
+    addresses: Vec<IpAddr>,
+    /// Also print an IPAddressPool with this name for the addresses
+    #[arg(long, value_name = "NAME", requires = "addresses", conflicts_with = "keepalived")]
+    pool: Option<String>,
+    /// keepalived configuration to import with it; wildcard binds listen on its virtual addresses
+    #[arg(long, value_name = "FILE")]
+    keepalived: Option<PathBuf>,
+}
+
+/// Why the manifests are missing or incomplete.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ImportError {
+    #[error("cannot read {file}: {source}")]
+    Read { file: String, source: io::Error },
+    #[error(transparent)]
+    Syntax(SyntaxError),
+    #[error("{file}: {}", pointer(*.format, .file))]
+    OtherFormat { file: String, format: Format },
+    #[error("{file} has no {expected}")]
+    NoService { file: String, expected: &'static str },
+    #[error("left out because of the errors above: {}", .0.join(", "))]
+    LeftOut(Vec<String>),
+    #[error(transparent)]
+    Yaml(YamlError),
+}
+
+/// Names the importer for a file.
+pub(super) fn pointer(format: Format, file: &str) -> String {
+    format!(
+        "this is a configuration of {format}; translate it with `guideway import {} {file}`",
+        format.command()
+    )
+}
+
+pub(super) fn execute(task: Task) -> Result<(), Failure> {
+    let alone = |file: PathBuf, keepalived: Option<PathBuf>| Proxy {
+        file,
+        addresses: Vec::new(),
+        pool: None,
+        keepalived,
+    };
+    let (format, arguments) = match task {
+        Task::Haproxy(arguments) => (Format::Haproxy, arguments),
+        Task::Nginx(arguments) => (Format::Nginx, arguments),
+        Task::Keepalived {
+            file,
+            haproxy: Some(haproxy),
+        } => (Format::Haproxy, alone(haproxy, Some(file))),
+        Task::Keepalived { file, haproxy: None } => (Format::Keepalived, alone(file, None)),
+        Task::Metallb { file } => (Format::Metallb, alone(file, None)),
+    };
+    let (name, bytes) = load(&arguments.file, format)?;
+    let keepalived = arguments
+        .keepalived
+        .as_deref()
+        .map(|path| load(path, Format::Keepalived))
+        .transpose()?;
+    let options = Options {
+        addresses: arguments.addresses,
+        pool: arguments.pool.as_deref(),
+        keepalived: keepalived.as_ref().map(|(name, bytes)| File { name, bytes }),
+    };
+    let paths = std::iter::once(&arguments.file).chain(&arguments.keepalived);
+    let host = Machine {
+        directories: paths.filter_map(|path| path.parent()).collect(),
+        format,
+    };
+    let import = guideway_import::import(
+        format,
+        File {
+            name: &name,
+            bytes: &bytes,
+        },
+        &options,
+        &host,
+    )
+    .map_err(ImportError::Syntax)?;
+    if !import.objects.is_empty() {
+        print(&manifest::yaml(&import.objects).map_err(ImportError::Yaml)?)?;
+    }
+    for diagnostic in &import.diagnostics {
+        let severity = if diagnostic.is_error { "error" } else { "warning" };
+        let line = format!(
+            "{}:{}: {severity}: {}",
+            diagnostic.file, diagnostic.line, diagnostic.message
+        );
+        // Without a standard error, the exit code still tells of an error.
+        drop(writeln!(io::stderr().lock(), "{}", terminal::field(&line)));
+    }
+    if !import.left_out.is_empty() {
+        return Err(ImportError::LeftOut(import.left_out).into());
+    }
+    let is_own = |object: &serde_json::Value| object["metadata"]["labels"]["guideway.dev/import"] == format.command();
+    if !import.objects.iter().any(is_own) {
+        let expected = match format {
+            Format::Haproxy => "frontend or listen section in TCP mode",
+            Format::Keepalived => "virtual_ipaddress or virtual_server",
+            Format::Nginx => "server in a stream block",
+            Format::Metallb => "address pool of MetalLB",
+        };
+        return Err(ImportError::NoService { file: name, expected }.into());
+    }
+    Ok(())
+}
+
+/// The name and contents of a file that is not of another format.
+fn load(path: &Path, expected: Format) -> Result<(String, Vec<u8>), ImportError> {
+    let (file, bytes) = if path == Path::new("-") {
+        ("stdin".to_owned(), read(io::stdin().lock()))
+    } else {
+        (path.display().to_string(), std::fs::File::open(path).and_then(read))
+    };
+    match bytes {
+        Ok(bytes) => match Format::detect(&bytes).filter(|format| *format != expected) {
+            Some(format) => Err(ImportError::OtherFormat {
+                file: path.display().to_string(),
+                format,
+            }),
+            None => Ok((file, bytes)),
+        },
+        Err(source) => Err(ImportError::Read { file, source }),
+    }
+}
+
+fn read(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut limited = input.take(MAX_FILE_BYTES + 1);
+    limited.read_to_end(&mut bytes)?;
+    if limited.limit() == 0 {
+        return Err(io::Error::other(format!(
+            "it is larger than {} MiB",
+            MAX_FILE_BYTES >> 20
+        )));
+    }
+    Ok(bytes)
+}
+
+/// This machine's files and environment.
+struct Machine<'a> {
+    /// The directories of the configuration files.
+    directories: Vec<&'a Path>,
+    format: Format,
+}
+
+impl Machine<'_> {
+    /// A relative path starts at the configuration's directory. HAProxy uses its working directory, which is often the same.
+    fn locate(&self, path: &str) -> PathBuf {
+        let working = (self.format == Format::Haproxy).then(|| PathBuf::from(path));
+        let candidates: Vec<PathBuf> = working
+            .into_iter()
+            .chain(self.directories.iter().map(|directory| directory.join(path)))
+            .collect();
+        let found = candidates
+            .iter()
+            .find(|candidate| candidate.exists())
+            .or(candidates.first());
+        found.cloned().unwrap_or_else(|| PathBuf::from(path))
+    }
+}
+
+impl Host for Machine<'_> {
+    fn read(&self, path: &str) -> io::Result<Vec<u8>> {
+        std::fs::File::open(self.locate(path)).and_then(read)
+    }
+
+    fn list(&self, path: &str) -> Option<Vec<String>> {
+        let entries = std::fs::read_dir(self.locate(path)).ok()?.flatten();
+        let files = entries.filter(|entry| entry.path().is_file());
+        Some(
+            files
+                .map(|entry| entry.file_name().to_string_lossy().into_owned())
+                .collect(),
+        )
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+}

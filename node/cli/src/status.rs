@@ -1,0 +1,346 @@
+//! `guideway status`: the nodes of a cluster and what is wrong with its listeners and routes, read through the
+//! public API.
+
+use std::time::Duration;
+
+use guideway_client::addresses::GROUP;
+use guideway_client::nodes::{NodeRow, items, nodes};
+use guideway_client::{Access, Client, RequestError};
+use guideway_dataplane::Driver;
+use guideway_model::State;
+use guideway_model::resource::FloatingAddress;
+use guideway_system::text::{columns, terminal};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::survival::{self, RouteSurvival};
+use crate::{address, problems};
+
+const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io/v1";
+
+/// Longer than the API waits for a quorum.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Listener conditions that indicate a problem unless they are `True`.
+const WANTED_CONDITIONS: [&str; 3] = ["Accepted", "ResolvedRefs", "Programmed"];
+
+/// Why there is no status.
+#[derive(Debug, thiserror::Error)]
+#[error("{source}\nSpecify a running node with --server URL or --config FILE.")]
+pub(crate) struct StatusError {
+    #[from]
+    source: RequestError,
+}
+
+/// The cluster's status, according to one node's API.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Report {
+    server: String,
+    nodes: Vec<NodeRow>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    addresses: Vec<FloatingAddress>,
+    problems: Vec<Problem>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    traffic_problems: Vec<problems::Problem>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unconfirmed_revisions: Vec<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    survival: Vec<RouteSurvival>,
+}
+
+/// A condition of a listener that should not be so.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+struct Problem {
+    gateway: String,
+    listener: String,
+    condition: String,
+    status: String,
+    reason: String,
+    message: String,
+}
+
+/// Asks the API that `access` leads to.
+pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
+    let client = Client::new(access, REQUEST_TIMEOUT);
+    // Both wait for a node that does not respond.
+    let (nodes, traffic) = tokio::join!(nodes(&client), problems::fetch(&client, None, "spec.scope!=Endpoint"));
+    let (nodes, mut traffic_problems) = (nodes?, if_available(traffic)?);
+    traffic_problems.retain(|problem| problem.scope != "Listener" || problem.object.contains("/ListenerSet:"));
+    let unconfirmed = format!("{GROUP}/revisions?resourceVersion=0&fieldSelector=status.phase%3DAwaitingConfirmation");
+    let unconfirmed = if_available(client.get(&unconfirmed).await)?;
+    // Local state is enough, and it is there also without a quorum, when the status is wanted most.
+    let gateways = client.get(&format!("{GATEWAY_API}/gateways?resourceVersion=0")).await?;
+    let addresses = guideway_client::addresses::visible(&client).await?;
+    let mut survival = Vec::new();
+    // Below that level a forwarded route looks like a proxied one.
+    if (nodes.iter()).any(|node| {
+        node.cluster_level
+            .is_some_and(|level| level >= u64::from(State::AUTO_FORWARDING))
+    }) {
+        for routes in survival::ROUTES {
+            let list = client.get(&format!("{GATEWAY_API}/{routes}?resourceVersion=0")).await;
+            survival.extend(survival::of_list(&if_available(list)?));
+        }
+    }
+    Ok(Report {
+        survival,
+        server: client.server().to_owned(),
+        nodes,
+        addresses,
+        problems: items(&gateways).flat_map(problems).collect(),
+        traffic_problems,
+        unconfirmed_revisions: items(&unconfirmed)
+            .filter(|one| one["status"]["message"].is_null())
+            .cloned()
+            .collect(),
+    })
+}
+
+/// Empty where the node is of an older version, or the user's role does not include the resource.
+fn if_available<T: Default>(result: Result<T, RequestError>) -> Result<T, RequestError> {
+    match result {
+        Err(error @ RequestError::Refused { .. }) if !error.is_transient() => Ok(T::default()),
+        result => result,
+    }
+}
+
+impl Report {
+    /// Text output.
+    pub(crate) fn table(&self) -> String {
+        let head = [
+            "NAME", "ID", "ROLE", "LIVE", "ADDRESS", "VERSION", "APPLIED", "SESSIONS", "DRIVER", "DRAIN",
+        ];
+        let mut rows = vec![head.map(str::to_owned)];
+        rows.extend(self.nodes.iter().map(NodeRow::cells));
+        let mut text = columns::aligned(&rows, "");
+        for node in &self.nodes {
+            if let Some(sessions) = node.old_process_sessions {
+                text += &format!(
+                    "TLS-terminated sessions in old processes of {}: {sessions}.\n",
+                    node.name
+                );
+            }
+            for problem in &node.host_problems {
+                let [reason, message] =
+                    ["reason", "message"].map(|field| terminal::field(problem[field].as_str().unwrap_or_default()));
+                let first = self.nodes.iter().find(|other| other.host_problems.contains(problem));
+                text += &match first.filter(|first| first.name != node.name) {
+                    Some(first) => format!(
+                        "{} has a host problem ({reason}), the same as {}.\n",
+                        node.name, first.name
+                    ),
+                    None => format!("{} has a host problem ({reason}): {message}.\n", node.name),
+                };
+            }
+            // The default driver needs no explanation.
+            if let Some(driver) = node
+                .driver
+                .as_ref()
+                .filter(|driver| driver.name != Driver::IoUring.name())
+            {
+                text += &format!("{} runs on {}: {}.\n", node.name, driver.name, driver.reason);
+            }
+        }
+        text += &self.upgrade_notice().unwrap_or_default();
+        if !self.addresses.is_empty() {
+            text += &format!("\n{}", address::table(&self.addresses));
+        }
+        text += &survival::summary(
+            &self.survival,
+            self.nodes.iter().filter(|node| node.live == Some(true)).count(),
+        );
+        // Of a listener's conditions, Programmed repeats the cause of the others.
+        let by_listener = self
+            .problems
+            .chunk_by(|one, other| (&one.gateway, &one.listener) == (&other.gateway, &other.listener));
+        let listeners = by_listener.filter_map(|all| {
+            all.iter()
+                .max_by_key(|one| one.condition == "Programmed" && one.reason != "Pending")
+        });
+        let listeners = listeners.map(|one| {
+            let condition = format!("{}={} ({})", one.condition, one.status, one.reason);
+            [
+                format!("{} {}", one.gateway, one.listener),
+                condition,
+                one.message.clone(),
+            ]
+        });
+        text += &match problems::grouped(listeners.chain(self.traffic_problems.iter().map(problems::Problem::entry))) {
+            none if none.is_empty() => "\nNo listener has a problem.\n".to_owned(),
+            lines if self.problems.is_empty() => format!("\nProblems:\n{lines}"),
+            lines => format!("\nListeners with problems:\n{lines}"),
+        };
+        for revision in &self.unconfirmed_revisions {
+            let (number, seconds) = (&revision["spec"]["number"], &revision["status"]["remainingSeconds"]);
+            text += &format!(
+                "Revision {number} is rolled back in {seconds} s unless you run `guideway confirm {number}`.\n"
+            );
+        }
+        text
+    }
+
+    /// The next step of an upgrade that is not finalized.
+    fn upgrade_notice(&self) -> Option<String> {
+        let level = self.nodes.first()?.cluster_level?;
+        let newest = self.nodes.iter().filter_map(|node| node.supported_level).max();
+        let newest = newest.filter(|newest| *newest > level)?;
+        let older = self.nodes.iter().filter(|node| node.supported_level < Some(newest));
+        let older: Vec<&str> = older.map(|node| node.name.as_str()).collect();
+        let next = match older.as_slice() {
+            [] => "Run".to_owned(),
+            names => format!("Upgrade {}, then run", names.join(", ")),
+        };
+        Some(format!(
+            "The cluster is at level {level}. {next} `guideway cluster finalize` to enable level {newest}.\n"
+        ))
+    }
+
+    /// JSON output.
+    pub(crate) fn json(&self) -> String {
+        serde_json::to_string_pretty(self).unwrap_or_default() + "\n"
+    }
+}
+
+fn problems(gateway: &Value) -> Vec<Problem> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let metadata = &gateway["metadata"];
+    let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
+    let listeners = gateway["status"]["listeners"].as_array().into_iter().flatten();
+    listeners
+        .flat_map(|listener| {
+            let conditions = listener["conditions"].as_array().into_iter().flatten();
+            conditions.map(move |condition| (listener, condition))
+        })
+        .filter(|(_, condition)| is_bad(condition))
+        .map(|(listener, condition)| Problem {
+            gateway: name.clone(),
+            listener: text(&listener["name"]),
+            condition: text(&condition["type"]),
+            status: text(&condition["status"]),
+            reason: text(&condition["reason"]),
+            message: text(&condition["message"]),
+        })
+        .collect()
+}
+
+fn is_bad(condition: &Value) -> bool {
+    let holds = condition["status"] == "True";
+    match condition["type"].as_str() {
+        Some("Conflicted") => holds,
+        Some(wanted) => !holds && WANTED_CONDITIONS.contains(&wanted),
+        None => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_node_that_does_not_answer_shows_dashes() {
+        let row = NodeRow::of(&json!({
+            "metadata": {"name": "node-2"},
+            "status": {"id": 2, "role": "follower", "live": false, "dataAddress": "127.0.0.2", "version": "0.1.0"}
+        }));
+        assert!(row.votes() && !row.leads());
+        assert_eq!(
+            row.cells(),
+            [
+                "node-2",
+                "2",
+                "follower",
+                "NO",
+                "127.0.0.2",
+                "0.1.0",
+                "-",
+                "-",
+                "-",
+                "-"
+            ]
+        );
+    }
+
+    #[test]
+    fn wildcard_node_shows_its_peer_address() {
+        let row = NodeRow::of(&json!({"status": {"peerAddress": "192.0.2.1:7444"}}));
+        assert_eq!(row.cells()[4], "192.0.2.1");
+    }
+
+    #[test]
+    fn a_node_without_io_uring_says_why() {
+        let node = |name: &str, driver: &str, reason: &str| {
+            NodeRow::of(&json!({
+                "metadata": {"name": name},
+                "status": {"driver": {"name": driver, "reason": reason}}
+            }))
+        };
+        let report = Report {
+            server: String::new(),
+            nodes: vec![
+                node("node-1", "io_uring", "the kernel has all it needs"),
+                node("node-2", "epoll", "io_uring cannot be had: Operation not permitted"),
+            ],
+            ..Report::default()
+        };
+        let table = report.table();
+        assert!(
+            table.contains("node-2 runs on epoll: io_uring cannot be had: Operation not permitted.\n"),
+            "{table}"
+        );
+        assert!(!table.contains("node-1 runs"), "{table}");
+    }
+
+    #[test]
+    fn an_unfinished_upgrade_names_its_next_step() {
+        let notice = |cluster: u32, supported: [u32; 2]| {
+            let node = |(name, level)| {
+                let status = json!({"clusterLevel": cluster, "supportedLevel": level});
+                NodeRow::of(&json!({"metadata": {"name": name}, "status": status}))
+            };
+            let report = Report {
+                server: String::new(),
+                nodes: ["a", "b"].into_iter().zip(supported).map(node).collect(),
+                ..Report::default()
+            };
+            report.upgrade_notice()
+        };
+        assert_eq!(
+            notice(6, [7, 6]).expect("a notice"),
+            "The cluster is at level 6. Upgrade b, then run `guideway cluster finalize` to enable level 7.\n"
+        );
+        assert!(
+            notice(6, [7, 7])
+                .expect("a notice")
+                .contains("6. Run `guideway cluster finalize`")
+        );
+        assert_eq!((notice(6, [6, 6]), notice(7, [7, 7])), (None, None));
+    }
+
+    #[test]
+    fn only_bad_conditions_are_problems() {
+        let condition =
+            |kind: &str, status: &str| json!({"type": kind, "status": status, "reason": "R", "message": "M"});
+        let gateway = json!({
+            "metadata": {"namespace": "shop", "name": "front"},
+            "status": {"listeners": [
+                {"name": "good", "conditions": [
+                    condition("Accepted", "True"), condition("Conflicted", "False"), condition("Programmed", "True")
+                ]},
+                {"name": "bad", "conditions": [condition("Conflicted", "True"), condition("Programmed", "False")]},
+            ]}
+        });
+        let found: Vec<_> = problems(&gateway)
+            .into_iter()
+            .map(|problem| (problem.gateway, problem.listener, problem.condition))
+            .collect();
+        let expected = [("shop/front", "bad", "Conflicted"), ("shop/front", "bad", "Programmed")];
+        assert_eq!(
+            found,
+            expected.map(|(gateway, listener, condition)| {
+                (gateway.to_owned(), listener.to_owned(), condition.to_owned())
+            })
+        );
+    }
+}

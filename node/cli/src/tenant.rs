@@ -1,0 +1,239 @@
+//! `guideway tenant create`: a namespace, a role binding, a quota and an ExposurePolicy with safe values, as one change.
+
+mod stored;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand, ValueEnum};
+use guideway_client::addresses::GROUP;
+use guideway_client::change_set::ChangeSet;
+use guideway_client::{self as client, Client, RequestError};
+use guideway_model::resource::{AddressRange, AddressSharing, IpAddressPool};
+use serde_json::{Value, json};
+
+use super::expose::{Forwarding, dns_label};
+use super::manifest::{self, YamlError};
+
+/// The name of the role binding, the quota and the policy.
+const NAME: &str = "tenant";
+
+/// The label of the objects that this command creates; its value is the tenant's name.
+const LABEL: &str = "guideway.dev/tenant";
+
+/// Not the field manager of `guideway apply`, so that a second run keeps the fields that were added since.
+const MANAGER: &str = "guideway-tenant";
+
+const RBAC: &str = "rbac.authorization.k8s.io";
+
+/// Unicast addresses, without loopback and link-local ones. The policy itself excludes the addresses of nodes and pools.
+const DEFAULT_ENDPOINTS: [&str; 5] = [
+    "1.0.0.0-126.255.255.255",
+    "128.0.0.0-169.253.255.255",
+    "169.255.0.0-223.255.255.255",
+    "2000::/3",
+    "fc00::/7",
+];
+
+/// Subcommands of `guideway tenant`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Task {
+    /// Create a namespace with a role binding, a quota and an ExposurePolicy that keep its users away from the nodes and from
+    /// other tenants
+    Create(CreateArgs),
+}
+
+/// The users and limits of a tenant.
+#[derive(Debug, Args)]
+pub(super) struct CreateArgs {
+    /// Name of the namespace; use it again to change the tenant's settings
+    #[arg(value_parser = dns_label)]
+    name: String,
+    /// User who gets the role, beside the group tenant:NAME; repeatable
+    #[arg(long = "user", value_name = "USER", value_parser = NonEmptyStringValueParser::new())]
+    users: Vec<String>,
+    /// Further group that gets the role; repeatable
+    #[arg(long = "group", value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
+    groups: Vec<String>,
+    /// Role in the namespace. Default: edit
+    #[arg(long, value_name = "ROLE", value_parser = ["edit", "admin"])]
+    role: Option<String>,
+    /// IPAddressPool whose addresses the tenant may listen on; repeatable. Default: every pool with sharing: SameNamespace
+    #[arg(long = "pool", value_name = "POOL", value_parser = NonEmptyStringValueParser::new())]
+    pools: Vec<String>,
+    /// Address, range or CIDR of the tenant's endpoints; repeatable. Default: all but loopback and link-local addresses. Those of
+    /// nodes and pools are never allowed
+    #[arg(long, value_name = "CIDR", value_parser = address_range)]
+    endpoints: Vec<AddressRange>,
+    /// Forwarding mode to allow beside Proxy; repeatable
+    #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
+    forwarding: Vec<Forwarding>,
+    /// Maximum floating addresses. Default: 2
+    #[arg(long, value_name = "COUNT")]
+    max_addresses: Option<u16>,
+    /// Maximum concurrent connections and UDP flows on each node. Default: 4096
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    max_flows: Option<u32>,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
+    reset: Vec<Setting>,
+    /// Print the manifests as YAML, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Overwrite fields that were changed by other means since the last `tenant create`
+    #[arg(long)]
+    force_conflicts: bool,
+}
+
+/// A flag whose value is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setting {
+    User,
+    Group,
+    Role,
+    Pool,
+    Endpoints,
+    Forwarding,
+    MaxAddresses,
+    MaxFlows,
+}
+
+/// Why a tenant was not created.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TenantError {
+    #[error("{}", .0.message())]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Yaml(#[from] YamlError),
+    #[error("--pool: there is no IPAddressPool {0:?}; `guideway get ipaddresspools` lists them. Nothing was changed")]
+    NoPool(String),
+    #[error(
+        "--pool: IPAddressPool {0:?} lets a tenant listen on the addresses of the API and of other namespaces; set its \
+         spec.sharing to SameNamespace. Nothing was changed"
+    )]
+    SharedPool(String),
+    #[error("{message}\nNothing was changed. Use --force-conflicts to overwrite these fields.")]
+    Conflict { message: String },
+}
+
+/// Runs the subcommand, and returns its output.
+pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, TenantError> {
+    let Task::Create(args) = task;
+    let url = format!("{GROUP}/ipaddresspools");
+    let mut list = client.get(&url).await?;
+    let pools = serde_json::from_value(list["items"].take()).map_err(|_| RequestError::NotJson { url })?;
+    let addresses = args.listener_addresses(pools)?;
+    let policy = stored::policy(client, args, args.policy(&addresses)).await?;
+    if policy["spec"]["addresses"] == json!([]) {
+        client::warn(&[
+            "the tenant has no address to listen on; give an IPAddressPool spec.sharing: SameNamespace, and run this \
+             command again with --pool"
+                .to_owned(),
+        ]);
+    }
+    let quota = stored::quota(client, args).await?;
+    let objects = [args.namespace(), policy, quota, stored::binding(client, args).await?];
+    if args.dry_run {
+        return Ok(manifest::yaml(&objects)?);
+    }
+    let change = ChangeSet {
+        namespace: "default",
+        objects: &objects,
+        manager: MANAGER,
+        force: args.force_conflicts,
+    };
+    let applied = change.apply(client).await.map_err(|error| match error.is_conflict() {
+        true => TenantError::Conflict {
+            message: error.message(),
+        },
+        false => TenantError::Request(error),
+    })?;
+    client::warn(&applied.warnings);
+    let mut text = String::new();
+    for (result, object) in &applied.objects {
+        let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        text += &format!("{kind}/{name} {result}\n");
+    }
+    let group = args.own_group();
+    Ok(format!(
+        "{text}Give a user access with: guideway token create USER --group {group}\n"
+    ))
+}
+
+impl CreateArgs {
+    /// The ranges of the selected pools. Only a pool that forbids sharing keeps a tenant off the addresses of others.
+    fn listener_addresses(&self, mut pools: Vec<IpAddressPool>) -> Result<Vec<AddressRange>, TenantError> {
+        let is_exclusive = |pool: &IpAddressPool| pool.spec.sharing == AddressSharing::SameNamespace;
+        for name in &self.pools {
+            match pools.iter().find(|pool| pool.metadata.name == *name) {
+                None => return Err(TenantError::NoPool(name.clone())),
+                Some(pool) if !is_exclusive(pool) => return Err(TenantError::SharedPool(name.clone())),
+                Some(_) => {}
+            }
+        }
+        pools.retain(|pool| is_exclusive(pool) && (self.pools.is_empty() || self.pools.contains(&pool.metadata.name)));
+        Ok(pools.into_iter().flat_map(|pool| pool.spec.addresses).collect())
+    }
+
+    fn own_group(&self) -> String {
+        format!("{}{}", guideway_oidc::TENANT_GROUP_PREFIX, self.name)
+    }
+
+    fn metadata(&self) -> Value {
+        json!({ "name": NAME, "namespace": self.name, "labels": { LABEL: self.name } })
+    }
+
+    fn namespace(&self) -> Value {
+        let metadata = json!({ "name": self.name, "labels": { LABEL: self.name } });
+        json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata })
+    }
+
+    fn policy(&self, addresses: &[AddressRange]) -> Value {
+        let endpoints = match self.endpoints.as_slice() {
+            [] => json!(DEFAULT_ENDPOINTS),
+            endpoints => json!(endpoints),
+        };
+        let mut modes = vec![Forwarding::Proxy];
+        for mode in &self.forwarding {
+            if !modes.contains(mode) {
+                modes.push(*mode);
+            }
+        }
+        let spec = json!({ "addresses": addresses, "endpointAddresses": endpoints, "forwardingModes": modes });
+        manifest::object("guideway.dev/v1alpha1", "ExposurePolicy", &self.metadata(), &spec)
+    }
+
+    /// The counts of Gateways, ListenerSets and Services bound the listeners, each of which gets at least one flow.
+    fn quota(&self) -> Value {
+        let hard = json!({
+            "guideway.dev/addresses": self.max_addresses.unwrap_or(2).to_string(),
+            "guideway.dev/flows": self.max_flows.unwrap_or(4096).to_string(),
+            "guideway.dev/objects": "1000",
+            "guideway.dev/bytes": "10Mi",
+            "guideway.dev/plan-size": "20000",
+            "guideway.dev/range-ports": "1000",
+            "count/gateways.gateway.networking.k8s.io": "10",
+            "count/listenersets.gateway.networking.k8s.io": "10",
+            "count/acmecertificates.guideway.dev": "100",
+            "services.loadbalancers": "10",
+        });
+        manifest::object("v1", "ResourceQuota", &self.metadata(), &json!({ "hard": hard }))
+    }
+
+    fn binding(&self) -> Value {
+        let subject = |kind: &str, name: &String| json!({ "apiGroup": RBAC, "kind": kind, "name": name });
+        let mut subjects = vec![subject("Group", &self.own_group())];
+        subjects.extend(self.groups.iter().map(|group| subject("Group", group)));
+        subjects.extend(self.users.iter().map(|user| subject("User", user)));
+        json!({
+            "apiVersion": format!("{RBAC}/v1"),
+            "kind": "RoleBinding",
+            "metadata": self.metadata(),
+            "roleRef": { "apiGroup": RBAC, "kind": "ClusterRole", "name": self.role.as_deref().unwrap_or("edit") },
+            "subjects": subjects,
+        })
+    }
+}
+
+fn address_range(text: &str) -> Result<AddressRange, String> {
+    AddressRange::try_from(text.to_owned()).map_err(|error| error.rule)
+}

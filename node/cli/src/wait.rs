@@ -1,0 +1,81 @@
+//! Polls the API until a change has taken effect, and reports progress on standard error.
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use guideway_client::RequestError;
+use guideway_system::text::{duration, terminal};
+use serde_json::Value;
+
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// The result of one poll.
+pub(super) enum Progress<T> {
+    Done(T),
+    /// A description of the pending step.
+    Pending(String),
+}
+
+/// Why waiting ended early.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WaitError {
+    #[error("timed out after {}: {last}", duration::format(*timeout))]
+    TimedOut { timeout: Duration, last: String },
+    #[error(transparent)]
+    Request(RequestError),
+}
+
+/// Polls until it is done, and prints each new state. Transient errors, as during an election, are retried.
+pub(super) async fn until<T, F>(timeout: Option<Duration>, poll: impl Fn() -> F) -> Result<T, WaitError>
+where
+    F: Future<Output = Result<Progress<T>, RequestError>>,
+{
+    let (start, mut last) = (Instant::now(), String::new());
+    loop {
+        let state = match poll().await {
+            Ok(Progress::Done(done)) => return Ok(done),
+            Ok(Progress::Pending(state)) => state,
+            Err(error) if error.is_transient() => error.to_string(),
+            Err(error) => return Err(WaitError::Request(error)),
+        };
+        if state != last {
+            report(&state);
+            last = state;
+        }
+        if let Some(timeout) = timeout.filter(|timeout| start.elapsed() >= *timeout) {
+            return Err(WaitError::TimedOut { timeout, last });
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Writes a line of progress.
+pub(super) fn report(line: &str) {
+    // Progress is optional, so a closed standard error is no failure.
+    drop(writeln!(std::io::stderr().lock(), "{}", terminal::field(line)));
+}
+
+/// The condition of this type in `status.conditions`; null if there is none.
+pub(super) fn condition<'a>(status: &'a Value, name: &str) -> &'a Value {
+    static ABSENT: Value = Value::Null;
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    conditions
+        .find(|condition| condition["type"] == name)
+        .unwrap_or(&ABSENT)
+}
+
+/// The message of a condition.
+pub(super) fn message(condition: &Value) -> &str {
+    condition["message"].as_str().unwrap_or("no status is reported yet")
+}
+
+/// Parses the value of a flag such as `--timeout`.
+pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
+    let parsed = guideway_model::duration::parse(text).filter(|duration| !duration.is_zero());
+    parsed.ok_or_else(|| "must be a duration above zero, such as 30s, 10m or 1h30m".to_owned())
+}
+
+/// Checks a duration for an object's field. The API converts the text to its own form.
+pub(super) fn duration_text(text: &str) -> Result<String, String> {
+    positive_duration(text).map(|_| text.trim().to_owned())
+}

@@ -1,0 +1,41 @@
+//! Reads floating addresses and their pools.
+
+use guideway_model::meta::{Condition, ConditionStatus};
+use guideway_model::resource::FloatingAddress;
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+
+use crate::{Client, RequestError};
+
+pub const GROUP: &str = "/apis/guideway.dev/v1alpha1";
+
+/// Every floating address as the queried node knows it, which needs no quorum.
+pub async fn list(client: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
+    let mut addresses: Vec<FloatingAddress> = objects(client, "floatingaddresses").await?;
+    addresses.sort_by_key(FloatingAddress::address);
+    Ok(addresses)
+}
+
+/// [`list`], but empty where the node is of an older version or the user's role does not include floating addresses.
+pub async fn visible(client: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
+    match list(client).await {
+        Err(RequestError::Refused {
+            status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN,
+            ..
+        }) => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+/// The conditions of an address that are not True.
+pub fn failures(address: &FloatingAddress) -> impl Iterator<Item = &Condition> {
+    let conditions = address.status.conditions.iter();
+    conditions.filter(|condition| condition.status != ConditionStatus::True)
+}
+
+/// The objects of a cluster-scoped kind of Guideway's own group.
+pub async fn objects<T: DeserializeOwned>(client: &Client, plural: &str) -> Result<Vec<T>, RequestError> {
+    let url = format!("{GROUP}/{plural}?resourceVersion=0");
+    let mut list = client.get(&url).await?;
+    serde_json::from_value(list["items"].take()).map_err(|_| RequestError::NotJson { url })
+}

@@ -1,0 +1,127 @@
+//! Applies or deletes several objects atomically, as one ChangeSet.
+
+use guideway_system::text::percent::encoded;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+use crate::addresses::GROUP;
+use crate::{Client, RequestError, discovery};
+
+/// A server-side apply of several objects.
+pub struct ChangeSet<'a> {
+    /// Namespace of the objects that name none.
+    pub namespace: &'a str,
+    pub objects: &'a [Value],
+    /// The field manager.
+    pub manager: &'a str,
+    /// Whether to take ownership of other managers' fields.
+    pub force: bool,
+}
+
+/// The result of a ChangeSet.
+pub struct Applied {
+    /// `created`, `configured` or `unchanged`, and the object with its status; in the order of the request.
+    pub objects: Vec<(String, Value)>,
+    pub warnings: Vec<String>,
+    /// The spec of the RolloutReview that verifies it; null for a dry run, and from version 0.2.0.
+    pub rollout: Value,
+}
+
+/// Deletes objects atomically, and returns the warnings. Version 0.2.0 can delete them only one by one.
+pub async fn delete_all(client: &Client, references: &[Value], dry_run: bool) -> Result<Vec<String>, RequestError> {
+    if let Some(warnings) = delete_atomically(client, references, dry_run).await? {
+        return Ok(warnings);
+    }
+    let (resources, mut warnings) = (discovery::resources(client).await?, Vec::new());
+    for reference in references {
+        let [namespace, name] =
+            ["namespace", "name"].map(|field| reference["metadata"][field].as_str().unwrap_or_default());
+        for resource in resources.iter().filter(|resource| reference["kind"] == resource.kind) {
+            let path = resource.object(namespace, name) + if dry_run { "?dryRun=All" } else { "" };
+            warnings.extend(client.delete(&path).await?.1);
+        }
+    }
+    Ok(warnings)
+}
+
+/// Like [`delete_all`]; `None` if the server cannot.
+pub async fn delete_atomically(
+    client: &Client,
+    references: &[Value],
+    dry_run: bool,
+) -> Result<Option<Vec<String>>, RequestError> {
+    if references.is_empty() {
+        return Ok(Some(Vec::new()));
+    }
+    let set = json!({"metadata": {"name": "delete"}, "spec": {"deletions": references}});
+    let query = if dry_run { "&dryRun=All" } else { "" };
+    let path = format!("{GROUP}/namespaces/default/changesets?fieldValidation=Strict{query}");
+    match client.post_warned(&path, &set).await {
+        Err(error) if error.has_status(StatusCode::BAD_REQUEST) && error.message().contains("unknown field") => {
+            Ok(None)
+        }
+        response => Ok(Some(response?.1)),
+    }
+}
+
+impl ChangeSet<'_> {
+    pub async fn apply(&self, client: &Client) -> Result<Applied, RequestError> {
+        self.apply_and_delete(client, &[]).await
+    }
+
+    /// Like [`ChangeSet::apply`], and deletes objects in the same revision.
+    pub async fn apply_and_delete(&self, client: &Client, references: &[Value]) -> Result<Applied, RequestError> {
+        self.send(client, references, "").await
+    }
+
+    /// What [`ChangeSet::apply`] would return; writes nothing.
+    pub async fn dry_run(&self, client: &Client) -> Result<Applied, RequestError> {
+        self.send(client, &[], "&dryRun=All").await
+    }
+
+    async fn send(&self, client: &Client, deletions: &[Value], query: &str) -> Result<Applied, RequestError> {
+        let mut set = json!({
+            "apiVersion": "guideway.dev/v1alpha1",
+            "kind": "ChangeSet",
+            "metadata": { "name": self.manager },
+            "spec": { "objects": self.objects },
+        });
+        // Version 0.2.0 does not know the field.
+        if !deletions.is_empty() {
+            set["spec"]["deletions"] = json!(deletions);
+        }
+        let path = format!(
+            "{GROUP}/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={}&force={}{query}",
+            encoded(self.namespace),
+            self.manager,
+            self.force,
+        );
+        let (response, warnings) = client.post_warned(&path, &set).await.map_err(|error| match error {
+            RequestError::Refused { url, status, message } => RequestError::Refused {
+                url,
+                status,
+                message: self.with_kinds(&message),
+            },
+            other => other,
+        })?;
+        let objects = response["status"]["objects"].as_array().into_iter().flatten();
+        let objects = objects.map(|one| {
+            let result = one["result"].as_str().unwrap_or_default().to_lowercase();
+            (result, one["object"].clone())
+        });
+        Ok(Applied {
+            objects: objects.collect(),
+            rollout: response["status"]["rollout"].clone(),
+            warnings: warnings.iter().map(|warning| self.with_kinds(warning)).collect(),
+        })
+    }
+
+    /// Replaces each `spec.objects[N]` with the kind of that object, because the user never sees the ChangeSet.
+    fn with_kinds(&self, message: &str) -> String {
+        let objects = self.objects.iter().enumerate();
+        objects.fold(message.to_owned(), |message, (index, object)| {
+            let kind = object["kind"].as_str().unwrap_or_default();
+            message.replace(&format!("spec.objects[{index}]"), kind)
+        })
+    }
+}
