@@ -100,6 +100,10 @@ impl DataPath {
         self.applied.borrow().state.clone()
     }
 
+    pub(crate) fn watch(&self) -> watch::Receiver<Applied> {
+        self.applied.clone()
+    }
+
     pub(crate) fn plan(&self) -> Option<Arc<Plan>> {
         self.plan.get()
     }

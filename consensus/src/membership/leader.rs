@@ -37,10 +37,16 @@ pub(crate) async fn watch_members(context: Arc<Context>, proposer: Arc<Proposer>
     let timeout = context.config.tuning.liveness_timeout;
     let mut watchdog: Option<(u64, Watchdog)> = None;
     let mut throttle = LogThrottle::default();
+    let mut applied = context.applied.subscribe();
     while !context.shutdown.pause(timeout / PINGS_PER_TIMEOUT).await {
         let Some(metrics) = leading(&context).map(|(_, metrics)| metrics) else {
             watchdog = None;
             throttle = LogThrottle::default();
+            // A new leader applies an entry of its term, which ends this wait.
+            tokio::select! {
+                _ = context.shutdown.pause(SETTLED_INTERVAL) => {}
+                Ok(()) = applied.changed() => {}
+            }
             continue;
         };
         let term = metrics.current_term;
@@ -84,7 +90,10 @@ pub(crate) async fn follow_members(context: Arc<Context>) {
         };
         if settled {
             // A new leader applies an entry of its term, which ends this wait.
-            drop(tokio::time::timeout(SETTLED_INTERVAL, applied.changed()).await);
+            tokio::select! {
+                _ = context.shutdown.pause(SETTLED_INTERVAL) => {}
+                Ok(()) = applied.changed() => {}
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use guideway_model::Outcome;
 use guideway_model::command::Command;
 
 use crate::raft::context::{Context, blocking};
-use crate::raft::disk_space::SAMPLE_INTERVAL;
+use crate::raft::disk_space::{IDLE_SAMPLE_INTERVAL, SAMPLE_INTERVAL};
 use crate::raft::propose::Proposer;
 use crate::raft::state_machine::SnapshotPressure;
 use crate::raft::status::StoreHealth;
@@ -143,7 +143,7 @@ pub(crate) async fn snapshots(context: Arc<Context>, pressure: Arc<SnapshotPress
 
 /// Measures free space and sets gauges.
 pub(crate) async fn measure(context: Arc<Context>) {
-    let mut leader = None;
+    let (mut leader, mut applied) = (None, context.applied.subscribe());
     while !context.shutdown.pause(SAMPLE_INTERVAL).await {
         let sampled = context.clone();
         if blocking(move || sampled.space.sample()).await.is_err() {
@@ -158,6 +158,12 @@ pub(crate) async fn measure(context: Arc<Context>) {
         if status.leader.is_some() && status.leader != leader {
             leader = status.leader;
             metrics::leader_changed();
+        }
+        if healthy && status.leader.is_some() && context.space.report().is_ample() {
+            tokio::select! {
+                _ = context.shutdown.pause(IDLE_SAMPLE_INTERVAL - SAMPLE_INTERVAL) => {}
+                Ok(()) = applied.changed() => {}
+            }
         }
     }
 }

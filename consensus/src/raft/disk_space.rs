@@ -26,6 +26,10 @@ pub(crate) const BALLAST: &str = "ballast";
 /// How often free space is measured. The writes of one interval must fit within the threshold.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The same while nothing is applied, and [`AMPLE_BYTES`] are free beyond the threshold.
+pub(crate) const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+const AMPLE_BYTES: u64 = 1 << 30;
+
 /// Node reports are accepted down to the threshold divided by this.
 const NODE_REPORT_DIVISOR: u64 = 3;
 
@@ -194,6 +198,10 @@ impl DiskSpace {
 }
 
 impl SpaceReport {
+    pub(crate) fn is_ample(&self) -> bool {
+        self.free_bytes.saturating_sub(self.mark_bytes) >= AMPLE_BYTES
+    }
+
     /// Whether there is room for node reports, which a leader needs.
     pub(crate) fn can_lead(&self) -> bool {
         self.has_room(NODE_REPORT_DIVISOR)

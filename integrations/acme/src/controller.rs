@@ -34,7 +34,13 @@ pub async fn run(cluster: Arc<dyn Cluster>) {
     let mut pause = MIN_PAUSE;
     loop {
         sleep(pause).await;
-        drop(timeout(QUIET_PAUSE, applied.changed()).await);
+        let is_used =
+            |state: &State| state.acme_issuers().next().is_some() || state.acme_certificates().next().is_some();
+        if is_used(&applied.borrow().state) || term.as_ref().is_some_and(|term| !term.jobs.is_empty()) {
+            drop(timeout(QUIET_PAUSE, applied.changed()).await);
+        } else {
+            drop(applied.wait_for(|applied| is_used(&applied.state)).await);
+        }
         let number = cluster.leader_term();
         term = term.filter(|term| Some(term.number) == number);
         // A new leader first applies what its predecessor has committed.

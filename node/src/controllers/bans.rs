@@ -15,15 +15,17 @@ use guideway_model::ban::BanTable;
 use guideway_model::meta::UnixMillis;
 use guideway_model::resource::Ban;
 use guideway_model::{Kind, State};
+use guideway_system::clock;
 use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use crate::data_path::DataPath;
-use guideway_system::clock;
-use crate::system::timers::aligned_interval;
 use crate::telemetry::metrics::NodeMetrics;
 
-/// How often the state and the clock are looked at. Changes within one interval are compiled together.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// Changes within this time are compiled together.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// The longest wait for an expiry, because the wall clock may be set meanwhile.
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// What the tables of the data paths were compiled from.
 #[derive(Clone, Copy)]
@@ -42,17 +44,34 @@ pub(crate) fn table(state: &State) -> Arc<BanTable> {
 pub(crate) async fn run(consensus: Consensus, data_path: DataPath, metrics: NodeMetrics) {
     let (to_close, closing) = watch::channel(Arc::default());
     tokio::select! {
-        () = follow(&data_path, &to_close, &metrics) => {}
+        () = follow(&consensus, &data_path, &to_close, &metrics) => {}
         () = closing::run(&data_path, closing) => {}
         () = expiry::run(&consensus) => {}
     }
 }
 
-async fn follow(data_path: &DataPath, to_close: &watch::Sender<Arc<BanTable>>, metrics: &NodeMetrics) {
-    let mut ticks = aligned_interval(INTERVAL);
+async fn follow(
+    consensus: &Consensus,
+    data_path: &DataPath,
+    to_close: &watch::Sender<Arc<BanTable>>,
+    metrics: &NodeMetrics,
+) {
+    let mut applied = consensus.watch();
     let mut source: Option<Source> = None;
     loop {
-        ticks.tick().await;
+        if let Some(source) = source {
+            sleep(MIN_PAUSE).await;
+            let wait = source.next_expiry.map_or(Duration::MAX, |expiry| {
+                Duration::from_millis(expiry.0.saturating_sub(now(&data_path.state()).0)).min(MAX_WAIT)
+            });
+            drop(
+                timeout(
+                    wait,
+                    applied.wait_for(|applied| applied.state.revision() != source.revision),
+                )
+                .await,
+            );
+        }
         let state = data_path.state();
         if let Some(source) = source.as_mut().filter(|source| source.is_current(&state)) {
             source.revision = state.revision();

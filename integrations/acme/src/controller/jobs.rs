@@ -109,6 +109,10 @@ impl Jobs {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
     pub(super) fn can_start(&self, key: &ObjectKey) -> bool {
         let held = self.running.keys().filter(|other| other.namespace == key.namespace);
         fair::admits(held.count(), MAX_JOBS.saturating_sub(self.running.len()))

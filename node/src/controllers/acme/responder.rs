@@ -16,19 +16,19 @@ use guideway_model::State;
 use guideway_model::meta::Timestamp;
 use guideway_model::node::Protocol;
 use guideway_model::resource::{AcmeChallenge, AcmeChallengeType};
+use guideway_model::state::Applied;
+use guideway_system::clock;
 use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::ports::{self, Ports};
 use crate::data_path::{ChallengeState, ChallengeStates, DataPath};
-use guideway_system::clock;
 use crate::system::host_services::HostServices;
-use crate::system::timers::aligned_interval;
 
-/// How often the state is looked at, and a failed bind retried.
+/// The least time between two looks at the state. While a challenge is pending, failed binds are retried this often.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Connections that are answered at once. A further one replaces the oldest, so that idle ones cannot block validation.
 const MAX_CONNECTIONS: usize = 256;
@@ -74,10 +74,14 @@ pub(crate) async fn run(data_path: DataPath, data_address: Option<IpAddr>) {
         tasks: JoinSet::new(),
     };
     let mut connections: Vec<AbortHandle> = Vec::new();
-    let mut ticks = aligned_interval(INTERVAL);
+    let applied = task.data_path.watch();
+    let mut due = Box::pin(next_pass(applied.clone(), None));
     loop {
         tokio::select! {
-            _ = ticks.tick() => task.reconcile(),
+            revision = &mut due => {
+                task.reconcile();
+                due = Box::pin(next_pass(applied.clone(), task.pending.is_empty().then_some(revision)));
+            }
             Some(stream) = accepted.recv() => {
                 let Ok(stream) = TcpStream::from_std(stream) else { continue };
                 connections.retain(|connection| !connection.is_finished());
@@ -92,17 +96,28 @@ pub(crate) async fn run(data_path: DataPath, data_address: Option<IpAddr>) {
     }
 }
 
+/// Pauses, and if nothing was pending at a revision, waits for another. Returns the current revision.
+async fn next_pass(mut applied: watch::Receiver<Applied>, idle_at: Option<u64>) -> u64 {
+    sleep(INTERVAL).await;
+    drop(
+        applied
+            .wait_for(|applied| Some(applied.state.revision()) != idle_at)
+            .await,
+    );
+    applied.borrow().state.revision()
+}
+
 impl ResponderTask {
     fn reconcile(&mut self) {
         let pending = pending(&self.data_path.state());
         if pending.is_empty() && self.pending.is_empty() {
             return;
         }
-        let Some(plan) = self.data_path.plan() else { return };
         if pending != self.pending {
             self.pending = pending;
             self.install();
         }
+        let Some(plan) = self.data_path.plan() else { return };
         let ports = Ports {
             plan: &plan,
             data_address: self.data_address,

@@ -18,7 +18,13 @@ const BATCH: usize = 256;
 
 /// Never returns.
 pub(super) async fn run(consensus: &Consensus) {
+    let mut applied = consensus.watch();
     loop {
+        drop(
+            applied
+                .wait_for(|applied| applied.state.bans().any(|ban| ban.spec.until.is_some()))
+                .await,
+        );
         sleep(INTERVAL).await;
         if consensus.status().role != Role::Leader {
             continue;

@@ -19,7 +19,7 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped. A slow peer does not hold up the others.
 pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
-    let states = consensus.watch();
+    let mut states = consensus.watch();
     let mut ticks = aligned_interval(PULL_INTERVAL);
     let (mut pulls, mut busy) = (FuturesUnordered::new(), BTreeSet::from([consensus.node_id()]));
     loop {
@@ -30,6 +30,8 @@ pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
                 if state.address_pools().next().is_some() || forwarding.has_routes() {
                     let idle = state.nodes().map(|(peer, _)| peer).filter(|peer| busy.insert(*peer));
                     pulls.extend(idle.map(|peer| catch_up(&consensus, &forwarding, peer)));
+                } else if pulls.is_empty() {
+                    super::wait_for_use(&mut states, &forwarding).await;
                 }
             }
         }
