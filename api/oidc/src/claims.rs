@@ -85,8 +85,23 @@ impl Claims {
         Ok(Identity { user, groups })
     }
 
-    pub(crate) fn check_not_before(&self) -> Result<(), IdTokenError> {
+    /// Checks the required claims of an ID token (OpenID Connect Core 1.0, section 2), but for the issuer.
+    pub(crate) fn check(&self, audiences: &[&str]) -> Result<(), IdTokenError> {
+        if let Some(claim) = ["sub", "exp", "iat"]
+            .into_iter()
+            .find(|claim| !self.0.contains_key(*claim))
+        {
+            return Err(IdTokenError::Malformed(format!("missing field `{claim}`")));
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        if self.0["exp"].as_f64().is_none_or(|end| end <= now.as_secs_f64()) {
+            return Err(IdTokenError::Expired);
+        }
+        let own = self.list("aud");
+        if !audiences.iter().any(|audience| own.iter().any(|own| own == audience)) {
+            let rule = format!("must contain one of the audiences {}", audiences.join(", "));
+            return Err(IdTokenError::claim("aud", rule));
+        }
         match self.0.get("nbf").and_then(Value::as_f64) {
             Some(start) if start > now.as_secs_f64() + CLOCK_SKEW_SECONDS => {
                 Err(IdTokenError::claim("nbf", "is in the future; check the clocks"))
@@ -95,13 +110,18 @@ impl Claims {
         }
     }
 
+    /// A claim that is a list, or one value in place of a list.
+    fn list(&self, claim: &str) -> &[Value] {
+        match self.0.get(claim) {
+            None | Some(Value::Null) => &[],
+            Some(Value::Array(values)) => values,
+            Some(value) => std::slice::from_ref(value),
+        }
+    }
+
     fn groups(&self, provider: &OidcProvider) -> Result<Vec<String>, IdTokenError> {
         let (claim, prefix) = (provider.groups_claim(), provider.groups_prefix());
-        let values = match self.0.get(claim) {
-            None | Some(Value::Null) => &[],
-            Some(Value::Array(values)) => values.as_slice(),
-            Some(value) => std::slice::from_ref(value),
-        };
+        let values = self.list(claim);
         // The API refuses this prefix, but a stored provider may have it.
         if prefix == TENANT_GROUP_PREFIX && !values.is_empty() {
             let rule = "would name the groups of tenants; set another spec.groupsPrefix";

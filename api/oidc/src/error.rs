@@ -67,5 +67,9 @@ pub(crate) fn describe(error: &dyn std::error::Error) -> String {
         text += &format!(": {cause}");
         source = cause.source();
     }
+    shortened(&text)
+}
+
+pub(crate) fn shortened(text: &str) -> String {
     text.chars().take(300).collect()
 }

@@ -1,19 +1,26 @@
 //! The grants that yield an ID token: authorization code with PKCE (RFC 7636), device (RFC 8628) and refresh.
 
-use openidconnect::core::{
-    CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreDeviceAuthorizationResponse, CoreRevocableToken,
-    CoreTokenResponse,
-};
-use openidconnect::{
-    AuthType, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet,
-    ErrorResponse, Nonce, OAuth2TokenResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken,
-    RequestTokenError, Scope, TokenResponse,
-};
+use std::time::Duration;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use hyper::Request;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use url::{Url, form_urlencoded};
 
 use crate::claims::Claims;
-use crate::error::{IdTokenError, ProviderError, describe};
+use crate::error::{IdTokenError, ProviderError, shortened};
+use crate::http::parse;
 use crate::provider::Provider;
+
+/// The default interval between polls of the device grant, and what `slow_down` adds (RFC 8628, 3.2 and 3.5).
+const POLL_SECONDS: u32 = 5;
+/// While the provider is unreachable, the interval doubles up to this.
+const MAX_BACKOFF_SECONDS: u32 = 10;
 
 /// A client that is registered at a provider.
 #[derive(Clone, Copy)]
@@ -27,7 +34,7 @@ pub struct Client<'a> {
 /// The random values of one authorization request, which the client keeps until the response.
 #[derive(Serialize, Deserialize)]
 pub struct Authorization {
-    redirect_uri: RedirectUrl,
+    redirect_uri: String,
     state: String,
     nonce: String,
     verifier: String,
@@ -43,15 +50,41 @@ pub struct Tokens {
     pub refresh_token: Option<String>,
 }
 
-type DiscoveredClient =
-    CoreClient<EndpointSet, EndpointNotSet, EndpointNotSet, EndpointNotSet, EndpointMaybeSet, EndpointMaybeSet>;
+#[derive(Deserialize)]
+struct TokenResponse {
+    id_token: Option<String>,
+    refresh_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct DeviceResponse {
+    device_code: String,
+    user_code: String,
+    /// Google has the other name.
+    #[serde(alias = "verification_url")]
+    verification_uri: String,
+    expires_in: u32,
+    interval: Option<u32>,
+}
+
+/// RFC 6749, section 5.2.
+#[derive(Deserialize)]
+struct ErrorResponse {
+    error: String,
+    error_description: Option<String>,
+}
 
 impl Authorization {
     /// Starts a request; `None` if `redirect_uri` is not a URL.
     pub fn new(redirect_uri: &str) -> Option<Authorization> {
-        let random = || CsrfToken::new_random_len(32).into_secret();
+        Url::parse(redirect_uri).ok()?;
+        let random = || {
+            let mut bytes = [0; 32];
+            aws_lc_rs::rand::fill(&mut bytes).expect("the kernel has random numbers");
+            BASE64_URL_SAFE_NO_PAD.encode(bytes)
+        };
         Some(Authorization {
-            redirect_uri: RedirectUrl::new(redirect_uri.to_owned()).ok()?,
+            redirect_uri: redirect_uri.to_owned(),
             state: random(),
             nonce: random(),
             verifier: random(),
@@ -78,21 +111,24 @@ impl Authorization {
 impl Provider {
     /// Whether the provider's metadata lists a scope.
     pub fn supports_scope(&self, scope: &str) -> bool {
-        let mut scopes = self.metadata.scopes_supported().into_iter().flatten();
-        scopes.any(|supported| supported.as_str() == scope)
+        let mut scopes = self.metadata.scopes_supported.iter().flatten();
+        scopes.any(|supported| supported == scope)
     }
 
     /// The URL at which the user signs in. The scope `openid` is implied.
     pub fn authorization_url(&self, client_id: &str, request: &Authorization, scopes: &[String]) -> String {
-        let client = self.public_client(client_id);
-        let client = client.set_redirect_uri(request.redirect_uri.clone());
-        let (state, nonce) = (CsrfToken::new(request.state.clone()), Nonce::new(request.nonce.clone()));
-        let verifier = PkceCodeVerifier::new(request.verifier.clone());
-        let (url, _state, _nonce) = client
-            .authorize_url(CoreAuthenticationFlow::AuthorizationCode, move || state, move || nonce)
-            .add_scopes(scopes.iter().cloned().map(Scope::new))
-            .set_pkce_challenge(PkceCodeChallenge::from_code_verifier_sha256(&verifier))
-            .url();
+        let challenge = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, request.verifier.as_bytes()));
+        let mut url = self.authorization_endpoint.clone();
+        url.query_pairs_mut().extend_pairs([
+            ("response_type", "code"),
+            ("client_id", client_id),
+            ("state", &request.state),
+            ("code_challenge", &challenge),
+            ("code_challenge_method", "S256"),
+            ("redirect_uri", &request.redirect_uri),
+            ("scope", &scope(scopes)),
+            ("nonce", &request.nonce),
+        ]);
         url.into()
     }
 
@@ -106,11 +142,13 @@ impl Provider {
         request: &Authorization,
         code: &str,
     ) -> Result<Tokens, ProviderError> {
-        let client = self.client(client).set_redirect_uri(request.redirect_uri.clone());
-        let exchange = client.exchange_code(AuthorizationCode::new(code.to_owned()));
-        let exchange = exchange.map_err(|_| ProviderError::Unsupported("token"))?;
-        let exchange = exchange.set_pkce_verifier(PkceCodeVerifier::new(request.verifier.clone()));
-        tokens(&exchange.request_async(&self.http).await.map_err(failure)?)
+        let form = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("code_verifier", &request.verifier),
+            ("redirect_uri", &request.redirect_uri),
+        ];
+        tokens(&self.post(self.token_endpoint()?, client, &form).await??)
     }
 
     /// Runs the device grant for a public client. `prompt` gets the URL to open and the code to enter there.
@@ -123,18 +161,29 @@ impl Provider {
         scopes: &[String],
         prompt: impl FnOnce(&str, &str),
     ) -> Result<Tokens, ProviderError> {
-        let endpoints = self.metadata.additional_metadata();
-        let url = endpoints.device_authorization_endpoint.clone();
+        let url = self.metadata.device_authorization_endpoint.as_deref();
         let url = url.ok_or(ProviderError::Unsupported("device authorization"))?;
-        let client = self.public_client(client_id).set_device_authorization_url(url);
-        let request = client.exchange_device_code();
-        let request = request.add_scopes(scopes.iter().cloned().map(Scope::new));
-        let device: CoreDeviceAuthorizationResponse = request.request_async(&self.http).await.map_err(failure)?;
-        prompt(device.verification_uri().as_str(), device.user_code().secret());
-        let poll = client.exchange_device_access_token(&device);
-        let poll = poll.map_err(|_| ProviderError::Unsupported("token"))?;
-        let response = poll.request_async(&self.http, tokio::time::sleep, None).await;
-        tokens(&response.map_err(failure)?)
+        let client = Client::public(client_id);
+        let device: DeviceResponse = parse(&self.post(url, client, &[("scope", &scope(scopes))]).await??)?;
+        prompt(&device.verification_uri, &device.user_code);
+        let form = [
+            ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
+            ("device_code", &device.device_code),
+        ];
+        let deadline = Instant::now() + Duration::from_secs(device.expires_in.into());
+        let mut seconds = device.interval.unwrap_or(POLL_SECONDS).max(1);
+        while Instant::now() < deadline {
+            match self.post(self.token_endpoint()?, client, &form).await {
+                Ok(Err(refusal)) if refusal.error == "authorization_pending" => {}
+                Ok(Err(refusal)) if refusal.error == "slow_down" => seconds = seconds.saturating_add(POLL_SECONDS),
+                Err(ProviderError::Unreachable { .. }) => {
+                    seconds = seconds.saturating_mul(2).min(MAX_BACKOFF_SECONDS).max(seconds);
+                }
+                response => return tokens(&response??),
+            }
+            sleep(Duration::from_secs(seconds.into())).await;
+        }
+        Err(ProviderError::Refused("expired_token: the code has expired".to_owned()))
     }
 
     /// Redeems a public client's refresh token, which is kept unless the provider rotates it.
@@ -142,11 +191,12 @@ impl Provider {
     /// # Errors
     /// The provider is unreachable or refuses, or returns no ID token.
     pub async fn refresh(&self, client_id: &str, refresh_token: &str) -> Result<Tokens, ProviderError> {
-        let client = self.public_client(client_id);
-        let token = RefreshToken::new(refresh_token.to_owned());
-        let request = client.exchange_refresh_token(&token);
-        let request = request.map_err(|_| ProviderError::Unsupported("token"))?;
-        let mut tokens = tokens(&request.request_async(&self.http).await.map_err(failure)?)?;
+        let form = [("grant_type", "refresh_token"), ("refresh_token", refresh_token)];
+        let mut tokens = tokens(
+            &self
+                .post(self.token_endpoint()?, Client::public(client_id), &form)
+                .await??,
+        )?;
         tokens.refresh_token.get_or_insert_with(|| refresh_token.to_owned());
         Ok(tokens)
     }
@@ -156,46 +206,75 @@ impl Provider {
     /// # Errors
     /// The provider is unreachable, refuses, or has no revocation endpoint.
     pub async fn revoke(&self, client_id: &str, refresh_token: &str) -> Result<(), ProviderError> {
-        let unsupported = || ProviderError::Unsupported("revocation");
-        let url = self.metadata.additional_metadata().revocation_endpoint.clone();
-        let client = self.public_client(client_id);
-        let client = client.set_revocation_url(url.ok_or_else(unsupported)?);
-        let token = CoreRevocableToken::RefreshToken(RefreshToken::new(refresh_token.to_owned()));
-        let request = client.revoke_token(token).map_err(|_| unsupported())?;
-        request.request_async(&self.http).await.map_err(failure)
+        let url = self.metadata.revocation_endpoint.as_deref();
+        let url = url.ok_or(ProviderError::Unsupported("revocation"))?;
+        let form = [("token", refresh_token), ("token_type_hint", "refresh_token")];
+        self.post(url, Client::public(client_id), &form).await??;
+        Ok(())
     }
 
-    fn public_client(&self, id: &str) -> DiscoveredClient {
-        self.client(Client { id, secret: None })
+    fn token_endpoint(&self) -> Result<&str, ProviderError> {
+        (self.metadata.token_endpoint.as_deref()).ok_or(ProviderError::Unsupported("token"))
     }
 
-    fn client(&self, client: Client<'_>) -> DiscoveredClient {
-        let secret = client.secret.map(|secret| ClientSecret::new(secret.to_owned()));
-        let methods = self.metadata.token_endpoint_auth_methods_supported();
-        let method = match methods {
-            Some(methods) if !methods.contains(&CoreClientAuthMethod::ClientSecretBasic) => AuthType::RequestBody,
-            _ => AuthType::BasicAuth,
-        };
-        CoreClient::from_provider_metadata(self.metadata.clone(), ClientId::new(client.id.to_owned()), secret)
-            .set_auth_type(method)
-    }
-}
-
-fn tokens(response: &CoreTokenResponse) -> Result<Tokens, ProviderError> {
-    let id_token = response.id_token();
-    let id_token = id_token.ok_or_else(|| ProviderError::Invalid("it has no ID token".to_owned()))?;
-    Ok(Tokens {
-        id_token: id_token.to_string(),
-        refresh_token: response.refresh_token().map(|token| token.secret().clone()),
-    })
-}
-
-fn failure<T: ErrorResponse + 'static>(error: RequestTokenError<ProviderError, T>) -> ProviderError {
-    match error {
-        RequestTokenError::Request(error) => error,
-        RequestTokenError::ServerResponse(response) => {
-            ProviderError::Refused(response.to_string().chars().take(300).collect())
+    /// Posts a form with the client's credentials (RFC 6749, 2.3.1). Returns the body of the response, or the provider's refusal.
+    async fn post(
+        &self,
+        url: &str,
+        client: Client<'_>,
+        form: &[(&str, &str)],
+    ) -> Result<Result<Bytes, ErrorResponse>, ProviderError> {
+        let methods = self.metadata.token_endpoint_auth_methods_supported.as_ref();
+        let has_basic = methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic"));
+        let mut request = Request::builder()
+            .method("POST")
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let mut form = form.to_vec();
+        match client.secret {
+            Some(secret) if has_basic => {
+                let encode = |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
+                let credentials = BASE64_STANDARD.encode(format!("{}:{}", encode(client.id), encode(secret)));
+                request = request.header(AUTHORIZATION, format!("Basic {credentials}"));
+            }
+            Some(secret) => form.extend([("client_id", client.id), ("client_secret", secret)]),
+            None => form.push(("client_id", client.id)),
         }
-        other => ProviderError::Invalid(describe(&other)),
+        let body = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(form)
+            .finish();
+        let response = self.http.send(request, url, body).await?;
+        match response.status() {
+            hyper::StatusCode::OK => Ok(Ok(response.into_body())),
+            status => parse(response.body())
+                .map(Err)
+                .map_err(|_| ProviderError::Invalid(format!("HTTP {status} at {url}"))),
+        }
     }
+}
+
+impl Client<'_> {
+    fn public(id: &str) -> Client<'_> {
+        Client { id, secret: None }
+    }
+}
+
+impl From<ErrorResponse> for ProviderError {
+    fn from(response: ErrorResponse) -> ProviderError {
+        let description = response.error_description.map(|text| format!(": {text}"));
+        ProviderError::Refused(shortened(&(response.error + &description.unwrap_or_default())))
+    }
+}
+
+fn scope(scopes: &[String]) -> String {
+    scopes
+        .iter()
+        .fold("openid".to_owned(), |all, scope| format!("{all} {scope}"))
+}
+
+fn tokens(body: &[u8]) -> Result<Tokens, ProviderError> {
+    let response: TokenResponse = parse(body)?;
+    Ok(Tokens {
+        id_token: (response.id_token).ok_or_else(|| ProviderError::Invalid("it has no ID token".to_owned()))?,
+        refresh_token: response.refresh_token,
+    })
 }

@@ -1,6 +1,6 @@
 //! The HTTPS client for requests to a provider. It follows no redirects, which could carry a client secret elsewhere.
 
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -8,12 +8,14 @@ use bytes::Bytes;
 use guideway_model::certificate::authorities_of_pem;
 use guideway_x509::{Roots, ServerVerifier};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::header::{ACCEPT, HOST, HeaderValue, USER_AGENT};
+use hyper::http::request::Builder;
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
+use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -59,8 +61,35 @@ impl HttpClient {
         })
     }
 
-    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, Cause> {
-        let (mut head, body) = request.into_parts();
+    /// Fetches a JSON document.
+    pub(crate) async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, ProviderError> {
+        let response = self.send(Request::builder(), url, String::new()).await?;
+        match response.status() {
+            hyper::StatusCode::OK => parse(response.body()),
+            status => Err(ProviderError::Invalid(format!("HTTP {status} at {url}"))),
+        }
+    }
+
+    /// A server error counts as no response.
+    pub(crate) async fn send(
+        &self,
+        request: Builder,
+        url: &str,
+        body: String,
+    ) -> Result<Response<Bytes>, ProviderError> {
+        let exchange = Box::pin(self.exchange(request.uri(url).header(ACCEPT, "application/json"), body));
+        let problem = match tokio::time::timeout(TIMEOUT, exchange).await {
+            Ok(Ok(response)) if response.status().is_server_error() => format!("HTTP {}", response.status()),
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(cause)) => describe(cause.as_ref()),
+            Err(_elapsed) => format!("no response within {} s", TIMEOUT.as_secs()),
+        };
+        let url = url.to_owned();
+        Err(ProviderError::Unreachable { url, problem })
+    }
+
+    async fn exchange(&self, request: Builder, body: String) -> Result<Response<Bytes>, Cause> {
+        let (mut head, body) = request.body(body)?.into_parts();
         let authority = head.uri.authority().filter(|_| head.uri.scheme_str() == Some("https"));
         let authority = authority.ok_or("it is not an https URL")?.clone();
         let host = authority.host().trim_start_matches('[').trim_end_matches(']');
@@ -72,11 +101,11 @@ impl HttpClient {
         head.uri = head.uri.path_and_query().map_or("/", |path| path.as_str()).parse()?;
         head.headers.insert(HOST, HeaderValue::from_str(authority.as_str())?);
         head.headers.insert(USER_AGENT, HeaderValue::from_static("guideway"));
-        let request = hyper::Request::from_parts(head, Full::new(Bytes::from(body)));
+        let request = Request::from_parts(head, Full::new(Bytes::from(body)));
         let mut response = pin!(async {
             let (head, body) = sender.send_request(request).await?.into_parts();
             let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
-            Ok::<_, Cause>(HttpResponse::from_parts(head, body.to_bytes().to_vec()))
+            Ok::<_, Cause>(Response::from_parts(head, body.to_bytes()))
         });
         tokio::select! {
             response = &mut response => response,
@@ -85,20 +114,6 @@ impl HttpClient {
     }
 }
 
-impl<'c> AsyncHttpClient<'c> for HttpClient {
-    type Error = ProviderError;
-    type Future = Pin<Box<dyn Future<Output = Result<HttpResponse, ProviderError>> + Send + 'c>>;
-
-    fn call(&'c self, request: HttpRequest) -> Self::Future {
-        Box::pin(async move {
-            let url = request.uri().to_string();
-            let problem = match tokio::time::timeout(TIMEOUT, self.exchange(request)).await {
-                Ok(Ok(response)) if response.status().is_server_error() => format!("HTTP {}", response.status()),
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(cause)) => describe(cause.as_ref()),
-                Err(_elapsed) => format!("no response within {} s", TIMEOUT.as_secs()),
-            };
-            Err(ProviderError::Unreachable { url, problem })
-        })
-    }
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ProviderError> {
+    serde_json::from_slice(body).map_err(|error| ProviderError::Invalid(describe(&error)))
 }

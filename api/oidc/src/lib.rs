@@ -1,5 +1,5 @@
 //! An OpenID Connect relying party: discovery, the authorization code, device and refresh grants, verification of ID
-//! tokens, and the mapping of their claims to a user. `openidconnect` implements the protocol.
+//! tokens, and the mapping of their claims to a user. `jsonwebtoken` checks the signatures.
 #![forbid(unsafe_code)]
 
 mod cache;
@@ -7,6 +7,7 @@ mod claims;
 mod error;
 mod grants;
 mod http;
+mod keys;
 mod provider;
 
 pub use crate::cache::CachedProvider;
