@@ -1,12 +1,10 @@
 //! Reads objects from JSON.
 
-use std::sync::Arc;
-
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::kind::{Kind, KindInfo};
-use crate::object::{Decoded, FieldValidation, Object, for_each_type};
+use crate::object::{Decoded, FieldValidation, Object};
 use crate::schema::shape::{Shape, Unknown};
 use crate::validation::{Cause, CauseReason, FieldErrors, ShownText};
 
@@ -183,19 +181,72 @@ fn report_unknown_fields(unknown: Unknown, fields: FieldValidation, errors: &mut
 }
 
 /// Deserializes the object. A value that passed the schema check but fails here is reported with its field path.
-fn read(kind: Kind, json: Value, errors: &mut FieldErrors) -> Option<Object> {
-    fn typed<T: DeserializeOwned>(json: Value, errors: &mut FieldErrors) -> Option<Arc<T>> {
-        match serde_path_to_error::deserialize::<_, T>(json) {
-            Ok(object) => Some(Arc::new(object)),
-            Err(error) => {
-                // Schema errors have better messages.
-                if errors.is_empty() {
-                    let path = error.path().to_string();
-                    errors.add(path, CauseReason::FieldValueInvalid, error.inner());
-                }
-                None
-            }
-        }
+fn read(kind: Kind, mut json: Value, errors: &mut FieldErrors) -> Option<Object> {
+    // Through `Object`, as for log entries and snapshots, so that each kind's deserializer is compiled once.
+    json.as_object_mut()?
+        .shift_insert(0, "kind".to_owned(), kind.info().name.into());
+    let error = match Object::deserialize(&json) {
+        Ok(object) => return Some(object),
+        Err(error) => error.to_string(),
+    };
+    // Schema errors have better messages.
+    if errors.is_empty() {
+        errors.add(path_of(&error, json), CauseReason::FieldValueInvalid, error);
     }
-    for_each_type!(kind, T => typed::<T>(json, errors).map(Object::from))
+    None
+}
+
+/// The path of the value that causes `error`. Serde stops at the first invalid value, so at each level the shortest prefix of the
+/// children that fails in the same way ends with it.
+fn path_of(error: &str, mut json: Value) -> String {
+    let (mut path, mut pointer) = (String::new(), String::new());
+    loop {
+        let keys: Vec<String> = match json.pointer(&pointer) {
+            Some(Value::Object(fields)) => fields.keys().cloned().collect(),
+            Some(Value::Array(items)) => (0..items.len()).map(|index| index.to_string()).collect(),
+            _ => Vec::new(),
+        };
+        let fails = |length: usize| {
+            let mut prefix = json.clone();
+            truncate(prefix.pointer_mut(&pointer), length);
+            Object::deserialize(&prefix).is_err_and(|other| other.to_string() == error)
+        };
+        let length = Vec::from_iter(0..keys.len()).partition_point(|length| !fails(*length));
+        let Some(key) = length.checked_sub(1).map(|last| &keys[last]) else {
+            return path;
+        };
+        path += &match json.pointer(&pointer) {
+            Some(Value::Array(_)) => format!("[{key}]"),
+            _ if path.is_empty() => key.clone(),
+            _ => format!(".{key}"),
+        };
+        truncate(json.pointer_mut(&pointer), length);
+        pointer += &format!("/{}", key.replace('~', "~0").replace('/', "~1"));
+    }
+}
+
+fn truncate(json: Option<&mut Value>, length: usize) {
+    match json {
+        Some(Value::Object(fields)) => *fields = std::mem::take(fields).into_iter().take(length).collect(),
+        Some(Value::Array(items)) => items.truncate(length),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_value_that_only_the_deserializer_rejects_is_named() {
+        let listener = |port| json!({"name": "a", "protocol": "TCP", "port": port});
+        let listeners = [listener(json!(1)), listener(json!("x")), listener(json!("x"))];
+        let gateway = json!({"metadata": {"name": "a"}, "spec": {"gatewayClassName": "a", "listeners": listeners}});
+        let mut errors = FieldErrors::default();
+        assert_eq!(read(Kind::Gateway, gateway, &mut errors), None);
+        let fields = Vec::from_iter(errors.into_causes().into_iter().map(|cause| cause.field));
+        assert_eq!(fields, ["spec.listeners[1].port"]);
+    }
 }

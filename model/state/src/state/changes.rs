@@ -1,7 +1,5 @@
 //! The bounded ring of changes that lets a watch resume exactly.
 
-use std::io;
-
 use guideway_plan::fair::Reserve;
 use guideway_resources::object::Object;
 use imbl::Vector;
@@ -119,25 +117,8 @@ impl ChangeRing {
 
 /// Length of an object as JSON: less than the memory it takes, by a factor of two or three.
 pub(super) fn json_bytes(object: &impl Serialize) -> usize {
-    let mut counter = Counter(0);
-    // The counting writer cannot fail, and an unserializable value counts as 0.
-    match serde_json::to_writer(&mut counter, object) {
-        Ok(()) => counter.0,
-        Err(_) => 0,
-    }
-}
-
-struct Counter(usize);
-
-impl io::Write for Counter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len();
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    // Another writer type would compile every kind's serializer again.
+    serde_json::to_vec(object).map_or(0, |json| json.len())
 }
 
 #[cfg(test)]
