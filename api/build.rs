@@ -37,6 +37,10 @@ fn dashboard(out: &Path) -> io::Result<PathBuf> {
     let dist = repository.join("web-ui/dist");
     println!("cargo:rerun-if-changed={}", dist.display());
     println!("cargo:rerun-if-env-changed={OPT_OUT}");
+    // `scripts/ui.sh --beside` holds this lock while it builds.
+    if let Ok(lock) = fs::File::open(repository.join("web-ui/package.json")) {
+        let _is_unsupported = lock.lock_shared().is_err();
+    }
     if dist.join("index.html").is_file() || env::var(OPT_OUT).is_ok_and(|value| value == "1") {
         return Ok(dist);
     }

@@ -13,10 +13,7 @@ for program in ip python3; do
   command -v "$program" >/dev/null || { echo "make demo-lab needs $program: apt-get install iproute2 python3" >&2 && exit 1; }
 done
 if [[ -z ${GUIDEWAY:-} ]]; then
-  scripts/prerequisites.sh
-  scripts/ui.sh
-  # The same settings as demo.sh, so that the two share one build.
-  CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=false cargo build --package guideway-node --bin guideway
+  scripts/demo-build.sh
   GUIDEWAY=${CARGO_TARGET_DIR:-target}/debug/guideway
 fi
 guideway=$(realpath "$GUIDEWAY")

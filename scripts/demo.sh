@@ -4,10 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-scripts/prerequisites.sh
-scripts/ui.sh
-# The first build matters most here. Incremental compilation and line tables add a tenth to it.
-CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=false cargo build --package guideway-node --bin guideway
+scripts/demo-build.sh
 traffic=(--traffic)
 for argument in "$@"; do
   [[ $argument != --no-endpoints && $argument != --traffic ]] || traffic=()

@@ -139,7 +139,7 @@ lint_others() {
 # Of the whole workspace in one call: for a part of it cargo chooses other features, and builds again. Benchmarks and the other
 # examples are only checked, by the lints.
 build() {
-  cargo build --profile test --workspace --bins --tests --example schemas --locked \
+  scripts/ui.sh --beside cargo build --profile test --workspace --bins --tests --example schemas --locked \
     --message-format=json-render-diagnostics >"$target/tests.json"
 }
 
@@ -197,7 +197,6 @@ else
   mkdir -p "$target"
   step 'prerequisites' scripts/prerequisites.sh
   [[ $(id -u) -ne 0 ]] || start 'packages' install_packages
-  step 'dashboard' scripts/ui.sh
   start 'build' build
   [[ $(id -u) -ne 0 ]] || finish 'packages'
   if [[ ${1:-} == --prepare ]]; then

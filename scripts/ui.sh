@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Builds the dashboard into web-ui/dist, from where Cargo embeds it. Nothing is done if it is newer than its sources.
+# With --beside COMMAND..., a first build runs at the same time as that cargo command.
 # With --check it is checked too: types of the API, TypeScript, unit tests, size of a first load.
 # With --unit only TypeScript and the unit tests are checked; with --install only the packages are installed.
 # With --types the types of the API are written anew from target/debug/guideway.
@@ -47,6 +48,21 @@ case $mode in
   install
   npm run --silent build
   ;;
+--beside)
+  if [[ -e dist/index.html ]]; then
+    # Cargo decides at its start whether the files have changed.
+    ../scripts/ui.sh >&2
+    cd .. && exec "${@:2}"
+  fi
+  # The API's build script waits for this lock.
+  exec 9<package.json
+  flock 9
+  touch dist
+  ../scripts/ui.sh >&2 &
+  exec 9<&-
+  cd .. && "${@:2}"
+  wait $!
+  ;;
 --check)
   need_node
   install
@@ -81,6 +97,6 @@ case $mode in
   PATH=$(dirname "$kubectl"):$PATH CHROMIUM=$chromium npm run --silent e2e -- "${@:2}"
   ;;
 *)
-  fail "$mode: must be --check, --install, --unit, --types, --e2e, or nothing"
+  fail "$mode: must be --beside, --check, --install, --unit, --types, --e2e, or nothing"
   ;;
 esac
