@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use guideway_model::admin_request::Errand;
+use guideway_model::admin_request::AdminRequest;
 use tokio::sync::mpsc;
 
 use self::file::RotatedFile;
@@ -189,9 +189,15 @@ impl AuditLog {
     ///
     /// # Errors
     /// The queue stayed full for [`AuditConfig::patience`].
-    pub async fn admit_errand(&self) -> Result<Box<dyn FnOnce(Errand) + Send>, String> {
+    pub async fn admit_admin_request(&self) -> Result<Box<dyn FnOnce(AdminRequest) + Send>, String> {
         let slot = self.admit().await.map_err(|status| status.message().to_owned())?;
         Ok(Box::new(move |request| slot.write(Record::of_admin_request(&request))))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `admit_admin_request`")]
+    pub async fn admit_errand(&self) -> Result<Box<dyn FnOnce(AdminRequest) + Send>, String> {
+        self.admit_admin_request().await
     }
 
     /// Logs a rejected request. If the queue stays full, the entry is dropped and counted.

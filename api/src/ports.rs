@@ -23,7 +23,10 @@ mod traces;
 mod traffic;
 mod user_events;
 
-pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPlace, AuditQuery, AuditTest, FoundAuditLines};
+#[doc(hidden)]
+#[deprecated(note = "use `AuditPosition`")]
+pub use self::audit::AuditPosition as AuditPlace;
+pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPosition, AuditQuery, AuditTest, FoundAuditLines};
 pub use self::diagnostics::{DiagnosticFiles, NodeDiagnostics};
 pub use self::probes::{FoundProbes, Probes};
 pub use self::rollouts::{FoundRollout, RolloutQuery, RouteObservation};
@@ -32,10 +35,16 @@ pub use self::sessions::{
 };
 pub use self::traces::TraceResponse;
 pub use self::traffic::{FoundClosed, FoundStats};
-pub use self::user_events::{Deeds, FoundDeeds};
+#[doc(hidden)]
+#[deprecated(note = "use `FoundUserEvents`")]
+pub use self::user_events::FoundUserEvents as FoundDeeds;
+#[doc(hidden)]
+#[deprecated(note = "use `UserEvents`")]
+pub use self::user_events::UserEvents as Deeds;
+pub use self::user_events::{FoundUserEvents, UserEvents};
 
 /// The cluster as one node sees it.
-pub trait Cluster: Sessions + Deeds + Probes + AuditLogs {
+pub trait Cluster: Sessions + UserEvents + Probes + AuditLogs {
     /// The newest applied state of this node. Watches and local reads (`resourceVersion=0`) are served from it.
     fn watch(&self) -> watch::Receiver<Applied>;
 

@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_main};
 use guideway_model::command::Part;
 use guideway_model::meta::{Uid, UnixMillis};
-use guideway_model::node::NodeFacts;
+use guideway_model::node::NodeInfo;
 use guideway_model::object::FieldValidation;
 use guideway_model::plan::{self, ListenerService, Plan};
 use guideway_model::{Command, Kind, Object, Outcome, Proposal, State};
@@ -116,7 +116,7 @@ impl Cluster {
             cluster: Uid("bench".to_owned()),
             hash_seed: *b"guideway's bench",
             uids: [Uid("namespace".to_owned()), Uid("class".to_owned())],
-            node: NodeFacts {
+            node: NodeInfo {
                 name: "node-1".to_owned(),
                 peer_address: "192.0.2.1:7444".to_owned(),
                 api_url: String::new(),

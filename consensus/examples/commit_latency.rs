@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
 use guideway_model::command::Command;
 use guideway_model::meta::Uid;
-use guideway_model::node::{Incarnation, NodeFacts, NodeFigures};
+use guideway_model::node::{Incarnation, NodeInfo, NodeStats};
 use guideway_model::object::Object;
 use guideway_model::resource::Namespace;
 
@@ -55,7 +55,7 @@ async fn start(directory: &Path) -> anyhow::Result<Vec<Consensus>> {
         let ip = Ipv4Addr::new(127, 0, 77, number);
         let port = std::net::TcpListener::bind((ip, 0))?.local_addr()?.port();
         let address = SocketAddr::from((ip, port));
-        let facts = NodeFacts {
+        let facts = NodeInfo {
             name: format!("node-{number}"),
             peer_address: address.to_string(),
             api_url: String::new(),
@@ -97,9 +97,9 @@ async fn start(directory: &Path) -> anyhow::Result<Vec<Consensus>> {
             facts,
             names: Names::default(),
             incarnation: Incarnation(number.into()),
-            figures: Arc::new(NodeFigures::default),
+            figures: Arc::new(NodeStats::default),
             answers: Arc::new(|request| Box::pin(async { request })),
-            ledger: guideway_consensus::no_ledger(),
+            ledger: guideway_consensus::no_audit_sink(),
             entries: guideway_consensus::as_written(),
             tuning: Tuning::default(),
         };

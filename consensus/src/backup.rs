@@ -248,13 +248,13 @@ mod tests {
 
     use guideway_model::command::{Command, Proposal};
     use guideway_model::meta::{Uid, UnixMillis};
-    use guideway_model::node::NodeFacts;
+    use guideway_model::node::NodeInfo;
 
     use super::*;
 
     fn applied() -> Applied {
         let mut state = State::default();
-        let node = NodeFacts {
+        let node = NodeInfo {
             name: "one".to_owned(),
             peer_address: "192.0.2.1:7444".to_owned(),
             api_url: String::new(),

@@ -13,9 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use guideway_model::Proposal;
-use guideway_model::node::{Incarnation, NodeFacts, NodeFigures};
+use guideway_model::node::{Incarnation, NodeInfo, NodeStats};
 
-use crate::config::audit::Ledger;
+use crate::config::audit::AdminAuditSink;
 use crate::identity::credentials::Names;
 
 /// A hook that may alter each log entry before it is applied.
@@ -34,18 +34,18 @@ pub struct Config {
     /// Listen address of the peer transport; port 0 picks a free port.
     pub peer_listen: SocketAddr,
     /// This node's metadata, replicated at every start.
-    pub facts: NodeFacts,
+    pub facts: NodeInfo,
     /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub names: Names,
     /// Identifies this run of the process.
     pub incarnation: Incarnation,
     /// Returns this node's stats for a peer. Must not block.
-    pub figures: Arc<dyn Fn() -> NodeFigures + Send + Sync>,
+    pub figures: Arc<dyn Fn() -> NodeStats + Send + Sync>,
     /// Handles the opaque requests of [`crate::Consensus::ask`]. The future is dropped if the caller cancels.
     /// The handler limits its own concurrency, because only it can tell urgent requests from others.
     pub answers: Arc<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
     /// The audit sink for administrative requests on the peer port.
-    pub ledger: Ledger,
+    pub ledger: AdminAuditSink,
     /// Fault-injection hook for log entries; [`as_written`] outside tests.
     pub entries: Entries,
     /// Timeouts and size limits.

@@ -47,7 +47,7 @@ use crate::runtime::metrics;
 use crate::runtime::tasks::Tasks;
 use crate::server::admin::Admin;
 use crate::server::handler::Handler;
-use crate::server::rpc::{ApplicationRpc, AskError};
+use crate::server::rpc::{ApplicationRpc, PeerRpcError};
 use crate::store::Store;
 use crate::transport::authentication::MemberList;
 use crate::transport::{self, Listener, PeerAcceptor};
@@ -228,8 +228,14 @@ impl Consensus {
 
     /// Calls the [`Config::answers`] handler of a member, which may be this node. Requests are limited to 1 MiB and
     /// responses to 32 MiB.
-    pub async fn ask(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
-        self.node.components.rpc.ask(node, request, timeout).await
+    pub async fn call_peer(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, PeerRpcError> {
+        self.node.components.rpc.call_peer(node, request, timeout).await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `call_peer`")]
+    pub async fn ask(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, PeerRpcError> {
+        self.call_peer(node, request, timeout).await
     }
 
     /// Transfers leadership to the most up-to-date live voter, preferring one that is not draining, and returns it once

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_consensus::{Config, Consensus, Names, ProposeError, StoreHealth, Tuning};
-use guideway_model::node::{Incarnation, NodeFigures};
+use guideway_model::node::{Incarnation, NodeStats};
 use rustix::mount::{MountFlags, UnmountFlags};
 use tempfile::TempDir;
 
@@ -87,9 +87,9 @@ async fn start(data_dir: &Path) -> Consensus {
         facts,
         names: Names::default(),
         incarnation: Incarnation(1),
-        figures: Arc::new(NodeFigures::default),
+        figures: Arc::new(NodeStats::default),
         answers: Arc::new(|request| Box::pin(async { request })),
-        ledger: guideway_consensus::no_ledger(),
+        ledger: guideway_consensus::no_audit_sink(),
         entries: guideway_consensus::as_written(),
         tuning: tuning(),
     };

@@ -14,7 +14,7 @@ use guideway_plan::Plan;
 use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, BindResult, Protocol, SocketKey};
 use guideway_plan::plan::{
-    Entry, HostPattern, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route, Standing,
+    EndpointPhase, Entry, HostPattern, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route,
     TlsHandling, TlsListener, TlsPort,
 };
 
@@ -139,7 +139,7 @@ fn route(name: &str, endpoints: &[SocketAddr]) -> Result<Route, guideway_maglev:
                 address: *address,
                 origin: String::new(),
                 upstream: Arc::default(),
-                standing: Standing::Ready,
+                standing: EndpointPhase::Ready,
             },
             Target::Reject(_) => Entry::Reject { origin: String::new() },
         })

@@ -20,7 +20,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientPrefix, GuardSettings, ListenerName, PoolId, Refusal, SourceFilter, TlsListener};
 
 use crate::core::bucket::{Bucket, Full, lesser, together};
-use crate::core::client_limits::{Allowance, Booker, Denied};
+use crate::core::client_limits::{Allowance, Denied, ListenerClient};
 use crate::core::close_reason::CloseReason;
 use crate::core::cluster_limits::LimitKey;
 use crate::core::idle_entries::NamespaceId;
@@ -281,7 +281,7 @@ impl ListenerGuard {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> Result<ClientEntry, CloseReason> {
-        let client_key = Booker {
+        let client_key = ListenerClient {
             scope: self.listener.number,
             client: self.clients.client(client),
         };
@@ -347,7 +347,7 @@ impl PortGuard {
         }
         let mut permit = Permit::new(shared);
         if let Some(bounds) = self.clients {
-            let client_key = Booker {
+            let client_key = ListenerClient {
                 scope: self.port.number,
                 client: bounds.client(client),
             };
@@ -464,7 +464,7 @@ fn sum<T>(limits: impl Iterator<Item = Option<T>>, add: impl Fn(T, T) -> T) -> O
 /// Counts a client's session against `allowance`. `bounds` are its listener's limits, if known.
 fn track_client(
     namespace: NamespaceId,
-    client_key: Booker,
+    client_key: ListenerClient,
     bounds: Option<ClientBounds>,
     allowance: &Allowance,
     shared: &Arc<Shared>,

@@ -30,7 +30,10 @@ pub use crate::io::host;
 
 pub use crate::config::error::StartError;
 pub use crate::config::{AccessLogConfig, AccessLogSink, AccessLogTarget, Config, Driver};
-pub use crate::control::plane::{Answer, DataPlane, Figures, Observer, ShutdownReport};
+#[doc(hidden)]
+#[deprecated(note = "use `DataPlaneStats`")]
+pub use crate::control::plane::DataPlaneStats as Figures;
+pub use crate::control::plane::{Answer, DataPlane, DataPlaneStats, Observer, ShutdownReport};
 pub use crate::control::plane::{ClusterLimits, ExternalReporter};
 pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
@@ -39,6 +42,9 @@ pub use crate::state::descriptors::open_descriptors;
 pub use crate::state::flows::replicas::FlowReplicas;
 pub use crate::state::flows::replicas::stream::{ReplicationBatch, ReplicationCursor};
 
+#[doc(hidden)]
+#[deprecated(note = "use `SessionEventBatch`")]
+pub use guideway_accounting::SessionEventBatch as Watched;
 pub use guideway_accounting::{
-    ExternalEvent, ExternalSession, ExternalSessions, SessionEvent, SessionWatch, Tracer, Watched,
+    ExternalEvent, ExternalSession, ExternalSessions, SessionEvent, SessionEventBatch, SessionWatch, Tracer,
 };

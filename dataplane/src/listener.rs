@@ -15,14 +15,14 @@ use std::sync::Arc;
 
 use guideway_accounting::{ListenerCounters, Names};
 use guideway_maglev::Seed;
-use guideway_plan::health::Watched;
+use guideway_plan::health::CheckTarget;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::PinKey;
 use guideway_plan::plan::{
     BackendSettings, BackendTls, ClientSettings, Entry, KeyKind, ListenerName, OpaqueListener, Pool, PoolId, Refusal,
     Why,
 };
-use guideway_plan::session::TablePlace;
+use guideway_plan::session::TablePosition;
 
 use crate::admission::{ListenerGuard, Permit, fair_share};
 use crate::core::close_reason::CloseReason;
@@ -197,7 +197,7 @@ impl ListenerState {
     /// Maps an attempt to the pool of a later state.
     pub(crate) fn remap_attempt(&self, attempt: Attempt, to: &ListenerState) -> Attempt {
         match (&self.pool, &to.pool) {
-            (Some(from), Some(to)) => selection::carried(attempt, from, to),
+            (Some(from), Some(to)) => selection::remap_attempt(attempt, from, to),
             (None, _) | (_, None) => attempt,
         }
     }
@@ -326,9 +326,9 @@ impl ListenerState {
     }
 
     /// The table row of a hash.
-    pub(crate) fn table_position(&self, hash: u64, generation: u32) -> TablePlace {
+    pub(crate) fn table_position(&self, hash: u64, generation: u32) -> TablePosition {
         let row = self.pool.as_deref().map_or(0, |pool| pool.table.row(hash));
-        TablePlace {
+        TablePosition {
             row: u32::try_from(row).unwrap_or(u32::MAX),
             generation,
         }
@@ -409,12 +409,12 @@ impl ListenerState {
     }
 
     /// The health check target to probe after a failed attempt, if the endpoint is checked and at fault.
-    pub(crate) fn suspect(&self, attempt: Attempt, failure: ConnectFailure) -> Option<Watched> {
+    pub(crate) fn suspect(&self, attempt: Attempt, failure: ConnectFailure) -> Option<CheckTarget> {
         if !failure.is_of_endpoint() {
             return None;
         }
         match self.pool.as_deref()?.entries.get(usize::from(attempt.entry))? {
-            Entry::Endpoint { address, upstream, .. } => Some(Watched {
+            Entry::Endpoint { address, upstream, .. } => Some(CheckTarget {
                 endpoint: *address,
                 check: Arc::clone(upstream.check.as_ref()?),
             }),

@@ -26,7 +26,7 @@ use guideway_accounting::handover::KernelForwarding;
 use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
-use guideway_plan::health::Watched;
+use guideway_plan::health::CheckTarget;
 use guideway_plan::node::{BindResult, SocketKey};
 use guideway_plan::pin::{Holder, PinKey, Pins};
 use guideway_plan::plan::ListenerName;
@@ -98,7 +98,7 @@ pub(crate) struct Shared {
     /// Locally unhealthy endpoints, which get no new sessions while others are available.
     pub(crate) avoided: ArcSwap<UnhealthySet>,
     /// Endpoints that sessions could not connect to since they were last taken.
-    pub(crate) suspects: Mutex<FairSet<Watched>>,
+    pub(crate) suspects: Mutex<FairSet<CheckTarget>>,
     /// Passive health checks.
     pub(crate) ejections: Arc<Ejections>,
     pub(crate) affinity: Affinity,
@@ -235,7 +235,7 @@ impl Shared {
     }
 
     /// Requests an early health check after a failed connect.
-    pub(crate) fn suspect(&self, namespace: &str, suspect: Watched) {
+    pub(crate) fn suspect(&self, namespace: &str, suspect: CheckTarget) {
         let mut suspects = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
         if suspects.insert(namespace, suspect) && suspects.members.len() == 1 {
             drop(suspects);

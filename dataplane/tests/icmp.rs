@@ -45,7 +45,13 @@ fn one_way_flow_leaves_a_dead_endpoint_and_counts_the_loss() {
             relay.wait_for("datagrams_dropped_total", "reason=refused", 1);
             client.send_to(b"next", relay.address).expect("send");
             assert_eq!(receive(&live).0, b"next", "after {dead}");
-            let counts = relay.bed.plane.symptoms().into_values().next().expect("one route");
+            let counts = relay
+                .bed
+                .plane
+                .failure_counts()
+                .into_values()
+                .next()
+                .expect("one route");
             let last = counts.endpoints[Cause::DatagramsRefused.index()];
             assert_eq!((counts.one_way_refused, last), (1, Some(dead)));
         }
@@ -155,7 +161,7 @@ fn disabled_ipv6_is_diagnosed_as_unreachable_and_not_as_port_exhaustion() {
             assert!(!answers(&client(), udp));
             eventually("both failures to be counted", || {
                 let causes = [Cause::ConnectUnreachable, Cause::NoLocalPort];
-                let counts = bed.plane.symptoms().into_values();
+                let counts = bed.plane.failure_counts().into_values();
                 let seen: Vec<_> = counts
                     .map(|counts| causes.map(|cause| counts.seen[cause.index()]))
                     .collect();

@@ -103,7 +103,7 @@ fn each_source_address_adds_its_ports(config: Config, shares: &[plans::Share]) {
         mirror(client, at(8002));
     }
     assert!(!answers(last, at(8002)), "there is no port left");
-    assert_eq!(bed.plane.figures().flows, 2 * PORTS as u64);
+    assert_eq!(bed.plane.stats().flows, 2 * PORTS as u64);
     eventually("the close reason", || {
         let values = recorded().values("listener=port-8002,");
         let counted = |prefix: &str| {

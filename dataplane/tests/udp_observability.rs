@@ -302,7 +302,7 @@ fn rejected_datagrams_are_counted() {
             assert!(!answers(&client(), watched.udp_port.address()));
             let dropped = format!("datagrams_dropped_total{{L,reason={word}}}");
             watched.expect_metrics(shares.is_some(), None, &[(&dropped, 1.0)]);
-            assert_eq!(watched.bed.plane.figures().sessions, 0);
+            assert_eq!(watched.bed.plane.stats().sessions, 0);
         }
     }
 }
@@ -316,7 +316,7 @@ fn unreachable_endpoint_is_recorded() {
         let client = client();
         // A host with a route to that address opens a flow that gets no reply.
         assert!(!answers(&client, watched.udp_port.address()));
-        if watched.bed.plane.figures().flows == 0 {
+        if watched.bed.plane.stats().flows == 0 {
             watched.expect_metrics(
                 true,
                 Some(away),

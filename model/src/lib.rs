@@ -29,10 +29,16 @@ pub use crate::state::State;
 
 /// Health checks, votes and ejections.
 pub mod health {
+    #[doc(hidden)]
+    #[deprecated(note = "use `CheckTarget`")]
+    pub use guideway_plan::health::CheckTarget as Watched;
+    #[doc(hidden)]
+    #[deprecated(note = "use `LocalHealth`")]
+    pub use guideway_plan::health::LocalHealth as Opinion;
     pub use guideway_plan::health::{
-        AgentProbe, Check, CheckOptions, Data, DnsProbe, Ejection, EjectionCause, Exchange, Expectation, GrpcProbe,
-        HttpProbe, LastProbe, Met, Opinion, Passive, Pattern, Probe, SecretKey, SecretScope, Step, TlsProbe, Trust,
-        Watched,
+        AgentProbe, Check, CheckOptions, CheckTarget, Data, DnsProbe, Ejection, EjectionCause, Exchange, Expectation,
+        GrpcProbe, HttpProbe, LastProbe, LocalHealth, Met, Passive, Pattern, Probe, SecretKey, SecretScope, Step,
+        TlsProbe, Trust,
     };
     pub use guideway_state::state::{Verdict, Vote};
 }
@@ -56,8 +62,17 @@ pub mod mirror {
 /// Cluster members and their sockets.
 pub mod node {
     pub use guideway_plan::member::{NodeRecord, NodeView};
+    #[doc(hidden)]
+    #[deprecated(note = "use `DriverInfo`")]
+    pub use guideway_plan::node::DriverInfo as DriverFacts;
+    #[doc(hidden)]
+    #[deprecated(note = "use `NodeInfo`")]
+    pub use guideway_plan::node::NodeInfo as NodeFacts;
+    #[doc(hidden)]
+    #[deprecated(note = "use `NodeStats`")]
+    pub use guideway_plan::node::NodeStats as NodeFigures;
     pub use guideway_plan::node::{
-        BindAddress, BindFailure, BindResult, DriverFacts, Incarnation, NodeFacts, NodeFigures, NodeId, Protocol, Role,
+        BindAddress, BindFailure, BindResult, DriverInfo, Incarnation, NodeId, NodeInfo, NodeStats, Protocol, Role,
         SocketKey,
     };
 }
@@ -70,13 +85,16 @@ pub mod pin {
 /// What a data plane serves, and the compiler that derives it from the state.
 pub mod plan {
     pub use guideway_compiler::compile::Means;
+    #[doc(hidden)]
+    #[deprecated(note = "use `EndpointPhase`")]
+    pub use guideway_plan::plan::EndpointPhase as Standing;
     pub use guideway_plan::plan::{
         Affinity, AffinityGroup, AffinityKind, Algorithm, Amplification, BackendSettings, BackendTls, Balancing,
-        Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, ClusterGuard, DatagramBounds, Entry,
-        GuardSettings, HostPattern, Keepalive, KeyKind, LimitScope, Listener, ListenerName, ListenerService, NoChoice,
-        OpaqueListener, Phase, Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, Roots,
-        Route, SourceFilter, Specificity, Standby, Standing, TlsHandling, TlsListener, TlsPort, UdpSettings, Unmatched,
-        Upstream, Why,
+        Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, ClusterGuard, DatagramBounds, EndpointPhase,
+        Entry, GuardSettings, HostPattern, Keepalive, KeyKind, LimitScope, Listener, ListenerName, ListenerService,
+        NoChoice, OpaqueListener, Phase, Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal,
+        Replication, Roots, Route, SourceFilter, Specificity, Standby, TlsHandling, TlsListener, TlsPort, UdpSettings,
+        Unmatched, Upstream, Why,
     };
     pub use guideway_state::plan::{compile, compile_on, compile_opened, compile_with};
 }

@@ -15,8 +15,8 @@ use guideway_consensus::Consensus;
 use guideway_dataplane::{AcmeChallenges, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_forwarding::Forwarder;
 use guideway_model::ban::BanTable;
-use guideway_model::node::{DriverFacts, NodeFigures, NodeId};
-use guideway_model::plan::{Route, Standing};
+use guideway_model::node::{DriverInfo, NodeId, NodeStats};
+use guideway_model::plan::{EndpointPhase, Route};
 use guideway_model::resource::AcmeChallenge;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
@@ -145,12 +145,15 @@ impl DataPath {
         let mut endpoints = BTreeSet::new();
         let listeners = plan.iter().flat_map(|plan| &plan.listeners);
         for Route { pool, .. } in listeners.flat_map(|listener| listener.service.routes()) {
-            let standing = |endpoint: SocketAddr| pool.standing(pool.entry(endpoint)?);
+            let standing = |endpoint: SocketAddr| pool.endpoint_phase(pool.entry(endpoint)?);
             let own = orphaned.iter().filter(|(number, _)| *number == pool.number);
             let own = own.map(|(_, endpoint)| *endpoint);
-            endpoints.extend(
-                own.filter(|endpoint| matches!(standing(*endpoint), Some(Standing::Ready | Standing::Draining))),
-            );
+            endpoints.extend(own.filter(|endpoint| {
+                matches!(
+                    standing(*endpoint),
+                    Some(EndpointPhase::Ready | EndpointPhase::Draining)
+                )
+            }));
         }
         endpoints
     }
@@ -233,17 +236,17 @@ impl DataPath {
     }
 
     /// Fills in the session count, the host's problems, the plan generation and the I/O driver.
-    pub(crate) fn fill_stats(&self, stats: &mut NodeFigures) {
+    pub(crate) fn fill_stats(&self, stats: &mut NodeStats) {
         stats.sessions = self.forwarded_sessions();
         let problems = self.forwarding.forwarder.host_problems().into_iter();
         stats.host_problems = problems
             .map(|(problem, message)| (problem.reason().to_owned(), message))
             .collect();
         if let Some(data_plane) = self.data_plane().as_ref() {
-            let (traffic, running) = (data_plane.figures(), data_plane.driver());
+            let (traffic, running) = (data_plane.stats(), data_plane.driver());
             stats.sessions += traffic.sessions;
             stats.plan_generation = traffic.generation;
-            stats.driver = Some(DriverFacts {
+            stats.driver = Some(DriverInfo {
                 name: running.driver.name().to_owned(),
                 reason: running.reason.clone(),
             });

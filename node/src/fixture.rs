@@ -1,7 +1,7 @@
 //! Builds replicated states for unit tests by applying commands.
 
 use guideway_model::meta::{Uid, UnixMillis};
-use guideway_model::node::{Incarnation, NodeFacts, NodeId};
+use guideway_model::node::{Incarnation, NodeId, NodeInfo};
 use guideway_model::object::{FieldValidation, Object};
 use guideway_model::{Command, Kind, Outcome, Proposal, State};
 use serde_json::{Value, json};
@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 /// The default timestamp of commands.
 pub(crate) const NOW: UnixMillis = UnixMillis(1_000_000);
 
-pub(crate) fn facts(name: &str) -> NodeFacts {
-    NodeFacts {
+pub(crate) fn facts(name: &str) -> NodeInfo {
+    NodeInfo {
         name: name.to_owned(),
         peer_address: "192.0.2.1:7000".to_owned(),
         api_url: String::new(),
@@ -22,7 +22,7 @@ pub(crate) fn facts(name: &str) -> NodeFacts {
 }
 
 /// The state of a new cluster with this node as its only member.
-pub(crate) fn founded_by(node: NodeFacts) -> State {
+pub(crate) fn founded_by(node: NodeInfo) -> State {
     let mut state = State::default();
     let init = Command::InitCluster {
         cluster: Uid("cluster".to_owned()),

@@ -27,9 +27,15 @@ pub mod client {
 
 /// The TOML configuration file, parsed once into validated types.
 pub mod config {
+    #[doc(hidden)]
+    #[deprecated(note = "use `FieldError`")]
+    pub use guideway_config::FieldError as Fault;
+    #[doc(hidden)]
+    #[deprecated(note = "use `FieldErrors`")]
+    pub use guideway_config::FieldErrors as Faults;
     pub use guideway_config::{
         AccessLog, AccessLogTarget, Acme, Audit, AuditTarget, BackupSchedule, BgpDaemon, Config, Data, Dns, Effective,
-        Failover, Fault, Faults, Hooks, LoadError, Log, LogFormat, Raft, Store, Syslog, SyslogCollector,
+        Failover, FieldError, FieldErrors, Hooks, LoadError, Log, LogFormat, Raft, Store, Syslog, SyslogCollector,
         SyslogTransport, explain,
     };
 }

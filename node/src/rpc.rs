@@ -1,6 +1,6 @@
 //! Peer RPCs for unreplicated data: sessions, traffic statistics, probes and user Events.
 //!
-//! Requests and responses are JSON over [`Consensus::ask`](guideway_consensus::Consensus::ask). A few of the users' are
+//! Requests and responses are JSON over [`Consensus::call_peer`](guideway_consensus::Consensus::call_peer). A few of the users' are
 //! handled at a time; the rest queue until their callers time out. A fan-out returns the responses that arrive
 //! in time, and lists the missing nodes.
 
@@ -21,16 +21,16 @@ use bytes::Bytes;
 use guideway_api::ports::{AuditPage, AuditQuery, DiagnosticFiles, RolloutQuery, RouteObservation, TraceResponse};
 use guideway_consensus::Consensus;
 use guideway_duties::rebalance::{Closes, NodeCount};
-use guideway_model::health::{Met, Watched};
+use guideway_model::health::{CheckTarget, Met};
 use guideway_model::impact::EffectCounts;
 use guideway_model::meta::Uid;
 use guideway_model::resource::AcmeChallenge;
 use guideway_model::session::{
-    LocalSessionId, Look, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
+    LocalSessionId, Sampling, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
 };
 use guideway_model::trace::TraceQuery;
 use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
-use guideway_model::user_event::Deed;
+use guideway_model::user_event::UserEvent;
 use guideway_model::{Command, Incarnation, NodeId, ObjectKey};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ pub(crate) enum RpcRequest {
         incarnation: Incarnation,
         id: LocalSessionId,
         /// Whether to measure throughput too.
-        look: Look,
+        look: Sampling,
     },
     /// Closes sessions with the reason `killed`.
     Close {
@@ -83,7 +83,7 @@ pub(crate) enum RpcRequest {
     /// Its part of a support bundle.
     Diagnostics,
     /// The last probe result and the ejections of an endpoint.
-    Met(Watched),
+    Met(CheckTarget),
     /// Starts or renews a packet trace, and reads its events.
     Trace(TraceQuery),
     /// Its traffic statistics.
@@ -123,7 +123,7 @@ pub(crate) enum RpcResponse {
     /// How many connections were closed.
     RebalanceClosed(u64),
     /// The user actions that the node's API has recorded.
-    Deeds(Vec<Deed>),
+    Deeds(Vec<UserEvent>),
     /// Lines of its audit log; `None` if it keeps none.
     AuditLines(Option<AuditPage>),
     Diagnostics(DiagnosticFiles),
@@ -146,7 +146,7 @@ pub(crate) enum RpcResponse {
 /// `None` if the peer does not respond. One that is starting, or of an older version, offers no address.
 pub(crate) async fn address_faults(consensus: &Consensus, peer: NodeId, timeout: Duration) -> Option<AddressFaults> {
     let response = consensus
-        .ask(peer, encode(&RpcRequest::AddressFaults), timeout)
+        .call_peer(peer, encode(&RpcRequest::AddressFaults), timeout)
         .await
         .ok()?;
     match serde_json::from_slice(&response) {

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::{Map, Value};
 
 use super::file::numbered;
-use crate::ports::{AuditLine, AuditPage, AuditPlace, AuditQuery, AuditTest};
+use crate::ports::{AuditLine, AuditPage, AuditPosition, AuditQuery, AuditTest};
 
 /// Maximum bytes scanned per query. The response then has a cursor to continue from.
 const MAX_SCAN_BYTES: u64 = 4 << 20;
@@ -39,7 +39,7 @@ pub(super) fn newest(path: &Path, kept: u32, query: &AuditQuery) -> io::Result<A
         before = None;
         let mut lines = ReverseLines::new(file, end);
         while let Some((offset, line)) = lines.next()? {
-            let position = AuditPlace { file: id, offset };
+            let position = AuditPosition { file: id, offset };
             if let Ok(fields) = serde_json::from_slice::<Map<String, Value>>(&line) {
                 let line = AuditLine {
                     place: position,

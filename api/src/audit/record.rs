@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::http::StatusCode;
-use guideway_model::admin_request::Errand;
+use guideway_model::admin_request::AdminRequest;
 
 use super::entry::{AuditEntry, EntryOutcome, EntryType};
 use super::rate_limit::{CallerKey, MAX_LINES, MAX_LINES_PER_CALLER};
@@ -83,7 +83,7 @@ impl Record {
     }
 
     /// The entry for an admin RPC on the peer port.
-    pub(super) fn of_admin_request(request: &Errand) -> Record {
+    pub(super) fn of_admin_request(request: &AdminRequest) -> Record {
         let mut record = Record::default();
         record.entry.event = Some(EntryType::Membership);
         record.entry.user = text(format!("system:node:{}", request.by));

@@ -31,7 +31,7 @@ pub struct AuditQuery {
     /// Maximum number of lines.
     pub limit: usize,
     /// Returns only lines before this position. `None` starts at the newest line.
-    pub before: Option<AuditPlace>,
+    pub before: Option<AuditPosition>,
 }
 
 /// An equality or inequality filter on one field.
@@ -47,7 +47,7 @@ pub struct AuditTest {
 
 /// A line's position, which is stable across rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditPlace {
+pub struct AuditPosition {
     /// The file's inode number.
     pub file: u64,
     /// The byte offset in the file.
@@ -60,7 +60,7 @@ pub struct AuditPage {
     /// Matching lines, newest first.
     pub lines: Vec<AuditLine>,
     /// The cursor for the next page; `None` on the last page.
-    pub next: Option<AuditPlace>,
+    pub next: Option<AuditPosition>,
     /// The earliest `time` of all scanned lines, matching or not.
     pub reached: String,
 }
@@ -69,7 +69,7 @@ pub struct AuditPage {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AuditLine {
     /// The line's position.
-    pub place: AuditPlace,
+    pub place: AuditPosition,
     /// The parsed JSON fields.
     pub fields: Map<String, Value>,
 }

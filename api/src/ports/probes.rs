@@ -2,12 +2,12 @@
 
 use futures_util::future::BoxFuture;
 use guideway_model::NodeId;
-use guideway_model::health::{Met, Watched};
+use guideway_model::health::{CheckTarget, Met};
 
 /// Queries the nodes' health check results. Implementations time out each node after a few seconds.
 pub trait Probes: Send + Sync + 'static {
     /// Every live node's last probe and passive check results for an endpoint.
-    fn met(&self, watched: Watched) -> BoxFuture<'_, FoundProbes>;
+    fn met(&self, watched: CheckTarget) -> BoxFuture<'_, FoundProbes>;
 }
 
 /// The nodes' health check results.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use guideway_model::impact::EffectCounts;
 use guideway_model::session::{
-    Look, Marks, SessionDetail, SessionEvents, SessionFilter, SessionId, SessionPage, SessionQuery,
+    Sampling, SessionDetail, SessionEvents, SessionFilter, SessionId, SessionPage, SessionQuery, WatchCursors,
 };
 use guideway_model::{Command, NodeId, Plan};
 
@@ -16,10 +16,10 @@ pub trait Sessions: Send + Sync + 'static {
 
     /// Sessions opened and closed after these cursors, on the nodes that the filter selects. Does not wait for new
     /// events.
-    fn session_events(&self, filter: SessionFilter, after: Marks) -> BoxFuture<'_, FoundEvents>;
+    fn session_events(&self, filter: SessionFilter, after: WatchCursors) -> BoxFuture<'_, FoundEvents>;
 
     /// One session; `None` if it has ended.
-    fn session(&self, id: SessionId, look: Look) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>>;
+    fn session(&self, id: SessionId, look: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>>;
 
     /// Closes sessions with the reason `killed`. When it is done, they are no longer listed.
     fn close_sessions(&self, ids: Vec<SessionId>) -> BoxFuture<'_, ClosedSessions>;

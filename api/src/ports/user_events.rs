@@ -2,22 +2,22 @@
 
 use futures_util::future::BoxFuture;
 use guideway_model::NodeId;
-use guideway_model::user_event::{About, Act, Deed};
+use guideway_model::user_event::{About, Act, UserEvent};
 
 /// Records and queries user-action Events. Implementations time out each node after a few seconds.
-pub trait Deeds: Send + Sync + 'static {
+pub trait UserEvents: Send + Sync + 'static {
     /// Records an action that a user just performed through this node.
     fn note(&self, about: About, act: Act, by: &str);
 
     /// The user-action Events of every live node.
-    fn deeds(&self) -> BoxFuture<'_, FoundDeeds>;
+    fn deeds(&self) -> BoxFuture<'_, FoundUserEvents>;
 }
 
 /// The nodes' user-action Events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FoundDeeds {
+pub struct FoundUserEvents {
     /// The Events of all nodes, oldest first within each node.
-    pub deeds: Vec<Deed>,
+    pub deeds: Vec<UserEvent>,
     /// Nodes that did not respond, whose Events are missing.
     pub silent: Vec<NodeId>,
 }

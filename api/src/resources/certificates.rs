@@ -3,7 +3,7 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::certificate::certificate_facts;
+use guideway_model::certificate::certificate_info;
 use guideway_model::kind::Kind;
 use guideway_model::object::{Object, ObjectKey};
 use guideway_model::resource::Secret;
@@ -101,7 +101,7 @@ fn encode(target: &Target, secret: &Secret) -> Value {
         creation_timestamp: source.creation_timestamp.as_ref().map(ToString::to_string),
         ..Metadata::namespaced(&source.namespace, source.name.clone(), uid)
     };
-    let status = match certificate_facts(secret) {
+    let status = match certificate_info(secret) {
         Ok(facts) => CertificateStatus {
             dns_names: facts.dns_names,
             not_after: facts.not_after,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::State;
-use guideway_model::health::{Probe, Verdict, Watched};
+use guideway_model::health::{CheckTarget, Probe, Verdict};
 use guideway_model::meta::{Timestamp, Uid, UnixMillis};
 use guideway_model::node::NodeRecord;
 use guideway_model::object::ObjectKey;
@@ -43,7 +43,7 @@ const TOKEN_PREFIX: &str = "eph.";
 struct Row<'a> {
     name: String,
     route: &'a ObjectKey,
-    watched: Watched,
+    watched: CheckTarget,
 }
 
 /// Handles `GET` on one object.
@@ -142,7 +142,7 @@ fn rows<'a>(state: &'a State, namespace: Option<&'a str>) -> impl Iterator<Item 
     let routes = routes.filter(move |(route, _)| namespace.is_none_or(|wanted| wanted == route.namespace));
     routes.flat_map(|(route, watched)| {
         let mut last: Option<(SocketAddr, u32)> = None;
-        let watched: Vec<Watched> = watched.iter().cloned().collect();
+        let watched: Vec<CheckTarget> = watched.iter().cloned().collect();
         watched.into_iter().map(move |watched| {
             // An endpoint with several checks has adjacent rows, which are numbered.
             let nth = match last {
@@ -198,7 +198,7 @@ impl Row<'_> {
             route_kind: self.route.kind.info().name,
             endpoint: self.watched.endpoint,
             check: HealthCheck {
-                kind: check.probe.word(),
+                kind: check.probe.as_str(),
                 target: match check.probe {
                     Probe::Agent => self.watched.agent_target(),
                     _ => active.then(|| self.watched.target()),

@@ -11,7 +11,7 @@ use axum::http::{Response, StatusCode};
 use guideway_model::diagnosis::{advice, explain};
 use guideway_model::meta::{Timestamp, UnixMillis};
 use guideway_model::state::{DEFAULT_NAMESPACE, Event, Happening, Sighting};
-use guideway_model::user_event::{About, Act, Deed, Deeds};
+use guideway_model::user_event::{About, Act, UserEvent, UserEvents};
 use guideway_model::{NodeId, Object, State};
 use serde_json::Value;
 
@@ -53,7 +53,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
 
 /// Lists the selected objects. There are few, so `limit` is ignored.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
-    let selection = Selection::read(parameters, FIELDS, State::EVENTS_KEPT + Deeds::KEPT)?;
+    let selection = Selection::read(parameters, FIELDS, State::EVENTS_KEPT + UserEvents::KEPT)?;
     let state = server.state(selection.freshness).await?;
     let selected = |object: &Value| selection.matches(|field| values(object, field));
     let (all, unresponsive) = objects(server, &state, target).await;
@@ -214,7 +214,7 @@ fn about_node(node: NodeId, name: &str) -> About {
     }
 }
 
-fn encode_user_action(action: &Deed) -> Value {
+fn encode_user_action(action: &UserEvent) -> Value {
     let by = &action.by;
     let (kind, reason, message) = match &action.act {
         Act::ClosedSessions(1) => (EventType::Normal, "SessionsClosed", format!("{by} closed 1 session")),

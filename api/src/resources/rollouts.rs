@@ -37,7 +37,7 @@ const MAX_MESSAGES: usize = 16;
 /// The review of the change at `index`. Without the states before and after it, every problem counts.
 pub(super) fn spec(index: u64, keys: &BTreeSet<ObjectKey>, states: Option<(&State, &State)>) -> RolloutSpec {
     let object = |key: &ObjectKey| {
-        let endpoints = |state: &State| (serving::connect_targets(state, key), state.watched_by(key));
+        let endpoints = |state: &State| (serving::connect_targets(state, key), state.check_targets_of(key));
         let mut known_problems = Vec::new();
         if let Some((before, _)) = states {
             let problems = serving::object_problems(before, key).into_iter();

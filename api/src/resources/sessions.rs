@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::session::{Look, SessionDetail, SessionId};
+use guideway_model::session::{Sampling, SessionDetail, SessionId};
 use guideway_model::{NodeId, State};
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ const MAX_CLOSED_PER_REQUEST: usize = 1_000_000;
 /// Handles `GET` on one session.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
-    let (id, found) = find(server, &state, target, Look::Measure).await?;
+    let (id, found) = find(server, &state, target, Sampling::Measure).await?;
     let plan = server.cluster.plan();
     let object = encode::detail((&state, plan.as_deref()), target, id, &found);
     Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
@@ -76,7 +76,7 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
 /// Handles `DELETE` on one session: closes it.
 pub(crate) async fn delete(server: &Server, target: &Target, options: DeleteOptions) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
-    let (id, found) = find(server, &state, target, Look::Glance).await?;
+    let (id, found) = find(server, &state, target, Sampling::Glance).await?;
     options.check_computed(target, &encode::uid(id))?;
     if options.dry_run {
         target.caller.set_audited();
@@ -184,7 +184,7 @@ async fn find(
     server: &Server,
     state: &State,
     target: &Target,
-    depth: Look,
+    depth: Sampling,
 ) -> Result<(SessionId, SessionDetail), Status> {
     let not_found = || Status::not_found(&target.resource, target.name());
     let id = encode::parse_name(target.name()).ok_or_else(not_found)?;

@@ -10,18 +10,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
-    AuditLogs, AuditQuery, BackupPieces, ClosedSessions, Cluster, Committed, Deeds, FoundAuditLines, FoundClosed,
-    FoundDeeds, FoundEvents, FoundProbes, FoundRollout, FoundSessions, NodeSilent, Probes, ProposeFailure, ReadFailure,
-    ReadinessCheck, RolloutQuery, SessionImpact, Sessions, TriedChange,
+    AuditLogs, AuditQuery, BackupPieces, ClosedSessions, Cluster, Committed, FoundAuditLines, FoundClosed, FoundEvents,
+    FoundProbes, FoundRollout, FoundSessions, FoundUserEvents, NodeSilent, Probes, ProposeFailure, ReadFailure,
+    ReadinessCheck, RolloutQuery, SessionImpact, Sessions, TriedChange, UserEvents,
 };
 use guideway_api::{AuditLog, Limits, Options, Transport, router, serve};
 use guideway_identity::{ApiToken, CookieKey, SealingKeys};
-use guideway_model::health::{LastProbe, Met, Watched};
+use guideway_model::health::{CheckTarget, LastProbe, Met};
 use guideway_model::meta::{Uid, UnixMillis};
-use guideway_model::node::{NodeFacts, NodeFigures, NodeView, Role};
+use guideway_model::node::{NodeInfo, NodeStats, NodeView, Role};
 use guideway_model::object::FieldValidation;
-use guideway_model::sealing::{Sealer, SealerFault};
-use guideway_model::session::{Look, Marks, SessionDetail, SessionFilter, SessionId, SessionQuery};
+use guideway_model::sealing::{Sealer, SealerError};
+use guideway_model::session::{Sampling, SessionDetail, SessionFilter, SessionId, SessionQuery, WatchCursors};
 use guideway_model::state::Applied;
 use guideway_model::traffic::ClosedQuery;
 use guideway_model::user_event::{self as kept, About, Act};
@@ -50,7 +50,7 @@ pub(crate) struct MemoryCluster {
     /// The simulated active sessions.
     pub(crate) live: LiveSessions,
     /// User-action Events.
-    deeds: Mutex<kept::Deeds>,
+    deeds: Mutex<kept::UserEvents>,
     /// The audit logs of nodes.
     pub(crate) audits: Mutex<Vec<(NodeId, AuditLog)>>,
     /// Nodes that do not respond to event, probe and audit queries.
@@ -61,14 +61,14 @@ pub(crate) struct MemoryCluster {
 pub(crate) struct Sealing(pub(crate) SealingKeys);
 
 impl Sealer for Sealing {
-    fn seal(&self, plain: &[u8], context: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn seal(&self, plain: &[u8], context: &[u8]) -> Result<Vec<u8>, SealerError> {
         let sealed = self.0.seal(plain, context);
-        sealed.map_err(|error| SealerFault(error.to_string()))
+        sealed.map_err(|error| SealerError(error.to_string()))
     }
 
-    fn open(&self, envelope: &[u8], context: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn open(&self, envelope: &[u8], context: &[u8]) -> Result<Vec<u8>, SealerError> {
         let opened = self.0.open(envelope, context);
-        opened.map_err(|error| SealerFault(error.to_string()))
+        opened.map_err(|error| SealerError(error.to_string()))
     }
 }
 
@@ -85,7 +85,7 @@ impl MemoryCluster {
             }]),
             sealing: Sealing(SealingKeys::generate().expect("random bytes")),
             live: LiveSessions::default(),
-            deeds: Mutex::new(kept::Deeds::new("a")),
+            deeds: Mutex::new(kept::UserEvents::new("a")),
             audits: Mutex::default(),
             silent: Mutex::default(),
         };
@@ -168,8 +168,8 @@ fn now() -> UnixMillis {
     UnixMillis(u64::try_from(now).expect("before the year 500 million"))
 }
 
-fn facts(name: &str) -> NodeFacts {
-    NodeFacts {
+fn facts(name: &str) -> NodeInfo {
+    NodeInfo {
         name: name.to_owned(),
         peer_address: "127.0.0.1:7000".to_owned(),
         api_url: "http://127.0.0.1:7001".to_owned(),
@@ -221,7 +221,7 @@ impl Cluster for MemoryCluster {
                 id,
                 record: Clone::clone(record),
                 role: Role::Leader,
-                figures: Some(NodeFigures {
+                figures: Some(NodeStats {
                     term: 1,
                     applied_index: applied.index,
                     sessions: 3,
@@ -253,7 +253,7 @@ impl Cluster for MemoryCluster {
 }
 
 impl Probes for MemoryCluster {
-    fn met(&self, watched: Watched) -> BoxFuture<'_, FoundProbes> {
+    fn met(&self, watched: CheckTarget) -> BoxFuture<'_, FoundProbes> {
         let state = self.state();
         let is_down = state.is_down(&watched);
         let last = LastProbe {
@@ -288,16 +288,16 @@ impl AuditLogs for MemoryCluster {
     }
 }
 
-impl Deeds for MemoryCluster {
+impl UserEvents for MemoryCluster {
     fn note(&self, about: About, act: Act, by: &str) {
         let mut deeds = self.deeds.lock().expect("lock");
         deeds.note(about, act, by, now());
     }
 
-    fn deeds(&self) -> BoxFuture<'_, FoundDeeds> {
+    fn deeds(&self) -> BoxFuture<'_, FoundUserEvents> {
         let deeds = self.deeds.lock().expect("lock").kept().cloned().collect();
         let silent = self.silent.lock().expect("lock").clone();
-        async move { FoundDeeds { deeds, silent } }.boxed()
+        async move { FoundUserEvents { deeds, silent } }.boxed()
     }
 }
 
@@ -306,11 +306,11 @@ impl Sessions for MemoryCluster {
         async move { self.live.page(&query) }.boxed()
     }
 
-    fn session_events(&self, filter: SessionFilter, after: Marks) -> BoxFuture<'_, FoundEvents> {
+    fn session_events(&self, filter: SessionFilter, after: WatchCursors) -> BoxFuture<'_, FoundEvents> {
         async move { self.live.events(&filter, &after) }.boxed()
     }
 
-    fn session(&self, id: SessionId, look: Look) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
+    fn session(&self, id: SessionId, look: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
         async move { self.live.session(id, look) }.boxed()
     }
 

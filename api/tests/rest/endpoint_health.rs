@@ -1,6 +1,6 @@
 //! `EndpointHealth` objects and health Events.
 
-use guideway_model::health::{Opinion, Watched};
+use guideway_model::health::{CheckTarget, LocalHealth};
 use guideway_model::{Command, Incarnation, NodeId, Outcome};
 use serde_json::{Value, json};
 
@@ -27,12 +27,12 @@ async fn checked() -> (Server, Client) {
 /// Casts the node's health vote for the first endpoint.
 fn vote(server: &Server, up: bool) {
     let state = server.cluster.state();
-    let watched: Watched = state.watched().next().expect("an endpoint").clone();
+    let watched: CheckTarget = state.check_targets().next().expect("an endpoint").clone();
     let reason = if up { "" } else { "status 503" }.to_owned();
     let command = Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(0xabc),
-        changes: vec![(watched, Some(Opinion::new(up, reason)))],
+        changes: vec![(watched, Some(LocalHealth::new(up, reason)))],
     };
     assert_eq!(server.cluster.apply(command).outcome, Outcome::Done);
 }

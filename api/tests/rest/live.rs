@@ -10,8 +10,8 @@ use guideway_model::impact::EffectCounts;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{ListenerName, Why};
 use guideway_model::session::{
-    LocalSessionId, Look, Mark, Marks, Rates, SessionDetail, SessionEvent, SessionEvents, SessionFilter, SessionId,
-    SessionPage, SessionQuery, SessionRow, SessionState, TablePlace, TcpFacts,
+    LocalSessionId, Rates, Sampling, SessionDetail, SessionEvent, SessionEvents, SessionFilter, SessionId, SessionPage,
+    SessionQuery, SessionRow, SessionState, TablePosition, TcpStats, WatchCursor, WatchCursors,
 };
 use guideway_model::{Incarnation, NodeId};
 
@@ -90,7 +90,7 @@ impl LiveSessions {
     }
 
     /// Simulates the nodes' event responses. All nodes share one sequence.
-    pub(crate) fn events(&self, filter: &SessionFilter, after: &Marks) -> FoundEvents {
+    pub(crate) fn events(&self, filter: &SessionFilter, after: &WatchCursors) -> FoundEvents {
         let mut found = FoundEvents::default();
         let (kept_from, next) = (*self.kept_from.lock().expect("lock"), self.end_of_events());
         for node in self.nodes() {
@@ -154,7 +154,7 @@ impl LiveSessions {
         {
             let incarnation = Incarnation(0xabc);
             let next = self.end_of_events();
-            page.marks.set(node, Mark { incarnation, next });
+            page.marks.set(node, WatchCursor { incarnation, next });
         }
         FoundSessions {
             page,
@@ -162,16 +162,16 @@ impl LiveSessions {
         }
     }
 
-    pub(crate) fn session(&self, id: SessionId, look: Look) -> Result<Option<SessionDetail>, NodeSilent> {
+    pub(crate) fn session(&self, id: SessionId, look: Sampling) -> Result<Option<SessionDetail>, NodeSilent> {
         if self.is_silent(id.node) {
             return Err(NodeSilent { node: id.node });
         }
         let rows = self.rows.lock().expect("lock");
         let found = rows.iter().find(|(other, _)| *other == id);
-        let facts = TcpFacts {
+        let facts = TcpStats {
             rtt_us: 250,
             congestion_window: 10,
-            ..TcpFacts::default()
+            ..TcpStats::default()
         };
         // Like a real node, report TCP segments only for a get.
         let packets = |row: &SessionRow| match row.packets {
@@ -186,9 +186,9 @@ impl LiveSessions {
             local: Some(address("127.0.0.1:5432")),
             source: Some(address("127.0.0.1:40000")),
             tcp: [Some(facts), None],
-            place: Some(TablePlace { row: 77, generation: 3 }),
+            place: Some(TablePosition { row: 77, generation: 3 }),
             certificate: None,
-            rates: (look == Look::Measure).then_some(Rates {
+            rates: (look == Sampling::Measure).then_some(Rates {
                 bytes: [1000, 20],
                 packets: [6, 5],
                 over: Duration::from_millis(200),

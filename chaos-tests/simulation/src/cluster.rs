@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use guideway_duties::leader::Term;
 use guideway_duties::pins::Answer;
-use guideway_model::node::NodeFacts;
+use guideway_model::node::NodeInfo;
 use guideway_model::pin::Holder;
 use guideway_model::state::Applied;
 use guideway_model::{Command, Incarnation, NodeId, Plan, Proposal};
@@ -44,7 +44,7 @@ pub struct Summary {
 
 /// A cluster member, across restarts.
 pub(crate) struct Member {
-    pub(crate) facts: NodeFacts,
+    pub(crate) facts: NodeInfo,
     pub(crate) id: NodeId,
     starts: u64,
     /// The state that the last incarnation persisted.

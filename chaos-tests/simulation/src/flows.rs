@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_dataplane::core::desired_pins::{Move, Needs, is_proven};
-use guideway_dataplane::core::flow::{Choice, Event, Expiry, Flow, State, Step, Terms};
+use guideway_dataplane::core::flow::{Choice, Event, Expiry, Flow, FlowSettings, State, Step};
 use guideway_dataplane::core::selection::{self, Attempt, ConnectFailure, Sources, TryLimits};
 use guideway_dataplane::core::stale::{self, FlowEntry, QUIET};
 use guideway_dataplane::core::time::Micros;
 use guideway_model::Plan;
 use guideway_model::pin::{Holder, PinKey, Pins};
-use guideway_model::plan::{KeyKind, Pool, Standing, UdpSettings, Why};
+use guideway_model::plan::{EndpointPhase, KeyKind, Pool, UdpSettings, Why};
 
 use crate::manifests::{self, LISTENER};
 
@@ -142,11 +142,11 @@ impl Flows {
     /// Closes a flow whose endpoint is past its drain's deadline, if the pace allows; returns its client.
     pub(crate) fn close_drained(&mut self, now: Micros) -> Option<usize> {
         let pool = self.pool.as_deref().filter(|_| now >= self.next_closing)?;
-        let standing = |record: &Record| pool.standing(pool.entry(record.endpoint)?);
+        let standing = |record: &Record| pool.endpoint_phase(pool.entry(record.endpoint)?);
         let mut closing = self
             .records
             .iter()
-            .filter(|(_, record)| standing(record) == Some(Standing::Closing));
+            .filter(|(_, record)| standing(record) == Some(EndpointPhase::Closing));
         let (&client, _) = if self.holder.node.0.is_multiple_of(2) {
             closing.next()
         } else {
@@ -250,7 +250,7 @@ impl Flows {
 
     fn open(&mut self, client: usize, attempt: Attempt, now: Micros) -> Option<()> {
         let pool = self.pool.clone()?;
-        let settings = Terms::new(&UdpSettings::default(), IDLE);
+        let settings = FlowSettings::new(&UdpSettings::default(), IDLE);
         let mut flow = Flow::open(settings, now);
         flow.on(Event::Datagrams(1), now);
         let record = Record {

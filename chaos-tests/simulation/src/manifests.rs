@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_model::command::Part;
 use guideway_model::meta::Uid;
-use guideway_model::node::{BindAddress, NodeFacts, Protocol, SocketKey};
+use guideway_model::node::{BindAddress, NodeInfo, Protocol, SocketKey};
 use guideway_model::{Command, Kind, Object, ObjectKey, State};
 use serde_json::{Value, json};
 
@@ -36,8 +36,8 @@ fn last_octet(number: usize) -> u8 {
 }
 
 /// The metadata of the member with this index.
-pub(crate) fn facts(number: usize) -> NodeFacts {
-    NodeFacts {
+pub(crate) fn facts(number: usize) -> NodeInfo {
+    NodeInfo {
         name: format!("n{number}"),
         peer_address: format!("192.0.2.{number}:7000"),
         api_url: String::new(),

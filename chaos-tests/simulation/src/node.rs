@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use guideway_dataplane::core::time::Micros;
 use guideway_duties::pins::{Answer, Reconciler, View};
-use guideway_health::core::machine::{Machine, Standing};
+use guideway_health::core::machine::{LocalStatus, Machine};
 use guideway_maglev::TableSize;
-use guideway_model::health::{Opinion, Watched};
-use guideway_model::node::NodeFacts;
+use guideway_model::health::{CheckTarget, LocalHealth};
+use guideway_model::node::NodeInfo;
 use guideway_model::pin::{Holder, Pins};
 use guideway_model::plan::compile_with;
 use guideway_model::state::Applied;
@@ -62,7 +62,7 @@ pub(crate) struct Process {
     planned: Option<u64>,
     pins: Pins,
     core: Reconciler,
-    health_states: BTreeMap<Watched, Machine>,
+    health_states: BTreeMap<CheckTarget, Machine>,
     probed: u64,
     last_report: u64,
 }
@@ -116,7 +116,7 @@ impl Process {
         let mut down = self
             .health_states
             .iter()
-            .filter(|(_, machine)| machine.standing() == Standing::Down);
+            .filter(|(_, machine)| machine.status() == LocalStatus::Down);
         down.any(|(watched, _)| watched.endpoint == endpoint)
     }
 
@@ -133,7 +133,7 @@ impl Process {
     pub(crate) fn tick(
         &mut self,
         now: SimTime,
-        facts: &NodeFacts,
+        facts: &NodeInfo,
         silent: &BTreeSet<SocketAddr>,
         hooks: &dyn Hooks,
     ) -> Proposals {
@@ -162,7 +162,7 @@ impl Process {
         let down = self
             .health_states
             .iter()
-            .filter(|(_, machine)| machine.standing() == Standing::Down);
+            .filter(|(_, machine)| machine.status() == LocalStatus::Down);
         let down = down.map(|(watched, _)| watched.endpoint).collect();
         self.flows.receive(client, &EndpointView { silent, down }, now.micros())
     }
@@ -179,7 +179,7 @@ impl Process {
 
     /// Whether it has work that needs more ticks, as opposed to a timer.
     pub(crate) fn is_busy(&self) -> bool {
-        let [needed, held] = [self.core.figures().0, self.core.figures().1];
+        let [needed, held] = [self.core.stats().0, self.core.stats().1];
         self.flows.scanned_generation().is_none()
             || needed != held
             || self.applied.state.prepared_generation().is_some()
@@ -212,14 +212,14 @@ impl Process {
         }
         self.probed = now.millis;
         let before = std::mem::take(&mut self.health_states);
-        for watched in self.applied.state.watched() {
+        for watched in self.applied.state.check_targets() {
             let mut machine = before.get(watched).copied().unwrap_or_default();
             machine.on(!silent.contains(&watched.endpoint), &watched.check);
             self.health_states.insert(watched.clone(), machine);
         }
     }
 
-    fn reports(&mut self, now: SimTime, facts: &NodeFacts) -> Vec<Command> {
+    fn reports(&mut self, now: SimTime, facts: &NodeInfo) -> Vec<Command> {
         if now.millis < self.last_report + REPORT_RETRY_MS {
             return Vec::new();
         }
@@ -250,19 +250,20 @@ impl Process {
         reports
     }
 
-    fn health_changes(&self) -> Vec<(Watched, Option<Opinion>)> {
+    fn health_changes(&self) -> Vec<(CheckTarget, Option<LocalHealth>)> {
         let health_states = &self.health_states;
-        let standing = |watched: &Watched| health_states.get(watched).map(|machine| machine.standing());
+        let standing = |watched: &CheckTarget| health_states.get(watched).map(|machine| machine.status());
         let down = health_states
             .iter()
-            .filter(|(_, machine)| machine.standing() == Standing::Down);
-        let opinion = Opinion {
+            .filter(|(_, machine)| machine.status() == LocalStatus::Down);
+        let opinion = LocalHealth {
             up: false,
             reason: "it does not answer".to_owned(),
             weight_percent: None,
         };
-        let down: BTreeMap<Watched, Opinion> = down.map(|(watched, _)| (watched.clone(), opinion.clone())).collect();
-        let is_up = |watched: &Watched| standing(watched) == Some(Standing::Up);
+        let down: BTreeMap<CheckTarget, LocalHealth> =
+            down.map(|(watched, _)| (watched.clone(), opinion.clone())).collect();
+        let is_up = |watched: &CheckTarget| standing(watched) == Some(LocalStatus::Up);
         self.applied
             .state
             .health_report(self.holder.node, self.holder.incarnation, &down, is_up)

@@ -21,7 +21,7 @@ use std::time::Instant;
 use guideway_duties::leader::{Term, expiry};
 use guideway_duties::pins::Answer;
 use guideway_model::meta::UnixMillis;
-use guideway_model::node::{BindAddress, NodeFacts, Protocol, SocketKey};
+use guideway_model::node::{BindAddress, NodeInfo, Protocol, SocketKey};
 use guideway_model::pin::Holder;
 use guideway_model::state::Applied;
 use guideway_model::{Command, Incarnation, NodeId, Outcome, Proposal};
@@ -74,7 +74,7 @@ pub struct AffinityStats {
 }
 
 struct Member {
-    facts: NodeFacts,
+    facts: NodeInfo,
     id: NodeId,
     starts: u64,
     process: Option<Process>,

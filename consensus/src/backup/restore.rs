@@ -7,7 +7,7 @@ use guideway_model::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
 use guideway_model::command::{Command, Proposal};
 use guideway_model::digest::Digest;
 use guideway_model::meta::UnixMillis;
-use guideway_model::node::NodeFacts;
+use guideway_model::node::NodeInfo;
 use guideway_model::state::State;
 use guideway_model::{NodeId, Outcome, Refusal};
 use openraft::impls::BasicNode;
@@ -31,7 +31,7 @@ pub struct Restoring {
     /// The same parameters as for a new cluster.
     pub founding: Founding,
     /// The node's metadata.
-    pub facts: NodeFacts,
+    pub facts: NodeInfo,
     /// A saved copy of a member's `identity` directory, with the cluster CA and the encryption keys.
     pub identity: Option<PathBuf>,
 }
@@ -165,7 +165,7 @@ fn end_rotation(keys: Keyring, state: &State) -> (Keyring, Option<ClusterKeys>) 
 /// The state with the new node as its only member.
 fn replace_members(
     mut state: State,
-    facts: &NodeFacts,
+    facts: &NodeInfo,
     key: Digest,
     (keyring, record): (&Keyring, Option<ClusterKeys>),
 ) -> Result<(State, NodeId), RestoreError> {

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use guideway_model::admin_request::Errand;
+use guideway_model::admin_request::AdminRequest;
 
 /// Writes one audit record.
-pub type WriteErrand = Box<dyn FnOnce(Errand) + Send>;
+pub type WriteAuditRecord = Box<dyn FnOnce(AdminRequest) + Send>;
 
 /// The audit sink. A call reserves capacity for one record, or returns why it cannot.
-pub type Ledger = Arc<dyn Fn() -> BoxFuture<'static, Result<WriteErrand, String>> + Send + Sync>;
+pub type AdminAuditSink = Arc<dyn Fn() -> BoxFuture<'static, Result<WriteAuditRecord, String>> + Send + Sync>;
 
-/// A [`Ledger`] that writes nothing.
-pub fn no_ledger() -> Ledger {
-    Arc::new(|| Box::pin(async { Ok(Box::new(|_| ()) as WriteErrand) }))
+/// A [`AdminAuditSink`] that writes nothing.
+pub fn no_audit_sink() -> AdminAuditSink {
+    Arc::new(|| Box::pin(async { Ok(Box::new(|_| ()) as WriteAuditRecord) }))
 }

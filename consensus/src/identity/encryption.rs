@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use guideway_identity::SealingKeys;
 use guideway_model::certificate::ServerCertificate;
-use guideway_model::sealing::{Sealer, SealerFault};
+use guideway_model::sealing::{Sealer, SealerError};
 use rustls::crypto::aws_lc_rs;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
@@ -46,14 +46,14 @@ impl Sealing {
 }
 
 impl Sealer for Sealing {
-    fn seal(&self, plain: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn seal(&self, plain: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerError> {
         let sealed = self.current().seal(plain, associated_data);
-        sealed.map_err(|error| SealerFault(error.to_string()))
+        sealed.map_err(|error| SealerError(error.to_string()))
     }
 
-    fn open(&self, envelope: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn open(&self, envelope: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerError> {
         let opened = self.current().open(envelope, associated_data);
-        opened.map_err(|error| SealerFault(error.to_string()))
+        opened.map_err(|error| SealerError(error.to_string()))
     }
 
     fn has_wrong_key(&self, certificate: &ServerCertificate) -> bool {

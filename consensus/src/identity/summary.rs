@@ -12,7 +12,7 @@ use crate::identity::file::Identity;
 
 /// A node's certificates and key IDs, without private keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ShownIdentity {
+pub struct IdentitySummary {
     /// The cluster ID.
     pub cluster: String,
     /// The node's ID.
@@ -33,7 +33,7 @@ pub struct ShownIdentity {
 ///
 /// # Errors
 /// A file is missing or corrupt. A directory without a node gives `None`.
-pub fn shown_identity(data_dir: &Path) -> Result<Option<ShownIdentity>, CredentialsError> {
+pub fn identity_summary(data_dir: &Path) -> Result<Option<IdentitySummary>, CredentialsError> {
     let identity = Identity::read(data_dir).map_err(|source| CredentialsError::Io {
         path: data_dir.display().to_string(),
         source,
@@ -42,7 +42,7 @@ pub fn shown_identity(data_dir: &Path) -> Result<Option<ShownIdentity>, Credenti
         return Ok(None);
     };
     let dir = IdentityDirectory::of(data_dir);
-    Ok(Some(ShownIdentity {
+    Ok(Some(IdentitySummary {
         cluster: identity.cluster,
         node: identity.node,
         name: identity.name,

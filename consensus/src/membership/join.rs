@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use guideway_identity::{Authority, JoinToken, Joiner, Key, SealingKeys};
 use guideway_model::command::{Command, Proposal};
 use guideway_model::digest::Digest;
-use guideway_model::node::NodeFacts;
-use guideway_model::outcome::TokenFault;
+use guideway_model::node::NodeInfo;
+use guideway_model::outcome::InvalidJoinToken;
 use guideway_model::state::Applied;
 use guideway_model::{NodeId, Outcome, Refusal, wire};
 use openraft::ServerState;
@@ -104,7 +104,7 @@ pub enum JoinError {
         /// Its peer address.
         member: String,
         /// The reason for the rejection.
-        fault: TokenFault,
+        fault: InvalidJoinToken,
     },
     /// This node's key or the received credentials are unusable.
     #[error(transparent)]
@@ -303,7 +303,7 @@ pub struct Joining {
     /// `host:port` of a member to ask, instead of those in the token.
     pub member: Option<String>,
     /// The node's metadata.
-    pub facts: NodeFacts,
+    pub facts: NodeInfo,
     /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub names: Names,
 }
@@ -432,9 +432,9 @@ async fn request_join(member: &str, joining: &Joining, key: &Key) -> Result<Give
 fn join_error(member: String, error: &CallError) -> JoinError {
     let fault = match error {
         CallError::AuthenticationFailed { alert: Some(alert), .. } => match *alert {
-            AlertDescription::CertificateRevoked => Some(TokenFault::Used),
-            AlertDescription::CertificateExpired => Some(TokenFault::Expired),
-            AlertDescription::AccessDenied => Some(TokenFault::Unknown),
+            AlertDescription::CertificateRevoked => Some(InvalidJoinToken::Used),
+            AlertDescription::CertificateExpired => Some(InvalidJoinToken::Expired),
+            AlertDescription::AccessDenied => Some(InvalidJoinToken::Unknown),
             _ => None,
         },
         _ => None,

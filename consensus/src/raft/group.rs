@@ -127,13 +127,13 @@ mod tests {
     use guideway_model::Object;
     use guideway_model::command::{Command, Proposal};
     use guideway_model::meta::{Uid, UnixMillis};
-    use guideway_model::node::{Incarnation, NodeFacts};
+    use guideway_model::node::{Incarnation, NodeInfo};
     use guideway_model::resource::{Drain, DrainNode};
 
     use super::*;
 
-    fn facts(node: u64) -> NodeFacts {
-        NodeFacts {
+    fn facts(node: u64) -> NodeInfo {
+        NodeInfo {
             name: format!("n{node}"),
             peer_address: format!("127.0.0.{node}:1"),
             api_url: String::new(),

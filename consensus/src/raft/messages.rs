@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use guideway_model::node::{Incarnation, NodeFacts};
+use guideway_model::node::{Incarnation, NodeInfo};
 use guideway_model::{NodeId, Refusal};
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +39,7 @@ pub(crate) struct Pong {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     /// The node's metadata.
-    pub(crate) facts: NodeFacts,
+    pub(crate) facts: NodeInfo,
     /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub(crate) names: Names,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use guideway_model::NodeId;
-use guideway_model::node::{NodeFigures, NodeView, Role};
+use guideway_model::node::{NodeStats, NodeView, Role};
 use openraft::ServerState;
 
 use crate::raft::context::Context;
@@ -106,15 +106,15 @@ pub(crate) async fn nodes(context: &Context) -> Vec<NodeView> {
 }
 
 /// This node's own stats.
-pub(crate) fn local_stats(context: &Context) -> NodeFigures {
-    NodeFigures {
+pub(crate) fn local_stats(context: &Context) -> NodeStats {
+    NodeStats {
         term: context.raft.metrics().map_or(0, |metrics| metrics.current_term),
         applied_index: context.applied.current().index,
         ..(context.config.figures)()
     }
 }
 
-async fn stats_of(context: &Context, id: NodeId) -> Option<NodeFigures> {
+async fn stats_of(context: &Context, id: NodeId) -> Option<NodeStats> {
     if id == context.node_id() {
         return Some(local_stats(context));
     }

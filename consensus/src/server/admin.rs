@@ -8,13 +8,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use guideway_model::admin_request::{Act, Errand};
+use guideway_model::admin_request::{Act, AdminRequest};
 use guideway_model::command::Command;
 use guideway_model::{NodeId, Outcome, wire};
 use hyper::StatusCode;
 
 use crate::backup::recover::Recovery;
-use crate::config::audit::WriteErrand;
+use crate::config::audit::WriteAuditRecord;
 use crate::membership;
 use crate::membership::finalize;
 use crate::membership::key_rotation::ClusterKeyRotator;
@@ -127,7 +127,7 @@ impl Admin {
         let write = (self.context.config.ledger)().await?;
         let mut guard = AuditGuard {
             write: Some(write),
-            record: Errand {
+            record: AdminRequest {
                 act,
                 by,
                 from,
@@ -191,8 +191,8 @@ impl Admin {
 
 /// An audit record that is written on drop.
 struct AuditGuard {
-    write: Option<WriteErrand>,
-    record: Errand,
+    write: Option<WriteAuditRecord>,
+    record: AdminRequest,
 }
 
 impl Drop for AuditGuard {

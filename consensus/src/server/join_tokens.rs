@@ -10,7 +10,7 @@ use rustls_pki_types::UnixTime;
 
 use crate::raft::propose::{Committed, ProposeError};
 use crate::server::Consensus;
-use crate::server::local_client::{Beside, BesideError};
+use crate::server::local_client::{LocalClient, LocalClientError};
 
 /// Why a join token could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub enum InviteError {
     Propose(#[from] ProposeError),
     /// The request to the local node failed.
     #[error(transparent)]
-    Beside(#[from] BesideError),
+    Beside(#[from] LocalClientError),
 }
 
 impl Consensus {
@@ -53,7 +53,7 @@ impl Consensus {
     }
 }
 
-impl Beside {
+impl LocalClient {
     /// Creates a token that lets one node join within `life`, through the member at `address` (`host:port`).
     ///
     /// # Errors
@@ -62,7 +62,7 @@ impl Beside {
         self.invite_nodes(address, life, 1).await
     }
 
-    /// Like [`Beside::invite`], for up to `nodes` nodes, and at least one.
+    /// Like [`LocalClient::invite`], for up to `nodes` nodes, and at least one.
     ///
     /// # Errors
     /// The node is unreachable, or the cluster refused.

@@ -24,7 +24,7 @@ use crate::transport::{Call, CallError, Dialer, Peers, Target};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An admin client for the node that runs on this machine.
-pub struct Beside {
+pub struct LocalClient {
     peers: Peers,
     target: Target,
     authority: Digest,
@@ -33,7 +33,7 @@ pub struct Beside {
 
 /// Why a request to the local node failed.
 #[derive(Debug, thiserror::Error)]
-pub enum BesideError {
+pub enum LocalClientError {
     /// The directory holds no node.
     #[error("{0} holds no node: run this command on a member's machine, with that member's configuration")]
     NoNode(String),
@@ -56,20 +56,20 @@ pub enum BesideError {
     Failed(String),
 }
 
-impl Beside {
+impl LocalClient {
     /// A client for the node in `data_dir` that listens at `peer_listen`. Connects lazily.
     ///
     /// # Errors
     /// The directory holds no node, or cannot be read.
-    pub fn new(data_dir: &Path, peer_listen: SocketAddr) -> Result<Beside, BesideError> {
-        let none = || BesideError::NoNode(data_dir.display().to_string());
+    pub fn new(data_dir: &Path, peer_listen: SocketAddr) -> Result<LocalClient, LocalClientError> {
+        let none = || LocalClientError::NoNode(data_dir.display().to_string());
         let identity = Identity::read(data_dir).ok().flatten().ok_or_else(none)?;
         let dir = IdentityDirectory::of(data_dir);
         let authority = dir.authority()?.fingerprint();
         let chain = certificates(&dir.read(NODE_CERTIFICATE)?);
-        let chain = chain.map_err(|error| BesideError::Failed(error.to_string()))?;
+        let chain = chain.map_err(|error| LocalClientError::Failed(error.to_string()))?;
         let presented = certified(chain, &dir.key()?)?;
-        Ok(Beside {
+        Ok(LocalClient {
             peers: Peers::new(identity.cluster, Some(Dialer::pinned(authority, presented))),
             target: Target {
                 address: peer_listen.to_string(),
@@ -94,7 +94,7 @@ impl Beside {
     ///
     /// # Errors
     /// The node is unreachable, or the proposal failed.
-    pub async fn propose(&self, command: Command) -> Result<Committed, BesideError> {
+    pub async fn propose(&self, command: Command) -> Result<Committed, LocalClientError> {
         let bytes = wire::encode_proposal(&Proposal {
             time: UnixMillis::default(),
             command,
@@ -106,12 +106,12 @@ impl Beside {
         let response = response.map_err(|error| match error {
             CallError::Refused {
                 status: 409, problem, ..
-            } => BesideError::Failed(problem),
+            } => LocalClientError::Failed(problem),
             other => self.unreachable(&other),
         });
         match response? {
             ProposeResponse::Committed(committed) => Ok(committed),
-            ProposeResponse::NotLeader => Err(BesideError::Propose(ProposeError::NoLeader {
+            ProposeResponse::NotLeader => Err(LocalClientError::Propose(ProposeError::NoLeader {
                 waited: REQUEST_TIMEOUT,
             })),
             ProposeResponse::Failed(error) => Err(error.into()),
@@ -122,7 +122,7 @@ impl Beside {
     ///
     /// # Errors
     /// The node is unreachable, or the rotation failed.
-    pub async fn rotate(&self) -> Result<Digest, BesideError> {
+    pub async fn rotate(&self) -> Result<Digest, LocalClientError> {
         self.call(Call::Rotate, &()).await
     }
 
@@ -130,7 +130,7 @@ impl Beside {
     ///
     /// # Errors
     /// The node is unreachable, there is no such member, or it is the last voter.
-    pub async fn remove(&self, node: NodeId) -> Result<(), BesideError> {
+    pub async fn remove(&self, node: NodeId) -> Result<(), LocalClientError> {
         self.call(Call::Remove, &node).await
     }
 
@@ -138,14 +138,14 @@ impl Beside {
     ///
     /// # Errors
     /// The node is unreachable, some member is down or runs an older binary, or there is no quorum.
-    pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, BesideError> {
+    pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, LocalClientError> {
         match self
             .peers
             .call::<_, crate::raft::messages::AdminResult<_>>(&self.target, Call::Finalize, &dry_run, REQUEST_TIMEOUT)
             .await
         {
-            Ok(reply) => reply.map_err(BesideError::Failed),
-            Err(CallError::Refused { status: 404, .. }) => Err(BesideError::Failed(
+            Ok(reply) => reply.map_err(LocalClientError::Failed),
+            Err(CallError::Refused { status: 404, .. }) => Err(LocalClientError::Failed(
                 "it still runs the previous binary; restart every node on the new one first".to_owned(),
             )),
             Err(error) => Err(self.unreachable(&error)),
@@ -157,15 +157,15 @@ impl Beside {
     /// # Errors
     /// The node is unreachable, the cluster is not at the level for it, or the rotation has not ended in time and goes
     /// on.
-    pub async fn rotate_keys(&self, extent: Rotation) -> Result<RotatedKeys, BesideError> {
+    pub async fn rotate_keys(&self, extent: Rotation) -> Result<RotatedKeys, LocalClientError> {
         let timeout = 2 * key_rotation::TIMEOUT + REQUEST_TIMEOUT;
         match self
             .peers
             .call::<_, crate::raft::messages::AdminResult<_>>(&self.target, Call::RotateKeys, &extent, timeout)
             .await
         {
-            Ok(reply) => reply.map_err(BesideError::Failed),
-            Err(CallError::Refused { status: 404, .. }) => Err(BesideError::Failed(
+            Ok(reply) => reply.map_err(LocalClientError::Failed),
+            Err(CallError::Refused { status: 404, .. }) => Err(LocalClientError::Failed(
                 "it still runs the previous binary; upgrade every node and run `guideway cluster finalize` first"
                     .to_owned(),
             )),
@@ -177,7 +177,7 @@ impl Beside {
     ///
     /// # Errors
     /// The node is unreachable, or the cluster still has quorum.
-    pub async fn loss(&self) -> Result<Loss, BesideError> {
+    pub async fn loss(&self) -> Result<Loss, LocalClientError> {
         self.call(Call::Loss, &()).await
     }
 
@@ -185,18 +185,18 @@ impl Beside {
     ///
     /// # Errors
     /// The node is unreachable, the cluster still has quorum, or the store cannot be written.
-    pub async fn recover(&self) -> Result<Loss, BesideError> {
+    pub async fn recover(&self) -> Result<Loss, LocalClientError> {
         self.call(Call::Recover, &()).await
     }
 
-    async fn call<T: DeserializeOwned>(&self, call: Call, request: &impl Serialize) -> Result<T, BesideError> {
+    async fn call<T: DeserializeOwned>(&self, call: Call, request: &impl Serialize) -> Result<T, LocalClientError> {
         let reply = self.peers.call(&self.target, call, request, REQUEST_TIMEOUT).await;
         let reply: crate::raft::messages::AdminResult<T> = reply.map_err(|error| self.unreachable(&error))?;
-        reply.map_err(BesideError::Failed)
+        reply.map_err(LocalClientError::Failed)
     }
 
-    fn unreachable(&self, error: &dyn std::fmt::Display) -> BesideError {
-        BesideError::Silent {
+    fn unreachable(&self, error: &dyn std::fmt::Display) -> LocalClientError {
+        LocalClientError::Silent {
             address: self.target.address.clone(),
             problem: error.to_string(),
         }

@@ -11,7 +11,7 @@ use crate::transport::{Call, CallError, REQUEST_LIMIT, RESPONSE_LIMIT, Reply};
 
 /// Why a peer RPC failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AskError {
+pub enum PeerRpcError {
     /// No such member.
     #[error("node {node} is not a member")]
     NotAMember {
@@ -65,9 +65,14 @@ impl ApplicationRpc {
     }
 
     /// Sends a request to a member. A request to this node bypasses the network.
-    pub(crate) async fn ask(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
+    pub(crate) async fn call_peer(
+        &self,
+        node: NodeId,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, PeerRpcError> {
         if request.len() > REQUEST_LIMIT {
-            return Err(AskError::QuestionTooLong {
+            return Err(PeerRpcError::QuestionTooLong {
                 bytes: request.len(),
                 limit: REQUEST_LIMIT,
             });
@@ -75,28 +80,28 @@ impl ApplicationRpc {
         if node == self.context.node_id() {
             let reply = tokio::time::timeout(timeout, (self.context.config.answers)(request)).await;
             return match reply {
-                Ok(reply) if reply.len() > RESPONSE_LIMIT => Err(AskError::AnswerTooLong {
+                Ok(reply) if reply.len() > RESPONSE_LIMIT => Err(PeerRpcError::AnswerTooLong {
                     node,
                     bytes: reply.len(),
                     limit: RESPONSE_LIMIT,
                 }),
                 Ok(reply) => Ok(reply),
-                Err(_) => Err(AskError::TimedOut { node, waited: timeout }),
+                Err(_) => Err(PeerRpcError::TimedOut { node, waited: timeout }),
             };
         }
         let target = self
             .context
             .members
             .target(node.0)
-            .ok_or(AskError::NotAMember { node })?;
+            .ok_or(PeerRpcError::NotAMember { node })?;
         let reply = self
             .context
             .peers
             .call_opaque(&target, Call::Ask, request, timeout)
             .await;
         reply.map_err(|error| match error {
-            CallError::TimedOut { waited, .. } => AskError::TimedOut { node, waited },
-            other => AskError::NoAnswer {
+            CallError::TimedOut { waited, .. } => PeerRpcError::TimedOut { node, waited },
+            other => PeerRpcError::NoAnswer {
                 node,
                 problem: other.to_string(),
             },

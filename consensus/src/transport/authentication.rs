@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use guideway_identity::{Joiner, PeerIdentity, parse_joiner, parse_peer, verify_issued};
 use guideway_model::digest::Digest;
-use guideway_model::outcome::TokenFault;
+use guideway_model::outcome::InvalidJoinToken;
 use guideway_model::state::Applied;
 use guideway_model::{NodeId, State};
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -42,7 +42,7 @@ pub(crate) enum Rejection {
     #[error("the peer's key is not the one registered for node {0}")]
     OtherKey(String),
     #[error("join token {id} {fault}")]
-    Token { id: String, fault: TokenFault },
+    Token { id: String, fault: InvalidJoinToken },
 }
 
 impl Rejection {
@@ -57,9 +57,9 @@ impl Rejection {
             Rejection::Removed(_) => "removed",
             Rejection::OtherKey(_) => "other_key",
             Rejection::Token { fault, .. } => match fault {
-                TokenFault::Unknown => "token_unknown",
-                TokenFault::Expired => "token_expired",
-                TokenFault::Used => "token_used",
+                InvalidJoinToken::Unknown => "token_unknown",
+                InvalidJoinToken::Expired => "token_expired",
+                InvalidJoinToken::Used => "token_used",
             },
         }
     }

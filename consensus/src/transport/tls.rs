@@ -208,16 +208,16 @@ impl ClientCertVerifier for ClientVerifier {
 
 /// Chooses the TLS alert. It reveals only whether a certificate or token is revoked or expired.
 fn alert_for(rejection: &Rejection) -> Error {
-    use guideway_model::outcome::TokenFault;
+    use guideway_model::outcome::InvalidJoinToken;
     Error::InvalidCertificate(match rejection {
         Rejection::Removed(_) => CertificateError::Revoked,
         Rejection::Token {
-            fault: TokenFault::Used,
+            fault: InvalidJoinToken::Used,
             ..
         } => CertificateError::Revoked,
         Rejection::Expired => CertificateError::Expired,
         Rejection::Token {
-            fault: TokenFault::Expired,
+            fault: InvalidJoinToken::Expired,
             ..
         } => CertificateError::Expired,
         Rejection::NoNode(_)
@@ -226,7 +226,7 @@ fn alert_for(rejection: &Rejection) -> Error {
         | Rejection::NoMember(_)
         | Rejection::OtherKey(_)
         | Rejection::Token {
-            fault: TokenFault::Unknown,
+            fault: InvalidJoinToken::Unknown,
             ..
         } => CertificateError::ApplicationVerificationFailure,
     })

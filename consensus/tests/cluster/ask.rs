@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use guideway_consensus::{AskError, Tuning};
+use guideway_consensus::{PeerRpcError, Tuning};
 use guideway_model::NodeId;
 
 use crate::fixture::{Cluster, TIMEOUT, answer};
@@ -15,18 +15,21 @@ async fn rpc_reaches_every_member_including_self() {
     let request = Bytes::from_static(b"\x00how many?\xff");
     for caller in &cluster.members {
         for asked in &cluster.members {
-            let answered = caller.node().ask(asked.id, request.clone(), TIMEOUT).await;
+            let answered = caller.node().call_peer(asked.id, request.clone(), TIMEOUT).await;
             assert_eq!(answered, Ok(answer(asked.id, &request)));
         }
     }
-    let unknown = cluster.members[0].node().ask(NodeId(9), request.clone(), TIMEOUT).await;
-    assert_eq!(unknown, Err(AskError::NotAMember { node: NodeId(9) }));
+    let unknown = cluster.members[0]
+        .node()
+        .call_peer(NodeId(9), request.clone(), TIMEOUT)
+        .await;
+    assert_eq!(unknown, Err(PeerRpcError::NotAMember { node: NodeId(9) }));
 
     let lost = cluster.members[1].id;
     cluster.members[1].crash();
-    let unanswered = cluster.members[0].node().ask(lost, request, TIMEOUT).await;
+    let unanswered = cluster.members[0].node().call_peer(lost, request, TIMEOUT).await;
     assert!(
-        matches!(unanswered, Err(AskError::NoAnswer { node, .. }) if node == lost),
+        matches!(unanswered, Err(PeerRpcError::NoAnswer { node, .. }) if node == lost),
         "{unanswered:?}"
     );
 }
@@ -36,15 +39,18 @@ async fn rpc_size_limits_and_timeout_apply() {
     let cluster = Cluster::start(2, Tuning::default()).await;
     let second = cluster.members[1].id;
     for caller in &cluster.members {
-        let ask = |length: usize, timeout| caller.node().ask(second, vec![0; length].into(), timeout);
+        let ask = |length: usize, timeout| caller.node().call_peer(second, vec![0; length].into(), timeout);
         let whole = ask(32, TIMEOUT).await.expect("at the response limit");
         assert_eq!(whole.len(), 32 << 20);
         assert!(ask(33, TIMEOUT).await.is_err(), "above the response limit");
         let endless = ask((1 << 20) + 1, TIMEOUT).await;
-        assert!(matches!(endless, Err(AskError::QuestionTooLong { .. })), "{endless:?}");
+        assert!(
+            matches!(endless, Err(PeerRpcError::QuestionTooLong { .. })),
+            "{endless:?}"
+        );
         let silent = ask(0, Duration::from_millis(50)).await;
         assert!(
-            matches!(silent, Err(AskError::TimedOut { node, .. }) if node == second),
+            matches!(silent, Err(PeerRpcError::TimedOut { node, .. }) if node == second),
             "{silent:?}"
         );
     }
@@ -54,11 +60,11 @@ async fn rpc_size_limits_and_timeout_apply() {
 async fn slow_rpcs_do_not_delay_others() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     let (member, request) = (&cluster.members[0], Bytes::from_static(b"urgent"));
-    let hanging = join_all((0..20).map(|_| member.node().ask(member.id, Bytes::new(), TIMEOUT)));
+    let hanging = join_all((0..20).map(|_| member.node().call_peer(member.id, Bytes::new(), TIMEOUT)));
     tokio::select! {
         biased;
         _ = hanging => panic!("the request waited for the slow ones"),
-        answered = member.node().ask(member.id, request.clone(), TIMEOUT) => {
+        answered = member.node().call_peer(member.id, request.clone(), TIMEOUT) => {
             assert_eq!(answered, Ok(answer(member.id, &request)));
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use guideway_consensus::{JoinError, Tuning};
 use guideway_identity::{Authority, Digest, JoinToken, Joiner, Key, NodeSubject, Validity, certificates};
-use guideway_model::outcome::TokenFault;
+use guideway_model::outcome::InvalidJoinToken;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -262,7 +262,7 @@ async fn join_token_is_single_use() {
         matches!(
             replayed,
             JoinError::Token {
-                fault: TokenFault::Used,
+                fault: InvalidJoinToken::Used,
                 ..
             }
         ),
@@ -282,7 +282,7 @@ async fn join_token_is_single_use() {
             // Until it expires, the same node can reuse the token.
             match asked.await {
                 Err(JoinError::Token {
-                    fault: TokenFault::Expired,
+                    fault: InvalidJoinToken::Expired,
                     ..
                 }) => true,
                 Ok(_) => false,

@@ -10,7 +10,7 @@ use std::process::{Child, Command as Process, Stdio};
 use std::sync::Arc;
 
 use guideway_consensus::{Config, Consensus, Names, Tuning};
-use guideway_model::node::{Incarnation, NodeFigures};
+use guideway_model::node::{Incarnation, NodeStats};
 
 use crate::fixture::{TIMEOUT, facts, init, write, written};
 
@@ -29,9 +29,9 @@ async fn start(data_dir: &Path, tuning: Tuning) -> Consensus {
         facts: facts("node-1", address),
         names: Names::default(),
         incarnation: Incarnation(u64::from(std::process::id())),
-        figures: Arc::new(NodeFigures::default),
+        figures: Arc::new(NodeStats::default),
         answers: Arc::new(|request| Box::pin(async { request })),
-        ledger: guideway_consensus::no_ledger(),
+        ledger: guideway_consensus::no_audit_sink(),
         entries: guideway_consensus::as_written(),
         tuning,
     };

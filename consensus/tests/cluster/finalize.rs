@@ -2,7 +2,7 @@
 //!
 //! A node stands for an older binary by announcing a lower level. `make test-upgrade` runs the real one.
 
-use guideway_consensus::{Beside, Finalized, JoinError, Rotation, Tuning};
+use guideway_consensus::{Finalized, JoinError, LocalClient, Rotation, Tuning};
 use guideway_model::command::Command;
 use guideway_model::{Outcome, Refusal};
 
@@ -153,7 +153,7 @@ async fn keys_are_rotated_only_after_finalizing() {
     let mut cluster = Cluster::start_at(6, 1, Tuning::default()).await;
     restart_at(&mut cluster, 0, 7).await;
     let member = &cluster.members[0];
-    let command = Beside::new(&member.data_dir, member.node().peer_address()).expect("a node");
+    let command = LocalClient::new(&member.data_dir, member.node().peer_address()).expect("a node");
     let refusal = command.rotate_keys(Rotation::Complete).await.expect_err("level 6");
     assert!(refusal.to_string().contains("`guideway cluster finalize`"), "{refusal}");
     assert!(!member.data_dir.join("identity/keyring.json").exists());

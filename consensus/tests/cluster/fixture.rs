@@ -14,7 +14,7 @@ use guideway_consensus::{Config, Consensus, Founding, InitError, Joining, Names,
 use guideway_identity::JoinToken;
 use guideway_model::command::Command;
 use guideway_model::meta::{ObjectMeta, Uid};
-use guideway_model::node::{Incarnation, NodeFacts, NodeFigures};
+use guideway_model::node::{Incarnation, NodeInfo, NodeStats};
 use guideway_model::object::{Object, ObjectKey};
 use guideway_model::resource::Namespace;
 use guideway_model::state::Applied;
@@ -28,7 +28,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that can be stopped and started again.
 pub(crate) struct Member {
     pub(crate) id: NodeId,
-    pub(crate) facts: NodeFacts,
+    pub(crate) facts: NodeInfo,
     pub(crate) data_dir: PathBuf,
     pub(crate) tuning: Tuning,
     running: Option<Consensus>,
@@ -61,12 +61,12 @@ impl Member {
             facts: self.facts.clone(),
             names: Names::default(),
             incarnation: Incarnation(STARTS.fetch_add(1, Ordering::Relaxed)),
-            figures: Arc::new(|| NodeFigures {
+            figures: Arc::new(|| NodeStats {
                 sessions: 7,
-                ..NodeFigures::default()
+                ..NodeStats::default()
             }),
             answers: answers(self.id),
-            ledger: guideway_consensus::no_ledger(),
+            ledger: guideway_consensus::no_audit_sink(),
             entries: guideway_consensus::as_written(),
             tuning: self.tuning.clone(),
         };
@@ -174,7 +174,7 @@ impl Cluster {
         id
     }
 
-    fn member(&self, id: NodeId, facts: NodeFacts, data_dir: PathBuf) -> Member {
+    fn member(&self, id: NodeId, facts: NodeInfo, data_dir: PathBuf) -> Member {
         let tuning = self.tuning.clone();
         Member {
             id,
@@ -185,7 +185,7 @@ impl Cluster {
         }
     }
 
-    fn next_member(&self) -> (NodeFacts, PathBuf) {
+    fn next_member(&self) -> (NodeInfo, PathBuf) {
         let number = u8::try_from(self.members.len() + 1).expect("few members");
         let ip = Ipv4Addr::new(127, self.network[0], self.network[1], number);
         let port = free_port(ip.into());
@@ -310,8 +310,8 @@ fn create(name: &str, value: String) -> Command {
     }
 }
 
-pub(crate) fn facts(name: &str, peer_address: SocketAddr) -> NodeFacts {
-    NodeFacts {
+pub(crate) fn facts(name: &str, peer_address: SocketAddr) -> NodeInfo {
+    NodeInfo {
         name: name.to_owned(),
         peer_address: peer_address.to_string(),
         api_url: String::new(),
@@ -323,7 +323,7 @@ pub(crate) fn facts(name: &str, peer_address: SocketAddr) -> NodeFacts {
 }
 
 /// Makes a cluster.
-pub(crate) async fn init(data_dir: &Path, facts: &NodeFacts) -> Result<NodeId, InitError> {
+pub(crate) async fn init(data_dir: &Path, facts: &NodeInfo) -> Result<NodeId, InitError> {
     guideway_consensus::init(data_dir, init_command(facts), founding(&facts.peer_address)).await
 }
 
@@ -335,7 +335,7 @@ pub(crate) fn founding(peer_address: &str) -> Founding {
     }
 }
 
-pub(crate) fn joining(token: JoinToken, facts: NodeFacts) -> Joining {
+pub(crate) fn joining(token: JoinToken, facts: NodeInfo) -> Joining {
     Joining {
         token,
         member: None,
@@ -344,7 +344,7 @@ pub(crate) fn joining(token: JoinToken, facts: NodeFacts) -> Joining {
     }
 }
 
-pub(crate) fn init_command(facts: &NodeFacts) -> Command {
+pub(crate) fn init_command(facts: &NodeInfo) -> Command {
     Command::InitCluster {
         cluster: Uid("6e0a1f3c-0000-4000-8000-000000000000".to_owned()),
         hash_seed: [7; 16],

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use guideway_consensus::{Config, Consensus, InitError, Names, StartError, Tuning};
 use guideway_model::command::Command;
-use guideway_model::node::{Incarnation, NodeFigures};
+use guideway_model::node::{Incarnation, NodeStats};
 use guideway_model::{NodeId, Refusal, State};
 
 use crate::fixture::{Cluster, facts, founding, init};
@@ -17,9 +17,9 @@ fn config(data_dir: &std::path::Path, peer_listen: SocketAddr) -> Config {
         facts: facts("node-1", peer_listen),
         names: Names::default(),
         incarnation: Incarnation(1),
-        figures: std::sync::Arc::new(NodeFigures::default),
+        figures: std::sync::Arc::new(NodeStats::default),
         answers: std::sync::Arc::new(|request| Box::pin(async { request })),
-        ledger: guideway_consensus::no_ledger(),
+        ledger: guideway_consensus::no_audit_sink(),
         entries: guideway_consensus::as_written(),
         tuning: Tuning::default(),
     }

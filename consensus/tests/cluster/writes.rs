@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use guideway_consensus::{Config, Consensus, Names, ProposeError, ReadError, Tuning};
 use guideway_model::Outcome;
-use guideway_model::node::{Incarnation, NodeFigures};
+use guideway_model::node::{Incarnation, NodeStats};
 use guideway_model::state::Applied;
 
 use crate::fixture::{Cluster, TIMEOUT, answers, eventually, facts, init, long_write, write, written};
@@ -158,10 +158,10 @@ async fn stats_callback_does_not_block_apply() {
                 let late = is_done.recv_timeout(TIMEOUT).is_err();
                 timed_out_flag.store(late, Ordering::Relaxed);
             }
-            NodeFigures::default()
+            NodeStats::default()
         }),
         answers: answers(id),
-        ledger: guideway_consensus::no_ledger(),
+        ledger: guideway_consensus::no_audit_sink(),
         entries: guideway_consensus::as_written(),
         tuning: Tuning::default(),
     };

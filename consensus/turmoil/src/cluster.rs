@@ -12,7 +12,7 @@ use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
 use guideway_identity::JoinToken;
 use guideway_model::command::Command;
 use guideway_model::meta::{ObjectMeta, Uid};
-use guideway_model::node::{Incarnation, NodeFacts, NodeFigures};
+use guideway_model::node::{Incarnation, NodeInfo, NodeStats};
 use guideway_model::object::Object;
 use guideway_model::resource::Namespace;
 use guideway_model::state::{Applied, State};
@@ -193,9 +193,9 @@ impl Member {
             facts: self.facts(),
             names: self.names(),
             incarnation: Incarnation(STARTS.fetch_add(1, Ordering::Relaxed)),
-            figures: Arc::new(NodeFigures::default),
+            figures: Arc::new(NodeStats::default),
             answers: Arc::new(|question| Box::pin(async move { question })),
-            ledger: guideway_consensus::no_ledger(),
+            ledger: guideway_consensus::no_audit_sink(),
             entries: guideway_consensus::as_written(),
             // Each simulated host has a clock of its own, and the Raft clock that would be slowed belongs to the
             // process.
@@ -270,8 +270,8 @@ impl Member {
         }
     }
 
-    fn facts(&self) -> NodeFacts {
-        NodeFacts {
+    fn facts(&self) -> NodeInfo {
+        NodeInfo {
             name: self.name.to_owned(),
             peer_address: self.address.to_string(),
             api_url: String::new(),
@@ -285,7 +285,7 @@ impl Member {
 
 /// Whether `init` or `join` has completed; both write the identity file last.
 fn has_place(data_dir: &Path) -> bool {
-    guideway_consensus::shown_identity(data_dir).is_ok_and(|identity| identity.is_some())
+    guideway_consensus::identity_summary(data_dir).is_ok_and(|identity| identity.is_some())
 }
 
 fn create(name: &str) -> Command {

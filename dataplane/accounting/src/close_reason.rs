@@ -144,7 +144,7 @@ impl CloseReason {
     ];
 
     /// The name in metrics and logs.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             CloseReason::ClientFin => "client_fin",
             CloseReason::BackendFin => "backend_fin",
@@ -191,6 +191,12 @@ impl CloseReason {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub const fn word(self) -> &'static str {
+        self.as_str()
+    }
+
     /// Position in [`CloseReason::VARIANTS`].
     pub const fn index(self) -> usize {
         self as usize
@@ -199,7 +205,7 @@ impl CloseReason {
 
 impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 
@@ -212,7 +218,7 @@ mod tests {
         for (index, reason) in CloseReason::VARIANTS.iter().enumerate() {
             assert_eq!(reason.index(), index);
         }
-        let words: std::collections::BTreeSet<_> = CloseReason::VARIANTS.iter().map(|reason| reason.word()).collect();
+        let words: std::collections::BTreeSet<_> = CloseReason::VARIANTS.iter().map(|reason| reason.as_str()).collect();
         assert_eq!(words.len(), CloseReason::VARIANTS.len());
     }
 }

@@ -37,7 +37,7 @@ impl ConnectFailure {
     ];
 
     /// The metric label value.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             ConnectFailure::Refused => "refused",
             ConnectFailure::TimedOut => "timeout",
@@ -48,6 +48,12 @@ impl ConnectFailure {
             ConnectFailure::Full => "full",
             ConnectFailure::Other => "other",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub const fn word(self) -> &'static str {
+        self.as_str()
     }
 
     /// Whether the endpoint is at fault, rather than this node or a policy.

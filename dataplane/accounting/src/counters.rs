@@ -485,7 +485,7 @@ impl<H> EndpointCounters<H> {
             if cell.get() != 0 {
                 // Connect failures are rare and expensive, so the handle lookup does not matter.
                 let mut labels = endpoint_labels(route, self.address);
-                labels.push(metrics::Label::from_static_parts("cause", failure.word()));
+                labels.push(metrics::Label::from_static_parts("cause", failure.as_str()));
                 count(&metrics::counter!(list::CONNECT_FAILURES.name, labels), cell);
             }
         }
@@ -527,7 +527,7 @@ impl ListenerHandles {
             let mut labels = listener_labels(names);
             labels.push(metrics::Label::from_static_parts(
                 "reason",
-                CloseReason::VARIANTS[reason].word(),
+                CloseReason::VARIANTS[reason].as_str(),
             ));
             metrics::counter!(list::SESSIONS_CLOSED.name, labels)
         })

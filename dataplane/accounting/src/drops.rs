@@ -98,36 +98,42 @@ impl DropReason {
     ];
 
     /// The metric label value.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
-            DropReason::NoRoute => CloseReason::NoRoute.word(),
-            DropReason::NoEndpoint => CloseReason::NoEndpoint.word(),
-            DropReason::RejectedShare => CloseReason::RejectedShare.word(),
-            DropReason::AclDenied => CloseReason::AclDenied.word(),
-            DropReason::RateLimited => CloseReason::RateLimited.word(),
+            DropReason::NoRoute => CloseReason::NoRoute.as_str(),
+            DropReason::NoEndpoint => CloseReason::NoEndpoint.as_str(),
+            DropReason::RejectedShare => CloseReason::RejectedShare.as_str(),
+            DropReason::AclDenied => CloseReason::AclDenied.as_str(),
+            DropReason::RateLimited => CloseReason::RateLimited.as_str(),
             DropReason::Amplification => "amplification",
-            DropReason::FlowLimit => CloseReason::FlowLimit.word(),
-            DropReason::PortsExhausted => CloseReason::PortsExhausted.word(),
-            DropReason::Overload => CloseReason::Overload.word(),
-            DropReason::ConnectFailed => CloseReason::ConnectFailed.word(),
-            DropReason::NodeShutdown => CloseReason::NodeShutdown.word(),
+            DropReason::FlowLimit => CloseReason::FlowLimit.as_str(),
+            DropReason::PortsExhausted => CloseReason::PortsExhausted.as_str(),
+            DropReason::Overload => CloseReason::Overload.as_str(),
+            DropReason::ConnectFailed => CloseReason::ConnectFailed.as_str(),
+            DropReason::NodeShutdown => CloseReason::NodeShutdown.as_str(),
             DropReason::NoRoom => "no_room",
             DropReason::TooLong => "too_long",
             DropReason::Unsendable => "unsendable",
             DropReason::HandoverFull => "handover_full",
             DropReason::HandoverLost => "handover_lost",
             DropReason::Refused => "refused",
-            DropReason::Banned => CloseReason::Banned.word(),
-            DropReason::NoSni => CloseReason::NoSni.word(),
-            DropReason::NoSniMatch => CloseReason::NoSniMatch.word(),
-            DropReason::BadHello => CloseReason::BadHello.word(),
-            DropReason::HelloTimeout => CloseReason::HelloTimeout.word(),
+            DropReason::Banned => CloseReason::Banned.as_str(),
+            DropReason::NoSni => CloseReason::NoSni.as_str(),
+            DropReason::NoSniMatch => CloseReason::NoSniMatch.as_str(),
+            DropReason::BadHello => CloseReason::BadHello.as_str(),
+            DropReason::HelloTimeout => CloseReason::HelloTimeout.as_str(),
             DropReason::HelloBufferFull => "hello_buffer_full",
             DropReason::InitialTooSmall => "initial_too_small",
             DropReason::MalformedPacket => "malformed_packet",
             DropReason::UnsupportedVersion => "unsupported_version",
             DropReason::UnknownConnectionId => "unknown_connection_id",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub const fn word(self) -> &'static str {
+        self.as_str()
     }
 
     /// Position in [`DropReason::VARIANTS`].
@@ -163,7 +169,7 @@ mod tests {
         for (index, reason) in DropReason::VARIANTS.iter().enumerate() {
             assert_eq!(reason.index(), index);
         }
-        let words: std::collections::BTreeSet<_> = DropReason::VARIANTS.iter().map(|reason| reason.word()).collect();
+        let words: std::collections::BTreeSet<_> = DropReason::VARIANTS.iter().map(|reason| reason.as_str()).collect();
         assert_eq!(words.len(), DropReason::VARIANTS.len());
     }
 
@@ -182,7 +188,7 @@ mod tests {
             CloseReason::ConnectFailed,
             CloseReason::NodeShutdown,
         ] {
-            assert_eq!(DropReason::refused(reason).word(), reason.word());
+            assert_eq!(DropReason::refused(reason).as_str(), reason.as_str());
         }
     }
 }

@@ -41,4 +41,7 @@ pub use crate::shares::Shares;
 pub use crate::side::Side;
 pub use crate::tracer::{ActiveTrace, Tracer};
 pub use crate::traffic::closed::ClosedRecord;
-pub use crate::watch::{SessionEvent, SessionWatch, Watched};
+#[doc(hidden)]
+#[deprecated(note = "use `SessionEventBatch`")]
+pub use crate::watch::SessionEventBatch as Watched;
+pub use crate::watch::{SessionEvent, SessionEventBatch, SessionWatch};

@@ -28,7 +28,7 @@ pub enum SessionEvent {
 
 /// The events since a watcher's last read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Watched {
+pub struct SessionEventBatch {
     /// The events, oldest first.
     pub events: Vec<SessionEvent>,
     /// The number of earlier events that were lost.
@@ -98,12 +98,12 @@ impl Ring {
     }
 
     /// At most `max` events from number `from` on.
-    fn since(&self, from: u64, max: usize) -> Watched {
+    fn since(&self, from: u64, max: usize) -> SessionEventBatch {
         let missed = self.first.saturating_sub(from);
         let skipped = usize::try_from(from.saturating_sub(self.first)).unwrap_or(usize::MAX);
         let events: Vec<SessionEvent> = self.events.iter().skip(skipped).take(max).cloned().collect();
         let next = from.max(self.first) + events.len() as u64;
-        Watched { events, missed, next }
+        SessionEventBatch { events, missed, next }
     }
 
     fn numbered(&self, from: u64, max: usize, namespace: Option<&str>) -> Option<(Vec<(u64, SessionEvent)>, u64)> {
@@ -139,7 +139,7 @@ impl SessionWatch {
     }
 
     /// Returns up to `max` new events, blocking up to `timeout` for the first.
-    pub fn wait(&mut self, max: usize, timeout: Duration) -> Watched {
+    pub fn wait(&mut self, max: usize, timeout: Duration) -> SessionEventBatch {
         let watch = &self.watch;
         let next = self.next;
         let waited = watch
@@ -160,7 +160,7 @@ impl SessionWatch {
 
     /// Returns up to `max` events from a sequence number, for callers with their own cursor. A future number returns
     /// none.
-    pub fn since(&self, from: u64, max: usize) -> Watched {
+    pub fn since(&self, from: u64, max: usize) -> SessionEventBatch {
         let watched = self.watch.ring().since(from, max);
         self.missed.increment(watched.missed);
         watched

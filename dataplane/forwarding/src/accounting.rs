@@ -37,9 +37,9 @@ fn trace(tracer: &Tracer, report: &Report) {
         return;
     }
     let step = match report.event {
-        Event::Closed(reason) => Step::Closed(close_reason(reason).word().to_owned()),
+        Event::Closed(reason) => Step::Closed(close_reason(reason).as_str().to_owned()),
         Event::Redispatched(Failure::TimedOut) | Event::AttemptFailed(Failure::TimedOut) => {
-            Step::ConnectFailed(ConnectFailure::TimedOut.word().to_owned())
+            Step::ConnectFailed(ConnectFailure::TimedOut.as_str().to_owned())
         }
         // The proxy traces its handovers.
         Event::Resumed if !row.id.is_proxied_connection() => Step::Resumed,

@@ -36,7 +36,7 @@ const LONGEST_REPORT_INTERVAL: i64 = 30 * SECOND;
 
 /// A flow's timeouts and limits from the plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct FlowSettings {
     pub(crate) idle: i64,
     pub(crate) max_duration: Option<i64>,
     /// Replies for each datagram after which a UDP flow ends.
@@ -71,7 +71,7 @@ pub(crate) fn nanoseconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX / 4)
 }
 
-impl Terms {
+impl FlowSettings {
     /// How often the carrier tells the other nodes that a flow is active.
     pub(crate) fn report_interval(&self) -> i64 {
         (self.idle / 4).min(LONGEST_REPORT_INTERVAL)
@@ -111,7 +111,7 @@ pub(crate) fn end_of_linger(flow: &Flow, is_table_crowded: bool) -> i64 {
     flow.seen + linger
 }
 
-pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdict {
+pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) -> Verdict {
     let until = |deadline: i64, verdict| {
         if situation.now < deadline {
             Verdict::Keep(deadline)
@@ -164,7 +164,7 @@ pub(crate) fn judge(flow: &Flow, terms: &Terms, situation: &Situation) -> Verdic
 }
 
 /// How long a flow may be silent. With `makes_room` it uses a half-open budget that is nearly full.
-fn silence(flow: &Flow, terms: &Terms, situation: &Situation, makes_room: bool) -> i64 {
+fn silence(flow: &Flow, terms: &FlowSettings, situation: &Situation, makes_room: bool) -> i64 {
     let idle = terms.idle + REPORT_DELAY;
     match flow.has(flag::HALF_OPEN) {
         true if makes_room && awaits_verification(flow) => UNVERIFIED_UNDER_PRESSURE,
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
     use crate::abi::TCP;
 
-    const TERMS: Terms = Terms {
+    const TERMS: FlowSettings = FlowSettings {
         idle: 100 * SECOND,
         max_duration: None,
         replies: None,

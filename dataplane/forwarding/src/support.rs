@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_plan::node::{BindAddress, Protocol};
 use guideway_plan::plan::{
-    AffinityKind, Algorithm, ClientSettings, Entry, Listener, ListenerService, Pool, Route, Standing, TlsHandling,
+    AffinityKind, Algorithm, ClientSettings, EndpointPhase, Entry, Listener, ListenerService, Pool, Route, TlsHandling,
     TlsListener, Upstream,
 };
 use guideway_plan::resource::{ForwardingMode, PortRange};
@@ -20,7 +20,7 @@ fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, &Upstream)> {
             upstream,
             standing,
             ..
-        } if *standing != Standing::Leaving => Some((*address, &**upstream)),
+        } if *standing != EndpointPhase::Leaving => Some((*address, &**upstream)),
         Entry::Endpoint { .. } | Entry::Reject { .. } => None,
     })
 }

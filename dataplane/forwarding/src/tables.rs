@@ -7,7 +7,9 @@ mod schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_plan::plan::{Algorithm, Choice, Entry, KeyKind, LimitScope, NoChoice, Pool, SourceFilter, Standing, Why};
+use guideway_plan::plan::{
+    Algorithm, Choice, EndpointPhase, Entry, KeyKind, LimitScope, NoChoice, Pool, SourceFilter, Why,
+};
 
 use crate::abi::{self, CHUNK_BYTES, TableHeader, endpoint_flag};
 use crate::cluster_limits::{ClusterShare, counts_replicas};
@@ -36,7 +38,7 @@ pub(crate) const WHYS: [Why; 9] = [
 
 /// The node-local inputs of a table. Sets hold indexes into the pool's entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reach {
+pub(crate) struct LocalView {
     pub(crate) kind: KeyKind,
     /// The endpoints to which the node can forward.
     pub(crate) usable: BTreeSet<u16>,
@@ -46,7 +48,7 @@ pub(crate) struct Reach {
     pub(crate) share: ClusterShare,
 }
 
-pub(crate) fn of_pool(pool: &Pool, reach: &Reach) -> Vec<Chunk> {
+pub(crate) fn of_pool(pool: &Pool, reach: &LocalView) -> Vec<Chunk> {
     let sorted: BTreeMap<SocketAddr, u16> = (reach.usable.iter())
         .filter_map(|entry| Some((pool.address(*entry)?, *entry)))
         .collect();
@@ -117,7 +119,7 @@ fn turns(pool: &Pool, healthy: &[u16], indexes: &[u16]) -> Vec<u16> {
     schedule::round_robin(&weights)
 }
 
-fn encode_endpoint(pool: &Pool, reach: &Reach, address: SocketAddr, entry: u16) -> abi::Entry {
+fn encode_endpoint(pool: &Pool, reach: &LocalView, address: SocketAddr, entry: u16) -> abi::Entry {
     let settings = match &pool.entries[usize::from(entry)] {
         Entry::Endpoint { upstream, .. } => Some(&upstream.settings),
         Entry::Reject { .. } => None,
@@ -130,7 +132,7 @@ fn encode_endpoint(pool: &Pool, reach: &Reach, address: SocketAddr, entry: u16) 
     let flags = [
         (pool.keeps_clients(entry), endpoint_flag::READY),
         (
-            pool.standing(entry) == Some(Standing::Draining),
+            pool.endpoint_phase(entry) == Some(EndpointPhase::Draining),
             endpoint_flag::DRAINING,
         ),
         (may_wait, endpoint_flag::WAITS),

@@ -17,8 +17,8 @@ use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{
-    BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId,
-    Route, Standing, Upstream,
+    BackendSettings, ClientSettings, EndpointPhase, Entry, Listener, ListenerName, ListenerService, OpaqueListener,
+    Pool, PoolId, Route, Upstream,
 };
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{SessionRow, SessionState};
@@ -84,7 +84,7 @@ pub(crate) fn pool(is_ipv4: bool, weights: &[u64], settings: BackendSettings) ->
             address,
             origin: String::new(),
             upstream: Arc::clone(&upstream),
-            standing: Standing::Ready,
+            standing: EndpointPhase::Ready,
         }
     });
     let entries = entries.collect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use guideway_forwarding::{Event, Failure};
 use guideway_plan::node::Protocol;
 use guideway_plan::pin::Pins;
-use guideway_plan::plan::{AffinityKind, Algorithm, ClientSettings, Entry, Pool, Standing, Why};
+use guideway_plan::plan::{AffinityKind, Algorithm, ClientSettings, EndpointPhase, Entry, Pool, Why};
 use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
@@ -43,7 +43,7 @@ fn every_key_gets_the_endpoint_of_the_model() {
             let (mut pool, socket) = (nat(is_ipv4, &[1, 2, 3, 4, 5]), socket(is_ipv4, protocol));
             pool.affinity.kind = kind;
             if let Entry::Endpoint { standing, .. } = &mut pool.entries[2] {
-                *standing = Standing::Draining;
+                *standing = EndpointPhase::Draining;
             }
             node.apply(&plan(socket, pool.clone(), ClientSettings::default()));
             for client in (next..next + 300).map(|number| client(is_ipv4, number * 37)) {
@@ -143,7 +143,7 @@ fn a_flow_follows_its_pin_even_to_a_draining_endpoint() {
     let (mut pool, socket) = (nat(true, &[1, 1000]), socket(true, Protocol::Udp));
     let pinned = pool.address(0).expect("an endpoint");
     if let Entry::Endpoint { standing, .. } = &mut pool.entries[0] {
-        *standing = Standing::Draining;
+        *standing = EndpointPhase::Draining;
     }
     let node = Node::start(1, 4096);
     let key = pool.pin_key(pool.flow_key(socket, client(true, 1)));

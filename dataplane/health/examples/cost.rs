@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_health::{Config, Prober};
-use guideway_plan::health::{Check, Exchange, Probe, Watched};
+use guideway_plan::health::{Check, CheckTarget, Exchange, Probe};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 /// The default health check interval.
@@ -42,7 +42,7 @@ fn main() {
     });
     // Jitter makes an interval longer by a twentieth on average.
     let endpoints = rate * INTERVAL_MS / 1000 * 21 / 20;
-    let watched: Vec<Watched> = (0..endpoints).map(|index| watched(index, port, &check)).collect();
+    let watched: Vec<CheckTarget> = (0..endpoints).map(|index| watched(index, port, &check)).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let prober = Prober::new(Config::default());
@@ -70,9 +70,9 @@ fn main() {
 }
 
 /// Gives each endpoint its own address, as in production.
-fn watched(index: u64, port: u16, check: &Arc<Check>) -> Watched {
+fn watched(index: u64, port: u16, check: &Arc<Check>) -> CheckTarget {
     let [.., high, low] = index.to_be_bytes();
-    Watched {
+    CheckTarget {
         endpoint: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 1, high, low)), port),
         check: Arc::clone(check),
     }

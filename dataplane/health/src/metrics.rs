@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use guideway_plan::fair;
-use guideway_plan::health::Watched;
+use guideway_plan::health::CheckTarget;
 use metrics::{Counter, Gauge, Unit};
 
 use crate::core::schedule::Found;
@@ -146,26 +146,26 @@ impl Metrics {
         self.late.increment(1);
     }
 
-    pub(crate) fn figures(&self, [checked, in_flight]: [usize; 2], pooled: usize) {
+    pub(crate) fn stats(&self, [checked, in_flight]: [usize; 2], pooled: usize) {
         self.pooled.set(count(pooled));
         self.checked.set(count(checked));
         self.in_flight.set(count(in_flight));
     }
 
-    pub(crate) fn probed(&self, watched: &Watched, outcome: &Found) {
+    pub(crate) fn probed(&self, watched: &CheckTarget, outcome: &Found) {
         let result = match outcome {
             Found::Passed => "passed",
             Found::Failed(_) => "failed",
             Found::Nothing(_) => "not_sent",
         };
-        metrics::counter!(CHECKS.name, "type" => watched.check.probe.word(), "result" => result).increment(1);
+        metrics::counter!(CHECKS.name, "type" => watched.check.probe.as_str(), "result" => result).increment(1);
     }
 
     /// Updates the gauges from the full set of locally down endpoints.
     pub(crate) fn down<'a>(
         &self,
-        down: impl Iterator<Item = (&'a Watched, &'a str)>,
-        checked: impl FnOnce() -> BTreeSet<Watched>,
+        down: impl Iterator<Item = (&'a CheckTarget, &'a str)>,
+        checked: impl FnOnce() -> BTreeSet<CheckTarget>,
     ) {
         let down: BTreeMap<Labels, &str> = down.map(|(watched, namespace)| (labels(watched), namespace)).collect();
         self.down.set(count(down.len()));
@@ -181,8 +181,8 @@ impl Metrics {
     }
 }
 
-fn labels(watched: &Watched) -> Labels {
-    (watched.endpoint.to_string(), watched.check.probe.word())
+fn labels(watched: &CheckTarget) -> Labels {
+    (watched.endpoint.to_string(), watched.check.probe.as_str())
 }
 
 /// Gauges are floats; counts of probes stay far below 2^53.

@@ -15,7 +15,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use guideway_plan::health::{Check, Probe, TlsProbe, Watched};
+use guideway_plan::health::{Check, CheckTarget, Probe, TlsProbe};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -136,7 +136,7 @@ struct Context<'a> {
 }
 
 /// Sends one probe and waits for the result, up to the check's timeout.
-pub(crate) async fn send(watched: &Watched, sockets: &Sockets, credentials: &Credentials) -> Found {
+pub(crate) async fn send(watched: &CheckTarget, sockets: &Sockets, credentials: &Credentials) -> Found {
     let (target, ms) = (watched.target(), watched.check.timeout_ms);
     let cx = Context {
         target,
@@ -152,7 +152,7 @@ pub(crate) async fn send(watched: &Watched, sockets: &Sockets, credentials: &Cre
 }
 
 /// Reads an agent's reply, up to the end of its first line. `None` if there is none within the timeout.
-pub(crate) async fn poll_agent(poll: &Watched, request: &[u8], sockets: &Sockets) -> Option<Vec<u8>> {
+pub(crate) async fn poll_agent(poll: &CheckTarget, request: &[u8], sockets: &Sockets) -> Option<Vec<u8>> {
     let cx = Context {
         target: poll.target(),
         check: &poll.check,

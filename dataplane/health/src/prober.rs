@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use guideway_plan::health::{Check, LastProbe, Opinion, Probe, Watched};
+use guideway_plan::health::{Check, CheckTarget, LastProbe, LocalHealth, Probe};
 use tokio::sync::{Notify, watch};
 
 use self::agents::Agents;
@@ -93,14 +93,14 @@ impl Prober {
     }
 
     /// [`Prober::set_namespaced_targets`] with one namespace for all.
-    pub fn set_targets<'a>(&self, targets: impl IntoIterator<Item = &'a Watched>) {
+    pub fn set_targets<'a>(&self, targets: impl IntoIterator<Item = &'a CheckTarget>) {
         self.set_namespaced_targets(targets.into_iter().map(|watched| (watched, "")));
     }
 
     /// Replaces the targets, each with the namespace whose share of the slots it uses. Existing ones keep their state,
     /// and the probes of removed ones are cancelled.
-    pub fn set_namespaced_targets<'a>(&self, targets: impl IntoIterator<Item = (&'a Watched, &'a str)>) {
-        let targets: Vec<(&Watched, &str)> = targets.into_iter().collect();
+    pub fn set_namespaced_targets<'a>(&self, targets: impl IntoIterator<Item = (&'a CheckTarget, &'a str)>) {
+        let targets: Vec<(&CheckTarget, &str)> = targets.into_iter().collect();
         self.inner.agents.set_targets(&targets);
         self.schedule().set_namespaced_targets(targets, Instant::now());
         self.inner.sockets.resize(self.targets());
@@ -114,7 +114,7 @@ impl Prober {
     }
 
     /// Probes these suspect endpoints as soon as possible.
-    pub fn hurry<'a>(&self, endpoints: impl IntoIterator<Item = &'a Watched>) {
+    pub fn hurry<'a>(&self, endpoints: impl IntoIterator<Item = &'a CheckTarget>) {
         let now = Instant::now();
         let mut schedule = self.schedule();
         endpoints.into_iter().for_each(|watched| schedule.hurry(watched, now));
@@ -146,13 +146,19 @@ impl Prober {
     }
 
     /// The endpoint's local health status, or `None` while it is unknown.
-    pub fn opinion(&self, watched: &Watched) -> Option<Opinion> {
-        let probed = self.schedule().opinion(watched);
-        self.inner.agents.opinion(watched, probed)
+    pub fn local_health(&self, watched: &CheckTarget) -> Option<LocalHealth> {
+        let probed = self.schedule().local_health(watched);
+        self.inner.agents.local_health(watched, probed)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `local_health`")]
+    pub fn opinion(&self, watched: &CheckTarget) -> Option<LocalHealth> {
+        self.local_health(watched)
     }
 
     /// The endpoint's last probe result; `None` until the first completes.
-    pub fn last(&self, watched: &Watched) -> Option<LastProbe> {
+    pub fn last(&self, watched: &CheckTarget) -> Option<LastProbe> {
         let Finding {
             at,
             took,
@@ -181,7 +187,7 @@ impl Prober {
             ..Check::passive()
         });
         match probe::send(
-            &Watched { endpoint, check },
+            &CheckTarget { endpoint, check },
             &self.inner.sockets,
             &Credentials::default(),
         )
@@ -194,22 +200,22 @@ impl Prober {
 
     /// How many endpoints are probed, each once for each of its checks.
     pub fn targets(&self) -> usize {
-        let [targets, _] = self.schedule().figures();
+        let [targets, _] = self.schedule().stats();
         targets
     }
 
     /// Endpoints that are down for this node.
-    pub fn down(&self) -> BTreeMap<Watched, Opinion> {
+    pub fn down(&self) -> BTreeMap<CheckTarget, LocalHealth> {
         let mut down = self.votes();
         down.retain(|_, opinion| !opinion.up);
         down
     }
 
     /// The status of the endpoints that are down for this node or have an agent.
-    pub fn votes(&self) -> BTreeMap<Watched, Opinion> {
+    pub fn votes(&self) -> BTreeMap<CheckTarget, LocalHealth> {
         let mut votes = self.schedule().down();
         for watched in self.inner.agents.targets() {
-            if let Some(opinion) = self.opinion(&watched) {
+            if let Some(opinion) = self.local_health(&watched) {
                 votes.insert(watched, opinion);
             }
         }
@@ -267,9 +273,7 @@ impl Prober {
             });
         }
         in_flight.abort_cancelled(&schedule);
-        self.inner
-            .metrics
-            .figures(schedule.figures(), self.inner.sockets.pooled());
+        self.inner.metrics.stats(schedule.stats(), self.inner.sockets.pooled());
         schedule.next_due()
     }
 
@@ -281,7 +285,7 @@ impl Prober {
             self.inner.metrics.probed(&probe.watched, &result);
             if schedule.finish(&probe, result, now) {
                 changed = true;
-                log(&probe.watched, schedule.opinion(&probe.watched));
+                log(&probe.watched, schedule.local_health(&probe.watched));
             }
         }
         drop(schedule);
@@ -326,13 +330,13 @@ impl Inner {
     }
 }
 
-fn log(watched: &Watched, opinion: Option<Opinion>) {
-    let (endpoint, check) = (watched.endpoint, watched.check.probe.word());
+fn log(watched: &CheckTarget, opinion: Option<LocalHealth>) {
+    let (endpoint, check) = (watched.endpoint, watched.check.probe.as_str());
     match opinion {
-        Some(Opinion { up: true, .. }) => {
+        Some(LocalHealth { up: true, .. }) => {
             tracing::info!(%endpoint, check, "health check passed: endpoint is UP on this node")
         }
-        Some(Opinion { up: false, reason, .. }) => {
+        Some(LocalHealth { up: false, reason, .. }) => {
             tracing::warn!(%endpoint, check, reason, "health check failed: endpoint is DOWN on this node");
         }
         None => {}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_health::{Config, Prober};
-use guideway_plan::health::{Check, DnsProbe, Exchange, HttpProbe, Opinion, Probe, Watched};
+use guideway_plan::health::{Check, CheckTarget, DnsProbe, Exchange, HttpProbe, LocalHealth, Probe};
 use guideway_plan::resource::{ActiveHealthCheck, ActiveHealthCheckType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
@@ -13,8 +13,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 /// Reached only if the test fails.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn watched(endpoint: SocketAddr, probe: Probe) -> Watched {
-    Watched {
+fn watched(endpoint: SocketAddr, probe: Probe) -> CheckTarget {
+    CheckTarget {
         endpoint,
         check: Arc::new(Check {
             interval_ms: 50,
@@ -114,13 +114,13 @@ fn refusing() -> (SocketAddr, TcpSocket) {
 }
 
 /// Waits for each target's local health status.
-async fn opinions(targets: &[Watched]) -> Vec<Opinion> {
+async fn opinions(targets: &[CheckTarget]) -> Vec<LocalHealth> {
     let prober = Prober::new(Config::default());
     let mut changes = prober.changes();
     prober.set_targets(targets);
     let known = async {
         loop {
-            let result: Option<Vec<Opinion>> = targets.iter().map(|target| prober.opinion(target)).collect();
+            let result: Option<Vec<LocalHealth>> = targets.iter().map(|target| prober.local_health(target)).collect();
             if let Some(result) = result {
                 return result;
             }
@@ -263,13 +263,13 @@ async fn recovered_endpoint_is_up_again() {
     let scenario = async {
         let mut listening = None;
         loop {
-            match prober.opinion(&target) {
-                Some(Opinion { up: false, .. }) => {
+            match prober.local_health(&target) {
+                Some(LocalHealth { up: false, .. }) => {
                     if let Some(socket) = held.take() {
                         listening = Some(socket.listen(16).expect("it listens"));
                     }
                 }
-                Some(Opinion { up: true, .. }) => {
+                Some(LocalHealth { up: true, .. }) => {
                     assert!(prober.down().is_empty() && prober.last(&target).is_some());
                     assert!(listening.is_some(), "it was down first");
                     return;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_health::core::schedule::{Found, Schedule, Turn};
-use guideway_plan::health::{Check, Probe, Watched};
+use guideway_plan::health::{Check, CheckTarget, Probe};
 
-fn watched(last: u8, interval_ms: u64) -> Watched {
-    Watched {
+fn watched(last: u8, interval_ms: u64) -> CheckTarget {
+    CheckTarget {
         endpoint: ([10, 0, 0, last], 80).into(),
         check: Arc::new(Check {
             interval_ms,
@@ -30,8 +30,8 @@ fn run(
     schedule: &mut Schedule,
     (begin, until_ms): (Instant, u64),
     took: Duration,
-    fails: impl Fn(&Watched) -> bool,
-) -> Vec<(u64, Watched)> {
+    fails: impl Fn(&CheckTarget) -> bool,
+) -> Vec<(u64, CheckTarget)> {
     let mut sent = Vec::new();
     let mut in_flight: BTreeMap<(Instant, u64), Turn> = BTreeMap::new();
     let mut now = begin;
@@ -66,7 +66,7 @@ fn run(
 fn probes_follow_interval_with_jitter() {
     let now = Instant::now();
     let mut schedule = Schedule::new(7, 64);
-    let all: Vec<Watched> = (0..200).map(|last| watched(last, 1000)).collect();
+    let all: Vec<CheckTarget> = (0..200).map(|last| watched(last, 1000)).collect();
     schedule.set_targets(&all, now);
     let sent = run(&mut schedule, (now, 20_000), Duration::from_millis(1), |_| false);
     for target in &all {
@@ -103,10 +103,10 @@ fn three_fast_failures_mark_endpoint_down() {
         .collect();
     assert!(times.len() >= 3 && times[2] - times[0] <= 440, "{times:?}");
     assert_eq!(
-        schedule.opinion(&bad).map(|opinion| (opinion.up, opinion.reason)),
+        schedule.local_health(&bad).map(|opinion| (opinion.up, opinion.reason)),
         Some((false, "refused".to_owned()))
     );
-    assert_eq!(schedule.opinion(&good).map(|opinion| opinion.up), Some(true));
+    assert_eq!(schedule.local_health(&good).map(|opinion| opinion.up), Some(true));
     assert_eq!(schedule.down().keys().collect::<Vec<_>>(), [&bad]);
 }
 
@@ -114,14 +114,11 @@ fn three_fast_failures_mark_endpoint_down() {
 fn concurrency_limit_delays_probes() {
     let now = Instant::now();
     let mut schedule = Schedule::new(1, 2);
-    let all: Vec<Watched> = (0..3).map(|last| watched(last, 1000)).collect();
+    let all: Vec<CheckTarget> = (0..3).map(|last| watched(last, 1000)).collect();
     schedule.set_targets(&all, now);
     let later = now + Duration::from_secs(5);
     let probes: Vec<Turn> = std::iter::from_fn(|| schedule.start(later)).collect();
-    assert_eq!(
-        (probes.len(), schedule.next_due(), schedule.figures()),
-        (2, None, [3, 2])
-    );
+    assert_eq!((probes.len(), schedule.next_due(), schedule.stats()), (2, None, [3, 2]));
     assert!(probes[0].late > Duration::from_secs(4));
     schedule.finish(&probes[0], Found::Passed, later);
     let third = schedule.start(later).expect("below the concurrency limit");
@@ -141,9 +138,9 @@ fn result_for_removed_target_is_ignored() {
     schedule.set_targets([&target], later);
     let new = schedule.start(later + Duration::from_secs(1)).expect("it is due");
     assert!(!schedule.finish(&old, Found::Passed, later), "stale result");
-    assert_eq!(schedule.opinion(&target), None);
+    assert_eq!(schedule.local_health(&target), None);
     assert!(schedule.finish(&new, Found::Passed, later));
-    assert_eq!(schedule.figures(), [1, 0]);
+    assert_eq!(schedule.stats(), [1, 0]);
 }
 
 #[test]
@@ -176,7 +173,7 @@ fn local_error_does_not_affect_status() {
         let probe = schedule.start(at).expect("it is due");
         assert!(!schedule.finish(&probe, Found::Nothing("no descriptor".to_owned()), at));
     }
-    assert_eq!(schedule.opinion(&target), None);
+    assert_eq!(schedule.local_health(&target), None);
     assert!(schedule.last(&target).is_some());
 }
 
@@ -202,7 +199,7 @@ fn silent_endpoints_delay_no_probe_of_another_namespace() {
         now = schedule.next_due().expect("the other namespace gets a slot");
         let probe = schedule.start(now).expect("it is due");
         assert_eq!((&probe.watched, probe.late), (&quick, Duration::ZERO));
-        assert_eq!(schedule.figures(), [101, 8]);
+        assert_eq!(schedule.stats(), [101, 8]);
         schedule.finish(&probe, Found::Passed, now);
         assert_eq!(start_all(&mut schedule, now).len(), 1, "the slot goes back");
     }
@@ -223,6 +220,6 @@ fn busy_namespaces_get_equal_shares_and_keep_their_oldest_probes() {
     assert!(probes[..3].iter().all(|probe| schedule.is_in_flight(probe)));
     assert!(!schedule.finish(&probes[8], Found::Passed, now), "it was preempted");
     probes.retain(|probe| schedule.is_in_flight(probe));
-    let share = |targets: &[Watched]| probes.iter().filter(|probe| targets.contains(&probe.watched)).count();
+    let share = |targets: &[CheckTarget]| probes.iter().filter(|probe| targets.contains(&probe.watched)).count();
     assert_eq!(Vec::from_iter(all.chunks(20).map(share)), [3, 3, 3]);
 }

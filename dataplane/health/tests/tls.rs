@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_health::{Config, Prober};
-use guideway_plan::health::{Check, Probe, TlsProbe, Trust, Watched};
+use guideway_plan::health::{Check, CheckTarget, Probe, TlsProbe, Trust};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
@@ -51,9 +51,9 @@ async fn server() -> (SocketAddr, Vec<u8>) {
     (address, authority)
 }
 
-fn watched(endpoint: SocketAddr, server_name: Option<&str>, trust: Trust) -> Watched {
+fn watched(endpoint: SocketAddr, server_name: Option<&str>, trust: Trust) -> CheckTarget {
     let server_name = server_name.map(str::to_owned);
-    Watched {
+    CheckTarget {
         endpoint,
         check: Arc::new(Check {
             interval_ms: 50,
@@ -93,7 +93,7 @@ async fn tls_check_verifies_name_and_issuer() {
     let mut changes = prober.changes();
     prober.set_targets(cases.iter().map(|(target, _)| target));
     let known = async {
-        while cases.iter().any(|(target, _)| prober.opinion(target).is_none()) {
+        while cases.iter().any(|(target, _)| prober.local_health(target).is_none()) {
             changes.changed().await.expect("the prober is running");
         }
     };
@@ -102,7 +102,7 @@ async fn tls_check_verifies_name_and_issuer() {
         known = tokio::time::timeout(TIMEOUT, known) => known.expect("a status before the timeout"),
     }
     for (target, up) in &cases {
-        let result = prober.opinion(target).expect("known");
+        let result = prober.local_health(target).expect("known");
         assert_eq!(result.up, *up, "{target:?}: {result:?}");
     }
 }

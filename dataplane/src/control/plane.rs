@@ -18,7 +18,7 @@ use guideway_accounting::Accounting;
 use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Counts, Subject};
-use guideway_plan::health::{Ejection, Watched};
+use guideway_plan::health::{CheckTarget, Ejection};
 use guideway_plan::node::{BindFailure, BindResult, SocketKey};
 use guideway_plan::pin::{PinKey, Pins};
 use guideway_plan::plan::Listener;
@@ -73,7 +73,7 @@ pub trait Observer: Send + Sync {
 
 /// Current session counts and plan generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct DataPlaneStats {
     /// Active sessions, UDP flows included.
     pub sessions: u64,
     /// Active UDP flows.
@@ -83,6 +83,10 @@ pub struct Figures {
     /// Generation of the plan that every worker runs; 0 before the first.
     pub generation: u64,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DataPlaneStats`")]
+pub use self::DataPlaneStats as Figures;
 
 /// How sessions ended at shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,12 +211,12 @@ impl DataPlane {
 
     /// Sets the locally unhealthy endpoints. Regardless of the cluster's health status, they get no new sessions while
     /// their pool has others. Existing sessions are unaffected.
-    pub fn avoid(&self, unreached: impl IntoIterator<Item = Watched>) {
+    pub fn avoid(&self, unreached: impl IntoIterator<Item = CheckTarget>) {
         self.shared.avoided.store(Arc::new(unreached.into_iter().collect()));
     }
 
     /// Takes the health check targets that sessions failed to connect to since the last call. At most 320 are kept.
-    pub fn take_suspects(&self) -> BTreeSet<Watched> {
+    pub fn take_suspects(&self) -> BTreeSet<CheckTarget> {
         let mut suspects = self.shared.suspects.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *suspects).members
     }
@@ -249,18 +253,30 @@ impl DataPlane {
 
     /// Failure counts and their denominators, for each listener and route that has had sessions and that a worker still
     /// uses.
-    pub fn symptoms(&self) -> BTreeMap<Subject, Counts> {
+    pub fn failure_counts(&self) -> BTreeMap<Subject, Counts> {
         self.shared.accounting.failure_counts()
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `failure_counts`")]
+    pub fn symptoms(&self) -> BTreeMap<Subject, Counts> {
+        self.failure_counts()
+    }
+
     /// Current session counts and plan generation.
-    pub fn figures(&self) -> Figures {
-        Figures {
+    pub fn stats(&self) -> DataPlaneStats {
+        DataPlaneStats {
             sessions: self.shared.sessions.load(Ordering::Relaxed),
             flows: self.shared.udp.flows.load(Ordering::Relaxed),
             capacity: self.shared.capacity.load(Ordering::Relaxed),
             generation: self.shared.generation.load(Ordering::Relaxed),
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `stats`")]
+    pub fn figures(&self) -> DataPlaneStats {
+        self.stats()
     }
 
     /// Stops accepting, waits until every session has ended or `deadline` has passed, and closes the rest with

@@ -48,7 +48,7 @@ pub enum Version {
 
 impl Version {
     /// The value in the access log.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Version::Tls12 => "1.2",
             Version::Tls13 => "1.3",
@@ -56,10 +56,16 @@ impl Version {
             Version::Tls10 => "1.0",
         }
     }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub const fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 /// A complete ClientHello.
-pub struct Greeting {
+pub struct ParsedHello {
     /// The parsed fields.
     pub hello: Hello,
     /// The rustls state, for terminating TLS.
@@ -70,7 +76,11 @@ pub struct Greeting {
     pub unread: usize,
 }
 
-impl fmt::Debug for Greeting {
+#[doc(hidden)]
+#[deprecated(note = "use `ParsedHello`")]
+pub use self::ParsedHello as Greeting;
+
+impl fmt::Debug for ParsedHello {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Greeting")
             .field("hello", &self.hello)
@@ -107,7 +117,7 @@ impl fmt::Debug for HelloReader {
 
 impl HelloReader {
     /// Consumes more bytes; `None` means incomplete. Do not call again after a result or an error.
-    pub fn read(&mut self, bytes: &[u8]) -> Result<Option<Greeting>, BadHello> {
+    pub fn read(&mut self, bytes: &[u8]) -> Result<Option<ParsedHello>, BadHello> {
         let (acceptor, mut unread) = (self.acceptor.get_or_insert_default(), bytes);
         while !unread.is_empty() {
             // Fails only when the parser's buffer is full.
@@ -120,7 +130,7 @@ impl HelloReader {
                 Ok(Some(accepted)) => {
                     let unread = unread.len();
                     self.bytes.extend_from_slice(bytes);
-                    return Ok(Some(Greeting {
+                    return Ok(Some(ParsedHello {
                         hello: Hello::of(&accepted.client_hello()),
                         accepted,
                         bytes: std::mem::take(&mut self.bytes),

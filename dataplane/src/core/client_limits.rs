@@ -22,12 +22,16 @@ use crate::core::time::Micros;
 
 /// One client of one listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Booker {
+pub struct ListenerClient {
     /// The listener, or the port where its listeners have one limit.
     pub scope: u32,
     /// The client's address under its prefix, canonical.
     pub client: IpAddr,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `ListenerClient`")]
+pub use self::ListenerClient as Booker;
 
 /// The limits of one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,7 +53,7 @@ pub enum Denied {
 
 /// One shard of the client table. `M` is the caller's per-client data.
 #[derive(Debug)]
-pub struct Bookings<M> {
+pub struct ClientTable<M> {
     clients: Slab<Client<M>>,
     table: FlowTable,
     /// Clients without sessions.
@@ -58,9 +62,13 @@ pub struct Bookings<M> {
     shed: u64,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `ClientTable`")]
+pub use self::ClientTable as Bookings;
+
 #[derive(Debug)]
 struct Client<M> {
-    booker: Booker,
+    booker: ListenerClient,
     namespace: NamespaceId,
     /// The hash for the lookup table.
     hash: u64,
@@ -72,10 +80,10 @@ struct Client<M> {
     kept: Option<M>,
 }
 
-impl<M: Clone> Bookings<M> {
+impl<M: Clone> ClientTable<M> {
     /// Creates an empty shard for up to `capacity` idle clients.
-    pub fn new(capacity: usize) -> Bookings<M> {
-        Bookings {
+    pub fn new(capacity: usize) -> ClientTable<M> {
+        ClientTable {
             clients: Slab::default(),
             table: FlowTable::default(),
             idle: IdleEntries::new(),
@@ -84,19 +92,25 @@ impl<M: Clone> Bookings<M> {
         }
     }
 
-    /// Counts a client's new session, and returns the key to pass to [`Bookings::leave`].
+    /// Counts a client's new session, and returns the key to pass to [`ClientTable::leave`].
     ///
     /// # Errors
     /// A limit is reached. A rejected session takes no token.
-    pub fn enter(&mut self, booker: Booker, hash: u64, allowance: &Allowance, now: Micros) -> Result<Key, Denied> {
+    pub fn enter(
+        &mut self,
+        booker: ListenerClient,
+        hash: u64,
+        allowance: &Allowance,
+        now: Micros,
+    ) -> Result<Key, Denied> {
         self.enter_in(NamespaceId::default(), booker, hash, allowance, now)
     }
 
-    /// As [`Bookings::enter`], for a listener of `namespace`.
+    /// As [`ClientTable::enter`], for a listener of `namespace`.
     pub(crate) fn enter_in(
         &mut self,
         namespace: NamespaceId,
-        booker: Booker,
+        booker: ListenerClient,
         hash: u64,
         allowance: &Allowance,
         now: Micros,
@@ -179,13 +193,13 @@ impl<M: Clone> Bookings<M> {
         std::mem::take(&mut self.shed)
     }
 
-    fn find(&self, booker: Booker, hash: u64) -> Option<Key> {
+    fn find(&self, booker: ListenerClient, hash: u64) -> Option<Key> {
         let clients = &self.clients;
         let is = |index| clients.tenant(index).is_some_and(|client| client.booker == booker);
         self.table.find(hash, is).and_then(|index| clients.key(index))
     }
 
-    fn insert(&mut self, namespace: NamespaceId, booker: Booker, hash: u64) -> Key {
+    fn insert(&mut self, namespace: NamespaceId, booker: ListenerClient, hash: u64) -> Key {
         let key = self.clients.insert(Client {
             booker,
             namespace,

@@ -37,17 +37,21 @@ pub enum Event {
 
 /// Whether an endpoint is ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum EjectionState {
     /// In service since this time.
     In(Micros),
     /// Ejected until this time.
     Out(Micros),
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `EjectionState`")]
+pub use self::EjectionState as Standing;
+
 /// The state machine of one endpoint of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Machine {
-    standing: Standing,
+    standing: EjectionState,
     /// Consecutive connect failures.
     not_accepted: u32,
     resets: u32,
@@ -66,7 +70,7 @@ struct Window {
 impl Default for Machine {
     fn default() -> Machine {
         Machine {
-            standing: Standing::In(Micros(0)),
+            standing: EjectionState::In(Micros(0)),
             not_accepted: 0,
             resets: 0,
             window: Window::default(),
@@ -77,25 +81,27 @@ impl Default for Machine {
 
 impl Machine {
     /// Records an outcome, and returns a cause if the endpoint should be ejected. The caller then calls
-    /// [`Machine::eject`] or [`Machine::spare`].
+    /// [`Machine::eject`] or [`Machine::skip_ejection`].
     pub fn on(&mut self, event: Event, passive: &Passive, now: Micros) -> Option<EjectionCause> {
         self.settle(now);
         match (self.standing, event) {
-            (Standing::Out(_), Event::NotAccepted | Event::Accepted | Event::Reset | Event::Answered) => return None,
-            (Standing::In(_), Event::NotAccepted) => {
+            (EjectionState::Out(_), Event::NotAccepted | Event::Accepted | Event::Reset | Event::Answered) => {
+                return None;
+            }
+            (EjectionState::In(_), Event::NotAccepted) => {
                 self.not_accepted = self.not_accepted.saturating_add(1);
                 self.window.add(1, 1, passive.window, now);
             }
-            (Standing::In(_), Event::Accepted) => {
+            (EjectionState::In(_), Event::Accepted) => {
                 self.not_accepted = 0;
                 self.window.add(1, 0, passive.window, now);
             }
-            (Standing::In(_), Event::Reset) => {
+            (EjectionState::In(_), Event::Reset) => {
                 self.resets = self.resets.saturating_add(1);
                 // The attempt was counted when it was accepted.
                 self.window.add(0, 1, passive.window, now);
             }
-            (Standing::In(_), Event::Answered) => self.resets = 0,
+            (EjectionState::In(_), Event::Answered) => self.resets = 0,
         }
         if self.not_accepted >= passive.consecutive {
             Some(EjectionCause::NotAccepting)
@@ -117,7 +123,7 @@ impl Machine {
         let lasts = passive.ejection.saturating_mul(factor).min(passive.longest_ejection);
         let until = now.after(lasts);
         *self = Machine {
-            standing: Standing::Out(until),
+            standing: EjectionState::Out(until),
             // Doubling beyond the maximum would only delay recovery.
             doublings: if lasts < passive.longest_ejection {
                 doublings + 1
@@ -130,7 +136,7 @@ impl Machine {
     }
 
     /// Skips an ejection because too many endpoints are ejected, and resets the failure counts.
-    pub fn spare(&mut self) {
+    pub fn skip_ejection(&mut self) {
         *self = Machine {
             standing: self.standing,
             doublings: self.doublings,
@@ -138,30 +144,36 @@ impl Machine {
         };
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `skip_ejection`")]
+    pub fn spare(&mut self) {
+        self.skip_ejection()
+    }
+
     /// Whether the backoff has fully decayed, so that the state can be dropped.
     pub fn is_forgotten(&self, passive: &Passive, now: Micros) -> bool {
-        match self.standing_at(now) {
-            Standing::In(_) => self.left(passive, now) == 0,
-            Standing::Out(_) => false,
+        match self.state_at(now) {
+            EjectionState::In(_) => self.left(passive, now) == 0,
+            EjectionState::Out(_) => false,
         }
     }
 
     fn settle(&mut self, now: Micros) {
-        self.standing = self.standing_at(now);
+        self.standing = self.state_at(now);
     }
 
-    fn standing_at(&self, now: Micros) -> Standing {
+    fn state_at(&self, now: Micros) -> EjectionState {
         match self.standing {
-            Standing::Out(until) if until <= now => Standing::In(until),
-            standing @ (Standing::In(_) | Standing::Out(_)) => standing,
+            EjectionState::Out(until) if until <= now => EjectionState::In(until),
+            standing @ (EjectionState::In(_) | EjectionState::Out(_)) => standing,
         }
     }
 
     /// The doublings that have not decayed.
     fn left(&self, passive: &Passive, now: Micros) -> u32 {
-        let calm = match self.standing_at(now) {
-            Standing::In(since) => now.since(since),
-            Standing::Out(_) => Duration::ZERO,
+        let calm = match self.state_at(now) {
+            EjectionState::In(since) => now.since(since),
+            EjectionState::Out(_) => Duration::ZERO,
         };
         let taken_back = calm.as_micros().checked_div(passive.ejection.as_micros());
         let taken_back = u32::try_from(taken_back.unwrap_or(0)).unwrap_or(u32::MAX);

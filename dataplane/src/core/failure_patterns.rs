@@ -28,68 +28,72 @@ const CERTIFICATE_ALERTS: [u8; 4] = [40, 41, 42, 116];
 
 /// Flags for observations about a session's traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Marks(u8);
+pub struct TrafficFlags(u8);
 
-impl Marks {
+#[doc(hidden)]
+#[deprecated(note = "use `TrafficFlags`")]
+pub use self::TrafficFlags as Marks;
+
+impl TrafficFlags {
     /// Continues after the TCP handshake with the endpoint.
-    pub const CONNECTED: Marks = Marks(1);
+    pub const CONNECTED: TrafficFlags = TrafficFlags(1);
     /// The client's first bytes are a ClientHello.
-    pub const HELLO: Marks = Marks(2);
+    pub const HELLO: TrafficFlags = TrafficFlags(2);
     /// The endpoint's first bytes are a TLS record.
-    pub const ANSWERED_WITH_TLS: Marks = Marks(4);
+    pub const ANSWERED_WITH_TLS: TrafficFlags = TrafficFlags(4);
     /// That record is an alert.
-    pub const ANSWERED_WITH_ALERT: Marks = Marks(8);
+    pub const ANSWERED_WITH_ALERT: TrafficFlags = TrafficFlags(8);
     /// The endpoint sent a client certificate alert during the handshake.
-    pub const CERTIFICATE_ALERT: Marks = Marks(16);
+    pub const CERTIFICATE_ALERT: TrafficFlags = TrafficFlags(16);
     /// The endpoint has already been counted as silent.
-    pub const COUNTED: Marks = Marks(32);
+    pub const COUNTED: TrafficFlags = TrafficFlags(32);
     /// The endpoint closed right after the PROXY header, without sending data.
-    pub const HEADER_REFUSED: Marks = Marks(64);
+    pub const HEADER_REFUSED: TrafficFlags = TrafficFlags(64);
     /// The client sent data after the endpoint's FIN.
-    pub const TOO_LATE: Marks = Marks(128);
+    pub const TOO_LATE: TrafficFlags = TrafficFlags(128);
 
     /// The flags as the handover format has them.
     pub(crate) fn bits(self) -> u8 {
         self.0
     }
 
-    pub(crate) fn from_bits(bits: u8) -> Marks {
-        Marks(bits)
+    pub(crate) fn from_bits(bits: u8) -> TrafficFlags {
+        TrafficFlags(bits)
     }
 
     /// Clears the flags.
-    pub fn clear(&mut self, flags: Marks) {
+    pub fn clear(&mut self, flags: TrafficFlags) {
         self.0 &= !flags.0;
     }
 
     /// Whether any of the flags is set.
-    pub const fn any(self, flags: Marks) -> bool {
+    pub const fn any(self, flags: TrafficFlags) -> bool {
         self.0 & flags.0 != 0
     }
 
     /// Sets the flags.
-    pub fn set(&mut self, flags: Marks) {
+    pub fn set(&mut self, flags: TrafficFlags) {
         self.0 |= flags.0;
     }
 
     /// Inspects received bytes: only each side's first bytes, and a TLS endpoint's alerts.
-    pub fn look(&mut self, from: Side, is_first: bool, bytes: &[u8]) {
+    pub fn inspect(&mut self, from: Side, is_first: bool, bytes: &[u8]) {
         match (from, is_first) {
             (Side::Client, true) => {
                 if is_hello(bytes) {
-                    self.set(Marks::HELLO);
+                    self.set(TrafficFlags::HELLO);
                 }
             }
             (Side::Endpoint, true) => {
                 if is_record(bytes, ALERT) {
-                    self.set(Marks::ANSWERED_WITH_TLS);
-                    self.set(Marks::ANSWERED_WITH_ALERT);
+                    self.set(TrafficFlags::ANSWERED_WITH_TLS);
+                    self.set(TrafficFlags::ANSWERED_WITH_ALERT);
                 } else if is_record(bytes, HANDSHAKE) {
-                    self.set(Marks::ANSWERED_WITH_TLS);
+                    self.set(TrafficFlags::ANSWERED_WITH_TLS);
                 }
             }
             (Side::Endpoint, false) => {
-                if bytes.len() == ALERT_BYTES && self.any(Marks::HELLO) && is_record(bytes, ALERT) {
+                if bytes.len() == ALERT_BYTES && self.any(TrafficFlags::HELLO) && is_record(bytes, ALERT) {
                     self.note_alert(bytes[ALERT_BYTES - 1]);
                 }
             }
@@ -97,10 +101,16 @@ impl Marks {
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `inspect`")]
+    pub fn look(&mut self, from: Side, is_first: bool, bytes: &[u8]) {
+        self.inspect(from, is_first, bytes)
+    }
+
     /// Records a TLS alert that followed the ServerHello.
     pub fn note_alert(&mut self, description: u8) {
         if CERTIFICATE_ALERTS.contains(&description) {
-            self.set(Marks::CERTIFICATE_ALERT);
+            self.set(TrafficFlags::CERTIFICATE_ALERT);
         }
     }
 }
@@ -119,7 +129,7 @@ pub struct Course {
     /// Why it ends; `None` while it lives.
     pub reason: Option<CloseReason>,
     /// Observations for diagnosis.
-    pub marks: Marks,
+    pub marks: TrafficFlags,
     /// Pending bytes from the client and from the endpoint.
     pub bytes: [u64; 2],
     /// Since the first byte was sent to the endpoint.
@@ -133,10 +143,10 @@ pub fn of_course(course: &Course) -> Option<Cause> {
     if let Some(cause) = course.reason.and_then(of_reason) {
         return Some(cause);
     }
-    if !course.marks.any(Marks::CONNECTED) || course.marks.any(Marks::COUNTED) {
+    if !course.marks.any(TrafficFlags::CONNECTED) || course.marks.any(TrafficFlags::COUNTED) {
         return None;
     }
-    if course.marks.any(Marks::HEADER_REFUSED) {
+    if course.marks.any(TrafficFlags::HEADER_REFUSED) {
         return Some(Cause::EndpointRefusesProxyHeader);
     }
     of_tls(course).or_else(|| of_answers(course))
@@ -182,19 +192,19 @@ fn of_reason(reason: CloseReason) -> Option<Cause> {
 fn of_tls(course: &Course) -> Option<Cause> {
     let Course { marks, bytes, .. } = course;
     let answered = bytes[Side::Endpoint.index()] > 0;
-    if marks.any(Marks::CERTIFICATE_ALERT) {
+    if marks.any(TrafficFlags::CERTIFICATE_ALERT) {
         return Some(Cause::ClientCertificateRequired);
     }
-    if marks.any(Marks::ANSWERED_WITH_ALERT) {
-        return Some(if marks.any(Marks::HELLO) {
+    if marks.any(TrafficFlags::ANSWERED_WITH_ALERT) {
+        return Some(if marks.any(TrafficFlags::HELLO) {
             Cause::EndpointRefusesHello
         } else {
             Cause::PlaintextToTlsEndpoint
         });
     }
     // An endpoint that sent nothing may still support TLS: it could be hung, full or killed.
-    let in_plain_text = answered && !marks.any(Marks::ANSWERED_WITH_TLS);
-    let is_mismatch = marks.any(Marks::HELLO) && in_plain_text;
+    let in_plain_text = answered && !marks.any(TrafficFlags::ANSWERED_WITH_TLS);
+    let is_mismatch = marks.any(TrafficFlags::HELLO) && in_plain_text;
     is_mismatch.then_some(Cause::TlsToPlaintextEndpoint)
 }
 
@@ -209,7 +219,7 @@ fn of_answers(course: &Course) -> Option<Cause> {
         return waited.then_some(Cause::EndpointSilent);
     }
     // Closing an idle connection is normal unless data is lost.
-    let is_lost = course.reason == Some(CloseReason::BackendRst) || course.marks.any(Marks::TOO_LATE);
+    let is_lost = course.reason == Some(CloseReason::BackendRst) || course.marks.any(TrafficFlags::TOO_LATE);
     let idle = is_lost && from_client > 0 && course.silence >= SILENCE;
     idle.then_some(Cause::EndpointClosesIdle)
 }

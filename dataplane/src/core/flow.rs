@@ -31,7 +31,7 @@ pub const ERRORS_LIMIT: u8 = 3;
 
 /// A flow's idle timeout and reply limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct FlowSettings {
     /// It is closed after this long without a datagram either way.
     pub idle: Duration,
     /// Replies for each datagram of the client after which it is closed; 0 is not limited.
@@ -40,10 +40,14 @@ pub struct Terms {
     pub one_way: bool,
 }
 
-impl Terms {
+#[doc(hidden)]
+#[deprecated(note = "use `FlowSettings`")]
+pub use self::FlowSettings as Terms;
+
+impl FlowSettings {
     /// Resolves `settings`; `idle` is the node's default timeout.
-    pub fn new(settings: &UdpSettings, idle: Duration) -> Terms {
-        Terms {
+    pub fn new(settings: &UdpSettings, idle: Duration) -> FlowSettings {
+        FlowSettings {
             idle: settings.idle_timeout.unwrap_or(idle),
             replies: settings.expected_replies.unwrap_or(0),
             one_way: settings.one_way,
@@ -124,7 +128,7 @@ pub enum Expiry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow {
     state: State,
-    // The fields of `Terms`, which take 16 bytes less here.
+    // The fields of `FlowSettings`, which take 16 bytes less here.
     one_way: bool,
     expected_replies: u32,
     idle: Micros,
@@ -136,7 +140,7 @@ pub struct Flow {
 
 impl Flow {
     /// A flow whose endpoint was just chosen.
-    pub fn open(terms: Terms, now: Micros) -> Flow {
+    pub fn open(terms: FlowSettings, now: Micros) -> Flow {
         Flow {
             state: State::Answering { errors: 0 },
             one_way: terms.one_way,
@@ -205,11 +209,17 @@ impl Flow {
     }
 
     /// Applies a new plan's settings; returns whether the timer must be armed earlier.
-    pub fn set_terms(&mut self, terms: Terms) -> bool {
+    pub fn set_settings(&mut self, terms: FlowSettings) -> bool {
         let before = std::mem::replace(&mut self.idle, Micros(0).after(terms.idle));
         self.one_way = terms.one_way;
         self.expected_replies = terms.replies;
         self.idle < before
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `set_settings`")]
+    pub fn set_terms(&mut self, terms: FlowSettings) -> bool {
+        self.set_settings(terms)
     }
 
     /// Handles an event and returns the action to take.

@@ -7,19 +7,23 @@ const BYTES: usize = 65_000;
 
 /// Consecutive datagrams that are sent as one GSO batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Train {
+pub struct GsoBatch {
     /// The number of datagrams.
     pub count: usize,
     /// Bytes of each but the last, which may be shorter; `None` if there is only one.
     pub segment: Option<u16>,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `GsoBatch`")]
+pub use self::GsoBatch as Train;
+
 /// The first batch of a queue with these datagram lengths. Segments must have one size, except for a shorter last one.
 /// An empty datagram, or one longer than `most`, is sent alone.
-pub fn head(lengths: impl Iterator<Item = usize>, most: usize) -> Option<Train> {
+pub fn head(lengths: impl Iterator<Item = usize>, most: usize) -> Option<GsoBatch> {
     let mut lengths = lengths.peekable();
     let size = *lengths.peek()?;
-    let alone = Train {
+    let alone = GsoBatch {
         count: 1,
         segment: None,
     };
@@ -42,7 +46,7 @@ pub fn head(lengths: impl Iterator<Item = usize>, most: usize) -> Option<Train> 
     }
     Some(match count {
         0 | 1 => alone,
-        _ => Train {
+        _ => GsoBatch {
             count,
             segment: Some(segment),
         },

@@ -128,7 +128,7 @@ impl Schedule {
         matches!(self.state, State::Paused { .. })
     }
 
-    pub(crate) fn next_look(&self, now: Micros) -> Micros {
+    pub(crate) fn next_inspection(&self, now: Micros) -> Micros {
         now.after(if self.is_paused() {
             PAUSED_INTERVAL
         } else {

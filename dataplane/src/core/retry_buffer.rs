@@ -19,18 +19,22 @@ const HEADER: usize = size_of::<u16>() + size_of::<u64>() + size_of::<usize>();
 
 /// The datagrams of one namespace's flows on one worker.
 #[derive(Debug, Default)]
-pub struct Unanswered {
+pub struct RetryBuffer {
     /// Allocated on first use.
     ring: Vec<u8>,
     /// Total bytes written or skipped.
     written: usize,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `RetryBuffer`")]
+pub use self::RetryBuffer as Unanswered;
+
 /// The position of a flow's last saved datagram; none by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Last(Option<NonZeroUsize>);
 
-impl Unanswered {
+impl RetryBuffer {
     /// Saves a datagram after the flow's entry `before`, and returns the new last entry.
     pub fn keep(&mut self, datagram: &[u8], before: Last, now: Micros) -> Last {
         let Some(length) = u16::try_from(datagram.len()).ok().filter(|_| datagram.len() <= LONGEST) else {
@@ -93,14 +97,14 @@ mod tests {
 
     #[test]
     fn datagrams_stay_ordered_until_overwritten() {
-        let mut unanswered = Unanswered::default();
+        let mut unanswered = RetryBuffer::default();
         assert!(unanswered.of(Last::default(), NOW).is_empty());
         let mut flows = [Last::default(); 2];
         for number in 0..6_u8 {
             let flow = &mut flows[usize::from(number % 2)];
             *flow = unanswered.keep(&[number; 3], *flow, NOW);
         }
-        let of = |unanswered: &Unanswered, last| -> Vec<u8> {
+        let of = |unanswered: &RetryBuffer, last| -> Vec<u8> {
             let found = unanswered.of(last, NOW);
             assert!(found.iter().all(|datagram| datagram.len() == 3));
             found.iter().map(|datagram| datagram[0]).collect()
@@ -128,7 +132,7 @@ mod tests {
 
     #[test]
     fn datagram_that_is_too_long_is_not_kept() {
-        let mut unanswered = Unanswered::default();
+        let mut unanswered = RetryBuffer::default();
         let last = unanswered.keep(b"short", Last::default(), NOW);
         assert_eq!(unanswered.keep(&[0; LONGEST + 1], last, NOW), last);
         assert_eq!(unanswered.keep(&[0; 70_000], last, NOW), last);
@@ -139,7 +143,7 @@ mod tests {
 
     #[test]
     fn old_datagrams_are_not_retried() {
-        let mut unanswered = Unanswered::default();
+        let mut unanswered = RetryBuffer::default();
         let taken = unanswered.keep(b"taken", Last::default(), Micros(0));
         let refused = unanswered.keep(b"refused", taken, NOW);
         assert_eq!(unanswered.of(refused, NOW), [Box::from(*b"refused")]);

@@ -202,7 +202,7 @@ fn along_to(pool: &Pool, hash: u64, failed: Attempt, suits: impl Fn(u16) -> bool
 }
 
 /// Maps an attempt to a newer pool. A removed endpoint gets the index [`GONE`].
-pub fn carried(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
+pub fn remap_attempt(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
     let position = |entry| {
         address(from, entry)
             .and_then(|endpoint| to.entry(endpoint))
@@ -214,6 +214,10 @@ pub fn carried(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
         ..attempt
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `remap_attempt`")]
+pub use self::remap_attempt as carried;
 
 /// The index of a removed endpoint. No pool has this many entries.
 pub const GONE: u16 = u16::MAX;
@@ -233,7 +237,7 @@ mod tests {
 
     use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
     use guideway_plan::meta::Uid;
-    use guideway_plan::plan::{Phase, PoolId, Standing};
+    use guideway_plan::plan::{EndpointPhase, Phase, PoolId};
 
     use super::*;
 
@@ -254,7 +258,7 @@ mod tests {
                     address: *address,
                     origin: String::new(),
                     upstream: Arc::default(),
-                    standing: Standing::Ready,
+                    standing: EndpointPhase::Ready,
                 },
                 Target::Reject(_) => Entry::Reject { origin: String::new() },
             })
@@ -425,7 +429,7 @@ mod tests {
     fn redispatch_uses_only_ready_endpoints() {
         let shares: Vec<(Target, u64)> = (1..=6).map(|last| (endpoint(last), 1)).collect();
         let mut pool = pool(&shares);
-        for (position, standing) in [(1, Standing::Draining), (3, Standing::Leaving)] {
+        for (position, standing) in [(1, EndpointPhase::Draining), (3, EndpointPhase::Leaving)] {
             if let Entry::Endpoint { standing: own, .. } = &mut pool.entries[position] {
                 *own = standing;
             }
@@ -457,7 +461,7 @@ mod tests {
             let first = by_table(&one, hash).expect("attempt");
             let second = refused(&one, hash, first).expect("attempt");
             for attempt in [first, second] {
-                let failed = carried(attempt, &one, &other);
+                let failed = remap_attempt(attempt, &one, &other);
                 let known = address(&one, attempt.entry) != Some(([10, 0, 0, 1], 80).into());
                 assert_eq!(failed.entry == GONE, !known);
                 let again = refused(&other, hash, failed);
@@ -483,7 +487,7 @@ mod tests {
             entries: vec![1, 2],
         });
         if let Entry::Endpoint { standing, .. } = &mut pool.entries[0] {
-            *standing = Standing::Leaving;
+            *standing = EndpointPhase::Leaving;
         }
         let pool = pool.indexed();
         let one = by_table(&pool, 5).expect("attempt");

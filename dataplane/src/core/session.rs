@@ -13,7 +13,7 @@
 //!                └── Reset, Idle, Killed ─────────▶ Closed     Receiving, Filling ── Ended ──▶ Ended
 //! ```
 //!
-//! On a TLS port, a session starts in `Greeting` (preread), where the ClientHello selects its route. With TLS
+//! On a TLS port, a session starts in `ParsedHello` (preread), where the ClientHello selects its route. With TLS
 //! termination, that state covers the client handshake, `Connect` includes the endpoint handshake, and the relayed
 //! bytes are plaintext.
 //!
@@ -225,7 +225,7 @@ impl Session {
     /// ignored.
     pub fn on(&mut self, event: Event) -> Ops {
         match self.state {
-            State::Greeting => self.on_greeting(event),
+            State::Greeting => self.on_preread(event),
             State::Dialing => self.on_dialing(event),
             State::Relaying { halves, first_end } => self.on_relaying(halves, first_end, event),
             State::Closed => Ops::NONE,
@@ -266,7 +266,7 @@ impl Session {
         timeouts.expiry(self.phase(), moments, now)
     }
 
-    fn on_greeting(&mut self, event: Event) -> Ops {
+    fn on_preread(&mut self, event: Event) -> Ops {
         match event {
             Event::Greeted(attempt) => {
                 self.state = State::Dialing;

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use guideway_plan::pin::{Holder, PinKey, Pins};
-use guideway_plan::plan::{KeyKind, Pool, Standing};
+use guideway_plan::plan::{EndpointPhase, KeyKind, Pool};
 
 /// An entry whose client has sent within this time is in use, whatever other nodes hold.
 pub const QUIET: Duration = Duration::from_secs(1);
@@ -41,8 +41,11 @@ pub fn is_stale(entry: &FlowEntry, pool: &Pool, pins: &Pins, own: Holder) -> boo
     if entry.quiet < QUIET {
         return false;
     }
-    let is_closing =
-        || pool.entry(entry.endpoint).and_then(|position| pool.standing(position)) == Some(Standing::Closing);
+    let is_closing = || {
+        pool.entry(entry.endpoint)
+            .and_then(|position| pool.endpoint_phase(position))
+            == Some(EndpointPhase::Closing)
+    };
     match entry.kind {
         KeyKind::Relayed => false,
         KeyKind::Client => is_closing(),

@@ -51,12 +51,18 @@ impl StallWatch {
     }
 
     /// The time of the next sample.
-    pub fn next_look(&self) -> Micros {
+    pub fn next_inspection(&self) -> Micros {
         self.next
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `next_inspection`")]
+    pub fn next_look(&self) -> Micros {
+        self.next_inspection()
+    }
+
     /// Samples both queues, and returns the stalled side, if any.
-    pub fn look(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
+    pub fn inspect(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
         self.next = now.after(timeout / SAMPLES).max(Micros(now.0.saturating_add(1)));
         Side::BOTH.into_iter().find(|side| {
             let (last, queue) = (&mut self.sides[side.index()], queues[side.index()]);
@@ -69,6 +75,12 @@ impl StallWatch {
             last.waiting = queue.waiting > 0;
             last.waiting && now.since(last.since) >= timeout
         })
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `inspect`")]
+    pub fn look(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
+        self.inspect(timeout, queues, now)
     }
 }
 
@@ -85,36 +97,36 @@ mod tests {
     }
 
     /// Samples one side, with the other's queue empty.
-    fn look(watch: &mut StallWatch, side: Side, offered: u64, waiting: u64, now: u64) -> Option<Side> {
+    fn inspect(watch: &mut StallWatch, side: Side, offered: u64, waiting: u64, now: u64) -> Option<Side> {
         let mut queues = [Queue::default(); 2];
         queues[side.index()] = Queue { offered, waiting };
-        watch.look(TIMEOUT, queues, milli(now))
+        watch.inspect(TIMEOUT, queues, milli(now))
     }
 
     #[test]
     fn no_progress_until_timeout_is_stall() {
         for side in Side::BOTH {
             let mut watch = StallWatch::new(TIMEOUT, milli(0));
-            assert_eq!(watch.next_look(), milli(100));
-            assert_eq!(look(&mut watch, side, 10, 10, 100), None);
-            assert_eq!(look(&mut watch, side, 10, 10, 499), None);
+            assert_eq!(watch.next_inspection(), milli(100));
+            assert_eq!(inspect(&mut watch, side, 10, 10, 100), None);
+            assert_eq!(inspect(&mut watch, side, 10, 10, 499), None);
             // Queueing more bytes is not progress.
-            assert_eq!(look(&mut watch, side, 50, 50, 500), Some(side));
+            assert_eq!(inspect(&mut watch, side, 50, 50, 500), Some(side));
         }
     }
 
     #[test]
     fn ack_or_empty_queue_resets_stall() {
         let mut watch = StallWatch::new(TIMEOUT, milli(0));
-        assert_eq!(look(&mut watch, Side::Client, 10, 10, 100), None);
-        assert_eq!(look(&mut watch, Side::Client, 10, 9, 450), None);
-        assert_eq!(look(&mut watch, Side::Client, 10, 9, 800), None);
-        assert_eq!(look(&mut watch, Side::Client, 10, 0, 849), None);
-        assert_eq!(look(&mut watch, Side::Client, 10, 0, 5000), None);
+        assert_eq!(inspect(&mut watch, Side::Client, 10, 10, 100), None);
+        assert_eq!(inspect(&mut watch, Side::Client, 10, 9, 450), None);
+        assert_eq!(inspect(&mut watch, Side::Client, 10, 9, 800), None);
+        assert_eq!(inspect(&mut watch, Side::Client, 10, 0, 849), None);
+        assert_eq!(inspect(&mut watch, Side::Client, 10, 0, 5000), None);
         // A newly filled queue gets the whole timeout.
-        assert_eq!(look(&mut watch, Side::Client, 11, 1, 5001), None);
-        assert_eq!(look(&mut watch, Side::Client, 11, 1, 5400), None);
-        assert_eq!(look(&mut watch, Side::Client, 11, 1, 5401), Some(Side::Client));
+        assert_eq!(inspect(&mut watch, Side::Client, 11, 1, 5001), None);
+        assert_eq!(inspect(&mut watch, Side::Client, 11, 1, 5400), None);
+        assert_eq!(inspect(&mut watch, Side::Client, 11, 1, 5401), Some(Side::Client));
     }
 
     proptest! {
@@ -140,8 +152,8 @@ mod tests {
                     }
                 }
                 let stalled = waiting_since.map(|since| now - since);
-                if milli(now) >= watch.next_look() {
-                    let found = look(&mut watch, Side::Endpoint, offered, offered - taken, now);
+                if milli(now) >= watch.next_inspection() {
+                    let found = inspect(&mut watch, Side::Endpoint, offered, offered - taken, now);
                     if found.is_some() {
                         prop_assert!(stalled.is_some_and(|stalled| stalled >= 400), "early: {stalled:?}");
                         return Ok(());

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use guideway_accounting::Shares;
-use guideway_plan::health::Watched;
+use guideway_plan::health::CheckTarget;
 use guideway_plan::plan::ListenerName;
 
 /// A set of which each namespace has a share.
@@ -32,7 +32,7 @@ impl<T: Ord> FairSet<T> {
 /// Maximum pending suspects of one namespace. Further endpoints are probed at their usual interval.
 const SUSPECTS: usize = 256;
 
-impl Default for FairSet<Watched> {
+impl Default for FairSet<CheckTarget> {
     fn default() -> Self {
         FairSet::new("suspects", SUSPECTS)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_plan::health::{Check, Watched};
+use guideway_plan::health::{Check, CheckTarget};
 use guideway_plan::plan::Entry;
 
 /// Unhealthy endpoints with their failing checks. Read once per new session.
@@ -30,8 +30,8 @@ impl UnhealthySet {
     }
 }
 
-impl FromIterator<Watched> for UnhealthySet {
-    fn from_iter<T: IntoIterator<Item = Watched>>(unreached: T) -> UnhealthySet {
+impl FromIterator<CheckTarget> for UnhealthySet {
+    fn from_iter<T: IntoIterator<Item = CheckTarget>>(unreached: T) -> UnhealthySet {
         let mut avoided = UnhealthySet::default();
         for watched in unreached {
             let checks = avoided.checks.entry(watched.endpoint).or_default();
@@ -44,7 +44,7 @@ impl FromIterator<Watched> for UnhealthySet {
 #[cfg(test)]
 mod tests {
     use guideway_plan::health::Probe;
-    use guideway_plan::plan::{Standing, Upstream};
+    use guideway_plan::plan::{EndpointPhase, Upstream};
 
     use super::*;
 
@@ -71,9 +71,9 @@ mod tests {
                 check: check.cloned(),
                 ..Upstream::default()
             }),
-            standing: Standing::Ready,
+            standing: EndpointPhase::Ready,
         };
-        let watched = Watched {
+        let watched = CheckTarget {
             endpoint: ([10, 0, 0, 1], 80).into(),
             check: Arc::clone(&failing),
         };

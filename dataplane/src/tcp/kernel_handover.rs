@@ -50,7 +50,7 @@ struct Progress {
 }
 
 /// The result of one look.
-enum Look {
+enum HandoverStep {
     Again(Micros),
     /// The session was handed over, has ended, or stays in the proxy for good.
     Over,
@@ -165,7 +165,7 @@ impl Sessions {
                 return;
             };
             let ((_, index, generation), mut progress) = entry.remove_entry();
-            if let Look::Again(due) = self.look(Key { index, generation }, &mut progress) {
+            if let HandoverStep::Again(due) = self.inspect(Key { index, generation }, &mut progress) {
                 self.handovers.0.insert((due, index, generation), progress);
             }
         }
@@ -184,10 +184,10 @@ impl Sessions {
     }
 
     #[inline(never)]
-    fn look(&mut self, key: Key, progress: &mut Progress) -> Look {
+    fn inspect(&mut self, key: Key, progress: &mut Progress) -> HandoverStep {
         let now = self.clock.now();
         let Some(record) = self.records.get_mut(key) else {
-            return Look::Over;
+            return HandoverStep::Over;
         };
         let Some(kernel) = self.shared.kernel_forwarding() else {
             return self.give_up(key, HandoverFailure::SystemError);
@@ -202,7 +202,7 @@ impl Sessions {
         if record.uring.is_some() {
             record.handover.is_due = true;
             self.streams.demote(&mut self.records, key, None);
-            return Look::Again(now.after(Duration::from_millis(1)));
+            return HandoverStep::Again(now.after(Duration::from_millis(1)));
         }
         match progress.schedule.step(now, record.queued()) {
             Step::Wait => {}
@@ -221,21 +221,21 @@ impl Sessions {
                 record.fail_handover(HandoverFailure::NotDrained, &self.shared);
             }
         }
-        Look::Again(progress.schedule.next_look(now))
+        HandoverStep::Again(progress.schedule.next_inspection(now))
     }
 
     /// Asks both sides for a segment, from which the program learns their timestamps.
-    fn probe(&mut self, key: Key, progress: &mut Progress) -> Look {
+    fn probe(&mut self, key: Key, progress: &mut Progress) -> HandoverStep {
         progress.probes += 1;
         if progress.probes > MAX_PROBES {
             return self.give_up(key, HandoverFailure::PathNotSupported);
         }
         let sockets = self.records.get(key).and_then(Record::socket_pair);
         sockets.into_iter().flatten().for_each(repair::probe);
-        Look::Again(self.clock.now().after(PROBE_INTERVAL))
+        HandoverStep::Again(self.clock.now().after(PROBE_INTERVAL))
     }
 
-    fn give_up(&mut self, key: Key, failure: HandoverFailure) -> Look {
+    fn give_up(&mut self, key: Key, failure: HandoverFailure) -> HandoverStep {
         if let Some(record) = self.records.get_mut(key) {
             record.resume();
             record
@@ -245,7 +245,7 @@ impl Sessions {
                 .for_each(repair::lift_send_limit);
             record.fail_handover(failure, &self.shared);
         }
-        Look::Over
+        HandoverStep::Over
     }
 }
 

@@ -102,10 +102,10 @@ impl Listing<'_> {
         row.packets = [Some(&record.client.socket), endpoint]
             .map(|socket| socket.and_then(tcp_info::segments_received).map_or(0, u64::from));
         let mut tcp = [None; 2];
-        tcp[Side::Client.index()] = tcp_info::facts(&record.client.socket);
+        tcp[Side::Client.index()] = tcp_info::tcp_stats(&record.client.socket);
         // There is no connection yet while it is dialed.
         if matches!(record.machine.state(), State::Relaying { .. }) {
-            tcp[Side::Endpoint.index()] = endpoint.and_then(tcp_info::facts);
+            tcp[Side::Endpoint.index()] = endpoint.and_then(tcp_info::tcp_stats);
         }
         let data_address = self.shared.config.data_address;
         Some(SessionDetail {

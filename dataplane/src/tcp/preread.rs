@@ -15,7 +15,7 @@ use guideway_x509::Violation;
 use rustls::ProtocolVersion;
 use rustls::server::Accepted;
 
-use crate::core::client_hello::{self, BadHello, Greeting, Hello, Version};
+use crate::core::client_hello::{self, BadHello, Hello, ParsedHello, Version};
 use crate::core::close_reason::CloseReason;
 use crate::core::session::{Event, Side};
 use crate::core::time::Micros;
@@ -195,13 +195,13 @@ impl Preread<'_> {
     }
 
     /// Routes a complete ClientHello, then passes it through or starts the handshake.
-    fn route_hello(&mut self, greeting: Greeting) -> Option<Event> {
+    fn route_hello(&mut self, greeting: ParsedHello) -> Option<Event> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
         let Stage::Hello(router, _) = &tls.stage else {
             return None;
         };
-        let Greeting {
+        let ParsedHello {
             hello,
             accepted,
             bytes,

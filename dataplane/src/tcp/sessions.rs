@@ -400,7 +400,7 @@ impl Sessions {
                 let deadline = record
                     .stall
                     .as_ref()
-                    .map_or(deadline, |watch| watch.next_look().min(deadline));
+                    .map_or(deadline, |watch| watch.next_inspection().min(deadline));
                 self.timers.rearm(&mut self.records, key, deadline);
             }
             Expiry::Greeting => {

@@ -16,7 +16,7 @@ use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
-use guideway_plan::session::TablePlace;
+use guideway_plan::session::TablePosition;
 use guideway_plan::trace::Step;
 use rustix::io::Errno;
 
@@ -24,7 +24,7 @@ use crate::core::client_hello::Hello;
 use crate::core::close_reason::CloseReason;
 use crate::core::ejection::Event;
 use crate::core::expiry::Moments;
-use crate::core::failure_patterns::{self, Course, Marks};
+use crate::core::failure_patterns::{self, Course, TrafficFlags};
 use crate::core::selection::{Attempt, ConnectFailure};
 use crate::core::session::Side;
 use crate::core::time::Micros;
@@ -62,10 +62,10 @@ pub(crate) struct SessionStats {
     /// Why the session goes to its endpoint.
     pub(super) why: Option<Why>,
     /// The table row and generation of the first endpoint selection; meaningless before that.
-    pub(super) table_position: TablePlace,
+    pub(super) table_position: TablePosition,
     pub(super) connect_errno: Option<NonZeroU16>,
     /// Observations for diagnosis.
-    pub(super) marks: Marks,
+    pub(super) marks: TrafficFlags,
     /// The time from the last byte to the first FIN, in tenths of a second; at most 109 minutes.
     quiet_ds: Option<NonZeroU16>,
     /// The time from `opened` until the endpoint got a PROXY header, in microseconds; at most 71 minutes.
@@ -85,7 +85,7 @@ impl SessionStats {
     /// Inspects received bytes for diagnosis. Call before counting them.
     pub(super) fn inspect(&mut self, from: Side, bytes: &[u8]) {
         let is_first = self.bytes[from.index()] == 0;
-        self.marks.look(from, is_first, bytes);
+        self.marks.inspect(from, is_first, bytes);
     }
 
     /// When the endpoint got a PROXY header.
@@ -112,7 +112,7 @@ impl SessionStats {
     fn course(&self, reason: Option<CloseReason>, now: Micros) -> Course {
         let mut marks = self.marks;
         if reason == Some(CloseReason::BackendRst) && self.rejected_header(now) {
-            marks.set(Marks::HEADER_REFUSED);
+            marks.set(TrafficFlags::HEADER_REFUSED);
         }
         let quiet = self
             .quiet_ds
@@ -228,7 +228,7 @@ impl TcpStats {
         self.counters.handshake_finished(&session.listener, side, outcome, took);
         self.trace(session, || Step::TlsHandshake {
             with: peer(side),
-            outcome: outcome.word().to_owned(),
+            outcome: outcome.as_str().to_owned(),
         });
     }
 
@@ -245,9 +245,9 @@ impl TcpStats {
             bytes: [0; 2],
             tries: 0,
             why: None,
-            table_position: TablePlace { row: 0, generation: 0 },
+            table_position: TablePosition { row: 0, generation: 0 },
             connect_errno: None,
-            marks: Marks::default(),
+            marks: TrafficFlags::default(),
             quiet_ds: None,
             header_delay_us: None,
         }
@@ -291,7 +291,7 @@ impl TcpStats {
         session.connect_errno = errno
             .and_then(|errno| u16::try_from(errno.raw_os_error()).ok())
             .and_then(NonZeroU16::new);
-        self.trace(session, || Step::ConnectFailed(failure.word().to_owned()));
+        self.trace(session, || Step::ConnectFailed(failure.as_str().to_owned()));
         if let Some(endpoint) = &session.endpoint {
             self.counters.connect_failed(endpoint, failure);
             self.counters.attempt_failed(&session.listener);
@@ -311,7 +311,7 @@ impl TcpStats {
     pub(super) fn connected(&mut self, session: &mut SessionStats, sockets: Sockets<'_>) {
         session.touched = self.clock.now();
         session.asked = self.clock.now();
-        session.marks.set(Marks::CONNECTED);
+        session.marks.set(TrafficFlags::CONNECTED);
         self.trace(session, || Step::Established);
         self.counters.served(&session.listener, 1);
         self.counters
@@ -349,14 +349,14 @@ impl TcpStats {
         if from == Side::Endpoint && session.bytes[from.index()] == 0 {
             self.report_outcome(session, Event::Answered);
             // The endpoint was counted as silent, and has now responded.
-            if session.marks.any(Marks::COUNTED) {
-                session.marks.clear(Marks::COUNTED);
+            if session.marks.any(TrafficFlags::COUNTED) {
+                session.marks.clear(TrafficFlags::COUNTED);
                 self.counters.retract_cause(&session.listener, Cause::EndpointSilent);
             }
         }
         // The client is still sending, so the first FIN was the endpoint's.
         if from == Side::Client && session.quiet_ds.is_some() {
-            session.marks.set(Marks::TOO_LATE);
+            session.marks.set(TrafficFlags::TOO_LATE);
         }
         session.bytes[from.index()] += bytes;
         session.touched = self.clock.now();
@@ -379,7 +379,7 @@ impl TcpStats {
         self.trace(session, || Step::HalfClosed(peer(side)));
         if session.quiet_ds.is_none() {
             if side == Side::Endpoint && session.rejected_header(self.clock.now()) {
-                session.marks.set(Marks::HEADER_REFUSED);
+                session.marks.set(TrafficFlags::HEADER_REFUSED);
             }
             let quiet = self.clock.now().since(session.touched).as_millis() / 100;
             session.quiet_ds = NonZeroU16::new(u16::try_from(quiet).unwrap_or(u16::MAX).max(1));
@@ -390,7 +390,7 @@ impl TcpStats {
     pub(super) fn check_progress(&mut self, session: &mut SessionStats) {
         if let Some(cause) = failure_patterns::of_course(&session.course(None, self.clock.now())) {
             self.count_cause(session, cause);
-            session.marks.set(Marks::COUNTED);
+            session.marks.set(TrafficFlags::COUNTED);
         }
     }
 
@@ -406,7 +406,7 @@ impl TcpStats {
         self.record(session, reason, sockets);
         self.trace_closed(session, reason, sockets.client);
         self.counters.count_basis(&session.listener, Basis::Sessions);
-        if session.marks.any(Marks::CONNECTED) {
+        if session.marks.any(TrafficFlags::CONNECTED) {
             self.counters.served(&session.listener, -1);
         }
         let course = session.course(Some(reason), self.clock.now());
@@ -414,12 +414,12 @@ impl TcpStats {
             self.count_cause(session, cause);
         }
         if let Some(endpoint) = &session.endpoint
-            && course.marks.any(Marks::HEADER_REFUSED)
+            && course.marks.any(TrafficFlags::HEADER_REFUSED)
         {
             self.counters.header_rejected(endpoint);
         }
         let is_silent = session.bytes[Side::Endpoint.index()] == 0;
-        if is_silent && reason == CloseReason::BackendRst && session.marks.any(Marks::CONNECTED) {
+        if is_silent && reason == CloseReason::BackendRst && session.marks.any(TrafficFlags::CONNECTED) {
             self.report_outcome(session, Event::Reset);
         }
         if self.log.is_some() {
@@ -452,7 +452,7 @@ impl TcpStats {
         let failed_attempts = self.failed_attempts.remove(&(session.client, session.opened));
         let record = ClosedRecord {
             endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
-            connected: session.marks.any(Marks::CONNECTED),
+            connected: session.marks.any(TrafficFlags::CONNECTED),
             failed_attempts: failed_attempts.unwrap_or_default(),
             tries: session.tries,
             connect_errno: session.connect_errno.map(NonZeroU16::get),
@@ -508,7 +508,7 @@ impl TcpStats {
             hello: sockets.hello.map(|hello| TlsInfo {
                 name: hello.name.clone(),
                 protocols: hello.protocols.clone(),
-                version: hello.version.word(),
+                version: hello.version.as_str(),
             }),
             identity: sockets.identity.cloned(),
             closing,

@@ -108,7 +108,7 @@ impl Record {
             Expiry::Later(deadline) => deadline,
             Expiry::Greeting | Expiry::Connect | Expiry::FirstByte | Expiry::Idle | Expiry::Duration => now,
         };
-        let stall = self.stall.as_ref().map(|watch| watch.next_look());
+        let stall = self.stall.as_ref().map(|watch| watch.next_inspection());
         stall.map_or(deadline, |check| check.min(deadline))
     }
 
@@ -117,11 +117,14 @@ impl Record {
         let Some(timeout) = self.session_settings.timeouts.write_stall else {
             return false;
         };
-        if self.stall.as_ref().is_none_or(|watch| now < watch.next_look()) {
+        if self.stall.as_ref().is_none_or(|watch| now < watch.next_inspection()) {
             return false;
         }
         let queues = [self.queue(Side::Client), self.queue(Side::Endpoint)];
-        let stalled = self.stall.as_mut().and_then(|watch| watch.look(timeout, queues, now));
+        let stalled = self
+            .stall
+            .as_mut()
+            .and_then(|watch| watch.inspect(timeout, queues, now));
         stalled.is_some()
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
 use guideway_plan::health::{Ejection, EjectionCause, Passive};
-use guideway_plan::plan::{Entry, Pool, PoolId, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry, Pool, PoolId};
 
 use crate::core::ejection::{Event, Machine};
 use crate::core::time::Micros;
@@ -86,7 +86,7 @@ impl Ejections {
         let Some(pool) = record.peers.upgrade() else { return };
         let deciding = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.leaves_enough(&pool, passive_check.endpoint, passive.most_percent, now) {
-            record.machine.spare();
+            record.machine.skip_ejection();
             metrics::counter!(list::EJECTIONS_SPARED.name).increment(1);
             return;
         }
@@ -98,7 +98,7 @@ impl Ejections {
             ejected_set
         });
         drop(deciding);
-        let (endpoint, route, cause) = (passive_check.endpoint, &*passive_check.route, cause.word());
+        let (endpoint, route, cause) = (passive_check.endpoint, &*passive_check.route, cause.as_str());
         let mut labels = guideway_accounting::endpoint_labels(route, endpoint);
         labels.push(metrics::Label::new("cause", cause));
         metrics::counter!(list::EJECTIONS.name, labels).increment(1);
@@ -124,9 +124,11 @@ impl Ejections {
             else {
                 continue;
             };
-            let counts =
-                matches!(standing, Standing::Ready | Standing::Down | Standing::Standby) && Some(origin) == own;
-            let is_gone = *address == endpoint || *standing == Standing::Down || ejected_set.has(*address);
+            let counts = matches!(
+                standing,
+                EndpointPhase::Ready | EndpointPhase::Down | EndpointPhase::Standby
+            ) && Some(origin) == own;
+            let is_gone = *address == endpoint || *standing == EndpointPhase::Down || ejected_set.has(*address);
             all += usize::from(counts);
             gone += usize::from(counts && is_gone);
         }

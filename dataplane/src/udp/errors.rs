@@ -27,7 +27,7 @@ impl Record {
             match error {
                 QueuedError::Unreachable => {
                     stats.trace(&self.listener_state, self.id, Some(self.endpoint.target()), || {
-                        Step::ConnectFailed(ConnectFailure::Refused.word().to_owned())
+                        Step::ConnectFailed(ConnectFailure::Refused.as_str().to_owned())
                     });
                     if !self.retries_refused() {
                         stats.dropped_in(&self.listener_state, self.id, DropReason::Refused, 1);

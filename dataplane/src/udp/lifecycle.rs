@@ -409,7 +409,7 @@ impl Flows {
             let failure = sockets::connect_failure(errno, endpoint.address);
             self.state.stats.connect_failed(listener_state, &endpoint, failure);
             self.state.stats.trace(listener_state, arrival.id, Some(target), || {
-                TraceStep::ConnectFailed(failure.word().to_owned())
+                TraceStep::ConnectFailed(failure.as_str().to_owned())
             });
             if let Some(suspect) = listener_state.base.suspect(attempt, failure) {
                 self.state

@@ -12,12 +12,12 @@ use guideway_plan::node::SocketKey;
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{Entry, ListenerService, OpaqueListener};
 
-use crate::core::flow::Terms;
+use crate::core::flow::FlowSettings;
 use crate::listener::ListenerState;
 use crate::state::Shared;
 use crate::state::flows::counts::{FlowCounts, Limits};
 use crate::udp::quic::port::QuicPort;
-use crate::udp::retry::RetryBuffer;
+use crate::udp::retry::SharedRetryBuffer;
 use crate::udp::send_queue::SendQueue;
 
 /// A socket that clients send datagrams to, and that replies leave from.
@@ -92,7 +92,7 @@ pub(super) struct UdpListenerState {
     pub(super) datagrams: Rc<DatagramCounters>,
     pub(super) flow_counts: Arc<FlowCounts>,
     pub(super) limits: Limits,
-    pub(super) retry_buffer: OnceCell<RetryBuffer>,
+    pub(super) retry_buffer: OnceCell<SharedRetryBuffer>,
 }
 
 impl UdpListenerState {
@@ -159,11 +159,11 @@ impl UdpListenerState {
     }
 
     /// The idle timeout and reply limit for flows to a pool entry.
-    pub(super) fn flow_settings(&self, entry: u16, shared: &Shared) -> Terms {
+    pub(super) fn flow_settings(&self, entry: u16, shared: &Shared) -> FlowSettings {
         let idle = shared.config.udp_idle_timeout;
         match self.base.pool().and_then(|pool| pool.entries.get(usize::from(entry))) {
-            Some(Entry::Endpoint { upstream, .. }) => Terms::new(&upstream.settings.udp, idle),
-            Some(Entry::Reject { .. }) | None => Terms {
+            Some(Entry::Endpoint { upstream, .. }) => FlowSettings::new(&upstream.settings.udp, idle),
+            Some(Entry::Reject { .. }) | None => FlowSettings {
                 idle,
                 replies: 0,
                 one_way: false,

@@ -151,7 +151,7 @@ impl Flows {
                 record.attempt.entry = entry;
                 if record
                     .flow
-                    .set_terms(listener_state.flow_settings(entry, &self.state.shared))
+                    .set_settings(listener_state.flow_settings(entry, &self.state.shared))
                 {
                     deadline = Some(record.next_deadline(now));
                 }

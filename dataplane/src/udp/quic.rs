@@ -266,7 +266,7 @@ impl QuicFlow {
         self.port.is_some().then(|| TlsInfo {
             name: self.state.name.clone(),
             protocols: self.state.protocols.clone(),
-            version: Version::Tls13.word(),
+            version: Version::Tls13.as_str(),
         })
     }
 }

@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use guideway_plan::plan::ClientPrefix;
-use guideway_plan::session::TablePlace;
+use guideway_plan::session::TablePosition;
 
 use crate::admission::flow::FlowGuard;
 use crate::core::flow::Flow;
@@ -34,7 +34,7 @@ pub(super) struct Record {
     pub(super) listener_state: Rc<UdpListenerState>,
     pub(super) attempt: Attempt,
     /// The table row and generation of the first endpoint selection.
-    pub(super) table_position: TablePlace,
+    pub(super) table_position: TablePosition,
     pub(super) endpoint: Rc<EndpointCounters>,
     /// Connected to the endpoint.
     pub(super) socket: OwnedFd,

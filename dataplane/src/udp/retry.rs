@@ -10,7 +10,7 @@ use std::rc::{Rc, Weak};
 
 use crate::core::flow::State;
 use crate::core::flow_id::FlowId;
-use crate::core::retry_buffer::{Last, Unanswered};
+use crate::core::retry_buffer::{Last, RetryBuffer};
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::udp::listener_socket::UdpListenerState;
@@ -25,11 +25,11 @@ pub(super) struct Retry {
     pub(super) listener: Key,
     pub(super) id: FlowId,
     last: Last,
-    buffer: RetryBuffer,
+    buffer: SharedRetryBuffer,
 }
 
 /// The unanswered datagrams of one namespace on one worker, so that a flood displaces no other namespace's. Its listeners own it.
-pub(super) type RetryBuffer = Rc<RefCell<Unanswered>>;
+pub(super) type SharedRetryBuffer = Rc<RefCell<RetryBuffer>>;
 
 impl Retry {
     /// The saved datagrams that are still in the buffer.
@@ -71,7 +71,7 @@ impl Record {
 #[derive(Debug, Default)]
 pub(super) struct Retries {
     /// By namespace.
-    buffers: BTreeMap<String, Weak<RefCell<Unanswered>>>,
+    buffers: BTreeMap<String, Weak<RefCell<RetryBuffer>>>,
     pending: Vec<Retry>,
 }
 
@@ -109,9 +109,9 @@ impl Retries {
         std::mem::take(&mut self.pending)
     }
 
-    fn buffer(&mut self, namespace: &str) -> RetryBuffer {
+    fn buffer(&mut self, namespace: &str) -> SharedRetryBuffer {
         self.buffers.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let buffer = RetryBuffer::default();
+            let buffer = SharedRetryBuffer::default();
             self.buffers.retain(|_, buffer| buffer.strong_count() > 0);
             self.buffers.insert(namespace.to_owned(), Rc::downgrade(&buffer));
             buffer

@@ -179,7 +179,7 @@ impl UdpStats {
             &record.listener_state,
             record.id,
             Some(record.endpoint.target()),
-            || Step::Closed(reason.word().to_owned()),
+            || Step::Closed(reason.as_str().to_owned()),
         );
         let duration = self.clock.now().since(record.opened);
         self.counters

@@ -6,7 +6,7 @@ use guideway_plan::Plan;
 use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{
-    Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route, Standing,
+    EndpointPhase, Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route,
 };
 
 use super::*;
@@ -31,7 +31,7 @@ fn listener(socket: SocketKey, endpoint: SocketAddr) -> Listener {
         address: endpoint,
         origin: String::new(),
         upstream: Arc::default(),
-        standing: Standing::Ready,
+        standing: EndpointPhase::Ready,
     };
     let pool = Pool::new(id, table, vec![entry]);
     Listener {
@@ -183,7 +183,7 @@ fn silent_client_does_not_delay_handshake_ack() {
     let was_acknowledged = (0..200).any(|_| {
         let _client = TcpStream::connect(address).expect("it listens");
         let server = OwnedFd::from(endpoint.accept().expect("accept").0);
-        sockets::tcp_info::facts(&server).expect("TCP_INFO").rtt_us < 150_000
+        sockets::tcp_info::tcp_stats(&server).expect("TCP_INFO").rtt_us < 150_000
     });
     shared.workers[0].send(WorkerCommand::Finish);
     worker.join().expect("the thread ends");

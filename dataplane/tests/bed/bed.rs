@@ -175,7 +175,7 @@ impl TestBed {
     /// Waits until this many sessions live.
     pub(crate) fn wait_sessions(&self, count: u64) {
         eventually(&format!("{count} sessions"), || {
-            let sessions = self.plane.figures().sessions;
+            let sessions = self.plane.stats().sessions;
             if sessions == count {
                 Ok(())
             } else {

@@ -9,8 +9,8 @@ use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{
-    Affinity, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, OpaqueListener, Phase,
-    Pool, PoolId, Route, Standing, Upstream,
+    Affinity, BackendSettings, ClientSettings, EndpointPhase, Entry, Listener, ListenerName, ListenerService,
+    OpaqueListener, Phase, Pool, PoolId, Route, Upstream,
 };
 
 /// A target and its weight.
@@ -59,7 +59,7 @@ pub(crate) fn pool(shares: &[Share], settings: &BackendSettings) -> Arc<Pool> {
                 address: *address,
                 origin: String::new(),
                 upstream: Arc::clone(&upstream),
-                standing: Standing::Ready,
+                standing: EndpointPhase::Ready,
             },
             Target::Reject(_) => Entry::Reject {
                 origin: "nothing/here".into(),
@@ -83,7 +83,7 @@ pub(crate) struct Phases<'a> {
     /// The table of a node that was lost.
     pub(crate) past: Option<&'a [Share]>,
     /// Endpoints that are not ready, with their states.
-    pub(crate) standings: &'a [(SocketAddr, Standing)],
+    pub(crate) standings: &'a [(SocketAddr, EndpointPhase)],
     pub(crate) affinity: Affinity,
 }
 
@@ -112,7 +112,7 @@ impl Phases<'_> {
                     address,
                     origin: String::new(),
                     upstream: Arc::default(),
-                    standing: Standing::Ready,
+                    standing: EndpointPhase::Ready,
                 });
             }
         }

@@ -209,7 +209,7 @@ fn clients_queue_at_session_capacity() {
             .set_read_timeout(Some(std::time::Duration::from_millis(200)))
             .expect("timeout");
         assert!(third.peek(&mut [0]).is_err(), "the third session must wait");
-        assert_eq!(bed.plane.figures().sessions, 2);
+        assert_eq!(bed.plane.stats().sessions, 2);
         drop(first);
         third.set_read_timeout(Some(crate::bed::TIMEOUT)).expect("timeout");
         assert_eq!(read_exactly(&third, 1), b"3");

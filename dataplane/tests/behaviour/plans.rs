@@ -34,7 +34,7 @@ fn plan_changes_do_not_disturb_transfers() {
         });
         (&client).write_all(b"still here").expect("write");
         assert_eq!(read_exactly(&server, 10), b"still here");
-        assert_eq!(bed.plane.figures().generation, 51);
+        assert_eq!(bed.plane.stats().generation, 51);
     }
 }
 
@@ -117,7 +117,7 @@ fn last_of_rapid_plans_wins() {
                 .apply(std::sync::Arc::new(plans::plan(generation, &[listener])));
         }
         eventually("the last plan", || {
-            let generation = bed.plane.figures().generation;
+            let generation = bed.plane.stats().generation;
             if generation == 200 { Ok(()) } else { Err(generation) }
         });
         bed.wait_bound();

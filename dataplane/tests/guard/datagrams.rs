@@ -116,7 +116,7 @@ fn byte_rate_outlives_closed_flows() {
         // Larger than the bucket can refill during the test, even on a slow machine.
         client.send_to(&[7; 10_000], udp_port.address()).expect("send");
         expect_dropped(&udp_port, "rate_limited", 1.0);
-        assert_eq!(bed.plane.figures().flows, 0);
+        assert_eq!(bed.plane.stats().flows, 0);
         mirror(&client_on(source(4, 4).into()), udp_port.address());
     }
 }
@@ -251,6 +251,6 @@ fn policy_changes_apply_to_existing_flows() {
         flooder.send_to(b"datagram", udp_port.address()).expect("send");
         expect_dropped(&udp_port, "acl_denied", 1.0);
         assert_eq!(mirror(&other, udp_port.address()), before[1]);
-        assert_eq!(bed.plane.figures().flows, 1);
+        assert_eq!(bed.plane.stats().flows, 1);
     }
 }

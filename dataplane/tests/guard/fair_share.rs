@@ -74,9 +74,9 @@ fn udp_loop_leaves_room_for_another_listener() {
         let first = client();
         first.send_to(b"around", udp_port.address()).expect("send");
         eventually("the loop to reach its limit", || {
-            let mut counts = bed.plane.symptoms().into_values();
+            let mut counts = bed.plane.failure_counts().into_values();
             let is_refused = counts.any(|counts| counts.seen[Cause::SessionLimit.index()] > 0);
-            is_refused.then_some(()).ok_or(bed.plane.figures().flows)
+            is_refused.then_some(()).ok_or(bed.plane.stats().flows)
         });
         let mut stream = dial(other.address());
         stream.write_all(b"x").expect("write");

@@ -118,7 +118,7 @@ fn expect_bounded(bed: &TestBed) {
             values.get(&format!("{name}{{}}")).copied().unwrap_or_default()
         };
         let (used, shed) = (figure("sources_used"), figure("sources_shed_total"));
-        let sessions = u32::try_from(bed.plane.figures().sessions).expect("few");
+        let sessions = u32::try_from(bed.plane.stats().sessions).expect("few");
         let most = f64::from(u32::try_from(REMEMBERED).expect("few") + sessions);
         if used > 0.0 && used <= most && shed > 0.0 {
             Ok(())

@@ -208,7 +208,7 @@ fn new_flows_are_rate_limited() {
             mirror(client, udp_port.address());
         }
         mirror(&client_on(source(5, 2).into()), udp_port.address());
-        assert_eq!(bed.plane.figures().flows, 4);
+        assert_eq!(bed.plane.stats().flows, 4);
     }
 }
 

@@ -132,7 +132,7 @@ fn denied_datagrams_open_no_flow() {
             } else {
                 assert!(!answers(&client, udp_port.address()), "{source}");
             }
-            assert_eq!(bed.plane.figures().flows, served);
+            assert_eq!(bed.plane.stats().flows, served);
         }
         let port = udp_port.port();
         crate::bed::eventually("the drops to be counted", || {
@@ -152,7 +152,7 @@ fn denied_datagrams_open_no_flow() {
 fn expect_counts(bed: &TestBed, expected: [u64; 3]) {
     crate::bed::eventually(&format!("{expected:?}"), || {
         let mut sum = [0; 3];
-        for counts in bed.plane.symptoms().values() {
+        for counts in bed.plane.failure_counts().values() {
             let denied = counts.seen[Cause::ClientsDenied.index()];
             for (sum, more) in sum
                 .iter_mut()

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use guideway_dataplane::Config;
-use guideway_plan::plan::{Affinity, AffinityKind, Replication, Standing, Why};
+use guideway_plan::plan::{Affinity, AffinityKind, EndpointPhase, Replication, Why};
 use rustix::net::{AddressFamily, SocketType};
 
 use super::fixture::client_ip;
@@ -156,7 +156,7 @@ fn drain_moves_clients_on_next_session() {
         let phases = Phases {
             active: &shares[..2],
             prepared: Some(&shares[1..2]),
-            standings: &[(endpoints[0].address(), Standing::Draining)],
+            standings: &[(endpoints[0].address(), EndpointPhase::Draining)],
             affinity: client_ip(LONG),
             ..Phases::default()
         };

@@ -7,7 +7,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};
 use guideway_dataplane::{CloseReason, SessionEvent};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{Pool, Why};
-use guideway_plan::session::{LocalSessionId, SessionRow, SessionState, TablePlace};
+use guideway_plan::session::{LocalSessionId, SessionRow, SessionState, TablePosition};
 
 use crate::bed::datagrams::{Server, UdpPort, ask, client, mirror};
 use crate::bed::endpoint::{Blackhole, Endpoint};
@@ -152,7 +152,7 @@ fn sessions_are_listed_and_counted_once() {
         let ids: Vec<LocalSessionId> = flows.iter().map(|row| row.id).collect();
         assert_eq!(bed.plane.close_sessions(&ids, CloseReason::Drained).found, FLOWS);
         assert_eq!(bed.plane.close_sessions(&ids, CloseReason::Drained).found, 0);
-        assert_eq!(bed.plane.figures().flows, 0);
+        assert_eq!(bed.plane.stats().flows, 0);
         assert_eq!(all(&bed).len(), SESSIONS);
     }
 }
@@ -294,7 +294,7 @@ fn detail_shows_table_row() {
                 ..Phases::default()
             }
         };
-        let expected = |pool: &Pool, key, client| TablePlace {
+        let expected = |pool: &Pool, key, client| TablePosition {
             row: u32::try_from(pool.table.row(pool.flow_key(key, client).hash(SEED))).expect("a row"),
             generation: 7,
         };

@@ -137,7 +137,7 @@ fn flows_with_one_key_share_pin() {
         }
         let needed = needs(bed);
         assert!(!needed.is_empty());
-        assert_eq!(bed.plane.figures().flows, 40);
+        assert_eq!(bed.plane.stats().flows, 40);
         bed.activate(with(2, &[fixture.udp_port.key()]));
         bed.wait_sessions(20);
         assert_eq!(needs(bed), needed);
@@ -233,7 +233,7 @@ fn steady_state_needs_no_pins() {
             }
         }
         let plane = &fixture.bed.plane;
-        assert_eq!(plane.figures().flows, u64::from(FLOWS));
+        assert_eq!(plane.stats().flows, u64::from(FLOWS));
         assert_eq!((plane.pin_needs(), fixture.bed.times_pins_needed()), (Vec::new(), 0));
     }
 }

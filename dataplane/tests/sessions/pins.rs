@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use guideway_dataplane::CloseReason;
 use guideway_plan::pin::{PinKey, Pins};
-use guideway_plan::plan::Standing;
+use guideway_plan::plan::EndpointPhase;
 
 use super::fixture::{Fixture, by_table, client_ip, key};
 use crate::bed::datagrams::client;
@@ -55,7 +55,7 @@ fn draining_endpoint_accepts_only_pinned_flows() {
         fixture.begin(&fixture.first(2));
         let (old, met) = fixture.open(30);
         assert!(met.iter().any(|flow| flow.endpoint == drains));
-        let standings = [(drains, Standing::Draining)];
+        let standings = [(drains, EndpointPhase::Draining)];
         let draining = Phases {
             prepared: Some(&fixture.shares[..1]),
             standings: &standings,
@@ -85,7 +85,7 @@ fn closing_endpoint_keeps_flows_and_ignores_pins() {
         fixture.begin(&fixture.first(2));
         let (clients, met) = fixture.open(30);
         let closing = Phases {
-            standings: &[(closes, Standing::Closing)],
+            standings: &[(closes, EndpointPhase::Closing)],
             ..fixture.first(2)
         };
         fixture.activate(&closing, 2);
@@ -113,7 +113,7 @@ fn leaving_endpoint_loses_its_flows() {
         let (old, met) = fixture.open(30);
         let leaving = Phases {
             prepared: Some(&fixture.shares[..1]),
-            standings: &[(leaves, Standing::Leaving)],
+            standings: &[(leaves, EndpointPhase::Leaving)],
             ..fixture.first(2)
         };
         fixture.activate(&leaving, 2);
@@ -206,7 +206,7 @@ fn tcp_under_five_tuple_affinity_follows_no_pin() {
 #[test]
 fn new_client_follows_pin_unless_drained() {
     for driver in DRIVERS {
-        for standing in [Standing::Ready, Standing::Draining, Standing::Leaving] {
+        for standing in [EndpointPhase::Ready, EndpointPhase::Draining, EndpointPhase::Leaving] {
             let words = NamedEndpoints::new();
             let shares = words.0.each_ref().map(Endpoint::share);
             let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
@@ -227,7 +227,11 @@ fn new_client_follows_pin_unless_drained() {
             bed.activate(phases.plan(1, socket));
             bed.wait_bound();
             pin(&bed, [(key(&phases.pool(), socket, client), pinned)]);
-            let expected = if standing == Standing::Ready { pinned } else { chosen };
+            let expected = if standing == EndpointPhase::Ready {
+                pinned
+            } else {
+                chosen
+            };
             for _ in 0..10 {
                 assert_eq!(read_exactly(&dial(port.address()), 1), words.word(expected));
             }

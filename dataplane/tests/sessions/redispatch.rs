@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use guideway_maglev::Target;
-use guideway_plan::plan::{Standing, TlsHandling, UdpSettings};
+use guideway_plan::plan::{EndpointPhase, TlsHandling, UdpSettings};
 
 use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, bed, client};
 use crate::bed::endpoint::{Blackhole, Endpoint};
@@ -31,7 +31,7 @@ fn redispatch_uses_current_plan() {
         let streams: Vec<_> = (0..20).map(|_| dial(port.address())).collect();
         bed.wait_sessions(20);
         let shares = [heavy, leaves.share(), comes.share()];
-        let standings = [(leaves.address(), Standing::Leaving)];
+        let standings = [(leaves.address(), EndpointPhase::Leaving)];
         let phases = Phases {
             active: &shares,
             standings: &standings,

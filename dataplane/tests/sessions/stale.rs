@@ -7,7 +7,7 @@ use std::time::Duration;
 use guideway_dataplane::core::stale::QUIET;
 use guideway_dataplane::{Config, Driver};
 use guideway_plan::pin::Pins;
-use guideway_plan::plan::{Affinity, Standing};
+use guideway_plan::plan::{Affinity, EndpointPhase};
 use guideway_plan::{Incarnation, NodeId};
 
 use super::fixture::{Fixture, client_ip};
@@ -24,7 +24,7 @@ fn two_flows(driver: Driver, affinity: Affinity) -> (Fixture, Vec<UdpSocket>, Ve
     };
     let fixture = Fixture::new(config, 2);
     fixture.begin(&Phases {
-        standings: &[(fixture.server(1), Standing::Ready)],
+        standings: &[(fixture.server(1), EndpointPhase::Ready)],
         affinity,
         ..fixture.first(1)
     });
@@ -43,7 +43,7 @@ fn wait_until_quiet(fixture: &Fixture) {
 fn close(fixture: &Fixture, affinity: Affinity) {
     let phases = Phases {
         active: &fixture.shares[1..],
-        standings: &[(fixture.server(0), Standing::Closing)],
+        standings: &[(fixture.server(0), EndpointPhase::Closing)],
         affinity,
         ..Phases::default()
     };

@@ -122,7 +122,7 @@ fn slow_hello_times_out() {
         let mut drip = bed.dial();
         // Until it is cut off, each byte is late enough to be a segment of its own.
         for byte in &hello[..hello.len() - 1] {
-            if drip.write_all(&[*byte]).is_err() || bed.bed.plane.figures().sessions == 0 {
+            if drip.write_all(&[*byte]).is_err() || bed.bed.plane.stats().sessions == 0 {
                 break;
             }
         }
@@ -167,7 +167,7 @@ fn switch_to_tcp_disables_deferred_accept() {
         let (_silent, mut next) = (bed.dial(), bed.dial());
         next.write_all(b"x").expect("write");
         assert_eq!(read_exactly(&next, 1), b"x");
-        assert_eq!(bed.bed.plane.figures().sessions, 2, "accepted in arrival order");
+        assert_eq!(bed.bed.plane.stats().sessions, 2, "accepted in arrival order");
     }
 }
 

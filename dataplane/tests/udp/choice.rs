@@ -64,7 +64,7 @@ fn share_of_an_invalid_backend_is_dropped() {
             }
         }
         assert!(dropped > 0 && served > 0, "{dropped} dropped, {served} served");
-        assert_eq!(bed.plane.figures().flows, served);
+        assert_eq!(bed.plane.stats().flows, served);
     }
 }
 
@@ -92,7 +92,7 @@ fn refused_first_datagrams_are_retried() {
             answers.sort_unstable();
             assert_eq!(answers, *b"AB");
         }
-        assert_eq!(bed.plane.figures().flows, CLIENTS);
+        assert_eq!(bed.plane.stats().flows, CLIENTS);
     }
 }
 
@@ -118,7 +118,7 @@ fn answered_flow_moves_after_three_errors() {
         // And there the client stays, with one flow.
         let (first, second) = (mirror(&client, udp_port.address()), mirror(&client, udp_port.address()));
         assert_eq!((first.endpoint, &first), (live.address(), &second));
-        assert_eq!(bed.plane.figures().flows, 1);
+        assert_eq!(bed.plane.stats().flows, 1);
     }
 }
 
@@ -170,7 +170,7 @@ fn flow_keeps_its_only_endpoint() {
         for _ in 0..10 {
             assert!(!answers(&client, udp_port.address()));
         }
-        assert_eq!(bed.plane.figures().flows, 1);
+        assert_eq!(bed.plane.stats().flows, 1);
     }
 }
 
@@ -194,6 +194,6 @@ fn reply_resets_error_count() {
                 assert!(!answers(&client, udp_port.address()));
             }
         }
-        assert_eq!(bed.plane.figures().flows, 1);
+        assert_eq!(bed.plane.stats().flows, 1);
     }
 }

@@ -70,7 +70,7 @@ fn datagrams_of_either_side_keep_a_flow_alive() {
         let mut answer = [0; 9];
         loop {
             let length = client.recv(&mut answer).expect("an answer in time");
-            assert_eq!(bed.plane.figures().flows, 1);
+            assert_eq!(bed.plane.stats().flows, 1);
             if &answer[..length] == b"end" {
                 break;
             }

@@ -45,7 +45,7 @@ fn rehashed_datagrams_reach_owning_worker() {
             taken > 0 && taken < CLIENTS,
             "{taken} of {CLIENTS} were steered to the third socket"
         );
-        assert_eq!(bed.plane.figures().flows, CLIENTS as u64);
+        assert_eq!(bed.plane.stats().flows, CLIENTS as u64);
         eventually("datagrams to be handed over", || {
             let values = recorded().values(&format!("listener=port-{},", udp_port.port()));
             let handed = values

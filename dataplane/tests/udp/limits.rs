@@ -39,7 +39,7 @@ fn listener_limit_drops_only_new_flows() {
         }
         let again: Vec<_> = served.iter().map(|client| mirror(client, udp_port.address())).collect();
         assert_eq!(first, again);
-        assert_eq!(bed.plane.figures().flows, 5);
+        assert_eq!(bed.plane.stats().flows, 5);
         // A raised limit takes effect immediately.
         let udp = UdpSettings::default();
         let wider = listener(
@@ -71,7 +71,7 @@ fn client_limit_spares_other_clients() {
         for client in &first {
             mirror(client, udp_port.address());
         }
-        assert_eq!(bed.plane.figures().flows, 4);
+        assert_eq!(bed.plane.stats().flows, 4);
     }
 }
 
@@ -107,6 +107,6 @@ fn flow_counts_as_half_session() {
             mirror(client, udp_port.address());
         }
         assert!(!answers(&client(), udp_port.address()));
-        assert_eq!(bed.plane.figures().flows, 6);
+        assert_eq!(bed.plane.stats().flows, 6);
     }
 }

@@ -59,7 +59,7 @@ fn tcp_and_udp_listen_on_one_port() {
         bed.wait_bound();
         mirror(&client(), udp_port.address());
         assert_eq!(read_exactly(&dial(udp_port.address()), 3), b"tcp");
-        assert_eq!(bed.plane.figures().flows, 1);
+        assert_eq!(bed.plane.stats().flows, 1);
     }
 }
 

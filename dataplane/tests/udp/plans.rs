@@ -37,7 +37,7 @@ fn flows_stay_while_their_endpoint_is_in_the_pool() {
             ));
         }
         assert_eq!(before, look());
-        assert_eq!(bed.plane.figures().flows, 100);
+        assert_eq!(bed.plane.stats().flows, 100);
     }
 }
 
@@ -60,7 +60,7 @@ fn endpoint_removal_reselects_on_next_datagram() {
             assert_eq!(after.endpoint, stays.address());
             assert_eq!(after == before, before.endpoint == stays.address());
         }
-        assert_eq!(bed.plane.figures().flows, 50);
+        assert_eq!(bed.plane.stats().flows, 50);
     }
 }
 
@@ -117,7 +117,7 @@ fn flows_end_with_their_route() {
         bed.activate(plans::plan(2, &[plans::listener(udp_port.key(), None)]));
         bed.wait_sessions(0);
         assert!(!answers(&client, udp_port.address()));
-        assert_eq!(bed.plane.figures().flows, 0);
+        assert_eq!(bed.plane.stats().flows, 0);
     }
 }
 

@@ -33,7 +33,7 @@ fn replies_use_original_destination_address() {
             assert_eq!(ask(&client, dialled, b"hello"), b"hello");
         }
         // Each destination address has its own flow.
-        assert_eq!(bed.plane.figures().flows, 3);
+        assert_eq!(bed.plane.stats().flows, 3);
         assert_eq!(ask(&client_on(V6), SocketAddr::new(V6, port), b"hello"), b"hello");
     }
 }
@@ -131,6 +131,6 @@ fn flows_of_many_clients_do_not_mix() {
                 assert_eq!(answer[..length], [round, high, low]);
             }
         }
-        assert_eq!(bed.plane.figures().flows, 300);
+        assert_eq!(bed.plane.stats().flows, 300);
     }
 }

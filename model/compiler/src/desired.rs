@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_maglev::{Target, Weighted, flatten};
-use guideway_resources::probe::{Exclusion, Watched};
+use guideway_resources::probe::{CheckTarget, Exclusion};
 use guideway_resources::resource::{AnyRoute, Failback};
 use guideway_resources::settings::{Affinity, AffinityKind};
 use guideway_status::backend_traffic;
@@ -45,41 +45,51 @@ struct DesiredShare {
 
 impl DesiredPool {
     /// The pool's health-check targets.
-    pub fn watched(&self) -> BTreeSet<Watched> {
+    pub fn check_targets(&self) -> BTreeSet<CheckTarget> {
         let mut watched = BTreeSet::new();
         for wanted in &self.refs {
             let Some(health) = &wanted.health else { continue };
             for (target, weight) in &wanted.targets {
                 if let (Target::Endpoint(endpoint), 1..) = (target.canonical(), *weight) {
-                    watched.insert(health.watched(endpoint));
+                    watched.insert(health.check_target(endpoint));
                 }
             }
-            watched.extend(wanted.draining.iter().map(|endpoint| health.watched(*endpoint)));
+            watched.extend(wanted.draining.iter().map(|endpoint| health.check_target(*endpoint)));
         }
         watched
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_targets`")]
+    pub fn watched(&self) -> BTreeSet<CheckTarget> {
+        self.check_targets()
+    }
+
     /// The unhealthy targets to exclude from the tables.
-    pub fn excluded(&self, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<Watched> {
+    pub fn excluded(&self, is_down: impl Fn(&CheckTarget) -> bool) -> BTreeSet<CheckTarget> {
         let mut excluded = BTreeSet::new();
         for wanted in &self.refs {
             let Some(health) = &wanted.health else { continue };
             let endpoints = wanted.excluded(health, &is_down).into_iter();
-            excluded.extend(endpoints.map(|endpoint| health.watched(endpoint)));
+            excluded.extend(endpoints.map(|endpoint| health.check_target(endpoint)));
         }
         excluded
     }
 
     /// `excluded`, plus draining endpoints that are down and whose sessions have a healthy alternative. Draining
     /// endpoints are in no table anyway.
-    pub fn lost(&self, excluded: &BTreeSet<Watched>, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<Watched> {
+    pub fn lost(
+        &self,
+        excluded: &BTreeSet<CheckTarget>,
+        is_down: impl Fn(&CheckTarget) -> bool,
+    ) -> BTreeSet<CheckTarget> {
         let is_any_up = self.refs.iter().any(|wanted| wanted.has_up(&is_down));
         let mut lost = excluded.clone();
         for wanted in &self.refs {
             if let Some(health) = &wanted.health
                 && (is_any_up || health.panic_percent == Some(0))
             {
-                let draining = wanted.draining.iter().map(|endpoint| health.watched(*endpoint));
+                let draining = wanted.draining.iter().map(|endpoint| health.check_target(*endpoint));
                 lost.extend(draining.filter(|watched| is_down(watched)));
             }
         }
@@ -90,9 +100,9 @@ impl DesiredPool {
     /// none that remains is up.
     pub fn starves(
         &self,
-        out: &BTreeSet<Watched>,
-        due: &BTreeSet<Watched>,
-        is_down: impl Fn(&Watched) -> bool,
+        out: &BTreeSet<CheckTarget>,
+        due: &BTreeSet<CheckTarget>,
+        is_down: impl Fn(&CheckTarget) -> bool,
     ) -> bool {
         self.refs.iter().filter(|wanted| wanted.weight > 0).any(|wanted| {
             let [now, later] = [out, due].map(|excluded| wanted.taking(excluded));
@@ -102,17 +112,21 @@ impl DesiredPool {
     }
 
     /// The endpoints in `lost` whose TCP sessions must be closed, ascending.
-    pub fn closing(&self, lost: &BTreeSet<Watched>) -> Arc<[SocketAddr]> {
+    pub fn closing(&self, lost: &BTreeSet<CheckTarget>) -> Arc<[SocketAddr]> {
         let closes = self.refs.iter().filter_map(|wanted| wanted.health.as_ref());
         let closes: Vec<&Exclusion> = closes.filter(|health| health.closes).collect();
-        let checks = |watched: &Watched| closes.iter().any(|health| health.watched(watched.endpoint) == *watched);
+        let checks = |watched: &CheckTarget| {
+            closes
+                .iter()
+                .any(|health| health.check_target(watched.endpoint) == *watched)
+        };
         let closing = lost.iter().filter(|watched| checks(watched));
         let closing: BTreeSet<SocketAddr> = closing.map(|watched| watched.endpoint).collect();
         closing.into_iter().collect()
     }
 
     /// The slow-start window of each endpoint that is not excluded, in milliseconds.
-    pub fn windows(&self, excluded: &BTreeSet<Watched>) -> BTreeMap<SocketAddr, u64> {
+    pub fn windows(&self, excluded: &BTreeSet<CheckTarget>) -> BTreeMap<SocketAddr, u64> {
         let mut windows = BTreeMap::new();
         for wanted in &self.refs {
             let Some(window_ms) = wanted.window_ms else { continue };
@@ -128,14 +142,14 @@ impl DesiredPool {
     }
 
     /// The percentages that agents give their endpoints, where those are neither 0 nor 100.
-    pub fn agent_weights(&self, weight_of: impl Fn(&Watched) -> Option<u16>) -> BTreeMap<SocketAddr, u16> {
+    pub fn agent_weights(&self, weight_of: impl Fn(&CheckTarget) -> Option<u16>) -> BTreeMap<SocketAddr, u16> {
         let mut weights = BTreeMap::new();
         for wanted in &self.refs {
             let Some(health) = wanted.health.as_ref().filter(|health| health.has_agent()) else {
                 continue;
             };
             for endpoint in wanted.primaries().chain(wanted.standby.addresses()) {
-                let percent = weight_of(&health.watched(endpoint)).filter(|percent| *percent > 0);
+                let percent = weight_of(&health.check_target(endpoint)).filter(|percent| *percent > 0);
                 weights.extend(percent.map(|percent| (endpoint, percent)));
             }
         }
@@ -143,14 +157,14 @@ impl DesiredPool {
     }
 
     /// [`DesiredPool::unsteered`], after the steering of a Rebalance.
-    pub fn weighted(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> WeightedList {
+    pub fn weighted(&self, excluded: &BTreeSet<CheckTarget>, ramp: &Ramp) -> WeightedList {
         let mut list = self.unsteered(excluded, ramp);
         self.steering.apply(&mut list);
         list.into()
     }
 
     /// The weighted endpoints after health exclusion, slow start and agent weights. Each backendRef keeps its share.
-    pub fn unsteered(&self, excluded: &BTreeSet<Watched>, ramp: &Ramp) -> Vec<Weighted> {
+    pub fn unsteered(&self, excluded: &BTreeSet<CheckTarget>, ramp: &Ramp) -> Vec<Weighted> {
         let refs = self.refs.iter().map(|wanted| {
             let targets = wanted.members(excluded).into_iter();
             let starts = wanted.window_ms.is_some() && !ramp.is_over();
@@ -177,13 +191,13 @@ impl DesiredPool {
     }
 
     /// The standby endpoints and the checks of the primary endpoints, for each backendRef with `failback: Close`.
-    pub fn closed_on_failback(&self) -> Vec<(Vec<SocketAddr>, Vec<Watched>)> {
+    pub fn closed_on_failback(&self) -> Vec<(Vec<SocketAddr>, Vec<CheckTarget>)> {
         let closing = self.refs.iter().filter(|wanted| {
             wanted.standby.settings.failback == Failback::Close && !wanted.standby.endpoints.is_empty()
         });
         let checked = closing.filter_map(|wanted| {
             let health = wanted.health.as_ref()?;
-            let primaries = wanted.primaries().map(|endpoint| health.watched(endpoint));
+            let primaries = wanted.primaries().map(|endpoint| health.check_target(endpoint));
             Some((wanted.standby.addresses().collect(), primaries.collect()))
         });
         checked.collect()
@@ -192,7 +206,7 @@ impl DesiredPool {
 
 impl DesiredShare {
     /// Whether any endpoint that accepts new sessions is up.
-    fn has_up(&self, is_down: impl Fn(&Watched) -> bool) -> bool {
+    fn has_up(&self, is_down: impl Fn(&CheckTarget) -> bool) -> bool {
         let mut weighted = self.targets.iter().filter(|(_, weight)| self.weight > 0 && *weight > 0);
         let mut standby = self.standby.addresses().map(Target::Endpoint);
         weighted.any(|(target, _)| self.is_up(*target, &is_down)) || standby.any(|target| self.is_up(target, &is_down))
@@ -207,12 +221,12 @@ impl DesiredShare {
     }
 
     /// The unhealthy endpoints to exclude. A healthy standby endpoint takes precedence over panic mode.
-    fn excluded(&self, health: &Exclusion, is_down: impl Fn(&Watched) -> bool) -> BTreeSet<SocketAddr> {
+    fn excluded(&self, health: &Exclusion, is_down: impl Fn(&CheckTarget) -> bool) -> BTreeSet<SocketAddr> {
         let mut excluded = health.excluded(&self.targets, &is_down);
         if self.standby.endpoints.is_empty() {
             return excluded;
         }
-        let is_out = |endpoint: &SocketAddr| is_down(&health.watched(*endpoint));
+        let is_out = |endpoint: &SocketAddr| is_down(&health.check_target(*endpoint));
         let (down, up): (Vec<SocketAddr>, Vec<SocketAddr>) = self.standby.addresses().partition(is_out);
         if !up.is_empty() && self.primaries().all(|endpoint| is_out(&endpoint)) {
             excluded.extend(self.primaries());
@@ -225,7 +239,7 @@ impl DesiredShare {
     }
 
     /// Its targets in the tables while `excluded` is left out: the standby endpoints if no primary one with weight remains.
-    fn members(&self, excluded: &BTreeSet<Watched>) -> Vec<(Target, u64)> {
+    fn members(&self, excluded: &BTreeSet<CheckTarget>) -> Vec<(Target, u64)> {
         let health = self.health.as_ref().filter(|_| !excluded.is_empty());
         let mut members = self.targets.clone();
         members.retain(|(target, _)| takes(excluded, health, *target));
@@ -237,14 +251,14 @@ impl DesiredShare {
     }
 
     /// The targets that get new sessions, given `excluded`.
-    fn taking(&self, excluded: &BTreeSet<Watched>) -> BTreeSet<Target> {
+    fn taking(&self, excluded: &BTreeSet<CheckTarget>) -> BTreeSet<Target> {
         let weighted = self.members(excluded).into_iter().filter(|(_, weight)| *weight > 0);
         weighted.map(|(target, _)| target).collect()
     }
 
-    fn is_up(&self, target: Target, is_down: impl Fn(&Watched) -> bool) -> bool {
+    fn is_up(&self, target: Target, is_down: impl Fn(&CheckTarget) -> bool) -> bool {
         match (target.canonical(), &self.health) {
-            (Target::Endpoint(endpoint), Some(health)) => !is_down(&health.watched(endpoint)),
+            (Target::Endpoint(endpoint), Some(health)) => !is_down(&health.check_target(endpoint)),
             (Target::Endpoint(_), None) => true,
             (Target::Reject(_), _) => false,
         }
@@ -252,9 +266,9 @@ impl DesiredShare {
 }
 
 /// Whether a target is not excluded.
-fn takes(excluded: &BTreeSet<Watched>, health: Option<&Exclusion>, target: Target) -> bool {
+fn takes(excluded: &BTreeSet<CheckTarget>, health: Option<&Exclusion>, target: Target) -> bool {
     match (health, target.canonical()) {
-        (Some(health), Target::Endpoint(endpoint)) => !excluded.contains(&health.watched(endpoint)),
+        (Some(health), Target::Endpoint(endpoint)) => !excluded.contains(&health.check_target(endpoint)),
         (None, _) | (_, Target::Reject(_)) => true,
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_maglev::{Table, Target, flatten};
-use guideway_plan::plan::{Balancing, Entry, Phase, Pool, PoolId, Standby, Standing};
+use guideway_plan::plan::{Balancing, EndpointPhase, Entry, Phase, Pool, PoolId, Standby};
 use guideway_resources::kind::Kind;
 use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::{AnyRoute, UdpBalancing};
@@ -229,12 +229,12 @@ impl<'a> Entries<'a> {
                     _ => None,
                 };
                 let from = self.share_of.get(&target).copied().or(only);
-                let standing = self.standing(address);
+                let standing = self.endpoint_phase(address);
                 let mut upstream = from.map(|share| Arc::clone(&share.upstream)).unwrap_or_default();
                 if let Some(own) = from.and_then(|share| share.health.as_ref()?.by_endpoint.get(&address)) {
                     Arc::make_mut(&mut upstream).check = Some(Arc::clone(own));
                 }
-                if standing == Standing::Ready && from.is_some_and(|share| self.is_in_panic_mode(share, address)) {
+                if standing == EndpointPhase::Ready && from.is_some_and(|share| self.is_in_panic_mode(share, address)) {
                     Arc::make_mut(&mut upstream).check = None;
                 }
                 Entry::Endpoint {
@@ -267,22 +267,22 @@ impl<'a> Entries<'a> {
         has_threshold && self.record.health.down.binary_search(&address).is_ok()
     }
 
-    fn standing(&self, address: SocketAddr) -> Standing {
+    fn endpoint_phase(&self, address: SocketAddr) -> EndpointPhase {
         let record = self.record;
         let is_masked = record.health.masked.binary_search(&address).is_ok();
         if names(record.wanted(), address) && !is_masked {
-            Standing::Ready
+            EndpointPhase::Ready
         } else if is_masked || record.health.down.binary_search(&address).is_ok() {
             // DOWN overrides draining, so that its flows move instead of being dropped.
-            Standing::Down
+            EndpointPhase::Down
         } else if self.standby.contains(&address) {
-            Standing::Standby
+            EndpointPhase::Standby
         } else if record.draining.binary_search(&address).is_err() {
-            Standing::Leaving
+            EndpointPhase::Leaving
         } else if self.state.is_closing(address) {
-            Standing::Closing
+            EndpointPhase::Closing
         } else {
-            Standing::Draining
+            EndpointPhase::Draining
         }
     }
 }

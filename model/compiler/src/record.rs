@@ -9,7 +9,7 @@ use std::sync::Arc;
 use guideway_maglev::{Target, Weighted};
 use guideway_plan::pin::PoolNumber;
 use guideway_resources::meta::{UnixMillis, after};
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 
 pub use self::ramp::Ramp;
 
@@ -62,7 +62,7 @@ impl PoolRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PoolHealth {
     /// The targets that the desired list excludes.
-    pub out: BTreeSet<Watched>,
+    pub out: BTreeSet<CheckTarget>,
     /// Times of health-only changes within `DAMPING_MS`, oldest first; at most `State::HEALTH_TURNS`.
     pub turns: Vec<UnixMillis>,
     /// When the deferred health change may be applied, if there is one.

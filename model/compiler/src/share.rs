@@ -96,7 +96,7 @@ impl Share {
         };
         for (target, weight) in &mut self.targets {
             if let Target::Endpoint(address) = target.canonical()
-                && state.agent_weight(&health.watched(address)) == Some(0)
+                && state.agent_weight(&health.check_target(address)) == Some(0)
             {
                 *weight = 0;
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use guideway_maglev::Seed;
 use guideway_plan::pin::PoolNumber;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use guideway_resources::resource::Drain;
 use guideway_status::view::{Iter, StateView};
 use imbl::{OrdMap, OrdSet};
@@ -26,10 +26,10 @@ pub trait CompilerView: StateView + Sync {
     fn all_resolved(&self) -> &OrdMap<String, Arc<[IpAddr]>>;
 
     /// Whether the cluster marks a health-check target down.
-    fn is_down(&self, watched: &Watched) -> bool;
+    fn is_down(&self, watched: &CheckTarget) -> bool;
 
     /// The percentage of its weight that the cluster gives an endpoint with an agent; `None` for the whole weight.
-    fn agent_weight(&self, watched: &Watched) -> Option<u16>;
+    fn agent_weight(&self, watched: &CheckTarget) -> Option<u16>;
 
     /// The generation of the active tables.
     fn active_generation(&self) -> u64;

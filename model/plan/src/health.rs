@@ -1,7 +1,7 @@
 //! Endpoint health: check definitions, each node's local status, and the cluster's status.
 //!
 //! Checks are identified by value, so routes with identical checks of an endpoint share one. Each node runs every check
-//! and reports its local status ([`Opinion`]) as a vote. `State::apply` derives the cluster's status (`Verdict`) from
+//! and reports its local status ([`LocalHealth`]) as a vote. `State::apply` derives the cluster's status (`Verdict`) from
 //! the votes.
 
 mod passive;
@@ -9,23 +9,30 @@ mod passive;
 use serde::{Deserialize, Serialize};
 
 pub use self::passive::{Ejection, EjectionCause};
+#[doc(hidden)]
+#[deprecated(note = "use `CheckTarget`")]
+pub use guideway_resources::probe::CheckTarget as Watched;
 pub use guideway_resources::probe::{
-    AgentProbe, Check, CheckOptions, Data, DnsProbe, Exchange, Expectation, GrpcProbe, HttpProbe, Passive, Pattern,
-    Probe, SecretKey, SecretScope, Step, TlsProbe, Trust, Watched,
+    AgentProbe, Check, CheckOptions, CheckTarget, Data, DnsProbe, Exchange, Expectation, GrpcProbe, HttpProbe, Passive,
+    Pattern, Probe, SecretKey, SecretScope, Step, TlsProbe, Trust,
 };
 
 /// One node's local health status of a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Opinion {
+pub struct LocalHealth {
     /// Whether the endpoint passes this node's probes.
     pub up: bool,
-    /// Human-readable reason, truncated to [`Opinion::REASON_BYTES`].
+    /// Human-readable reason, truncated to [`LocalHealth::REASON_BYTES`].
     pub reason: String,
     /// The percentage of its weight that the endpoint's agent asks for; 0 drains it. `None` if no agent has said so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight_percent: Option<u16>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `LocalHealth`")]
+pub use self::LocalHealth as Opinion;
 
 /// The result of a node's last probe of an endpoint. Fetched on demand, never replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,13 +57,13 @@ pub struct Met {
     pub ejections: Vec<Ejection>,
 }
 
-impl Opinion {
+impl LocalHealth {
     /// Maximum length of a reason in bytes.
     pub const REASON_BYTES: usize = 160;
 
     /// A status without a weight.
-    pub fn new(up: bool, reason: String) -> Opinion {
-        Opinion {
+    pub fn new(up: bool, reason: String) -> LocalHealth {
+        LocalHealth {
             up,
             reason,
             weight_percent: None,
@@ -64,8 +71,8 @@ impl Opinion {
     }
 
     /// Truncates the reason to the maximum length.
-    pub fn bounded(mut self) -> Opinion {
-        shorten(&mut self.reason, Opinion::REASON_BYTES);
+    pub fn bounded(mut self) -> LocalHealth {
+        shorten(&mut self.reason, LocalHealth::REASON_BYTES);
         self
     }
 }

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use crate::diagnosis::{Finding, Subject};
 use crate::digest::Digest;
 use crate::floating::AddressReport;
-use crate::node::{BindResult, Incarnation, NodeFacts, NodeFigures, NodeId, Role, SocketKey};
+use crate::node::{BindResult, Incarnation, NodeId, NodeInfo, NodeStats, Role, SocketKey};
 
 /// A member's replicated record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// The metadata from its last startup, or from `join` if it has never started.
-    pub facts: NodeFacts,
+    pub facts: NodeInfo,
     /// The current incarnation; `None` until the first startup.
     pub incarnation: Option<Incarnation>,
     /// Whether the cluster agrees that it is alive.
@@ -53,7 +53,7 @@ pub struct NodeView {
     /// Its Raft role, according to the queried node.
     pub role: Role,
     /// Its statistics; `None` if the request timed out.
-    pub figures: Option<NodeFigures>,
+    pub figures: Option<NodeStats>,
 }
 
 /// JSON has no maps with structured keys, so such a map is a list of pairs, in the map's order.

@@ -23,7 +23,7 @@ pub struct Incarnation(pub u64);
 
 /// The metadata that a node reports at startup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeFacts {
+pub struct NodeInfo {
     /// Unique human-readable name.
     pub name: String,
     /// `host:port` of the transport between nodes.
@@ -39,6 +39,10 @@ pub struct NodeFacts {
     /// Highest cluster level the binary supports.
     pub level: u32,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `NodeInfo`")]
+pub use self::NodeInfo as NodeFacts;
 
 /// Transport protocol of a socket group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -118,7 +122,7 @@ pub enum Role {
 
 /// A node's local statistics. Fetched by peer RPC, never replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeFigures {
+pub struct NodeStats {
     /// Raft term that the node knows of.
     #[serde(default)]
     pub term: u64,
@@ -134,7 +138,7 @@ pub struct NodeFigures {
     pub prepared_generation: Option<u64>,
     /// Its I/O driver; `None` while its data plane is not running.
     #[serde(default)]
-    pub driver: Option<DriverFacts>,
+    pub driver: Option<DriverInfo>,
     /// TLS-terminated sessions that processes from before its in-place upgrades still relay.
     #[serde(default)]
     pub old_process_sessions: u64,
@@ -146,11 +150,19 @@ pub struct NodeFigures {
     pub host_problems: Vec<(String, String)>,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `NodeStats`")]
+pub use self::NodeStats as NodeFigures;
+
 /// A node's I/O driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DriverFacts {
+pub struct DriverInfo {
     /// `io_uring` or `epoll`.
     pub name: String,
     /// Why this driver was selected, in human-readable form.
     pub reason: String,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DriverInfo`")]
+pub use self::DriverInfo as DriverFacts;

@@ -19,7 +19,10 @@ use serde::{Deserialize, Serialize};
 use crate::node::SocketKey;
 
 pub use self::choice::{Choice, KeyKind, NoChoice, Phase, Why};
-pub use self::pool::{AffinityGroup, Balancing, Entry, Pool, PoolId, Standby, Standing, Upstream};
+#[doc(hidden)]
+#[deprecated(note = "use `EndpointPhase`")]
+pub use self::pool::EndpointPhase as Standing;
+pub use self::pool::{AffinityGroup, Balancing, EndpointPhase, Entry, Pool, PoolId, Standby, Upstream};
 pub use self::tls::{BackendTls, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
 pub use guideway_resources::settings::{
     Affinity, AffinityKind, Algorithm, Amplification, BackendSettings, Certificate, ClientPrefix, ClientSettings,

@@ -19,7 +19,16 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Incarnation, NodeId, Protocol};
 use crate::plan::{ListenerName, Why};
 
-pub use self::events::{Mark, Marks, NoMarks, SessionEvent, SessionEventQuery, SessionEvents};
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidCursor`")]
+pub use self::events::InvalidCursor as NoMarks;
+#[doc(hidden)]
+#[deprecated(note = "use `WatchCursor`")]
+pub use self::events::WatchCursor as Mark;
+#[doc(hidden)]
+#[deprecated(note = "use `WatchCursors`")]
+pub use self::events::WatchCursors as Marks;
+pub use self::events::{InvalidCursor, SessionEvent, SessionEventQuery, SessionEvents, WatchCursor, WatchCursors};
 pub use self::filter::SessionFilter;
 pub use self::handover::{Handover, HandoverFailure};
 pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
@@ -56,9 +65,15 @@ impl LocalSessionId {
         [(0xffff, ForwardingMode::Nat), (0xfffe, ForwardingMode::DirectReturn)];
 
     /// The worker index of sessions that the kernel forwards in this mode; 0 for [`ForwardingMode::Proxy`].
-    pub fn seat_of(mode: ForwardingMode) -> u16 {
+    pub fn worker_of(mode: ForwardingMode) -> u16 {
         let mut reserved = LocalSessionId::FORWARDED.into_iter();
         reserved.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `worker_of`")]
+    pub fn seat_of(mode: ForwardingMode) -> u16 {
+        Self::worker_of(mode)
     }
 
     /// The forwarding mode in which the session began; [`SessionRow::forwarding`] has the current one.
@@ -130,7 +145,7 @@ pub struct SessionRow {
 /// Kernel statistics of a TCP connection (`TCP_INFO`, tcp(7)).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct TcpFacts {
+pub struct TcpStats {
     /// Smoothed round-trip time in microseconds.
     pub rtt_us: u32,
     /// Its mean deviation in microseconds.
@@ -143,6 +158,10 @@ pub struct TcpFacts {
     pub unacknowledged: u32,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `TcpStats`")]
+pub use self::TcpStats as TcpFacts;
+
 /// A session with the details that lists omit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionDetail {
@@ -153,9 +172,9 @@ pub struct SessionDetail {
     /// The node's address toward the endpoint.
     pub source: Option<SocketAddr>,
     /// Statistics of the client and endpoint connections; `None` for UDP and before connecting.
-    pub tcp: [Option<TcpFacts>; 2],
+    pub tcp: [Option<TcpStats>; 2],
     /// The table position at the first endpoint selection; `None` before it.
-    pub place: Option<TablePlace>,
+    pub place: Option<TablePosition>,
     /// The identity in the client's certificate.
     #[serde(default)]
     pub certificate: Option<ClientIdentity>,
@@ -165,21 +184,29 @@ pub struct SessionDetail {
 
 /// A key's position in its pool's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TablePlace {
+pub struct TablePosition {
     /// The row.
     pub row: u32,
     /// The plan's active generation at the time; saturates at `u32::MAX`.
     pub generation: u32,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `TablePosition`")]
+pub use self::TablePosition as TablePlace;
+
 /// How to sample a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Look {
+pub enum Sampling {
     /// Take one sample.
     Glance,
     /// Take two samples, to measure throughput.
     Measure,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `Sampling`")]
+pub use self::Sampling as Look;
 
 /// Throughput over a short interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,10 +19,25 @@ use crate::resource::{Blob, ConfigMap, Secret};
 
 pub use self::client::ClientIdentity;
 pub use self::content::{Content, Unusable};
-pub use self::facts::certificate_facts;
-pub use self::key::KeyFault;
-pub use crate::pem::{PemFault, authorities_of_pem};
-pub use crate::resource::sealed::{CertificateFacts, SecretFacts};
+pub use self::facts::certificate_info;
+#[doc(hidden)]
+#[deprecated(note = "use `certificate_info`")]
+pub use self::facts::certificate_info as certificate_facts;
+pub use self::key::InvalidKey;
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidKey`")]
+pub use self::key::InvalidKey as KeyFault;
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidPem`")]
+pub use crate::pem::InvalidPem as PemFault;
+pub use crate::pem::{InvalidPem, authorities_of_pem};
+#[doc(hidden)]
+#[deprecated(note = "use `CertificateInfo`")]
+pub use crate::resource::sealed::CertificateInfo as CertificateFacts;
+#[doc(hidden)]
+#[deprecated(note = "use `SecretInfo`")]
+pub use crate::resource::sealed::SecretInfo as SecretFacts;
+pub use crate::resource::sealed::{CertificateInfo, SecretInfo};
 
 /// Maximum chain length; longer chains are rejected. Clients have lower limits.
 const MAX_CHAIN_LENGTH: usize = 16;
@@ -35,7 +50,7 @@ const MAX_CRLS: usize = 64;
 
 /// Why a ConfigMap's `ca.crl` is invalid. Displays as a sentence fragment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RevocationFault {
+pub enum InvalidRevocationList {
     /// The data key is missing.
     #[error("{} is not set", DataKey(REVOCATIONS_KEY))]
     Missing,
@@ -65,6 +80,10 @@ pub enum RevocationFault {
     },
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidRevocationList`")]
+pub use self::InvalidRevocationList as RevocationFault;
+
 /// A validated certificate chain and its private key. `Debug` omits the key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ServerCertificate {
@@ -78,7 +97,7 @@ pub struct ServerCertificate {
 
 /// Why a Secret is not a usable certificate. Displays as a sentence fragment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CertificateFault {
+pub enum InvalidCertificate {
     /// The Secret has the wrong type.
     #[error("it has type {found:?} and must have type kubernetes.io/tls")]
     WrongType {
@@ -89,42 +108,46 @@ pub enum CertificateFault {
     #[error("{} {problem}", DataKey(Secret::TLS_CERTIFICATE))]
     Chain {
         /// The underlying error.
-        problem: PemFault,
+        problem: InvalidPem,
     },
     /// The private key cannot be used.
     #[error("{} {problem}", DataKey(Secret::TLS_PRIVATE_KEY))]
     Key {
         /// The parse error.
-        problem: KeyFault,
+        problem: InvalidKey,
     },
     /// The private key does not match the certificate.
     #[error("its private key is not that of the first certificate in data[tls.crt]")]
     KeyOfAnother,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidCertificate`")]
+pub use self::InvalidCertificate as CertificateFault;
+
 /// Parses a plaintext Secret of type `kubernetes.io/tls`. The chain must be PEM with an X.509 leaf, and the key of a
 /// supported type. If the private key includes its public key, that must match the leaf.
 ///
 /// # Errors
 /// If the Secret is invalid. The error contains none of its data.
-pub fn of_secret(secret: &Secret) -> Result<ServerCertificate, CertificateFault> {
+pub fn of_secret(secret: &Secret) -> Result<ServerCertificate, InvalidCertificate> {
     if secret.secret_type != Secret::TLS {
-        return Err(CertificateFault::WrongType {
+        return Err(InvalidCertificate::WrongType {
             found: secret.secret_type.clone(),
         });
     }
-    let chain =
-        read_chain(secret.data.get(Secret::TLS_CERTIFICATE)).map_err(|problem| CertificateFault::Chain { problem })?;
-    let key_fault = |problem| CertificateFault::Key { problem };
+    let chain = read_chain(secret.data.get(Secret::TLS_CERTIFICATE))
+        .map_err(|problem| InvalidCertificate::Chain { problem })?;
+    let key_fault = |problem| InvalidCertificate::Key { problem };
     let pem = secret
         .data
         .get(Secret::TLS_PRIVATE_KEY)
-        .ok_or(key_fault(KeyFault::Missing))?;
+        .ok_or(key_fault(InvalidKey::Missing))?;
     let private = key::read_private(&pem.0).map_err(key_fault)?;
     let leaf = CertificateDer::from(chain[0].as_slice());
-    let (dns_names, public) = read_leaf(&leaf).map_err(|problem| CertificateFault::Chain { problem })?;
+    let (dns_names, public) = read_leaf(&leaf).map_err(|problem| InvalidCertificate::Chain { problem })?;
     if !private.belongs_to(&public) {
-        return Err(CertificateFault::KeyOfAnother);
+        return Err(InvalidCertificate::KeyOfAnother);
     }
     Ok(ServerCertificate {
         chain,
@@ -137,7 +160,7 @@ pub fn of_secret(secret: &Secret) -> Result<ServerCertificate, CertificateFault>
 ///
 /// # Errors
 /// If the bundle is missing or invalid.
-pub fn authorities_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, PemFault> {
+pub fn authorities_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, InvalidPem> {
     let text = map.data.get(AUTHORITIES_KEY).map(String::as_bytes);
     let bytes = map.binary_data.get(AUTHORITIES_KEY).map(|blob| blob.0.as_slice());
     read_authorities(text.or(bytes))
@@ -147,25 +170,25 @@ pub fn authorities_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, PemFau
 ///
 /// # Errors
 /// If the CRLs are missing or invalid.
-pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, RevocationFault> {
+pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, InvalidRevocationList> {
     let text = map.data.get(REVOCATIONS_KEY).map(String::as_bytes);
     let bytes = map.binary_data.get(REVOCATIONS_KEY).map(|blob| blob.0.as_slice());
-    let pem = text.or(bytes).ok_or(RevocationFault::Missing)?;
+    let pem = text.or(bytes).ok_or(InvalidRevocationList::Missing)?;
     let mut found = Vec::new();
     for block in CertificateRevocationListDer::pem_slice_iter(pem) {
         if found.len() == MAX_CRLS {
-            return Err(RevocationFault::TooMany { most: MAX_CRLS });
+            return Err(InvalidRevocationList::TooMany { most: MAX_CRLS });
         }
-        let list = block.map_err(|error| RevocationFault::Damaged {
+        let list = block.map_err(|error| InvalidRevocationList::Damaged {
             problem: describe_pem_error(&error),
         })?;
         if BorrowedCertRevocationList::from_der(&list).is_err() {
-            return Err(RevocationFault::NotAList { place: found.len() + 1 });
+            return Err(InvalidRevocationList::NotAList { place: found.len() + 1 });
         }
         found.push(list.to_vec());
     }
     if found.is_empty() {
-        return Err(RevocationFault::Empty);
+        return Err(InvalidRevocationList::Empty);
     }
     Ok(found)
 }
@@ -174,7 +197,7 @@ pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, Revoca
 ///
 /// # Errors
 /// If the bundle is missing or invalid.
-pub fn authorities_of_secret(secret: &Secret) -> Result<Vec<Vec<u8>>, PemFault> {
+pub fn authorities_of_secret(secret: &Secret) -> Result<Vec<Vec<u8>>, InvalidPem> {
     read_authorities(secret.data.get(AUTHORITIES_KEY).map(|blob| blob.0.as_slice()))
 }
 
@@ -187,12 +210,12 @@ impl std::fmt::Debug for ServerCertificate {
     }
 }
 
-fn read_chain(pem: Option<&Blob>) -> Result<Vec<Vec<u8>>, PemFault> {
+fn read_chain(pem: Option<&Blob>) -> Result<Vec<Vec<u8>>, InvalidPem> {
     let chain = read_blocks(pem.map(|blob| blob.0.as_slice()), MAX_CHAIN_LENGTH)?;
     for (index, certificate) in chain.iter().enumerate().skip(1) {
         // Clients verify intermediates, so only check the outer DER structure.
         if !der::is_one_sequence(certificate) {
-            return Err(PemFault::NotACertificate {
+            return Err(InvalidPem::NotACertificate {
                 place: index + 1,
                 problem: UNREADABLE,
             });
@@ -201,8 +224,8 @@ fn read_chain(pem: Option<&Blob>) -> Result<Vec<Vec<u8>>, PemFault> {
     Ok(chain)
 }
 
-fn read_leaf(leaf: &CertificateDer<'_>) -> Result<(Vec<String>, key::PublicKey), PemFault> {
-    let not_a_certificate = |problem| PemFault::NotACertificate { place: 1, problem };
+fn read_leaf(leaf: &CertificateDer<'_>) -> Result<(Vec<String>, key::PublicKey), InvalidPem> {
+    let not_a_certificate = |problem| InvalidPem::NotACertificate { place: 1, problem };
     let (names, key) = match EndEntityCert::try_from(leaf) {
         Ok(leaf) => (
             leaf.valid_dns_names().map(str::to_owned).collect(),

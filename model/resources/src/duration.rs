@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::{Span, SpanRelativeTo};
 
 use crate::format;
-use crate::resource::TimeSpan;
+use crate::resource::GatewayDuration;
 
 pub use crate::format::DURATION_RULE as RULE;
 
@@ -18,7 +18,7 @@ pub fn parse(text: &str) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     // The Gateway API's grammar allows units in any order, and repeated.
-    if let Ok(span) = TimeSpan::try_from(text.to_owned()) {
+    if let Ok(span) = GatewayDuration::try_from(text.to_owned()) {
         return Some(span.length());
     }
     // jiff also reads signs, ISO 8601 and clock times.

@@ -11,7 +11,7 @@ pub(crate) const UNREADABLE: &str = "it is no X.509 certificate in DER";
 
 /// Why PEM text cannot be parsed as certificates.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PemFault {
+pub enum InvalidPem {
     /// The data key is missing.
     #[error("is not set")]
     Missing,
@@ -41,15 +41,15 @@ pub enum PemFault {
 ///
 /// # Errors
 /// If the bundle is invalid.
-pub fn authorities_of_pem(pem: &[u8]) -> Result<Vec<Vec<u8>>, PemFault> {
+pub fn authorities_of_pem(pem: &[u8]) -> Result<Vec<Vec<u8>>, InvalidPem> {
     read_authorities(Some(pem))
 }
 
-pub(crate) fn read_authorities(pem: Option<&[u8]>) -> Result<Vec<Vec<u8>>, PemFault> {
+pub(crate) fn read_authorities(pem: Option<&[u8]>) -> Result<Vec<Vec<u8>>, InvalidPem> {
     let authorities = read_blocks(pem, MAX_CA_CERTIFICATES)?;
     for (index, authority) in authorities.iter().enumerate() {
         let der = CertificateDer::from(authority.as_slice());
-        anchor_from_trusted_cert(&der).map_err(|error| PemFault::NotACertificate {
+        anchor_from_trusted_cert(&der).map_err(|error| InvalidPem::NotACertificate {
             place: index + 1,
             problem: unusable(&error),
         })?;
@@ -58,21 +58,21 @@ pub(crate) fn read_authorities(pem: Option<&[u8]>) -> Result<Vec<Vec<u8>>, PemFa
 }
 
 /// DER of every certificate in PEM text, at least one.
-pub(crate) fn read_blocks(pem: Option<&[u8]>, most: usize) -> Result<Vec<Vec<u8>>, PemFault> {
-    let pem = pem.ok_or(PemFault::Missing)?;
+pub(crate) fn read_blocks(pem: Option<&[u8]>, most: usize) -> Result<Vec<Vec<u8>>, InvalidPem> {
+    let pem = pem.ok_or(InvalidPem::Missing)?;
     let mut found = Vec::new();
     for block in CertificateDer::pem_slice_iter(pem) {
         if found.len() == most {
-            return Err(PemFault::TooMany { most });
+            return Err(InvalidPem::TooMany { most });
         }
         found.push(
             block
-                .map_err(|error| PemFault::Damaged(describe_pem_error(&error)))?
+                .map_err(|error| InvalidPem::Damaged(describe_pem_error(&error)))?
                 .to_vec(),
         );
     }
     if found.is_empty() {
-        return Err(PemFault::Empty);
+        return Err(InvalidPem::Empty);
     }
     Ok(found)
 }

@@ -117,7 +117,7 @@ pub enum Probe {
 
 impl Probe {
     /// The label in metrics and in the API.
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             Probe::Tcp(_) | Probe::Steps(_) => "TCP",
             Probe::Grpc(_) => "GRPC",
@@ -130,6 +130,12 @@ impl Probe {
             Probe::MySql => "MySQL",
             Probe::Sessions => "Passive",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub fn word(&self) -> &'static str {
+        self.as_str()
     }
 }
 
@@ -217,14 +223,18 @@ pub enum Trust {
 /// A health-check target: one endpoint with one check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Watched {
+pub struct CheckTarget {
     /// The endpoint.
     pub endpoint: SocketAddr,
     /// The check.
     pub check: Arc<Check>,
 }
 
-impl Watched {
+#[doc(hidden)]
+#[deprecated(note = "use `CheckTarget`")]
+pub use self::CheckTarget as Watched;
+
+impl CheckTarget {
     /// The address to probe.
     pub fn target(&self) -> SocketAddr {
         let ip = self.check.address.unwrap_or(self.endpoint.ip());

@@ -148,7 +148,13 @@ pub use self::service::{
     ServiceType, SessionAffinity, SessionAffinityConfig,
 };
 pub use self::tcp_route::TcpRoute;
-pub use self::time_span::{NotATimeSpan, TimeSpan};
+#[doc(hidden)]
+#[deprecated(note = "use `GatewayDuration`")]
+pub use self::time_span::GatewayDuration as TimeSpan;
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidDuration`")]
+pub use self::time_span::InvalidDuration as NotATimeSpan;
+pub use self::time_span::{GatewayDuration, InvalidDuration};
 pub use self::tls_route::{TlsRoute, TlsRouteSpec};
 pub use self::udp_route::UdpRoute;
 pub use crate::settings::{ForwardingMode, PortRange, StartTls};

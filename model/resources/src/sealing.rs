@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::certificate::{self, CertificateFault, ServerCertificate};
+use crate::certificate::{self, InvalidCertificate, ServerCertificate};
 use crate::meta::Uid;
 use crate::resource::rules::Rules;
-use crate::resource::sealed::SecretFacts;
+use crate::resource::sealed::SecretInfo;
 use crate::resource::{Blob, Secret};
 
 pub use crate::resource::sealed::Sealed;
@@ -22,13 +22,13 @@ pub trait Sealer: Send + Sync {
     ///
     /// # Errors
     /// If the system's random number generator fails.
-    fn seal(&self, plain: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault>;
+    fn seal(&self, plain: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerError>;
 
     /// Decrypts an envelope, with `aad` as associated data.
     ///
     /// # Errors
     /// If the key is missing or authentication fails.
-    fn open(&self, envelope: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault>;
+    fn open(&self, envelope: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerError>;
 
     /// Whether the private key is known not to match the certificate. Parsing alone cannot tell if the key's file omits
     /// the public key, as is usual for Ed25519.
@@ -40,7 +40,11 @@ pub trait Sealer: Send + Sync {
 /// A [`Sealer`] error, as a sentence fragment. It contains no secret data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct SealerFault(pub String);
+pub struct SealerError(pub String);
+
+#[doc(hidden)]
+#[deprecated(note = "use `SealerError`")]
+pub use self::SealerError as SealerFault;
 
 /// A failure to encrypt or decrypt a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +55,7 @@ pub enum SealingError {
         /// Namespace and name.
         secret: String,
         /// The underlying error.
-        problem: SealerFault,
+        problem: SealerError,
     },
     /// Decryption failed.
     #[error("Secret {secret} cannot be decrypted: {problem}")]
@@ -59,7 +63,7 @@ pub enum SealingError {
         /// Namespace and name.
         secret: String,
         /// The underlying error.
-        problem: SealerFault,
+        problem: SealerError,
     },
     /// The decrypted contents cannot be parsed.
     #[error("Secret {secret} was decrypted but cannot be decoded: a node of another version encrypted it")]
@@ -94,9 +98,9 @@ pub fn seal(
     secret.fill_defaults();
     // A stored version that fails to decrypt can still be replaced.
     let opened = stored.and_then(|stored| contents(stored, sealer).ok().flatten());
-    let mut facts = SecretFacts::of(&secret);
+    let mut facts = SecretInfo::of(&secret);
     if certificate::of_secret(&secret).is_ok_and(|certificate| sealer.has_wrong_key(&certificate)) {
-        facts.certificate = Err(CertificateFault::KeyOfAnother.to_string());
+        facts.certificate = Err(InvalidCertificate::KeyOfAnother.to_string());
     }
     let contents = Contents {
         annotations: std::mem::take(&mut secret.metadata.annotations),

@@ -6,7 +6,7 @@ use guideway_plan::node::NodeId;
 
 /// The audit record of a successful or failed administrative request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Errand {
+pub struct AdminRequest {
     /// The requested operation.
     pub act: Act,
     /// The node name in the caller's certificate, or the name that a joining node requests.
@@ -18,6 +18,10 @@ pub struct Errand {
     /// The error message, if it failed.
     pub outcome: Result<(), String>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `AdminRequest`")]
+pub use self::AdminRequest as Errand;
 
 /// An administrative operation.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use guideway_plan::diagnosis::{Finding, Subject};
 use guideway_plan::digest::Digest;
 use guideway_plan::floating::AddressReport;
-use guideway_plan::health::Opinion;
-use guideway_plan::node::{BindResult, Incarnation, NodeFacts, NodeId, SocketKey};
+use guideway_plan::health::LocalHealth;
+use guideway_plan::node::{BindResult, Incarnation, NodeId, NodeInfo, SocketKey};
 use guideway_plan::pin::PinBatch;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use guideway_resources::resource::{AcmeCertificateStatus, AcmeIssuerStatus, Blob, PlacementStatus, RebalanceStatus};
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub enum Command {
         /// Identities for the built-in objects (`default` namespace, `guideway` GatewayClass), in that order.
         uids: [Uid; 2],
         /// The founding node, which becomes node 1.
-        node: NodeFacts,
+        node: NodeInfo,
     },
     /// Creates an object; refused if its key is taken or its namespace is missing.
     Create {
@@ -83,7 +83,7 @@ pub enum Command {
     /// `Admit`.
     JoinNode {
         /// The node's metadata.
-        node: NodeFacts,
+        node: NodeInfo,
     },
     /// Creates a join token.
     CreateJoinToken {
@@ -105,7 +105,7 @@ pub enum Command {
     /// Checks a join token, assigns the node an ID, and records its metadata and key.
     Admit {
         /// The node's metadata.
-        node: NodeFacts,
+        node: NodeInfo,
         /// SHA-256 of its public key.
         key: Digest,
         /// Id of the token.
@@ -134,7 +134,7 @@ pub enum Command {
         /// The node's incarnation.
         incarnation: Incarnation,
         /// The node's current metadata.
-        facts: NodeFacts,
+        facts: NodeInfo,
     },
     /// The leader has lost contact with an incarnation of a node.
     NodeDown {
@@ -237,7 +237,7 @@ pub enum Command {
         /// The node's incarnation.
         incarnation: Incarnation,
         /// `None` withdraws the vote.
-        changes: Vec<(Watched, Option<Opinion>)>,
+        changes: Vec<(CheckTarget, Option<LocalHealth>)>,
     },
     /// Applies commands atomically and in order. If one is refused, none takes effect.
     ///

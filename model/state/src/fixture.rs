@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_plan::node::{BindAddress, BindFailure, BindResult, Incarnation, NodeFacts, NodeId, Protocol, SocketKey};
+use guideway_plan::node::{BindAddress, BindFailure, BindResult, Incarnation, NodeId, NodeInfo, Protocol, SocketKey};
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Condition, ConditionStatus, Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
@@ -38,12 +38,12 @@ pub(crate) struct World {
     uids: u64,
 }
 
-pub(crate) fn facts(name: &str) -> NodeFacts {
+pub(crate) fn facts(name: &str) -> NodeInfo {
     facts_at(State::LEVEL, name)
 }
 
-pub(crate) fn facts_at(level: u32, name: &str) -> NodeFacts {
-    NodeFacts {
+pub(crate) fn facts_at(level: u32, name: &str) -> NodeInfo {
+    NodeInfo {
         name: name.to_owned(),
         peer_address: "192.0.2.1:7000".to_owned(),
         api_url: String::new(),
@@ -150,7 +150,7 @@ impl World {
         self.apply(Command::Expire { before })
     }
 
-    fn facts(&self, name: &str) -> NodeFacts {
+    fn facts(&self, name: &str) -> NodeInfo {
         facts_at(self.level, name)
     }
 

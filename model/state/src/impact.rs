@@ -8,7 +8,7 @@ use std::ops::AddAssign;
 
 use guideway_maglev::{Seed, Table, disruption};
 use guideway_plan::node::{NodeId, Protocol, SocketKey};
-use guideway_plan::plan::{Entry, KeyKind, ListenerName, ListenerService, Plan, Pool, PoolId, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry, KeyKind, ListenerName, ListenerService, Plan, Pool, PoolId};
 use guideway_plan::session::SessionRow;
 use serde::{Deserialize, Serialize};
 
@@ -123,13 +123,15 @@ fn pool_impact(route: String, before: &Pool, after: &Pool) -> Option<PoolImpact>
     let rows = u64::try_from(before.table.size().rows()).unwrap_or(u64::MAX);
     let moved_rows = moved_rows(before, after);
     let (mut gone, mut draining) = (Vec::new(), Vec::new());
-    for (address, standing) in endpoints(before).filter(|(_, standing)| *standing != Standing::Leaving) {
-        let now = after.entry(address).and_then(|entry| after.standing(entry));
+    for (address, standing) in endpoints(before).filter(|(_, standing)| *standing != EndpointPhase::Leaving) {
+        let now = after.entry(address).and_then(|entry| after.endpoint_phase(entry));
         match now {
-            None | Some(Standing::Leaving) => gone.push(address),
-            Some(Standing::Down | Standing::Standby) => {}
-            Some(Standing::Draining | Standing::Closing) if standing == Standing::Ready => draining.push(address),
-            Some(Standing::Draining | Standing::Closing | Standing::Ready) => {}
+            None | Some(EndpointPhase::Leaving) => gone.push(address),
+            Some(EndpointPhase::Down | EndpointPhase::Standby) => {}
+            Some(EndpointPhase::Draining | EndpointPhase::Closing) if standing == EndpointPhase::Ready => {
+                draining.push(address)
+            }
+            Some(EndpointPhase::Draining | EndpointPhase::Closing | EndpointPhase::Ready) => {}
         }
     }
     gone.sort();
@@ -168,22 +170,22 @@ pub fn effect(
     };
     let (was, kind) = (before.key_kind(socket.protocol), after.key_kind(socket.protocol));
     let hash = |pool: &Pool| pool.flow_key(socket, client).hash(seed);
-    let standing = after.entry(endpoint).and_then(|entry| after.standing(entry));
+    let standing = after.entry(endpoint).and_then(|entry| after.endpoint_phase(entry));
     match (standing, kind) {
-        (Some(Standing::Standby), _) if !after.entry(endpoint).is_some_and(|entry| after.serves(entry)) => {
+        (Some(EndpointPhase::Standby), _) if !after.entry(endpoint).is_some_and(|entry| after.serves(entry)) => {
             if relayed {
                 Effect::Closed
             } else {
                 Effect::Moved
             }
         }
-        (Some(Standing::Standby), KeyKind::Relayed) => Effect::Stays,
-        (Some(Standing::Ready | Standing::Draining | Standing::Closing), KeyKind::Relayed)
-        | (Some(Standing::Draining | Standing::Closing), KeyKind::Client) => Effect::Stays,
+        (Some(EndpointPhase::Standby), KeyKind::Relayed) => Effect::Stays,
+        (Some(EndpointPhase::Ready | EndpointPhase::Draining | EndpointPhase::Closing), KeyKind::Relayed)
+        | (Some(EndpointPhase::Draining | EndpointPhase::Closing), KeyKind::Client) => Effect::Stays,
         // Affinity entries are created by each client's next session.
-        (Some(Standing::Ready), KeyKind::Client) if was != KeyKind::Client => Effect::Stays,
-        (Some(Standing::Draining | Standing::Closing), KeyKind::Flow)
-        | (Some(Standing::Ready | Standing::Standby), KeyKind::Flow | KeyKind::Client) => {
+        (Some(EndpointPhase::Ready), KeyKind::Client) if was != KeyKind::Client => Effect::Stays,
+        (Some(EndpointPhase::Draining | EndpointPhase::Closing), KeyKind::Flow)
+        | (Some(EndpointPhase::Ready | EndpointPhase::Standby), KeyKind::Flow | KeyKind::Client) => {
             let had = before.needs_pin(was, hash(before), endpoint);
             if after.needs_pin(kind, hash(after), endpoint) && !had {
                 Effect::Pinned
@@ -191,8 +193,8 @@ pub fn effect(
                 Effect::Stays
             }
         }
-        (Some(Standing::Leaving | Standing::Down) | None, _) if relayed => Effect::Stays,
-        (Some(Standing::Leaving | Standing::Down) | None, _) => match after.by_tables(hash(after)) {
+        (Some(EndpointPhase::Leaving | EndpointPhase::Down) | None, _) if relayed => Effect::Stays,
+        (Some(EndpointPhase::Leaving | EndpointPhase::Down) | None, _) => match after.by_tables(hash(after)) {
             Ok(_) => Effect::Moved,
             Err(_) => Effect::Closed,
         },
@@ -292,7 +294,7 @@ fn latest(pool: &Pool) -> &Table {
     pool.prepared.as_ref().map_or(&pool.table, |phase| &phase.table)
 }
 
-fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, Standing)> {
+fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, EndpointPhase)> {
     pool.entries.iter().filter_map(|entry| match entry {
         Entry::Endpoint { address, standing, .. } => Some((*address, *standing)),
         Entry::Reject { .. } => None,

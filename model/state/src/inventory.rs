@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_plan::node::Protocol;
-use guideway_plan::plan::{Entry, ListenerName, ListenerService, Plan, Route, Standing, TlsPort};
+use guideway_plan::plan::{EndpointPhase, Entry, ListenerName, ListenerService, Plan, Route, TlsPort};
 use guideway_plan::traffic::{Key, RouteName};
 use guideway_resources::kind::Kind;
 
@@ -44,7 +44,7 @@ pub struct Item {
 }
 
 /// Accumulates a route's state from the plan.
-struct RouteFacts {
+struct RouteInfo {
     kind: Kind,
     listeners: BTreeSet<ListenerName>,
     endpoints: BTreeMap<SocketAddr, Availability>,
@@ -139,7 +139,7 @@ impl Item {
     }
 }
 
-impl RouteFacts {
+impl RouteInfo {
     fn add_entries(&mut self, entries: &[Entry]) {
         for entry in entries {
             let Entry::Endpoint { address, standing, .. } = entry else {
@@ -147,10 +147,10 @@ impl RouteFacts {
                 continue;
             };
             let availability = match standing {
-                Standing::Ready => Availability::Up,
-                Standing::Down => Availability::Down,
-                Standing::Standby => Availability::Standby,
-                Standing::Draining | Standing::Closing | Standing::Leaving => Availability::Draining,
+                EndpointPhase::Ready => Availability::Up,
+                EndpointPhase::Down => Availability::Down,
+                EndpointPhase::Standby => Availability::Standby,
+                EndpointPhase::Draining | EndpointPhase::Closing | EndpointPhase::Leaving => Availability::Draining,
             };
             self.endpoints.insert(*address, availability);
         }
@@ -191,11 +191,11 @@ impl RouteFacts {
     }
 }
 
-fn stored_routes(state: &State) -> BTreeMap<RouteName, RouteFacts> {
+fn stored_routes(state: &State) -> BTreeMap<RouteName, RouteInfo> {
     let mut routes = BTreeMap::new();
     for kind in [Kind::TlsRoute, Kind::TcpRoute, Kind::UdpRoute] {
         for route in state.list(kind, None, None) {
-            let facts = RouteFacts {
+            let facts = RouteInfo {
                 kind,
                 listeners: BTreeSet::new(),
                 endpoints: BTreeMap::new(),

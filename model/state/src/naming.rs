@@ -40,7 +40,7 @@ pub struct NameReport {
 /// The removal votes or the error from a node's last report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Objection {
+pub struct DownVote {
     /// The reporting node's incarnation.
     pub incarnation: Incarnation,
     /// Addresses that the node votes to remove, ascending.
@@ -50,6 +50,10 @@ pub struct Objection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `DownVote`")]
+pub use self::DownVote as Objection;
 
 /// An address that a name no longer resolves to. It keeps its existing sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

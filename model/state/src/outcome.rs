@@ -25,7 +25,7 @@ pub enum Outcome {
 
 /// Why a join token is invalid. Displays as a sentence fragment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum TokenFault {
+pub enum InvalidJoinToken {
     /// The ID is unknown or the secret is wrong.
     #[error("is not known to this cluster")]
     Unknown,
@@ -36,6 +36,10 @@ pub enum TokenFault {
     #[error("has been used")]
     Used,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `InvalidJoinToken`")]
+pub use self::InvalidJoinToken as TokenFault;
 
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -87,7 +91,7 @@ pub enum Refusal {
         /// The token ID.
         id: String,
         /// Why it is invalid.
-        fault: TokenFault,
+        fault: InvalidJoinToken,
     },
     /// The command needs a higher cluster level; `guideway cluster finalize` raises it.
     LevelTooLow {

@@ -11,8 +11,8 @@ use guideway_plan::flow::FlowKey;
 use guideway_plan::node::{NodeId, Protocol, SocketKey};
 use guideway_plan::pin::{PinKey, PoolNumber};
 use guideway_plan::plan::{
-    Choice, Entry, HostPattern, KeyKind, Listener, ListenerName, ListenerService, NoChoice, Plan, Pool, Route,
-    Standing, TlsListener, TlsPort, Unmatched, Why,
+    Choice, EndpointPhase, Entry, HostPattern, KeyKind, Listener, ListenerName, ListenerService, NoChoice, Plan, Pool,
+    Route, TlsListener, TlsPort, Unmatched, Why,
 };
 use guideway_resources::settings::{AffinityKind, Algorithm, ProxyIn};
 use serde::{Deserialize, Serialize};
@@ -305,8 +305,11 @@ impl<'a> Reviewer<'a> {
         if let (Some(pinned), Ok(choice)) = (pinned, &choice)
             && choice.why != Why::Pin
         {
-            let standing = pool.entry(pinned).and_then(|entry| pool.standing(entry));
-            self.add_step(format!("the pin is ignored: {pinned} {}", messages::standing(standing)));
+            let standing = pool.entry(pinned).and_then(|entry| pool.endpoint_phase(entry));
+            self.add_step(format!(
+                "the pin is ignored: {pinned} {}",
+                messages::endpoint_phase(standing)
+            ));
         }
         if !matches!(&choice, Ok(choice) if choice.why == Why::Pin) {
             if let (Some(why), Ok(_)) = (pool.balancing.why(), &choice) {
@@ -418,16 +421,16 @@ impl<'a> Reviewer<'a> {
             found.map(messages::entry).unwrap_or_default()
         ));
         if let Some(Entry::Endpoint { address, standing, .. }) = found
-            && *standing != Standing::Ready
+            && *standing != EndpointPhase::Ready
         {
             let drain = self
                 .state
                 .is_draining(*address)
-                .filter(|_| matches!(standing, Standing::Draining | Standing::Closing));
+                .filter(|_| matches!(standing, EndpointPhase::Draining | EndpointPhase::Closing));
             let by = drain.map(|drain| format!(", because of Drain {}", drain.metadata.name));
             self.add_step(format!(
                 "{address} {}{}",
-                messages::standing(Some(*standing)),
+                messages::endpoint_phase(Some(*standing)),
                 by.unwrap_or_default()
             ));
         }

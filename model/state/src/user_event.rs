@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// An event for a user's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deed {
+pub struct UserEvent {
     /// A cluster-wide unique ID.
     pub id: String,
     /// The target object.
@@ -26,6 +26,10 @@ pub struct Deed {
     /// Time of the last occurrence.
     pub last: UnixMillis,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `UserEvent`")]
+pub use self::UserEvent as Deed;
 
 /// The target of a user's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,19 +91,23 @@ impl Act {
 /// Recent user events, oldest first. When full, the namespace with the most loses its oldest write or denial, or else
 /// its oldest event. The audit log has the complete record.
 #[derive(Clone, Debug)]
-pub struct Deeds {
+pub struct UserEvents {
     prefix: String,
     next: u64,
-    kept: VecDeque<Deed>,
+    kept: VecDeque<UserEvent>,
 }
 
-impl Deeds {
+#[doc(hidden)]
+#[deprecated(note = "use `UserEvents`")]
+pub use self::UserEvents as Deeds;
+
+impl UserEvents {
     /// Maximum number of events.
     pub const KEPT: usize = 1024;
 
     /// An empty buffer. `prefix` identifies the node incarnation in event IDs.
-    pub fn new(prefix: impl Into<String>) -> Deeds {
-        Deeds {
+    pub fn new(prefix: impl Into<String>) -> UserEvents {
+        UserEvents {
             prefix: prefix.into(),
             next: 1,
             kept: VecDeque::new(),
@@ -117,16 +125,16 @@ impl Deeds {
             self.kept.push_back(event);
             return;
         }
-        if self.kept.len() == Deeds::KEPT {
+        if self.kept.len() == UserEvents::KEPT {
             let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
             for event in &self.kept {
                 *counts.entry(&event.about.namespace).or_default() += 1;
             }
-            let rank = |event: &Deed| Reverse((counts.get(event.about.namespace.as_str()), event.act.is_common()));
+            let rank = |event: &UserEvent| Reverse((counts.get(event.about.namespace.as_str()), event.act.is_common()));
             let first = self.kept.iter().enumerate().min_by_key(|(_, event)| rank(event));
             self.kept.remove(first.map_or(0, |(index, _)| index));
         }
-        self.kept.push_back(Deed {
+        self.kept.push_back(UserEvent {
             id: format!("{}-{}", self.prefix, self.next),
             about,
             act,
@@ -139,7 +147,7 @@ impl Deeds {
     }
 
     /// The retained events, oldest first.
-    pub fn kept(&self) -> impl Iterator<Item = &Deed> {
+    pub fn kept(&self) -> impl Iterator<Item = &UserEvent> {
         self.kept.iter()
     }
 
@@ -169,11 +177,11 @@ mod tests {
 
     #[test]
     fn one_namespace_displaces_only_its_own_events() {
-        let mut events = Deeds::new("1-a");
+        let mut events = UserEvents::new("1-a");
         let mut other = about("kept");
         other.namespace = "shop".to_owned();
         events.note(other, Act::Created, "jane", UnixMillis(1));
-        for number in 0..Deeds::KEPT {
+        for number in 0..UserEvents::KEPT {
             events.note(about(&number.to_string()), Act::Created, "joe", UnixMillis(2));
         }
         let first = Vec::from_iter(events.kept().take(2).map(|event| event.about.name.as_str()));
@@ -182,7 +190,7 @@ mod tests {
 
     #[test]
     fn only_repeated_closes_are_merged() {
-        let mut events = Deeds::new("1-a");
+        let mut events = UserEvents::new("1-a");
         events.note(about("x"), Act::ClosedSessions(2), "jane", UnixMillis(1));
         events.note(about("x"), Act::ClosedSessions(1), "joe", UnixMillis(2));
         events.note(about("y"), Act::ClosedSessions(1), "jane", UnixMillis(3));
@@ -203,7 +211,7 @@ mod tests {
 
     #[test]
     fn changes_and_denials_are_counted_separately() {
-        let mut events = Deeds::new("1-a");
+        let mut events = UserEvents::new("1-a");
         let (update, delete) = (Act::Refused("update".to_owned()), Act::Refused("delete".to_owned()));
         for act in [
             Act::Created,
@@ -224,22 +232,22 @@ mod tests {
 
     #[test]
     fn writes_do_not_evict_drain_events() {
-        let mut events = Deeds::new("1-a");
+        let mut events = UserEvents::new("1-a");
         events.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(0));
-        for number in 1..=Deeds::KEPT as u64 {
+        for number in 1..=UserEvents::KEPT as u64 {
             events.note(about(&number.to_string()), Act::Created, "sync", UnixMillis(number));
         }
         let kept: Vec<u64> = events.kept().map(|event| event.first.0).collect();
-        assert_eq!((kept.len(), &kept[..2]), (Deeds::KEPT, &[0, 2][..]));
+        assert_eq!((kept.len(), &kept[..2]), (UserEvents::KEPT, &[0, 2][..]));
     }
 
     #[test]
     fn oldest_events_are_evicted() {
-        let mut events = Deeds::new("1-a");
-        for number in 0..=Deeds::KEPT as u64 {
+        let mut events = UserEvents::new("1-a");
+        for number in 0..=UserEvents::KEPT as u64 {
             events.note(about("x"), Act::BeganDrain("d".to_owned()), "jane", UnixMillis(number));
         }
-        assert_eq!(events.kept().count(), Deeds::KEPT);
+        assert_eq!(events.kept().count(), UserEvents::KEPT);
         assert_eq!(events.kept().next().map(|event| event.first), Some(UnixMillis(1)));
     }
 }

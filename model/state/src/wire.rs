@@ -165,13 +165,13 @@ mod tests {
     use guideway_plan::digest::Digest;
     use guideway_plan::floating::{AddressProblem, AddressReport, Ownership, ProblemKind};
     use guideway_plan::flow::FlowKey;
-    use guideway_plan::health::Opinion;
+    use guideway_plan::health::LocalHealth;
     use guideway_plan::node::{BindResult, Incarnation, NodeId, Protocol};
     use guideway_plan::pin::{PinBatch, PinChange, PinKey, PoolNumber};
     use guideway_plan::plan::ListenerName;
     use guideway_resources::kind::Kind;
     use guideway_resources::meta::{Uid, UnixMillis};
-    use guideway_resources::probe::{Check, Exchange, HttpProbe, Probe, Watched};
+    use guideway_resources::probe::{Check, CheckTarget, Exchange, HttpProbe, Probe};
     use guideway_resources::resource::MoveReason;
 
     fn subject() -> Subject {
@@ -213,8 +213,8 @@ mod tests {
         ]
     }
 
-    fn changes_of_health() -> Vec<(Watched, Option<Opinion>)> {
-        let watched = |probe| Watched {
+    fn changes_of_health() -> Vec<(CheckTarget, Option<LocalHealth>)> {
+        let watched = |probe| CheckTarget {
             endpoint: "[fd00::1]:443".parse().expect("an address"),
             check: Arc::new(Check {
                 interval_ms: 500,
@@ -240,7 +240,7 @@ mod tests {
             body: Vec::new(),
             ..HttpProbe::default()
         });
-        let down = Opinion {
+        let down = LocalHealth {
             up: false,
             reason: "connection refused".to_owned(),
             weight_percent: None,

@@ -20,12 +20,12 @@ pub struct Certificates<'a> {
     /// Secrets with a chain and its key.
     pub valid: Vec<&'a Secret>,
     /// Invalid references.
-    pub(crate) errors: Vec<CertificateFault>,
+    pub(crate) errors: Vec<InvalidCertificate>,
 }
 
 /// An invalid certificate reference.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct CertificateFault {
+pub(crate) struct InvalidCertificate {
     pub(crate) reason: CertificateReason,
     pub(crate) message: String,
 }
@@ -57,7 +57,7 @@ pub fn certificates<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &
         }
     }
     if refs.is_empty() {
-        found.errors.push(CertificateFault {
+        found.errors.push(InvalidCertificate {
             reason: CertificateReason::InvalidCertificateRef,
             message: "tls.certificateRefs is empty, and a listener of mode Terminate needs a certificate".to_owned(),
         });
@@ -81,7 +81,7 @@ pub fn names(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> V
 
 /// The DNS names of a certificate that is valid.
 fn names_of(secret: &Secret) -> Vec<String> {
-    let facts = certificate::certificate_facts(secret);
+    let facts = certificate::certificate_info(secret);
     facts.map(|facts| facts.dns_names).unwrap_or_default()
 }
 
@@ -90,9 +90,9 @@ pub(crate) fn look_up<'a>(
     state: &'a dyn StateView,
     owner: &ObjectKey,
     reference: &SecretReference,
-) -> Result<&'a Secret, CertificateFault> {
+) -> Result<&'a Secret, InvalidCertificate> {
     let name = secret_name(reference, &owner.namespace);
-    let error = |reason, problem: &str| CertificateFault {
+    let error = |reason, problem: &str| InvalidCertificate {
         reason,
         message: format!("{} {name}: {problem}", reference.kind),
     };
@@ -112,7 +112,7 @@ pub(crate) fn look_up<'a>(
         return Err(invalid(guideway_resources::mirror::OTHER_SOURCE));
     }
     let secret = secret(state, &name).ok_or_else(|| invalid("there is no such Secret"))?;
-    match certificate::certificate_facts(secret) {
+    match certificate::certificate_info(secret) {
         Ok(_) => Ok(secret),
         Err(problem) => Err(invalid(&problem)),
     }

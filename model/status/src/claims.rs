@@ -13,7 +13,7 @@ use crate::view::StateView;
 /// too, so that its hostnames do not fall to another owner's wildcard.
 pub fn claims(state: &dyn StateView, owner: &Owner<'_>) -> Claims {
     let mut claims = Claims::new();
-    if owner.fault(state).is_some() {
+    if owner.rejection(state).is_some() {
         return claims;
     }
     let addresses = bind_addresses(state, owner.gateway);

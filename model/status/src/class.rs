@@ -37,7 +37,7 @@ pub fn is_ours(class: &GatewayClass) -> bool {
 }
 
 /// Why a managed class is invalid.
-pub(crate) fn fault(class: &GatewayClass) -> Option<String> {
+pub(crate) fn rejection(class: &GatewayClass) -> Option<String> {
     let parameters = class.spec.parameters_ref.as_ref()?;
     Some(format!(
         "GatewayClass {:?} has spec.parametersRef {} {:?}, and no kind of parameters is known: remove it",
@@ -47,7 +47,7 @@ pub(crate) fn fault(class: &GatewayClass) -> Option<String> {
 
 /// The status of a managed class.
 pub fn derive(state: &dyn StateView, class: &GatewayClass, stamp: Stamp) -> GatewayClassStatus {
-    let accepted = match fault(class) {
+    let accepted = match rejection(class) {
         None => Derived::holds(
             ACCEPTED,
             "Accepted",

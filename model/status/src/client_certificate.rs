@@ -17,7 +17,7 @@ use crate::view::StateView;
 use crate::wording;
 
 /// The condition reason and message for an invalid reference.
-pub(crate) type Fault = (&'static str, String);
+pub(crate) type Rejection = (&'static str, String);
 
 /// The client certificate settings, if the policy has any. Any invalid reference fails closed, so that a missing CRL
 /// cannot admit revoked certificates.
@@ -60,7 +60,7 @@ fn look_up(
     state: &dyn StateView,
     policy: &ClientTrafficPolicy,
     sealer: Option<&dyn Sealer>,
-) -> (Vec<Vec<u8>>, Vec<Vec<u8>>, Vec<Fault>) {
+) -> (Vec<Vec<u8>>, Vec<Vec<u8>>, Vec<Rejection>) {
     let (mut trusted, mut revoked, mut errors) = (Vec::new(), Vec::new(), Vec::new());
     let own = Name::of(&policy.metadata).key(Kind::ClientTrafficPolicy);
     let settings = policy.spec.client_certificate.iter();
@@ -92,7 +92,7 @@ pub(crate) fn bundle(
     own: &ObjectKey,
     reference: &ReferentReference,
     sealer: Option<&dyn Sealer>,
-) -> Result<Vec<Vec<u8>>, Fault> {
+) -> Result<Vec<Vec<u8>>, Rejection> {
     let (key, object) = referent(
         state,
         own,
@@ -109,7 +109,7 @@ fn referent<'a>(
     reference: &ReferentReference,
     kinds: &[Kind],
     (content, data_key): (Content, &str),
-) -> Result<(ObjectKey, &'a Object), Fault> {
+) -> Result<(ObjectKey, &'a Object), Rejection> {
     let name = Name::new(
         reference.namespace.as_deref().unwrap_or(&own.namespace),
         &reference.name,
@@ -138,6 +138,6 @@ fn referent<'a>(
     }
 }
 
-fn invalid(key: &ObjectKey, problem: &str) -> Fault {
+fn invalid(key: &ObjectKey, problem: &str) -> Rejection {
     ("InvalidCACertificateRef", format!("{key}: {problem}"))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_plan::node::NodeFacts;
+use guideway_plan::node::NodeInfo;
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{AddressRange, ExposurePolicy};
@@ -20,7 +20,7 @@ pub fn policies<'a>(state: &'a dyn StateView, namespace: Option<&'a str>) -> imp
 }
 
 /// The addresses of a node's peer port, API and listeners, where they are configured as IP addresses.
-pub fn own_addresses(facts: &NodeFacts) -> impl Iterator<Item = IpAddr> {
+pub fn own_addresses(facts: &NodeInfo) -> impl Iterator<Item = IpAddr> {
     let sockets = [
         facts.peer_address.as_str(),
         facts.api_url.trim_start_matches("https://"),

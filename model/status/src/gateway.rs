@@ -53,7 +53,7 @@ pub fn unclaimed() -> GatewayStatus {
 /// The status of a managed Gateway.
 pub fn derive(state: &dyn StateView, owner: &Owner<'_>, stamp: Stamp) -> GatewayStatus {
     let gateway = owner.gateway;
-    let error = owner.fault(state);
+    let error = owner.rejection(state);
     let views = View::all(state, owner, error.is_some());
     let accepted = accepted(error, views.iter().map(|view| &view.evaluated));
     let programmed = programmed(state, gateway, &accepted, &views);

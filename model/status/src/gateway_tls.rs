@@ -9,7 +9,7 @@ use guideway_resources::settings::ClientTrust;
 
 use crate::addresses::gateway_key;
 use crate::certificates::{self, CertificateReason};
-use crate::client_certificate::{Fault, bundle};
+use crate::client_certificate::{Rejection, bundle};
 use crate::client_traffic::policy_of;
 use crate::condition::{Derived, INSECURE_FRONTEND_VALIDATION, RESOLVED_REFS, enumerate};
 use crate::listener::terminates;
@@ -21,7 +21,7 @@ pub struct Frontend {
     /// How client certificates are verified.
     pub trust: Arc<ClientTrust>,
     /// References that cannot be used. The others stay in force.
-    pub(crate) errors: Vec<Fault>,
+    pub(crate) errors: Vec<Rejection>,
     has_ca: bool,
 }
 
@@ -61,7 +61,7 @@ fn is_fallback(validation: &FrontendValidation) -> bool {
 }
 
 /// Why a listener refuses every client: it has no CA to verify them with, or must require certificates and cannot see them.
-pub fn refusal(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Option<Fault> {
+pub fn refusal(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Option<Rejection> {
     if !state.enforces_settings() {
         return None;
     }
@@ -123,7 +123,7 @@ fn requirement(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) ->
 }
 
 /// The Secret with the Gateway's client certificate toward endpoints; `None` if it names none.
-pub fn backend_certificate<'a>(state: &'a dyn StateView, gateway: &Gateway) -> Option<Result<&'a Secret, Fault>> {
+pub fn backend_certificate<'a>(state: &'a dyn StateView, gateway: &Gateway) -> Option<Result<&'a Secret, Rejection>> {
     let reference = gateway
         .backend_certificate_ref()
         .filter(|_| state.enforces_settings())?;

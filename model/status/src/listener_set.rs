@@ -22,12 +22,12 @@ pub fn unclaimed() -> ListenerSetStatus {
 
 /// Whether the ListenerSet is accepted, and so counts for its Gateway.
 pub fn is_accepted(state: &dyn StateView, owner: &Owner<'_>) -> bool {
-    accepted(owner.fault(state), EvaluatedListener::all(state, owner).iter()).is_true()
+    accepted(owner.rejection(state), EvaluatedListener::all(state, owner).iter()).is_true()
 }
 
 /// The status of a managed Gateway's ListenerSet.
 pub fn derive(state: &dyn StateView, set: &ListenerSet, owner: &Owner<'_>, stamp: Stamp) -> ListenerSetStatus {
-    let error = owner.fault(state);
+    let error = owner.rejection(state);
     let views = View::all(state, owner, error.is_some());
     let accepted = accepted(error, views.iter().map(|view| &view.evaluated));
     let programmed = programmed(&accepted, &views);

@@ -75,7 +75,7 @@ impl<'a> Owner<'a> {
     }
 
     /// The reason and message if the whole owner is rejected, regardless of its listeners.
-    pub fn fault(&self, state: &dyn StateView) -> Option<(&'static str, String)> {
+    pub fn rejection(&self, state: &dyn StateView) -> Option<(&'static str, String)> {
         let Some(set) = self.set else {
             return gateway_error(state, self.gateway);
         };
@@ -87,6 +87,12 @@ impl<'a> Owner<'a> {
         let message = format!("Gateway {gateway} is not accepted ({reason}): {message}");
         Some(("ParentNotAccepted", message))
     }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `rejection`")]
+    pub fn fault(&self, state: &dyn StateView) -> Option<(&'static str, String)> {
+        self.rejection(state)
+    }
 }
 
 /// The reason and message if the whole Gateway is rejected.
@@ -95,7 +101,7 @@ impl<'a> Owner<'a> {
 /// invalid listeners do not affect another's.
 fn gateway_error(state: &dyn StateView, gateway: &Gateway) -> Option<(&'static str, String)> {
     let class = state.gateway_class(&gateway.spec.gateway_class_name)?;
-    if let Some(message) = class::fault(class) {
+    if let Some(message) = class::rejection(class) {
         return Some(("InvalidParameters", message));
     }
     let infrastructure = gateway.spec.infrastructure.as_ref();

@@ -21,7 +21,7 @@ use guideway_resources::resource::{
 };
 use guideway_resources::settings::PortRange;
 
-use crate::index::{AttachPoint, Claim, DrainEffect, Fault, Index};
+use crate::index::{AttachPoint, Claim, DrainEffect, Index, Rejection};
 
 /// A boxed iterator, which keeps the views usable as trait objects.
 pub type Iter<'a, T> = Box<dyn Iterator<Item = T> + 'a>;
@@ -185,7 +185,7 @@ pub trait StateView {
     }
 
     /// The verdict on a listener's range; `None` if no policy asks for one.
-    fn port_range(&self, listener: &AttachPoint) -> Option<&Result<PortRange, Fault>> {
+    fn port_range(&self, listener: &AttachPoint) -> Option<&Result<PortRange, Rejection>> {
         self.index().port_ranges.verdicts.get(listener)
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use guideway_model::Kind;
 use guideway_model::object::{FieldValidation, Object};
-use guideway_model::resource::{AtDeadline, DrainUdp, Drained, TimeSpan};
+use guideway_model::resource::{AtDeadline, DrainUdp, Drained, GatewayDuration};
 
 use crate::{accept, object, reject};
 
@@ -45,7 +45,7 @@ fn all_fields_are_decoded() {
         name: "db",
     };
     assert_eq!(spec.target.drained(), Some(backend));
-    let deadline = spec.deadline.as_ref().map(TimeSpan::length);
+    let deadline = spec.deadline.as_ref().map(GatewayDuration::length);
     assert_eq!(deadline, Some(Duration::from_secs(5400)));
     assert_eq!(
         (spec.at_deadline, spec.udp, spec.force),

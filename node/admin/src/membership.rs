@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use guideway_client::{Access, AccessError, Client, RequestError};
 use guideway_config::Config;
-use guideway_consensus::{self as consensus, Beside, BesideError, Founding, InviteError, Joining};
+use guideway_consensus::{self as consensus, Founding, InviteError, Joining, LocalClient, LocalClientError};
 use guideway_identity::{JoinToken, KubeconfigServer};
 use guideway_model::meta::Uid;
 use guideway_model::resource::AddressUserKind;
@@ -95,7 +95,7 @@ pub async fn init(config: &Config) -> Result<NodeId, InitError> {
         cluster: uid(),
         hash_seed,
         uids: [uid(), uid()],
-        node: node_info::facts(config),
+        node: node_info::node_info(config),
     };
     let node = consensus::init(&config.data_dir, command, founding(config)).await?;
     write_admin(config)?;
@@ -118,8 +118,8 @@ pub async fn invite(config: &Config, life: Duration, nodes: u8) -> Result<JoinTo
 }
 
 /// An admin client for the node with this configuration.
-pub fn local_client(config: &Config) -> Result<Beside, BesideError> {
-    Beside::new(&config.data_dir, config.peer_listen)
+pub fn local_client(config: &Config) -> Result<LocalClient, LocalClientError> {
+    LocalClient::new(&config.data_dir, config.peer_listen)
 }
 
 /// Joins through the peer address `member`, or those in the token, and initializes the data directory.
@@ -127,7 +127,7 @@ pub async fn join(config: &Config, token: &JoinToken, member: Option<&str>) -> R
     let joining = Joining {
         token: token.clone(),
         member: member.map(str::to_owned),
-        facts: node_info::facts(config),
+        facts: node_info::node_info(config),
         names: node_info::names(config),
     };
     let joined = consensus::join(&config.data_dir, joining).await;

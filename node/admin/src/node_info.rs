@@ -3,7 +3,7 @@
 use guideway_config::Config;
 use guideway_consensus::Names;
 use guideway_model::State;
-use guideway_model::node::NodeFacts;
+use guideway_model::node::NodeInfo;
 
 /// Version of this binary.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -17,8 +17,8 @@ pub fn names(config: &Config) -> Names {
     }
 }
 
-pub fn facts(config: &Config) -> NodeFacts {
-    NodeFacts {
+pub fn node_info(config: &Config) -> NodeInfo {
+    NodeInfo {
         name: config.name.clone(),
         peer_address: config.peer_listen.to_string(),
         api_url: config.api_url(),
@@ -28,3 +28,7 @@ pub fn facts(config: &Config) -> NodeFacts {
         level: State::LEVEL,
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `node_info`")]
+pub use self::node_info as facts;

@@ -102,7 +102,7 @@ pub(crate) async fn restore(
     let header = backup.header.clone();
     let restoring = Restoring {
         founding: membership::founding(config),
-        facts: guideway_admin::node_info::facts(config),
+        facts: guideway_admin::node_info::node_info(config),
         identity: args.identity.clone(),
     };
     let node = consensus::restore(&config.data_dir, backup, restoring).await?;

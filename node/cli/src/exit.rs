@@ -8,7 +8,7 @@ use guideway_admin::membership::{InitError, JoinError, KubeconfigError};
 use guideway_client::AccessError;
 use guideway_client::RequestError;
 use guideway_config::LoadError;
-use guideway_consensus::{BesideError, InviteError};
+use guideway_consensus::{InviteError, LocalClientError};
 use guideway_demo::DemoError;
 use guideway_host_check::HostError;
 use guideway_identity::TokenError;
@@ -86,7 +86,7 @@ pub(super) enum Failure {
     #[error(transparent)]
     Invite(#[from] InviteError),
     #[error(transparent)]
-    Beside(#[from] BesideError),
+    Beside(#[from] LocalClientError),
     #[error(transparent)]
     Backup(#[from] BackupCommandError),
     #[error(transparent)]
@@ -193,9 +193,9 @@ impl Failure {
             Failure::Backup(_) | Failure::Verify(_) | Failure::SupportBundle(_) => FAILED,
             Failure::Recover(RecoverCommandError::NotConfirmed) => FAILED,
             Failure::Recover(RecoverCommandError::Directory(_) | RecoverCommandError::Stopped(_)) => DATA_DIRECTORY,
-            Failure::Recover(RecoverCommandError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => {
-                DATA_DIRECTORY
-            }
+            Failure::Recover(RecoverCommandError::Beside(
+                LocalClientError::NoNode(_) | LocalClientError::Credentials(_),
+            )) => DATA_DIRECTORY,
             Failure::Recover(RecoverCommandError::Beside(_)) => CLUSTER,
             Failure::Kubeconfig(KubeconfigError::Access(_)) => CONFIGURATION,
             Failure::Kubeconfig(KubeconfigError::Request(_)) => CLUSTER,
@@ -209,8 +209,8 @@ impl Failure {
             Failure::Setup(SetupError::Conflict { .. } | SetupError::Write { .. }) => CONFIGURATION,
             Failure::ManPages { .. } => FAILED,
             Failure::Token(_) => USAGE,
-            Failure::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))
-            | Failure::Invite(InviteError::Beside(BesideError::NoNode(_) | BesideError::Credentials(_))) => {
+            Failure::Beside(LocalClientError::NoNode(_) | LocalClientError::Credentials(_))
+            | Failure::Invite(InviteError::Beside(LocalClientError::NoNode(_) | LocalClientError::Credentials(_))) => {
                 DATA_DIRECTORY
             }
             Failure::Join(_) | Failure::Invite(_) | Failure::Beside(_) | Failure::Status(_) => CLUSTER,

@@ -7,7 +7,7 @@ use guideway_admin::kubeconfig::ADMIN_KUBECONFIG;
 use guideway_admin::membership;
 use guideway_admin::membership::KubeconfigError;
 use guideway_config::Config;
-use guideway_consensus::{BesideError, Loss, shown_identity};
+use guideway_consensus::{LocalClientError, Loss, identity_summary};
 
 use super::exit::Failure;
 use super::output::{self, print};
@@ -118,9 +118,9 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
             task: CertsTask::Show(args),
         } => {
             let config = load(&args.config)?;
-            let none = || BesideError::NoNode(config.data_dir.display().to_string());
-            let shown = shown_identity(&config.data_dir)
-                .map_err(BesideError::from)?
+            let none = || LocalClientError::NoNode(config.data_dir.display().to_string());
+            let shown = identity_summary(&config.data_dir)
+                .map_err(LocalClientError::from)?
                 .ok_or_else(none)?;
             print(&output::shown(&shown))
         }

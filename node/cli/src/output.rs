@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use guideway_config::Config;
-use guideway_consensus::{BackupHeader, ShownIdentity};
+use guideway_consensus::{BackupHeader, IdentitySummary};
 use guideway_identity::{Digest, JoinToken};
 use guideway_model::NodeId;
 use guideway_model::meta::{Timestamp, UnixMillis};
@@ -87,7 +87,7 @@ pub(super) fn rotated(node: &str, key: Digest) -> String {
     format!("node {node} has a new key: {key}\n")
 }
 
-pub(super) fn shown(shown: &ShownIdentity) -> String {
+pub(super) fn shown(shown: &IdentitySummary) -> String {
     let time = |at: UnixTime| Timestamp::from(UnixMillis(at.as_secs().saturating_mul(1000))).to_string();
     let keys: Vec<String> = shown.sealing_keys.iter().map(ToString::to_string).collect();
     let standby = shown.standby_authority.as_ref();

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use guideway_admin::membership;
 use guideway_config::Config;
-use guideway_consensus::{Beside, BesideError, Loss, RecoverError, StartError, Stopped};
+use guideway_consensus::{LocalClient, LocalClientError, Loss, RecoverError, StartError, Stopped};
 use guideway_system::text::shell;
 
 /// Why nothing was recovered.
@@ -12,7 +12,7 @@ use guideway_system::text::shell;
 pub(crate) enum RecoverCommandError {
     /// The request to the running node failed.
     #[error(transparent)]
-    Beside(#[from] BesideError),
+    Beside(#[from] LocalClientError),
     /// Offline recovery failed.
     #[error(transparent)]
     Stopped(#[from] RecoverError),
@@ -29,7 +29,7 @@ pub(crate) enum RecoverCommandError {
 
 /// The surviving node.
 pub(crate) enum Survivor {
-    Running(Box<Beside>),
+    Running(Box<LocalClient>),
     Stopped(Box<Stopped>),
 }
 
@@ -40,7 +40,7 @@ impl Survivor {
         match local_client.loss().await {
             Ok(loss) => Ok((Survivor::Running(Box::new(local_client)), loss)),
             // If the node is running after all, the store's lock makes this fail.
-            Err(BesideError::Silent { .. }) => {
+            Err(LocalClientError::Silent { .. }) => {
                 let stopped = Stopped::open(&config.data_dir).await?;
                 let loss = stopped.loss()?;
                 Ok((Survivor::Stopped(Box::new(stopped)), loss))

@@ -1,6 +1,6 @@
 //! Reads the list of nodes.
 
-use guideway_model::node::DriverFacts;
+use guideway_model::node::DriverInfo;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ pub struct NodeRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old_process_sessions: Option<u64>,
     /// The node's I/O driver and why it was chosen; `None` if the node did not respond.
-    pub driver: Option<DriverFacts>,
+    pub driver: Option<DriverInfo>,
     /// Each with a `reason` and a `message`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_problems: Vec<Value>,

@@ -29,7 +29,7 @@ impl BackupSchedule {
         let (interval, directory, kept_files) = (interval?, directory?, kept_files?);
         if interval.is_none() && directory != Path::new(DEFAULT_DIRECTORY) {
             let problem = "gets no backups while backup.interval is \"off\"; set that too, such as to \"1h\"";
-            reader.fault(&keys::BACKUP_DIRECTORY, problem.to_owned());
+            reader.invalid(&keys::BACKUP_DIRECTORY, problem.to_owned());
         }
         Some(interval.map(|interval| BackupSchedule {
             interval,

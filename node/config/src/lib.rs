@@ -29,7 +29,13 @@ use tracing_subscriber::filter::Targets;
 
 pub use self::backup::BackupSchedule;
 pub use self::effective::{Effective, explain};
-pub use self::error::{Fault, Faults};
+#[doc(hidden)]
+#[deprecated(note = "use `FieldError`")]
+pub use self::error::FieldError as Fault;
+#[doc(hidden)]
+#[deprecated(note = "use `FieldErrors`")]
+pub use self::error::FieldErrors as Faults;
+pub use self::error::{FieldError, FieldErrors};
 pub use self::raft::Raft;
 use self::reader::Reader;
 pub use self::syslog::{Syslog, SyslogCollector, SyslogTransport};
@@ -254,7 +260,7 @@ pub enum LoadError {
     },
     /// The file failed validation.
     #[error(transparent)]
-    Faults(#[from] Faults),
+    Faults(#[from] FieldErrors),
 }
 
 impl Config {
@@ -268,7 +274,7 @@ impl Config {
     }
 
     /// Validates `text`; `file` is used only in error messages.
-    pub fn parse(file: &Path, text: &str) -> Result<(Config, Effective), Faults> {
+    pub fn parse(file: &Path, text: &str) -> Result<(Config, Effective), FieldErrors> {
         let mut reader = Reader::new(file, text)?;
         let config = read(&mut reader);
         if let Some(valid) = &config {
@@ -279,7 +285,7 @@ impl Config {
         let (effective, faults) = reader.finish();
         match config {
             Some(config) if faults.is_empty() => Ok((config, effective)),
-            _ => Err(Faults(faults)),
+            _ => Err(FieldErrors(faults)),
         }
     }
 }
@@ -393,7 +399,7 @@ fn read_bgp_daemon(reader: &mut Reader<'_>) -> Option<Option<BgpDaemon>> {
     let frr = reader.read(&keys::BGP_FRR_SOCKET, value::optional_path);
     let (bird, frr) = (bird?.map(BgpDaemon::Bird), frr?.map(BgpDaemon::Frr));
     if bird.is_some() && frr.is_some() {
-        reader.fault(
+        reader.invalid(
             &keys::BGP_FRR_SOCKET,
             "must not be set together with bgp.bird_socket; remove one".to_owned(),
         );
@@ -447,7 +453,7 @@ fn read_audit(reader: &mut Reader<'_>) -> Option<Audit> {
     let max_bytes = reader.read(&keys::AUDIT_MAX_BYTES, value::audit_bytes);
     let kept_files = reader.read(&keys::AUDIT_KEPT_FILES, value::audit_files);
     let queue = reader.read(&keys::AUDIT_QUEUE, value::queue_length);
-    let patience = reader.read(&keys::AUDIT_PATIENCE, value::audit_patience);
+    let patience = reader.read(&keys::AUDIT_PATIENCE, value::audit_timeout);
     let syslog = reader.read(&keys::AUDIT_SYSLOG, syslog::collector);
     Some(Audit {
         target: target?,
@@ -464,7 +470,7 @@ fn refuse_plain_http_off_loopback(reader: &mut Reader<'_>, config: Option<&Confi
     let Some(config) = config else { return };
     if config.api_plain_http && !config.api_listen.ip().is_loopback() {
         let listen = config.api_listen;
-        reader.fault(
+        reader.invalid(
             &keys::API_PLAIN_HTTP,
             format!(
                 "true, but api.listen is {listen}, which is not on loopback; set it to false, or listen on \
@@ -483,7 +489,7 @@ fn refuse_shared_addresses(reader: &mut Reader<'_>, config: Option<&Config>) {
     ];
     for (index, (key, address)) in listens.iter().enumerate() {
         if let Some((earlier, _)) = listens[..index].iter().find(|(_, other)| other == address) {
-            reader.fault(
+            reader.invalid(
                 key,
                 format!(
                     "{address} is also {}; each needs its own address and port",

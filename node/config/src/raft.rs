@@ -37,7 +37,7 @@ impl Raft {
                 duration::format(election),
                 duration::format(heartbeat)
             );
-            reader.fault(&keys::RAFT_ELECTION_TIMEOUT, problem);
+            reader.invalid(&keys::RAFT_ELECTION_TIMEOUT, problem);
         }
         Some(Raft {
             heartbeat_interval: heartbeat,

@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::effective::Effective;
 use super::environment;
-use super::error::{Fault, Faults};
+use super::error::{FieldError, FieldErrors};
 use super::keys::{self, Key};
 
 /// Maximum characters of a value quoted in an error.
@@ -20,12 +20,12 @@ pub(super) struct Reader<'a> {
     text: &'a str,
     root: Spanned<DeTable<'a>>,
     effective: Effective,
-    faults: Vec<(usize, Fault)>,
+    faults: Vec<(usize, FieldError)>,
 }
 
 impl<'a> Reader<'a> {
     /// Parses the document, or returns all of its syntax errors.
-    pub(super) fn new(file: &'a Path, text: &'a str) -> Result<Reader<'a>, Faults> {
+    pub(super) fn new(file: &'a Path, text: &'a str) -> Result<Reader<'a>, FieldErrors> {
         let (root, errors) = DeTable::parse_recoverable(text);
         let mut reader = Reader {
             file,
@@ -42,7 +42,7 @@ impl<'a> Reader<'a> {
             return Ok(reader);
         }
         let (_, faults) = reader.finish_without_unknown();
-        Err(Faults(faults))
+        Err(FieldErrors(faults))
     }
 
     /// The value of `key`, or its default. Records an error if `convert` rejects it.
@@ -71,20 +71,20 @@ impl<'a> Reader<'a> {
     }
 
     /// Records an error for `key`, positioned at its value if the file has one.
-    pub(super) fn fault(&mut self, key: &'static Key, problem: String) {
+    pub(super) fn invalid(&mut self, key: &'static Key, problem: String) {
         let at = self.find(key).map_or(0, |value| value.span().start);
         self.push(at, Some(key.name), problem);
     }
 
     /// Returns the effective values and all errors, including unknown keys, in file order.
-    pub(super) fn finish(mut self) -> (Effective, Vec<Fault>) {
+    pub(super) fn finish(mut self) -> (Effective, Vec<FieldError>) {
         for (span, name, problem) in unknown(self.root.get_ref()) {
             self.push(span.start, Some(&name), problem);
         }
         self.finish_without_unknown()
     }
 
-    fn finish_without_unknown(mut self) -> (Effective, Vec<Fault>) {
+    fn finish_without_unknown(mut self) -> (Effective, Vec<FieldError>) {
         self.faults.sort_by_key(|(at, _)| *at);
         (
             self.effective,
@@ -114,7 +114,7 @@ impl<'a> Reader<'a> {
     fn push(&mut self, at: usize, key: Option<&str>, problem: String) {
         let before = self.text.get(..at).unwrap_or(self.text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        let fault = Fault {
+        let fault = FieldError {
             file: self.file.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,

@@ -123,7 +123,7 @@ impl Syslog {
         let (certificate, key) = (certificate?, key?);
         if certificate.is_some() != key.is_some() {
             let problem = "must be set together with syslog.certificate_file; set both or neither";
-            reader.fault(&keys::SYSLOG_KEY_FILE, problem.to_owned());
+            reader.invalid(&keys::SYSLOG_KEY_FILE, problem.to_owned());
         }
         Some(Syslog {
             facility: facility?,
@@ -151,7 +151,7 @@ fn facility(value: &DeValue<'_>) -> Option<u8> {
 pub(super) fn refuse_unused(reader: &mut Reader<'_>, config: &Config) {
     if config.audit.syslog.is_some() && config.audit.target == AuditTarget::Off {
         let problem = "sends a copy of the audit log, but audit.to is \"off\"; give audit.to a file";
-        reader.fault(&keys::AUDIT_SYSLOG, problem.to_owned());
+        reader.invalid(&keys::AUDIT_SYSLOG, problem.to_owned());
     }
     let mut collectors = config.access_log.syslog.iter().chain(&config.audit.syslog);
     let uses_tls = collectors.any(|collector| collector.transport == SyslogTransport::Tls);
@@ -166,7 +166,7 @@ pub(super) fn refuse_unused(reader: &mut Reader<'_>, config: &Config) {
     ] {
         if is_set && !uses_tls {
             let problem = "is only for TLS; use tls:// in access_log.syslog or audit.syslog, or remove it";
-            reader.fault(key, problem.to_owned());
+            reader.invalid(key, problem.to_owned());
         }
     }
 }

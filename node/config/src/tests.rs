@@ -7,7 +7,7 @@ use super::*;
 fn faults(text: &str) -> Vec<String> {
     match Config::parse(Path::new("node.toml"), text) {
         Ok(_) => Vec::new(),
-        Err(faults) => faults.0.iter().map(Fault::to_string).collect(),
+        Err(faults) => faults.0.iter().map(FieldError::to_string).collect(),
     }
 }
 

@@ -89,7 +89,7 @@ pub(super) fn queue_length(value: &DeValue<'_>) -> Option<u32> {
     number(value, 1, 1_000_000)
 }
 
-pub(super) fn audit_patience(value: &DeValue<'_>) -> Option<Duration> {
+pub(super) fn audit_timeout(value: &DeValue<'_>) -> Option<Duration> {
     duration(value, Duration::from_millis(1), MINUTE)
 }
 

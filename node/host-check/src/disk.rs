@@ -49,10 +49,10 @@ pub(super) fn subjects() -> impl Iterator<Item = &'static Subject> {
 pub(super) fn items(data_dir: &Path, mark: u64) -> Vec<Item> {
     let existing = data_dir.ancestors().find(|folder| folder.is_dir());
     let existing = existing.unwrap_or(Path::new("/"));
-    vec![folder(data_dir), sync(existing), space(existing, mark)]
+    vec![directory(data_dir), sync(existing), space(existing, mark)]
 }
 
-fn folder(data_dir: &Path) -> Item {
+fn directory(data_dir: &Path) -> Item {
     let shown = data_dir.display();
     let metadata = match std::fs::metadata(data_dir) {
         Ok(metadata) => metadata,
@@ -117,11 +117,11 @@ mod tests {
     fn readable_directory_fails() {
         let parent = tempfile::tempdir().expect("a folder");
         let data = parent.path().join("data");
-        assert_eq!(folder(&data).verdict, Verdict::Ok);
+        assert_eq!(directory(&data).verdict, Verdict::Ok);
         std::fs::create_dir(&data).expect("made");
         for (mode, expected) in [(0o755, Verdict::Change), (0o710, Verdict::Change), (0o700, Verdict::Ok)] {
             std::fs::set_permissions(&data, Permissions::from_mode(mode)).expect("set");
-            assert_eq!(folder(&data).verdict, expected, "{mode:o}");
+            assert_eq!(directory(&data).verdict, expected, "{mode:o}");
         }
         assert!(space(&data, u64::MAX).verdict == Verdict::Change);
         assert!(space(&data, 0).verdict != Verdict::Unknown);

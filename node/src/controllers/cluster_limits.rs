@@ -51,6 +51,6 @@ pub(crate) async fn run(consensus: Consensus, limits: ClusterLimits) {
 }
 
 async fn exchange(consensus: &Consensus, limits: &ClusterLimits, peer: NodeId, (round, request): (u64, Bytes)) {
-    let response = consensus.ask(peer, request, REQUEST_TIMEOUT).await.ok();
+    let response = consensus.call_peer(peer, request, REQUEST_TIMEOUT).await.ok();
     limits.receive(peer, round, response.as_deref());
 }

@@ -57,8 +57,8 @@ impl Diagnosis {
             samples.tick().await;
             let planned = self.data_path.planned();
             let is_active = self.data_plane.is_plan_active();
-            let mut symptoms = self.data_plane.symptoms();
-            self.data_path.forwarding().add_symptoms(&mut symptoms);
+            let mut symptoms = self.data_plane.failure_counts();
+            self.data_path.forwarding().add_failure_counts(&mut symptoms);
             detector.sample(
                 started.elapsed().as_secs(),
                 symptoms,

@@ -69,7 +69,7 @@ async fn push(
         let mut batch = replicas.next_batch(&mut cursor, is_idle);
         if !batch.request.is_empty() {
             let request = std::mem::take(&mut batch.request);
-            let response = consensus.ask(peer, request.into(), REQUEST_TIMEOUT).await;
+            let response = consensus.call_peer(peer, request.into(), REQUEST_TIMEOUT).await;
             if !replicas.acknowledge(&mut cursor, &batch, &response.unwrap_or_default()) {
                 sleep(RETRY_INTERVAL).await;
                 continue;

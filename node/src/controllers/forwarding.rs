@@ -144,7 +144,7 @@ pub(crate) async fn follow(
             own.forwarder.set_pins(Arc::new(state.pins().clone()));
             own.forwarder.set_cookie_secret(cookie_secret);
             own.forwarder.set_flooded(flooded(&state));
-            own.update_avoided();
+            own.update_unhealthy();
         };
         if tokio::task::spawn_blocking(update).await.is_err() {
             return;

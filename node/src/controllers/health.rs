@@ -15,7 +15,7 @@ use std::time::Duration;
 use guideway_consensus::Consensus;
 use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
-use guideway_model::health::{Opinion, Probe, Watched};
+use guideway_model::health::{CheckTarget, LocalHealth, Probe};
 use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
@@ -93,15 +93,23 @@ impl HealthTask {
     }
 
     /// Gives the prober its targets. Returns the checks that are skipped, and logs those that are not in `before`.
-    fn set_targets(&self, state: &State, restrictions: &Restrictions, before: &BTreeSet<Watched>) -> BTreeSet<Watched> {
+    fn set_targets(
+        &self,
+        state: &State,
+        restrictions: &Restrictions,
+        before: &BTreeSet<CheckTarget>,
+    ) -> BTreeSet<CheckTarget> {
         let (addresses, mut refused) = (restrictions.on_this_node(), BTreeSet::new());
         let mut targets = Vec::new();
-        for watched in state.watched().filter(|watched| watched.check.probe != Probe::Sessions) {
+        for watched in state
+            .check_targets()
+            .filter(|watched| watched.check.probe != Probe::Sessions)
+        {
             let forbidden = || {
                 (addresses.forbids_check(state, watched)).then_some("address, which an ExposurePolicy does not allow")
             };
             let Some(what) = self.own.probed_by(watched).or_else(forbidden) else {
-                targets.push((watched, state.namespace_of_watched(watched)));
+                targets.push((watched, state.namespace_of_target(watched)));
                 continue;
             };
             if !before.contains(watched) {
@@ -190,26 +198,30 @@ impl HealthTask {
         record.is_some_and(|record| record.incarnation == Some(self.incarnation))
     }
 
-    fn difference(&self, state: &State) -> Vec<(Watched, Option<Opinion>)> {
+    fn difference(&self, state: &State) -> Vec<(CheckTarget, Option<LocalHealth>)> {
         if !self.is_known(state) {
             return Vec::new();
         }
-        let is_up = |watched: &Watched| self.prober.opinion(watched).is_some_and(|opinion| opinion.up);
+        let is_up = |watched: &CheckTarget| self.prober.local_health(watched).is_some_and(|opinion| opinion.up);
         state.health_report(self.consensus.node_id(), self.incarnation, &self.prober.votes(), is_up)
     }
 }
 
 /// Whether every check fails locally although the cluster considers some endpoint up.
-fn is_isolated(down: &BTreeMap<Watched, Opinion>, checked: usize, is_agreed: impl Fn(&Watched) -> bool) -> bool {
+fn is_isolated(
+    down: &BTreeMap<CheckTarget, LocalHealth>,
+    checked: usize,
+    is_agreed: impl Fn(&CheckTarget) -> bool,
+) -> bool {
     let all = !down.is_empty() && down.len() == checked;
     all && down.keys().any(|watched| !is_agreed(watched))
 }
 
 /// Summarizes failing checks by type; empty if none fails. Omits addresses, because anonymous clients can read it.
-fn failing(down: &BTreeMap<Watched, Opinion>, checked: usize) -> String {
+fn failing(down: &BTreeMap<CheckTarget, LocalHealth>, checked: usize) -> String {
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     for watched in down.keys() {
-        *kinds.entry(watched.check.probe.word()).or_default() += 1;
+        *kinds.entry(watched.check.probe.as_str()).or_default() += 1;
     }
     if kinds.is_empty() {
         return String::new();
@@ -228,8 +240,8 @@ mod tests {
 
     use super::*;
 
-    fn down(ports: &[u16]) -> BTreeMap<Watched, Opinion> {
-        let watched = |port: &u16| Watched {
+    fn down(ports: &[u16]) -> BTreeMap<CheckTarget, LocalHealth> {
+        let watched = |port: &u16| CheckTarget {
             endpoint: ([10, 0, 0, 1], *port).into(),
             check: Arc::new(Check {
                 probe: match port {
@@ -240,7 +252,7 @@ mod tests {
             }),
         };
         let (up, reason) = (false, String::new());
-        let opinion = Opinion::new(up, reason);
+        let opinion = LocalHealth::new(up, reason);
         ports.iter().map(|port| (watched(port), opinion.clone())).collect()
     }
 
@@ -254,7 +266,7 @@ mod tests {
             (&[1, 2], 2, &[1], true),
             (&[1, 2], 2, &[1, 2], false),
         ] {
-            let is_agreed = |watched: &Watched| agreed.contains(&watched.endpoint.port());
+            let is_agreed = |watched: &CheckTarget| agreed.contains(&watched.endpoint.port());
             assert_eq!(
                 is_isolated(&down(found), checked, is_agreed),
                 expected,

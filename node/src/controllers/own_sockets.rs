@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use guideway_config::{Config, keys};
 use guideway_model::Plan;
-use guideway_model::health::Watched;
+use guideway_model::health::CheckTarget;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{Entry, Listener, Pool};
 use guideway_system::egress::is_local;
@@ -71,7 +71,7 @@ impl OwnSockets {
 
     /// The management socket that a probe would reach. Repeated checks with different expectations could leak its
     /// response.
-    pub(crate) fn probed_by(&self, watched: &Watched) -> Option<&'static str> {
+    pub(crate) fn probed_by(&self, watched: &CheckTarget) -> Option<&'static str> {
         watched.tcp_targets().into_iter().find_map(|target| self.key_of(target))
     }
 

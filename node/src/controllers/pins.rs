@@ -137,7 +137,7 @@ impl PinTask {
             for waited in core.take_waited() {
                 self.metrics.pin_wait_seconds.record(waited);
             }
-            let (needed, held) = core.figures();
+            let (needed, held) = core.stats();
             self.metrics.pins(needed, held, pins.len());
             self.metrics.evictions(pins.shed(), now.state.graces_dropped());
             self.metrics.kept(&now.state);

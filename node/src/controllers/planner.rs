@@ -21,7 +21,7 @@ use guideway_consensus::Sealing;
 use guideway_dataplane::DataPlane;
 use guideway_model::diagnosis::{advice, explain};
 use guideway_model::plan::{self, Means};
-use guideway_model::sealing::{Sealer, SealerFault};
+use guideway_model::sealing::{Sealer, SealerError};
 use guideway_model::state::Applied;
 use guideway_model::{NodeId, Plan};
 use tokio::sync::watch;
@@ -264,11 +264,11 @@ impl Planner {
 struct ReportedSealing(Sealing);
 
 impl Sealer for ReportedSealing {
-    fn seal(&self, plain: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn seal(&self, plain: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerError> {
         self.0.seal(plain, associated_data)
     }
 
-    fn open(&self, envelope: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn open(&self, envelope: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, SealerError> {
         self.0.open(envelope, associated_data).inspect_err(|problem| {
             let secret = String::from_utf8_lossy(associated_data).replace('\0', " ");
             tracing::error!(secret, %problem, "failed to decrypt Secret; this node rejects traffic that needs it");

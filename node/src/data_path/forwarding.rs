@@ -15,7 +15,7 @@ use guideway_forwarding::{Forwarder, Reason, support};
 use guideway_model::Plan;
 use guideway_model::diagnosis::{Counts, Subject};
 use guideway_model::node::{BindAddress, BindFailure, Protocol, SocketKey};
-use guideway_model::plan::{Entry, Listener, ListenerName, ListenerService, Pool, Route, Standing, TlsHandling};
+use guideway_model::plan::{EndpointPhase, Entry, Listener, ListenerName, ListenerService, Pool, Route, TlsHandling};
 use guideway_model::resource::{ForwardingMode, PortRange};
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 use tokio::sync::watch;
@@ -196,11 +196,11 @@ impl Forwarding {
     }
 
     /// Passes on which endpoints fail this node's own checks.
-    pub(crate) fn update_avoided(&self) {
+    pub(crate) fn update_unhealthy(&self) {
         let pools = self.forwarded().pools.clone();
         let avoided = (pools.iter()).flat_map(|pool| {
             self.reporter
-                .avoided(pool)
+                .unhealthy_endpoints(pool)
                 .into_iter()
                 .map(|endpoint| (pool.id.clone(), endpoint))
         });
@@ -227,7 +227,7 @@ impl Forwarding {
     }
 
     /// Adds what forwarded sessions have met to the data plane's counts.
-    pub(crate) fn add_symptoms(&self, symptoms: &mut BTreeMap<Subject, Counts>) {
+    pub(crate) fn add_failure_counts(&self, symptoms: &mut BTreeMap<Subject, Counts>) {
         self.reports.add_to(symptoms);
     }
 
@@ -264,10 +264,10 @@ fn restrict(listener: &mut Arc<Listener>, refused: &BTreeSet<(SocketKey, String)
             for entry in &mut Arc::make_mut(&mut route.pool).entries {
                 if let Entry::Endpoint { standing, .. } = entry {
                     // The UDP flows that the proxy already has stay with a draining endpoint.
-                    *standing = if *standing == Standing::Ready {
-                        Standing::Draining
+                    *standing = if *standing == EndpointPhase::Ready {
+                        EndpointPhase::Draining
                     } else {
-                        Standing::Down
+                        EndpointPhase::Down
                     };
                 }
             }

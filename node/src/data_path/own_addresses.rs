@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_model::health::Watched;
+use guideway_model::health::CheckTarget;
 use guideway_model::plan::{Entry, Route};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
 use guideway_system::egress::is_local;
@@ -72,10 +72,10 @@ impl OwnAddresses<'_> {
     }
 
     /// Whether a check would reach this node, and none of its routes may.
-    pub(crate) fn forbids_check(&self, state: &State, watched: &Watched) -> bool {
+    pub(crate) fn forbids_check(&self, state: &State, watched: &CheckTarget) -> bool {
         let mut targets = [watched.target()].into_iter().chain(watched.agent_target());
         targets
-            .any(|target| (state.routes_of_watched(watched)).all(|route| self.forbids_probe(state, route, target.ip())))
+            .any(|target| (state.routes_of_target(watched)).all(|route| self.forbids_probe(state, route, target.ip())))
     }
 
     /// Whether an address of this node is forbidden to one of a route's backends.

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
-    AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, Deeds, FoundAuditLines, FoundClosed, FoundDeeds,
-    FoundProbes, FoundRollout, FoundStats, NodeDiagnostics, Probes, ProposeFailure, ReadFailure, ReadinessCheck,
-    RolloutQuery, TraceResponse,
+    AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, FoundAuditLines, FoundClosed, FoundProbes, FoundRollout,
+    FoundStats, FoundUserEvents, NodeDiagnostics, Probes, ProposeFailure, ReadFailure, ReadinessCheck, RolloutQuery,
+    TraceResponse, UserEvents,
 };
 use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
-use guideway_model::health::Watched;
+use guideway_model::health::CheckTarget;
 use guideway_model::node::NodeView;
 use guideway_model::resource::{Rebalance, RebalanceStatus};
 use guideway_model::sealing::Sealer;
@@ -230,7 +230,7 @@ impl Cluster for ConsensusCluster {
 }
 
 impl Probes for ConsensusCluster {
-    fn met(&self, watched: Watched) -> BoxFuture<'_, FoundProbes> {
+    fn met(&self, watched: CheckTarget) -> BoxFuture<'_, FoundProbes> {
         async move {
             let request = RpcRequest::Met(watched);
             let results = self.rpc.call_all(&request, |response| match response {
@@ -267,19 +267,19 @@ impl AuditLogs for ConsensusCluster {
     }
 }
 
-impl Deeds for ConsensusCluster {
+impl UserEvents for ConsensusCluster {
     fn note(&self, about: About, act: Act, by: &str) {
         self.deeds.note(about, act, by);
     }
 
-    fn deeds(&self) -> BoxFuture<'_, FoundDeeds> {
+    fn deeds(&self) -> BoxFuture<'_, FoundUserEvents> {
         async move {
             let results = self.rpc.call_all(&RpcRequest::Deeds, |response| match response {
                 RpcResponse::Deeds(deeds) => Some(deeds),
                 _ => None,
             });
             let results = results.await;
-            FoundDeeds {
+            FoundUserEvents {
                 deeds: results.responses.into_iter().flat_map(|(_, deeds)| deeds).collect(),
                 silent: results.silent,
             }

@@ -83,7 +83,7 @@ pub(super) async fn drain(data_plane: Arc<DataPlane>, deadline: Duration) -> Shu
         tracing::warn!("the data plane is still in use; closing it without draining");
         return nothing;
     };
-    tracing::info!(sessions = data_plane.figures().sessions, deadline = %duration::format(deadline), "draining");
+    tracing::info!(sessions = data_plane.stats().sessions, deadline = %duration::format(deadline), "draining");
     let drained = tokio::task::spawn_blocking(move || data_plane.shutdown(deadline)).await;
     drained.unwrap_or_else(|error| {
         tracing::error!(%error, "the data plane did not shut down cleanly");

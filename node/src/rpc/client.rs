@@ -46,13 +46,13 @@ impl RpcClient {
     }
 
     /// Calls one node; `read` extracts the expected response variant.
-    pub(crate) async fn ask<A>(
+    pub(crate) async fn call_peer<A>(
         &self,
         node: NodeId,
         request: &RpcRequest,
         read: impl Fn(RpcResponse) -> Option<A>,
     ) -> Option<A> {
-        let response = self.consensus.ask(node, encode(request), TIMEOUT).await;
+        let response = self.consensus.call_peer(node, encode(request), TIMEOUT).await;
         let response = response
             .map_err(|error| tracing::debug!(error = %self.consensus.named(&error), "peer RPC failed"))
             .ok()?;
@@ -65,7 +65,9 @@ impl RpcClient {
         requests: Vec<(NodeId, RpcRequest)>,
         read: impl Fn(RpcResponse) -> Option<A> + Copy,
     ) -> FanOut<A> {
-        let calls = requests.iter().map(|(node, request)| self.ask(*node, request, read));
+        let calls = requests
+            .iter()
+            .map(|(node, request)| self.call_peer(*node, request, read));
         let mut results = FanOut {
             responses: Vec::new(),
             silent: Vec::new(),

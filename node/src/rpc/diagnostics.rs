@@ -122,7 +122,9 @@ pub(crate) async fn of_all_nodes(consensus: &Consensus) -> Vec<NodeDiagnostics> 
         let name = record.facts.name.clone();
         let timeout = if record.live { LIVE_TIMEOUT } else { NOT_LIVE_TIMEOUT };
         requests.push(async move {
-            let response = consensus.ask(node, encode(&RpcRequest::Diagnostics), timeout).await;
+            let response = consensus
+                .call_peer(node, encode(&RpcRequest::Diagnostics), timeout)
+                .await;
             let (contents, error) = match response.map(|bytes| serde_json::from_slice(&bytes)) {
                 Ok(Ok(RpcResponse::Diagnostics(contents))) => (contents, None),
                 Ok(_) => (

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use guideway_api::AuditLog;
 use guideway_health::Prober;
-use guideway_model::node::NodeFigures;
+use guideway_model::node::NodeStats;
 use guideway_model::state::Applied;
 use guideway_system::egress;
 use tokio::sync::watch;
@@ -53,18 +53,18 @@ impl Phase {
     }
 
     /// This node's stats, with zeros for components that have not started. Consensus fills in the term.
-    pub(crate) fn stats(&self, configured_sources: &[IpAddr], old_process_sessions: u64) -> NodeFigures {
+    pub(crate) fn stats(&self, configured_sources: &[IpAddr], old_process_sessions: u64) -> NodeStats {
         let plan = self.data_path().and_then(DataPath::plan);
         let source_addresses = egress::source_addresses(configured_sources, plan.as_deref());
         let applied = self.replica().map(|replica| replica.applied.borrow().clone());
         let applied = applied.unwrap_or_default();
-        let mut stats = NodeFigures {
+        let mut stats = NodeStats {
             old_process_sessions,
             source_addresses,
             applied_index: applied.index,
             active_generation: applied.state.active_generation(),
             prepared_generation: applied.state.prepared_generation(),
-            ..NodeFigures::default()
+            ..NodeStats::default()
         };
         if let Some(data_path) = self.data_path() {
             data_path.fill_stats(&mut stats);

@@ -31,7 +31,7 @@ pub(super) fn count(data_path: &DataPath, data_plane: &DataPlane, route: &Object
         history: None,
     };
     let stats = data_plane.traffic_stats(&query).pop().flatten().unwrap_or_default();
-    let closed_by_endpoints = stats.close_reasons.get(CloseReason::BackendFin.word());
+    let closed_by_endpoints = stats.close_reasons.get(CloseReason::BackendFin.as_str());
     let closed_by_endpoints = closed_by_endpoints.copied().unwrap_or(0);
     // Close reasons have no rates, so this assumes that recent sessions end like all earlier ones.
     let closing_share = closed_by_endpoints as f64 / stats.sessions.max(1) as f64;

@@ -11,7 +11,7 @@ use guideway_api::ports::{RolloutQuery, RouteObservation};
 use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
 use guideway_model::diagnosis::{Basis, Cause, Counts, Finding, Subject};
-use guideway_model::health::{Probe, Watched};
+use guideway_model::health::{CheckTarget, Probe};
 use guideway_model::{ObjectKey, State, serving};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -95,8 +95,8 @@ pub(super) async fn observe(
     Some(observations.collect())
 }
 
-fn active_checks(state: &State, route: &ObjectKey) -> Vec<Watched> {
-    let watched = state.watched_by(route);
+fn active_checks(state: &State, route: &ObjectKey) -> Vec<CheckTarget> {
+    let watched = state.check_targets_of(route);
     watched
         .iter()
         .filter(|one| !matches!(one.check.probe, Probe::Sessions | Probe::Agent))
@@ -117,7 +117,7 @@ async fn connect(prober: &Prober, targets: Vec<SocketAddr>) -> Option<Result<(),
 
 fn probe_result(
     prober: &Prober,
-    checks: &[Watched],
+    checks: &[CheckTarget],
     connected: Option<Result<(), String>>,
 ) -> Option<Result<(), String>> {
     let last = |check| {
@@ -137,8 +137,8 @@ async fn samples(data_path: &DataPath) -> Option<[Sample; 3]> {
     let mut samples = Vec::new();
     for pause in [FLUSH_TIME, RolloutQuery::WINDOW - FLUSH_TIME - REPLY_TIME, REPLY_TIME] {
         sleep(pause).await;
-        let mut sample = data_path.block_on_sessions(DataPlane::symptoms).await?;
-        data_path.forwarding().add_symptoms(&mut sample);
+        let mut sample = data_path.block_on_sessions(DataPlane::failure_counts).await?;
+        data_path.forwarding().add_failure_counts(&mut sample);
         samples.push(sample);
     }
     samples.try_into().ok()

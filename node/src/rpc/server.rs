@@ -12,10 +12,12 @@ use futures_util::future::BoxFuture;
 use guideway_api::ports::{AuditQuery, RolloutQuery};
 use guideway_dataplane::{CloseReason, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_forwarding::Forwarder;
-use guideway_model::health::{Met, Watched};
+use guideway_model::health::{CheckTarget, Met};
 use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
 use guideway_model::node::Protocol;
-use guideway_model::session::{LocalSessionId, Look, Mark, Rates, SessionDetail, SessionEvents, SessionQuery};
+use guideway_model::session::{
+    LocalSessionId, Rates, Sampling, SessionDetail, SessionEvents, SessionQuery, WatchCursor,
+};
 use guideway_model::{Command, Incarnation, Proposal, State, plan};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -89,7 +91,7 @@ impl RpcServer {
                 Ok(RpcRequest::Session {
                     incarnation,
                     id,
-                    look: Look::Measure,
+                    look: Sampling::Measure,
                 }) if incarnation == server.incarnation => server.measure(id).await,
                 Ok(RpcRequest::Trace(query)) => trace::respond(server.data_path(), query).await.as_ref().map(encode),
                 Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(server.user_events.kept()))),
@@ -213,7 +215,7 @@ impl RpcServer {
         }
     }
 
-    fn probe_status(&self, data_plane: &DataPlane, watched: &Watched) -> Option<Met> {
+    fn probe_status(&self, data_plane: &DataPlane, watched: &CheckTarget) -> Option<Met> {
         let prober = self.phase.borrow().prober()?.clone();
         let ejections = data_plane.ejections().into_iter();
         Some(Met {
@@ -231,7 +233,7 @@ impl RpcServer {
         let mut page = query.page(node, self.incarnation, &answer.found);
         if let Some(next) = next {
             let incarnation = self.incarnation;
-            page.marks.set(node, Mark { incarnation, next });
+            page.marks.set(node, WatchCursor { incarnation, next });
         }
         (answer.silent == 0).then_some(RpcResponse::Sessions(page))
     }
@@ -307,7 +309,7 @@ fn count(
         .filter(|row| row.id.protocol == Protocol::Udp)
         .count();
     (answer.silent + stranded.silent == 0).then(|| RpcResponse::Count {
-        all: data_plane.figures().sessions.saturating_sub(flows as u64) + forwarder.session_count(),
+        all: data_plane.stats().sessions.saturating_sub(flows as u64) + forwarder.session_count(),
         at: at.collect(),
     })
 }

@@ -51,7 +51,7 @@ impl EventBuffer {
         let events = numbered.into_iter().filter_map(|(number, event)| {
             let (row, closed) = match event {
                 WorkerEvent::Opened(row) => (row, None),
-                WorkerEvent::Closed(row, reason) => (row, Some(reason.word().to_owned())),
+                WorkerEvent::Closed(row, reason) => (row, Some(reason.as_str().to_owned())),
             };
             query
                 .filter

@@ -23,7 +23,7 @@ pub(crate) async fn fan_out(client: &RpcClient, queries: Vec<(NodeId, TraceQuery
     };
     let calls = queries.into_iter().map(|(node, query)| async move {
         let request = RpcRequest::Trace(query);
-        let response = tokio::time::timeout(TIMEOUT, client.ask(node, &request, read)).await;
+        let response = tokio::time::timeout(TIMEOUT, client.call_peer(node, &request, read)).await;
         Some((node, response.ok()??))
     });
     join_all(calls).await.into_iter().flatten().collect()

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use guideway_consensus::Consensus;
 use guideway_dataplane::metrics::{Metric, MetricKind};
-use guideway_model::certificate::certificate_facts;
+use guideway_model::certificate::certificate_info;
 use guideway_model::meta::Timestamp;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{ListenerService, TlsHandling};
@@ -342,5 +342,5 @@ fn expiry_seconds(state: &State, secret: &str) -> Option<i64> {
         name: name.to_owned(),
     };
     let secret = state.certificate_in_force(&key)?;
-    Some(certificate_facts(secret).ok()?.not_after?.unix_seconds)
+    Some(certificate_info(secret).ok()?.not_after?.unix_seconds)
 }

@@ -72,7 +72,7 @@ pub(crate) fn start(
     metrics: NodeMetrics,
     stop: watch::Receiver<bool>,
 ) {
-    tasks.spawn(upkeep(handle.clone(), stop.clone()));
+    tasks.spawn(maintain(handle.clone(), stop.clone()));
     let router = Router::new().route("/metrics", get(move || scrape(handle.clone(), metrics.clone())));
     tasks.spawn(async move {
         if serving.wait_for(|serving| *serving).await.is_err() {
@@ -97,7 +97,7 @@ pub(crate) fn render(handle: &PrometheusHandle, metrics: &NodeMetrics) -> String
     text
 }
 
-async fn upkeep(handle: PrometheusHandle, stop: watch::Receiver<bool>) {
+async fn maintain(handle: PrometheusHandle, stop: watch::Receiver<bool>) {
     let mut interval = tokio::time::interval(UPKEEP_INTERVAL);
     let stopped = stopped(stop);
     tokio::pin!(stopped);

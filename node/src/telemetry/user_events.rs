@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_model::Incarnation;
-use guideway_model::user_event::{About, Act, Deed, Deeds};
+use guideway_model::user_event::{About, Act, UserEvent, UserEvents};
 use guideway_system::clock::now;
 use metrics::Gauge;
 
@@ -13,7 +13,7 @@ pub(crate) const GAUGE: &str = "guideway_node_deeds";
 /// Recent user actions. Clones share the log.
 #[derive(Clone)]
 pub(crate) struct UserEventLog {
-    events: Arc<Mutex<Deeds>>,
+    events: Arc<Mutex<UserEvents>>,
     kept: Gauge,
 }
 
@@ -21,7 +21,7 @@ impl UserEventLog {
     /// An empty log for this incarnation.
     pub(crate) fn new(incarnation: Incarnation) -> UserEventLog {
         UserEventLog {
-            events: Arc::new(Mutex::new(Deeds::new(format!("{:x}", incarnation.0)))),
+            events: Arc::new(Mutex::new(UserEvents::new(format!("{:x}", incarnation.0)))),
             kept: metrics::gauge!(GAUGE),
         }
     }
@@ -34,12 +34,12 @@ impl UserEventLog {
     }
 
     /// The retained events, oldest first.
-    pub(crate) fn kept(&self) -> Vec<Deed> {
+    pub(crate) fn kept(&self) -> Vec<UserEvent> {
         self.events().kept().cloned().collect()
     }
 
     /// Ignores poisoning, because the log is never left half updated.
-    fn events(&self) -> MutexGuard<'_, Deeds> {
+    fn events(&self) -> MutexGuard<'_, UserEvents> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

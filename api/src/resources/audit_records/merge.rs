@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use guideway_model::NodeId;
 
-use crate::ports::{AuditLine, AuditPage, AuditPlace};
+use crate::ports::{AuditLine, AuditPage, AuditPosition};
 
 /// The pagination position in one node's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cursor {
     /// Lines before this position remain.
-    Before(AuditPlace),
+    Before(AuditPosition),
     /// The log is exhausted.
     End,
 }
@@ -30,7 +30,7 @@ pub(super) struct Merged {
 struct NodeLines {
     node: NodeId,
     lines: VecDeque<AuditLine>,
-    next: Option<AuditPlace>,
+    next: Option<AuditPosition>,
 }
 
 impl NodeLines {
@@ -99,7 +99,7 @@ mod tests {
             Some(Cursor::End) => return None,
         };
         let begin = end.saturating_sub(seen.min(LIMIT));
-        let position = |offset: usize| AuditPlace {
+        let position = |offset: usize| AuditPosition {
             file: 1,
             offset: offset as u64,
         };

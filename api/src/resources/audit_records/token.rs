@@ -7,7 +7,7 @@ use guideway_model::NodeId;
 
 use super::merge::Cursor;
 use crate::http::status::Status;
-use crate::ports::AuditPlace;
+use crate::ports::AuditPosition;
 
 /// Prefix of a `continue` token.
 const TOKEN_PREFIX: &str = "audit.";
@@ -17,7 +17,7 @@ const MAX_TOKEN_BYTES: usize = 4096;
 /// Writes a token.
 pub(super) fn encode(cursors: &BTreeMap<NodeId, Cursor>) -> String {
     let cursors = cursors.iter().map(|(node, cursor)| match cursor {
-        Cursor::Before(AuditPlace { file, offset }) => format!("{node}-{file:x}-{offset:x}"),
+        Cursor::Before(AuditPosition { file, offset }) => format!("{node}-{file:x}-{offset:x}"),
         Cursor::End => node.to_string(),
     });
     format!("{TOKEN_PREFIX}{}", cursors.collect::<Vec<_>>().join("_"))
@@ -41,7 +41,7 @@ fn parse_cursor(text: &str) -> Option<(NodeId, Cursor)> {
     let node = NodeId(parts.next()?.parse().ok()?);
     let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
     let cursor = match (number(), number()) {
-        (Some(file), Some(offset)) => Cursor::Before(AuditPlace { file, offset }),
+        (Some(file), Some(offset)) => Cursor::Before(AuditPosition { file, offset }),
         (None, None) if !text.contains('-') => Cursor::End,
         _ => return None,
     };
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn tokens_round_trip_and_reject_malformed_input() {
-        let position = AuditPlace {
+        let position = AuditPosition {
             file: 0x3a2f,
             offset: 7,
         };

@@ -1,7 +1,7 @@
 //! Endpoint health Events, one for each route that uses the endpoint.
 
 use guideway_model::State;
-use guideway_model::health::Watched;
+use guideway_model::health::CheckTarget;
 use guideway_model::meta::UnixMillis;
 use serde_json::Value;
 
@@ -11,9 +11,9 @@ use crate::rest::user_events::about;
 
 /// The Events for a change of cluster health status. `reason` is set if the endpoint is down. Routes that no longer use
 /// the check get none.
-pub(super) fn changed(state: &State, time: UnixMillis, watched: &Watched, reason: Option<&str>) -> Vec<Value> {
+pub(super) fn changed(state: &State, time: UnixMillis, watched: &CheckTarget, reason: Option<&str>) -> Vec<Value> {
     let endpoint = watched.endpoint;
-    let check = watched.check.probe.word();
+    let check = watched.check.probe.as_str();
     let (kind, label, message) = match reason {
         Some(reason) => (
             EventType::Warning,
@@ -33,7 +33,7 @@ pub(super) fn changed(state: &State, time: UnixMillis, watched: &Watched, reason
     };
     let position = endpoint.to_string().replace([':', '[', ']'], "-");
     let id = format!("{}-{}-{}", label.to_lowercase(), position.trim_matches('-'), time.0);
-    let routes = state.routes_of_watched(watched);
+    let routes = state.routes_of_target(watched);
     let events = routes.filter_map(|route| {
         let about = about(state.get(route)?);
         let id = format!("{}-{id}", about.kind.to_lowercase());

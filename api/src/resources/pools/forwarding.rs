@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use guideway_model::plan::{Entry, Pool, Standing};
+use guideway_model::plan::{EndpointPhase, Entry, Pool};
 use guideway_model::resource::{ForwardingMode, PortRange};
 
 use crate::resources::types::pool::{PoolForwarding, ReturnPath};
@@ -16,7 +16,7 @@ pub(super) fn of(pool: &Pool, addresses: &BTreeSet<IpAddr>) -> Option<PoolForwar
             upstream,
             standing: state,
             ..
-        } if *state != Standing::Leaving => Some(upstream.settings.forwarding),
+        } if *state != EndpointPhase::Leaving => Some(upstream.settings.forwarding),
         Entry::Endpoint { .. } | Entry::Reject { .. } => None,
     });
     Some(PoolForwarding {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::plan::{Entry, Pool, Standing};
+use guideway_model::plan::{EndpointPhase, Entry, Pool};
 use guideway_model::review::balancing_notes;
 
 use crate::resources::types::pool::{EndpointState, PoolEndpoint, PoolStatus, RejectedBackend};
@@ -24,7 +24,7 @@ pub(crate) struct Share {
     /// The object it comes from.
     pub(crate) origin: String,
     /// `None` for a reject target.
-    standing: Option<Standing>,
+    standing: Option<EndpointPhase>,
     /// Rows in the active table.
     pub(crate) rows: u64,
     /// Rows in the prepared table, or in the active one if none is prepared.

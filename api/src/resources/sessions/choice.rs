@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use guideway_model::State;
 use guideway_model::node::SocketKey;
-use guideway_model::plan::{Entry, Listener, ListenerService, Plan, Pool, Route, Standing, Why};
-use guideway_model::session::{SessionDetail, SessionRow, TablePlace};
+use guideway_model::plan::{EndpointPhase, Entry, Listener, ListenerService, Plan, Pool, Route, Why};
+use guideway_model::session::{SessionDetail, SessionRow, TablePosition};
 
 use crate::resources::pins::pin_name;
 use crate::resources::types::session::EndpointChoice;
@@ -60,12 +60,12 @@ pub(super) fn add_details(
 }
 
 /// The row's endpoint, if it is draining.
-fn draining_endpoint(pool: &Pool, position: TablePlace) -> Option<SocketAddr> {
+fn draining_endpoint(pool: &Pool, position: TablePosition) -> Option<SocketAddr> {
     let entry = pool.table.owner(usize::try_from(position.row).ok()?)?;
     match pool.entries.get(usize::from(entry))? {
         Entry::Endpoint {
             address,
-            standing: Standing::Draining | Standing::Closing,
+            standing: EndpointPhase::Draining | EndpointPhase::Closing,
             ..
         } => Some(*address),
         Entry::Endpoint { .. } | Entry::Reject { .. } => None,

@@ -1,8 +1,8 @@
 //! Parses a session request's selectors, query parameters and pagination.
 
 use guideway_model::session::{
-    Look, Marks, NamedSession, SessionDetail, SessionFilter, SessionId, SessionPage, SessionQuery, SessionQueryError,
-    SessionSort,
+    NamedSession, Sampling, SessionDetail, SessionFilter, SessionId, SessionPage, SessionQuery, SessionQueryError,
+    SessionSort, WatchCursors,
 };
 use guideway_model::{NodeId, State};
 
@@ -40,7 +40,7 @@ pub(super) struct SessionSelection {
     /// The raw `sortBy` parameter.
     sort: String,
     /// The nodes' event cursors at the first page.
-    cursors: Marks,
+    cursors: WatchCursors,
     /// Selector terms on `metadata.name`.
     names: Vec<FieldTerm>,
     /// Whether a selector excludes everything.
@@ -79,7 +79,7 @@ impl SessionSelection {
             after: None,
             marked: false,
         };
-        let mut cursors = Marks::default();
+        let mut cursors = WatchCursors::default();
         if let Some(text) = parameters.get("continue") {
             let token = token::decode(text, sort)?;
             cursors = token.cursors().clone();
@@ -163,7 +163,7 @@ impl SessionSelection {
             _ if self.query.marked => cluster.sessions(self.query.clone()).await,
             (true, _) | (_, Some(None)) => FoundSessions::default(),
             // The name identifies the node, so query only that one.
-            (_, Some(Some(id))) => self.one(state, id, cluster.session(id, Look::Glance).await),
+            (_, Some(Some(id))) => self.one(state, id, cluster.session(id, Sampling::Glance).await),
             (false, None) => cluster.sessions(self.query.clone()).await,
         };
         found.page.sessions.retain(|session| self.selects(session.id));

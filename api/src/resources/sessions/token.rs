@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use guideway_model::session::{Marks, Position, SessionQuery};
+use guideway_model::session::{Position, SessionQuery, WatchCursors};
 
 use crate::http::status::Status;
 
@@ -17,11 +17,11 @@ const MAX_TOKEN_BYTES: usize = 2048;
 pub(super) struct Token {
     last: Position,
     issued_at: Duration,
-    cursors: Marks,
+    cursors: WatchCursors,
 }
 
 /// Encodes a token for the page after `last`, in the order `sort`.
-pub(super) fn encode(last: Position, sort: &str, cursors: &Marks) -> String {
+pub(super) fn encode(last: Position, sort: &str, cursors: &WatchCursors) -> String {
     let json = serde_json::to_vec(&last).unwrap_or_default();
     let position = hex::encode(json);
     format!("{TOKEN_PREFIX}.{sort}.{}.{position}.{cursors}", now().as_millis())
@@ -49,7 +49,7 @@ pub(super) fn decode(text: &str, sort: &str) -> Result<Token, Status> {
             issued_at: Duration::from_millis(issued_at.parse().ok()?),
             last: serde_json::from_slice(&hex::decode(position).ok()?).ok()?,
             cursors: match *cursors {
-                "" => Marks::default(),
+                "" => WatchCursors::default(),
                 text => text.parse().ok()?,
             },
         })
@@ -59,7 +59,7 @@ pub(super) fn decode(text: &str, sort: &str) -> Result<Token, Status> {
 
 impl Token {
     /// The nodes' event cursors at the first page.
-    pub(super) fn cursors(&self) -> &Marks {
+    pub(super) fn cursors(&self) -> &WatchCursors {
         &self.cursors
     }
 

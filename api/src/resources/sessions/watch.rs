@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use guideway_model::session::{Mark, Marks, SessionEvent, SessionEvents, SessionId};
+use guideway_model::session::{SessionEvent, SessionEvents, SessionId, WatchCursor, WatchCursors};
 use guideway_model::{NodeId, State};
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
@@ -90,11 +90,15 @@ pub(crate) async fn watch(
 }
 
 /// A watch's initial cursors and phase.
-fn start(parameters: &Parameters, bookmarks: bool, selection: &SessionSelection) -> Result<(Marks, Phase), Status> {
+fn start(
+    parameters: &Parameters,
+    bookmarks: bool,
+    selection: &SessionSelection,
+) -> Result<(WatchCursors, Phase), Status> {
     let version = parameters.get("resourceVersion");
     let (cursors, freshness) = match version {
-        None => (Marks::default(), Freshness::Linearizable),
-        Some("0") => (Marks::default(), Freshness::Local),
+        None => (WatchCursors::default(), Freshness::Linearizable),
+        Some("0") => (WatchCursors::default(), Freshness::Local),
         Some(text) => {
             let cursors = text.parse().map_err(|error| {
                 Status::expired(format!("resourceVersion={text}: {error}; list sessions again"), None)
@@ -105,7 +109,7 @@ fn start(parameters: &Parameters, bookmarks: bool, selection: &SessionSelection)
     Ok(match parameters.watch_start(freshness, bookmarks)? {
         WatchStart::Objects { mark_end, .. } => {
             let selection = Box::new(selection.clone().marked());
-            (Marks::default(), Phase::Sessions { selection, mark_end })
+            (WatchCursors::default(), Phase::Sessions { selection, mark_end })
         }
         WatchStart::ChangesAfter(_) => (cursors, Phase::Events),
     })
@@ -117,7 +121,7 @@ struct Watcher {
     target: Target,
     selection: SessionSelection,
     /// Each node's event cursor.
-    cursors: Marks,
+    cursors: WatchCursors,
     phase: Phase,
     /// Unresponsive nodes, with the time of their first missed poll.
     unresponsive_since: BTreeMap<NodeId, Instant>,
@@ -276,7 +280,7 @@ impl Watcher {
     }
 
     fn encode_events(&mut self, state: &State, node: NodeId, events: Vec<SessionEvent>, lines: &mut Vec<u8>) {
-        let Some(Mark { incarnation, .. }) = self.cursors.get(node) else {
+        let Some(WatchCursor { incarnation, .. }) = self.cursors.get(node) else {
             return;
         };
         for SessionEvent { number, row, closed } in events {
@@ -305,7 +309,7 @@ impl Watcher {
 
     fn advance_cursor(&mut self, node: NodeId, next: u64) {
         if let Some(cursor) = self.cursors.get(node) {
-            self.cursors.set(node, Mark { next, ..cursor });
+            self.cursors.set(node, WatchCursor { next, ..cursor });
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_model::plan::Standing;
+use guideway_model::plan::EndpointPhase;
 use guideway_model::resource::ForwardingMode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -114,15 +114,15 @@ pub(crate) enum EndpointState {
     Standby,
 }
 
-impl From<Standing> for EndpointState {
-    fn from(standing: Standing) -> Self {
+impl From<EndpointPhase> for EndpointState {
+    fn from(standing: EndpointPhase) -> Self {
         match standing {
-            Standing::Ready => Self::Ready,
+            EndpointPhase::Ready => Self::Ready,
             // The status of the Drain tells the two apart.
-            Standing::Draining | Standing::Closing => Self::Draining,
-            Standing::Leaving => Self::Leaving,
-            Standing::Down => Self::Down,
-            Standing::Standby => Self::Standby,
+            EndpointPhase::Draining | EndpointPhase::Closing => Self::Draining,
+            EndpointPhase::Leaving => Self::Leaving,
+            EndpointPhase::Down => Self::Down,
+            EndpointPhase::Standby => Self::Standby,
         }
     }
 }

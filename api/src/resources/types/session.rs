@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use guideway_model::resource::ForwardingMode;
-use guideway_model::session::{SessionState, TcpFacts};
+use guideway_model::session::{SessionState, TcpStats};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -226,8 +226,8 @@ pub(crate) struct TcpInfo {
     pub(crate) unacknowledged: u32,
 }
 
-impl From<TcpFacts> for TcpInfo {
-    fn from(facts: TcpFacts) -> Self {
+impl From<TcpStats> for TcpInfo {
+    fn from(facts: TcpStats) -> Self {
         TcpInfo {
             rtt_us: facts.rtt_us,
             rtt_deviation_us: facts.rtt_deviation_us,

@@ -4,7 +4,7 @@
 //! Source: docs/sessions.md.
 
 use guideway_maglev::TableSize;
-use guideway_model::plan::{KeyKind, Standing, compile_with};
+use guideway_model::plan::{EndpointPhase, KeyKind, compile_with};
 
 use super::flows::Flows;
 use super::{Violation, fail_if};
@@ -23,7 +23,7 @@ pub(super) fn check(cluster: &Cluster<'_>, flows: &Flows) -> Result<(), Violatio
             continue;
         }
         let entry = pool.entry(placement.endpoint);
-        let is_draining = entry.and_then(|entry| pool.standing(entry)) == Some(Standing::Draining);
+        let is_draining = entry.and_then(|entry| pool.endpoint_phase(entry)) == Some(EndpointPhase::Draining);
         if is_draining && !flows.drains(placement.endpoint) {
             continue;
         }

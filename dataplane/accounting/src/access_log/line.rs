@@ -161,7 +161,7 @@ impl Line {
                 datagrams_to_endpoint: closing.datagrams.map(|[to_endpoint, _]| to_endpoint),
                 datagrams_to_client: closing.datagrams.map(|[_, to_client]| to_client),
                 duration_ms: u64::try_from(closing.duration.as_millis()).unwrap_or(u64::MAX),
-                reason: closing.reason.word(),
+                reason: closing.reason.as_str(),
             }),
         };
         let start = text.len();

@@ -159,7 +159,7 @@ impl DatagramCounters {
                 let handle = handle.get_or_init(|| {
                     metrics::counter!(
                         list::DATAGRAMS_DROPPED.name,
-                        labelled(&self.names, "reason", reason.word())
+                        labelled(&self.names, "reason", reason.as_str())
                     )
                 });
                 count(handle, cell);

@@ -50,7 +50,7 @@ impl Handshakes {
                 let count = cell.take();
                 if count != 0 {
                     let mut labels = labels();
-                    labels.push(Label::from_static_parts("outcome", outcome.word()));
+                    labels.push(Label::from_static_parts("outcome", outcome.as_str()));
                     metrics::counter!(list::TLS_HANDSHAKES.name, labels).increment(count);
                 }
             }
@@ -97,7 +97,7 @@ impl Outcome {
     ];
 
     /// The metric label value.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Outcome::Ok => "ok",
             Outcome::NoCertificate => "no_certificate",
@@ -109,6 +109,12 @@ impl Outcome {
             Outcome::Timeout => "timeout",
         }
     }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub const fn word(self) -> &'static str {
+        self.as_str()
+    }
 }
 
 #[cfg(test)]
@@ -117,7 +123,7 @@ mod tests {
 
     #[test]
     fn outcome_indexes_and_labels_are_unique() {
-        let words: std::collections::BTreeSet<_> = Outcome::ALL.iter().map(|outcome| outcome.word()).collect();
+        let words: std::collections::BTreeSet<_> = Outcome::ALL.iter().map(|outcome| outcome.as_str()).collect();
         assert_eq!(words.len(), Outcome::ALL.len());
         for (index, outcome) in Outcome::ALL.into_iter().enumerate() {
             assert_eq!(outcome as usize, index);

@@ -22,7 +22,7 @@ pub enum HeaderKind {
 impl HeaderKind {
     const ALL: [HeaderKind; 4] = [HeaderKind::V1, HeaderKind::V2, HeaderKind::Local, HeaderKind::None];
 
-    const fn word(self) -> &'static str {
+    const fn as_str(self) -> &'static str {
         match self {
             HeaderKind::V1 => "v1",
             HeaderKind::V2 => "v2",
@@ -48,7 +48,7 @@ impl Headers {
             let count = cell.take();
             if count != 0 {
                 let mut labels = labels();
-                labels.push(Label::from_static_parts("kind", kind.word()));
+                labels.push(Label::from_static_parts("kind", kind.as_str()));
                 metrics::counter!(list::PROXY_HEADERS.name, labels).increment(count);
             }
         }

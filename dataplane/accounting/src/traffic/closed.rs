@@ -150,7 +150,7 @@ impl ClosedRecord {
             bytes_from_client: self.bytes_from_client,
             bytes_from_endpoint: self.bytes_from_endpoint,
             duration_ms: u64::try_from(self.duration.as_millis()).unwrap_or(u64::MAX),
-            reason: self.reason.word().to_owned(),
+            reason: self.reason.as_str().to_owned(),
             outcome: outcome(self.reason, self.protocol),
             error,
         }

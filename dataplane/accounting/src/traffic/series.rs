@@ -71,7 +71,7 @@ impl Series {
             timeouts: totals.timeouts,
             resets: totals.resets,
             close_reasons: reasons
-                .map(|(reason, count)| (reason.word().to_owned(), count))
+                .map(|(reason, count)| (reason.as_str().to_owned(), count))
                 .collect(),
             connect_times,
             rates: self.fine.rates(now),

@@ -5,7 +5,6 @@
 //! A node that holds the source address keeps the answers of its own endpoints, so it probes those for its peers too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::Hasher;
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::plan::Pool;

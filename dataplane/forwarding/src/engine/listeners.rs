@@ -17,13 +17,13 @@ use super::{Floods, Inputs, Program, Routes};
 use crate::abi::{self, Key, PROXIED_KEY, Tuple, listener_flag, mode};
 use crate::cluster_limits::{ClusterShare, counts_replicas, listener_kinds};
 use crate::lifetime::nanoseconds;
-use crate::tables::{self, Reach};
+use crate::tables::{self, LocalView};
 
 /// What the mirrors of the maps do not hold.
 #[derive(Default)]
 pub(super) struct Listeners {
     /// Each with its index in the array of tables. By pool and whether the family is IPv4.
-    pools: BTreeMap<(PoolNumber, bool), (u32, Arc<Pool>, Reach)>,
+    pools: BTreeMap<(PoolNumber, bool), (u32, Arc<Pool>, LocalView)>,
     /// By listener.
     acls: BTreeMap<SocketKey, (u32, Arc<SourceFilter>)>,
     free_tables: Vec<u32>,
@@ -70,7 +70,7 @@ impl Listeners {
         floods: &mut Floods,
         inputs: &Inputs,
     ) -> Result<(), MapError> {
-        let reaches: Vec<Reach> = (inputs.forwarded())
+        let reaches: Vec<LocalView> = (inputs.forwarded())
             .map(|(service, pool)| reach(&mut program.routes, inputs, service, pool))
             .collect();
         program.program_hops()?;
@@ -144,7 +144,7 @@ impl Listeners {
         program: &mut Program,
         service: &Service,
         pool: &Arc<Pool>,
-        reach: Reach,
+        reach: LocalView,
     ) -> Result<u32, MapError> {
         let key = (pool.number, service.address.is_ipv4());
         let index = match self.pools.get(&key) {
@@ -249,11 +249,11 @@ impl Listeners {
     }
 }
 
-fn reach(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool) -> Reach {
+fn reach(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool) -> LocalView {
     let usable = endpoints(service, pool).filter(|(_, endpoint)| path_problem(routes, service, *endpoint).is_none());
     let is_avoided = |endpoint| !inputs.avoided.is_empty() && inputs.avoided.contains(&(pool.id.clone(), endpoint));
     let avoided = endpoints(service, pool).filter(|(_, endpoint)| is_avoided(*endpoint));
-    Reach {
+    LocalView {
         kind: pool.key_kind(service.names.socket.protocol),
         usable: usable.map(|(entry, _)| entry).collect(),
         avoided: avoided.map(|(entry, _)| entry).collect(),

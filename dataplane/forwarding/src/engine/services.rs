@@ -23,7 +23,7 @@ use super::namespace_shares::HopShares;
 use super::transparent::TransparentRoute;
 use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
 use crate::kernel::MAX_PORTS;
-use crate::lifetime::{SECOND, Terms, nanoseconds};
+use crate::lifetime::{FlowSettings, SECOND, nanoseconds};
 use crate::session::Reason;
 use crate::support;
 
@@ -418,9 +418,9 @@ impl Inputs {
         service.mode == ForwardingMode::DirectReturn && chosen.is_some() && chosen == service.entry(endpoint)
     }
 
-    pub(crate) fn terms(&self, flow: &Flow, service: Option<&Service>) -> Terms {
+    pub(crate) fn flow_settings(&self, flow: &Flow, service: Option<&Service>) -> FlowSettings {
         let endpoint = flow.mapping.reply.source();
-        let mut terms = Terms {
+        let mut terms = FlowSettings {
             idle: i64::from(flow.mapping.initial) * SECOND,
             max_duration: None,
             replies: None,
@@ -483,7 +483,7 @@ impl Inputs {
 mod tests {
     use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
     use guideway_plan::meta::Uid;
-    use guideway_plan::plan::{OpaqueListener, PoolId, Standing, Upstream};
+    use guideway_plan::plan::{EndpointPhase, OpaqueListener, PoolId, Upstream};
 
     use super::*;
 
@@ -501,7 +501,7 @@ mod tests {
                 address: address(u32::from(port) * endpoints + number),
                 origin: String::new(),
                 upstream: Arc::clone(&upstream),
-                standing: Standing::Ready,
+                standing: EndpointPhase::Ready,
             });
             let route = Uid("route".into());
             Arc::new(Pool::new(

@@ -8,7 +8,7 @@
 //!   weight                 NN%
 //! ```
 
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 
 /// The highest percentage; larger ones are reduced to it.
 const MAX_PERCENT: u16 = 25_600;
@@ -48,7 +48,7 @@ impl AgentState {
     }
 
     /// Combines this with the status from probes, which is `None` while it is unknown. Either can mark the endpoint down.
-    pub fn opinion(&self, probed: Option<Opinion>) -> Option<Opinion> {
+    pub fn local_health(&self, probed: Option<LocalHealth>) -> Option<LocalHealth> {
         let (in_maintenance, weight_percent) = match self.administrative {
             Some(Administrative::Drain) => (false, Some(0)),
             Some(Administrative::Ready) => (false, self.percent.or(Some(100))),
@@ -56,12 +56,18 @@ impl AgentState {
             None => (false, self.percent),
         };
         let reply = self.down.as_deref().or(in_maintenance.then_some("maint"));
-        let down = reply.map(|reply| Opinion::new(false, format!("the agent replied: {reply}")).bounded());
+        let down = reply.map(|reply| LocalHealth::new(false, format!("the agent replied: {reply}")).bounded());
         let opinion = down.or(probed)?;
-        Some(Opinion {
+        Some(LocalHealth {
             weight_percent,
             ..opinion
         })
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `local_health`")]
+    pub fn opinion(&self, probed: Option<LocalHealth>) -> Option<LocalHealth> {
+        self.local_health(probed)
     }
 }
 
@@ -100,7 +106,9 @@ mod tests {
         ] {
             let mut state = AgentState::default();
             replies.iter().for_each(|reply| state.apply(reply.as_bytes()));
-            let opinion = state.opinion(Some(Opinion::new(true, String::new()))).expect("known");
+            let opinion = state
+                .local_health(Some(LocalHealth::new(true, String::new())))
+                .expect("known");
             assert_eq!((opinion.up, opinion.weight_percent), (up, weight), "{replies:?}");
         }
     }
@@ -109,8 +117,8 @@ mod tests {
     fn an_agent_cannot_overrule_a_failing_probe() {
         let mut state = AgentState::default();
         state.apply(b"up\n");
-        let failing = Opinion::new(false, "refused".to_owned());
-        assert_eq!(state.opinion(Some(failing.clone())), Some(failing));
-        assert_eq!(state.opinion(None), None);
+        let failing = LocalHealth::new(false, "refused".to_owned());
+        assert_eq!(state.local_health(Some(failing.clone())), Some(failing));
+        assert_eq!(state.local_health(None), None);
     }
 }

@@ -16,7 +16,7 @@ use guideway_plan::health::Check;
 
 /// An endpoint's health status on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
+pub enum LocalStatus {
     /// Not enough results.
     #[default]
     Unknown,
@@ -26,10 +26,14 @@ pub enum Standing {
     Down,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `LocalStatus`")]
+pub use self::LocalStatus as Standing;
+
 /// The state machine for one endpoint and health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
-    standing: Standing,
+    standing: LocalStatus,
     /// Consecutive results that contradict the current status.
     streak: u32,
 }
@@ -42,8 +46,14 @@ pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Machine {
     /// The current health status.
-    pub fn standing(&self) -> Standing {
+    pub fn status(&self) -> LocalStatus {
         self.standing
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `status`")]
+    pub fn standing(&self) -> LocalStatus {
+        self.status()
     }
 
     /// Records a probe result. Returns whether the status changed.
@@ -54,12 +64,12 @@ impl Machine {
         } else {
             check.unhealthy_threshold
         };
-        let next = if passed { Standing::Up } else { Standing::Down };
+        let next = if passed { LocalStatus::Up } else { LocalStatus::Down };
         match self.standing {
-            Standing::Unknown if passed => self.transition(next),
-            Standing::Up if passed => self.streak = 0,
-            Standing::Down if !passed => self.streak = 0,
-            Standing::Unknown | Standing::Up | Standing::Down => {
+            LocalStatus::Unknown if passed => self.transition(next),
+            LocalStatus::Up if passed => self.streak = 0,
+            LocalStatus::Down if !passed => self.streak = 0,
+            LocalStatus::Unknown | LocalStatus::Up | LocalStatus::Down => {
                 self.streak = self.streak.saturating_add(1);
                 if self.streak >= needed {
                     self.transition(next);
@@ -72,9 +82,9 @@ impl Machine {
     /// The time between probe starts, which is shorter while the status is in transition.
     pub fn interval(&self, check: &Check) -> Duration {
         let interval = Duration::from_millis(check.interval_ms).max(MIN_INTERVAL);
-        let (configured_ms, default) = if self.streak > 0 || self.standing == Standing::Unknown {
+        let (configured_ms, default) = if self.streak > 0 || self.standing == LocalStatus::Unknown {
             (check.options.retry_interval_ms, interval / FAST_INTERVAL_DIVISOR)
-        } else if self.standing == Standing::Down {
+        } else if self.standing == LocalStatus::Down {
             (check.options.unhealthy_interval_ms, interval)
         } else {
             (None, interval)
@@ -82,7 +92,7 @@ impl Machine {
         configured_ms.map_or(default, Duration::from_millis).max(MIN_INTERVAL)
     }
 
-    fn transition(&mut self, next: Standing) {
+    fn transition(&mut self, next: LocalStatus) {
         self.standing = next;
         self.streak = 0;
     }
@@ -110,7 +120,7 @@ mod tests {
     /// Columns: status, streak, probe result, next status, next streak.
     #[test]
     fn transition_table() {
-        use Standing::{Down, Unknown, Up};
+        use LocalStatus::{Down, Unknown, Up};
         for (status, streak, passed, then, left) in [
             (Unknown, 0, true, Up, 0),
             (Unknown, 2, true, Up, 0),

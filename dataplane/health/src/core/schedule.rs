@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_plan::health::{Opinion, Watched};
+use guideway_plan::health::{CheckTarget, LocalHealth};
 
-use super::machine::{FAST_INTERVAL_DIVISOR, MIN_INTERVAL, Machine, Standing};
+use super::machine::{FAST_INTERVAL_DIVISOR, LocalStatus, MIN_INTERVAL, Machine};
 use super::random::Random;
 use super::slots::{Slots, Started};
 
@@ -23,7 +23,7 @@ const JITTER_DIVISOR: u32 = 10;
 /// The health check targets and their next probe times.
 #[derive(Debug)]
 pub struct Schedule {
-    targets: BTreeMap<Watched, Target>,
+    targets: BTreeMap<CheckTarget, Target>,
     slots: Slots,
     random: Random,
     last_probe_id: u64,
@@ -72,7 +72,7 @@ pub enum Found {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turn {
     /// The endpoint and its health check.
-    pub watched: Watched,
+    pub watched: CheckTarget,
     /// The probe ID.
     pub number: u64,
     /// Time from when the probe was due until it started.
@@ -91,7 +91,7 @@ impl Schedule {
     }
 
     /// [`Schedule::set_namespaced_targets`] with one namespace for all.
-    pub fn set_targets<'a>(&mut self, wanted: impl IntoIterator<Item = &'a Watched>, now: Instant) {
+    pub fn set_targets<'a>(&mut self, wanted: impl IntoIterator<Item = &'a CheckTarget>, now: Instant) {
         self.set_namespaced_targets(wanted.into_iter().map(|watched| (watched, "")), now);
     }
 
@@ -99,10 +99,10 @@ impl Schedule {
     /// and new ones are probed within their interval.
     pub fn set_namespaced_targets<'a>(
         &mut self,
-        wanted: impl IntoIterator<Item = (&'a Watched, &'a str)>,
+        wanted: impl IntoIterator<Item = (&'a CheckTarget, &'a str)>,
         now: Instant,
     ) {
-        let wanted: BTreeMap<&Watched, &str> = wanted.into_iter().collect();
+        let wanted: BTreeMap<&CheckTarget, &str> = wanted.into_iter().collect();
         self.targets.retain(|watched, target| {
             let namespace = wanted.get(watched).copied();
             if namespace == Some(&target.namespace) {
@@ -181,7 +181,7 @@ impl Schedule {
     }
 
     /// The namespace whose share a target uses.
-    pub(crate) fn namespace(&self, watched: &Watched) -> &str {
+    pub(crate) fn namespace(&self, watched: &CheckTarget) -> &str {
         self.targets.get(watched).map_or("", |target| &target.namespace)
     }
 
@@ -196,7 +196,7 @@ impl Schedule {
             Stage::InFlight(..) | Stage::Waiting(_) => return false,
         };
         self.slots.release(&target.namespace, probe.number);
-        let was_new = target.machine.standing() == Standing::Unknown;
+        let was_new = target.machine.status() == LocalStatus::Unknown;
         let changed = match result {
             Found::Passed => target.machine.on(true, &watched.check),
             Found::Failed(_) => target.machine.on(false, &watched.check),
@@ -222,7 +222,7 @@ impl Schedule {
 
     /// Probes a suspect endpoint as soon as the minimum interval allows. A check with a retry interval keeps its schedule, so
     /// that failing clients do not shorten the outage that it tolerates.
-    pub fn hurry(&mut self, watched: &Watched, now: Instant) {
+    pub fn hurry(&mut self, watched: &CheckTarget, now: Instant) {
         if watched.check.options.retry_interval_ms.is_some() {
             return;
         }
@@ -243,43 +243,55 @@ impl Schedule {
     }
 
     /// The endpoint's local health status, or `None` while it is unknown.
-    pub fn opinion(&self, watched: &Watched) -> Option<Opinion> {
+    pub fn local_health(&self, watched: &CheckTarget) -> Option<LocalHealth> {
         let target = self.targets.get(watched)?;
-        let up = match target.machine.standing() {
-            Standing::Unknown => return None,
-            Standing::Up => true,
-            Standing::Down => false,
+        let up = match target.machine.status() {
+            LocalStatus::Unknown => return None,
+            LocalStatus::Up => true,
+            LocalStatus::Down => false,
         };
         let reason = match target.last.as_ref().map(|last| &last.found) {
             Some(Found::Failed(reason)) if !up => reason.clone(),
             Some(Found::Failed(_) | Found::Passed | Found::Nothing(_)) | None => String::new(),
         };
-        let opinion = Opinion::new(up, reason);
+        let opinion = LocalHealth::new(up, reason);
         Some(opinion.bounded())
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `local_health`")]
+    pub fn opinion(&self, watched: &CheckTarget) -> Option<LocalHealth> {
+        self.local_health(watched)
+    }
+
     /// The endpoint's last completed probe.
-    pub fn last(&self, watched: &Watched) -> Option<&Finding> {
+    pub fn last(&self, watched: &CheckTarget) -> Option<&Finding> {
         self.targets.get(watched)?.last.as_ref()
     }
 
     /// The endpoints that are down on this node, with the reasons.
-    pub fn down(&self) -> BTreeMap<Watched, Opinion> {
+    pub fn down(&self) -> BTreeMap<CheckTarget, LocalHealth> {
         let down = self
             .targets
             .iter()
-            .filter(|(_, target)| target.machine.standing() == Standing::Down);
-        down.filter_map(|(watched, _)| Some((watched.clone(), self.opinion(watched)?)))
+            .filter(|(_, target)| target.machine.status() == LocalStatus::Down);
+        down.filter_map(|(watched, _)| Some((watched.clone(), self.local_health(watched)?)))
             .collect()
     }
 
     /// Endpoints that are checked.
-    pub fn targets(&self) -> impl Iterator<Item = &Watched> {
+    pub fn targets(&self) -> impl Iterator<Item = &CheckTarget> {
         self.targets.keys()
     }
 
     /// The number of targets and of probes in flight.
-    pub fn figures(&self) -> [usize; 2] {
+    pub fn stats(&self) -> [usize; 2] {
         [self.targets.len(), self.slots.in_flight()]
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `stats`")]
+    pub fn figures(&self) -> [usize; 2] {
+        self.stats()
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use guideway_plan::health::Watched;
+use guideway_plan::health::CheckTarget;
 
 /// The probes that wait, and those in flight.
 #[derive(Debug)]
@@ -24,16 +24,16 @@ pub(super) struct Slots {
 /// The probes of one namespace.
 #[derive(Debug, Default)]
 struct Probes {
-    waiting: BTreeSet<(Instant, Watched)>,
+    waiting: BTreeSet<(Instant, CheckTarget)>,
     /// By probe ID, which rises.
-    in_flight: BTreeMap<u64, (Instant, Watched)>,
+    in_flight: BTreeMap<u64, (Instant, CheckTarget)>,
 }
 
 /// The result of [`Slots::start`]. Each target comes with the time at which it was due.
 pub(super) struct Started {
-    pub(super) probe: (Instant, Watched),
+    pub(super) probe: (Instant, CheckTarget),
     /// It is waiting again.
-    pub(super) preempted: Option<(Instant, Watched)>,
+    pub(super) preempted: Option<(Instant, CheckTarget)>,
 }
 
 impl Slots {
@@ -51,11 +51,11 @@ impl Slots {
         self.in_flight
     }
 
-    pub(super) fn enqueue(&mut self, namespace: &Arc<str>, due: Instant, watched: &Watched) {
+    pub(super) fn enqueue(&mut self, namespace: &Arc<str>, due: Instant, watched: &CheckTarget) {
         self.update(namespace, |probes| probes.waiting.insert((due, watched.clone())));
     }
 
-    pub(super) fn dequeue(&mut self, namespace: &Arc<str>, due: Instant, watched: &Watched) {
+    pub(super) fn dequeue(&mut self, namespace: &Arc<str>, due: Instant, watched: &CheckTarget) {
         self.update(namespace, |probes| probes.waiting.remove(&(due, watched.clone())));
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use guideway_plan::health::{Check, Exchange, Opinion, Probe, Watched};
+use guideway_plan::health::{Check, CheckTarget, Exchange, LocalHealth, Probe};
 use tokio::sync::Notify;
 
 use super::Config;
@@ -25,9 +25,9 @@ pub(super) struct Agents {
 struct Table {
     schedule: Schedule,
     /// The poll of each target that has an agent. Targets with the same agent share one.
-    polls: BTreeMap<Watched, Watched>,
+    polls: BTreeMap<CheckTarget, CheckTarget>,
     /// The state of each poll that has been tried.
-    states: BTreeMap<Watched, AgentState>,
+    states: BTreeMap<CheckTarget, AgentState>,
 }
 
 impl Agents {
@@ -43,7 +43,7 @@ impl Agents {
         }
     }
 
-    pub(super) fn set_targets(&self, targets: &[(&Watched, &str)]) {
+    pub(super) fn set_targets(&self, targets: &[(&CheckTarget, &str)]) {
         let table = &mut *self.table();
         let polls = (targets.iter()).filter_map(|(watched, _)| Some(((*watched).clone(), poll_of(watched)?)));
         table.polls = polls.collect();
@@ -54,7 +54,7 @@ impl Agents {
     }
 
     /// The targets that have an agent.
-    pub(super) fn targets(&self) -> Vec<Watched> {
+    pub(super) fn targets(&self) -> Vec<CheckTarget> {
         self.table().polls.keys().cloned().collect()
     }
 
@@ -68,12 +68,12 @@ impl Agents {
     }
 
     /// Combines the status from probes with that of the target's agent. A target is not up before its agent has been tried.
-    pub(super) fn opinion(&self, watched: &Watched, probed: Option<Opinion>) -> Option<Opinion> {
+    pub(super) fn local_health(&self, watched: &CheckTarget, probed: Option<LocalHealth>) -> Option<LocalHealth> {
         let table = self.table();
         match table.polls.get(watched).map(|poll| table.states.get(poll)) {
             None => probed,
             Some(None) => probed.filter(|opinion| !opinion.up),
-            Some(Some(state)) => state.opinion(probed),
+            Some(Some(state)) => state.local_health(probed),
         }
     }
 
@@ -132,13 +132,13 @@ impl Agents {
 }
 
 /// The poll of a target's agent, as a target for the schedule.
-fn poll_of(watched: &Watched) -> Option<Watched> {
+fn poll_of(watched: &CheckTarget) -> Option<CheckTarget> {
     let agent = watched.check.options.agent.as_ref()?;
     let exchange = Exchange {
         send: agent.send.clone(),
         expect: Vec::new(),
     };
-    Some(Watched {
+    Some(CheckTarget {
         endpoint: watched.agent_target()?,
         check: Arc::new(Check {
             interval_ms: agent.interval_ms,
@@ -149,7 +149,7 @@ fn poll_of(watched: &Watched) -> Option<Watched> {
     })
 }
 
-fn request_of(poll: &Watched) -> &[u8] {
+fn request_of(poll: &CheckTarget) -> &[u8] {
     match &poll.check.probe {
         Probe::Tcp(exchanges) => exchanges.first().map_or(&[], |exchange| &exchange.send),
         _ => &[],

@@ -29,7 +29,7 @@ impl<T: Send + 'static> Tasks<T> {
 
     /// Aborts the tasks whose probes the schedule has cancelled, which closes their sockets.
     pub(super) fn abort_cancelled(&mut self, schedule: &Schedule) {
-        let [_, in_flight] = schedule.figures();
+        let [_, in_flight] = schedule.stats();
         let cancelled = self.probes.len().saturating_sub(in_flight);
         // The newest probes are the ones that are preempted.
         let newest = self.probes.values().rev();

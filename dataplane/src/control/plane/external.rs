@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use guideway_accounting::handover::{KernelForwarding, Permits, SessionLabels};
 use guideway_accounting::{Accounting, ExternalEvent, ExternalSession, ExternalSessions};
-use guideway_plan::health::Watched;
+use guideway_plan::health::CheckTarget;
 use guideway_plan::node::Protocol;
 use guideway_plan::pin::PinKey;
 use guideway_plan::plan::{Algorithm, ClientSettings, Entry, Pool};
@@ -97,7 +97,7 @@ impl ExternalReporter {
         }
         if let Some(check) = upstream.check.clone().filter(|_| !was_accepted) {
             let namespace = route.split_once('/').map_or("", |(namespace, _)| namespace);
-            shared.suspect(namespace, Watched { endpoint, check });
+            shared.suspect(namespace, CheckTarget { endpoint, check });
         }
     }
 
@@ -131,11 +131,17 @@ impl ExternalReporter {
     }
 
     /// The endpoints of a pool that fail this node's active or passive checks.
-    pub fn avoided(&self, pool: &Pool) -> Vec<SocketAddr> {
+    pub fn unhealthy_endpoints(&self, pool: &Pool) -> Vec<SocketAddr> {
         let Some(is_avoided) = crate::listener::avoided(pool, &self.shared, self.shared.clock.now()) else {
             return Vec::new();
         };
         let entries = (0..).take(pool.entries.len()).filter(|entry| is_avoided(*entry));
         entries.filter_map(|entry| pool.address(entry)).collect()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `unhealthy_endpoints`")]
+    pub fn avoided(&self, pool: &Pool) -> Vec<SocketAddr> {
+        self.unhealthy_endpoints(pool)
     }
 }

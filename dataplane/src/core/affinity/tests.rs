@@ -2,7 +2,7 @@ use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::flow::FlowKey;
 use guideway_plan::meta::Uid;
 use guideway_plan::node::Protocol;
-use guideway_plan::plan::{Affinity, Entry, Phase, PoolId, Replication, Standing};
+use guideway_plan::plan::{Affinity, EndpointPhase, Entry, Phase, PoolId, Replication};
 
 use super::*;
 
@@ -25,8 +25,8 @@ fn table(endpoints: &[u8]) -> Table {
 }
 
 /// A pool with `endpoints` in its table, and `others` outside it.
-fn pool(endpoints: &[u8], others: &[(u8, Standing)]) -> Pool {
-    let known = endpoints.iter().map(|last| (*last, Standing::Ready));
+fn pool(endpoints: &[u8], others: &[(u8, EndpointPhase)]) -> Pool {
+    let known = endpoints.iter().map(|last| (*last, EndpointPhase::Ready));
     let entries = known
         .chain(others.iter().copied())
         .map(|(last, standing)| Entry::Endpoint {
@@ -176,8 +176,8 @@ fn full_table_evicts_from_the_largest_namespace() {
 
 #[test]
 fn unready_endpoint_causes_reselection() {
-    let before = pool(&[1], &[(2, Standing::Ready)]);
-    for standing in [Standing::Draining, Standing::Leaving] {
+    let before = pool(&[1], &[(2, EndpointPhase::Ready)]);
+    for standing in [EndpointPhase::Draining, EndpointPhase::Leaving] {
         let mut entries = Affinities::new(10);
         let (_, _, one) = open(&mut entries, &before, 5, seconds(0));
         let after = pool(&[2], &[(1, standing)]);
@@ -191,7 +191,7 @@ fn unready_endpoint_causes_reselection() {
     }
     let mut entries = Affinities::new(10);
     let (_, _, one) = open(&mut entries, &before, 5, seconds(0));
-    let none = pool(&[], &[(1, Standing::Draining)]);
+    let none = pool(&[], &[(1, EndpointPhase::Draining)]);
     assert_eq!(
         entries.take(asker(&none, 5), seconds(1), &undisputed),
         Err(NoChoice::NoEndpoint)
@@ -204,7 +204,12 @@ fn unready_endpoint_causes_reselection() {
 #[test]
 fn returning_endpoint_regains_no_clients() {
     let before = pool(&[1, 2], &[]);
-    let standings = [Standing::Draining, Standing::Closing, Standing::Leaving, Standing::Down];
+    let standings = [
+        EndpointPhase::Draining,
+        EndpointPhase::Closing,
+        EndpointPhase::Leaving,
+        EndpointPhase::Down,
+    ];
     for after in standings.map(|standing| pool(&[2], &[(1, standing)])) {
         let (mut entries, mut record) = (Affinities::new(10), BTreeMap::new());
         let disputed = |_: &PinKey, _| true;
@@ -265,7 +270,7 @@ fn redispatch_moves_entry_and_defers_pin() {
 fn pins_track_table_differences() {
     const CLIENTS: u32 = 400;
     let old = pool(&[1, 2], &[]);
-    let mut both = pool(&[1, 2], &[(3, Standing::Ready)]);
+    let mut both = pool(&[1, 2], &[(3, EndpointPhase::Ready)]);
     both.prepared = Some(Phase {
         generation: 2,
         table: Arc::new(table(&[1, 2, 3])),
@@ -370,11 +375,11 @@ fn conflicting_pin_requires_own_pin() {
 /// After any sequence of operations, the reported pins match the entries and nothing leaks.
 #[test]
 fn random_operations_keep_indexes_consistent() {
-    let mut always = pool(&[1, 2], &[(3, Standing::Draining)]);
+    let mut always = pool(&[1, 2], &[(3, EndpointPhase::Draining)]);
     always.affinity.replication = Replication::Always;
-    let pools_by_turn = [pool(&[1, 2, 3], &[]), pool(&[1], &[(2, Standing::Leaving)]), always];
-    let mut entries = Affinities::new(40);
-    let mut record = BTreeMap::new();
+    let leaving = pool(&[1], &[(2, EndpointPhase::Leaving)]);
+    let pools_by_turn = [pool(&[1, 2, 3], &[]), leaving, always];
+    let (mut entries, mut record) = (Affinities::new(40), BTreeMap::new());
     let mut live: Vec<(Key, SocketAddr)> = Vec::new();
     let mut state = 88_172_645_463_325_252u64;
     for step in 0..30_000u64 {

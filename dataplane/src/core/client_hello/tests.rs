@@ -42,7 +42,7 @@ fn both() -> [&'static SupportedProtocolVersion; 2] {
 }
 
 /// Feeds `bytes` to a reader, split at `cuts`.
-fn read(bytes: &[u8], cuts: &[usize]) -> Result<Option<Greeting>, BadHello> {
+fn read(bytes: &[u8], cuts: &[usize]) -> Result<Option<ParsedHello>, BadHello> {
     let mut reader = HelloReader::default();
     let mut start = 0;
     for cut in cuts.iter().copied().chain([bytes.len()]) {
@@ -55,7 +55,7 @@ fn read(bytes: &[u8], cuts: &[usize]) -> Result<Option<Greeting>, BadHello> {
     Ok(None)
 }
 
-fn name(outcome: Result<Option<Greeting>, BadHello>) -> Option<Arc<str>> {
+fn name(outcome: Result<Option<ParsedHello>, BadHello>) -> Option<Arc<str>> {
     outcome.expect("a good hello").expect("a whole hello").hello.name
 }
 

@@ -10,8 +10,8 @@ use super::*;
 
 const SECOND: u64 = 1_000_000;
 
-fn booker(number: u32) -> Booker {
-    Booker {
+fn booker(number: u32) -> ListenerClient {
+    ListenerClient {
         scope: 1,
         client: Ipv4Addr::from_bits(0x7f00_0000 + number).into(),
     }
@@ -29,13 +29,13 @@ fn rate(amount: u64, burst: u64) -> Bucket {
     })
 }
 
-fn enter(table: &mut Bookings<()>, number: u32, allowance: &Allowance, second: u64) -> Result<Key, Denied> {
+fn enter(table: &mut ClientTable<()>, number: u32, allowance: &Allowance, second: u64) -> Result<Key, Denied> {
     table.enter(booker(number), hash(number), allowance, Micros(second * SECOND))
 }
 
 #[test]
 fn per_client_session_limit_is_enforced() {
-    let mut table = Bookings::new(10);
+    let mut table = ClientTable::new(10);
     let allowance = Allowance {
         sessions: Some(2),
         rate: None,
@@ -50,7 +50,7 @@ fn per_client_session_limit_is_enforced() {
     table.leave(first, 0, Micros(SECOND));
     assert_eq!(table.len(), 1, "the first client's entry is removed");
     // Each listener tracks a client separately.
-    let other = Booker { scope: 2, ..booker(2) };
+    let other = ListenerClient { scope: 2, ..booker(2) };
     let limit = Allowance {
         sessions: Some(1),
         rate: None,
@@ -62,7 +62,7 @@ fn per_client_session_limit_is_enforced() {
 
 #[test]
 fn entry_lives_until_bucket_refills() {
-    let mut table = Bookings::new(10);
+    let mut table = ClientTable::new(10);
     let allowance = Allowance {
         sessions: None,
         rate: Some(rate(1, 3)),
@@ -85,7 +85,7 @@ fn entry_lives_until_bucket_refills() {
 #[test]
 fn source_flood_evicts_own_entries() {
     const CAPACITY: usize = 100;
-    let mut table = Bookings::new(CAPACITY);
+    let mut table = ClientTable::new(CAPACITY);
     let allowance = Allowance {
         sessions: Some(50),
         rate: Some(rate(1, 20)),
@@ -111,7 +111,7 @@ fn source_flood_evicts_own_entries() {
 
 #[test]
 fn client_data_lives_until_expiry() {
-    let mut table: Bookings<u32> = Bookings::new(10);
+    let mut table: ClientTable<u32> = ClientTable::new(10);
     let nothing = Allowance::default();
     let place = table.enter(booker(1), hash(1), &nothing, Micros(0)).expect("enter");
     assert_eq!(table.kept(place, || 7), Some(7));
@@ -129,7 +129,7 @@ fn client_data_lives_until_expiry() {
 /// Compares random operations with an unbounded map.
 #[test]
 fn random_operations_match_reference_map() {
-    let mut table: Bookings<()> = Bookings::new(1000);
+    let mut table: ClientTable<()> = ClientTable::new(1000);
     let bucket = rate(5, 10);
     let allowance = Allowance {
         sessions: Some(4),
@@ -175,7 +175,7 @@ fn random_operations_match_reference_map() {
 
 #[test]
 fn slow_buckets_of_one_namespace_do_not_evict_the_clients_of_another() {
-    let mut table: Bookings<()> = Bookings::new(10);
+    let mut table: ClientTable<()> = ClientTable::new(10);
     let mut visit = |namespace, number, per_second| {
         let allowance = Allowance {
             sessions: None,

@@ -23,16 +23,22 @@ fn transition_table_is_complete() {
     use EjectionCause::{NotAccepting, Resetting};
     use Event::{Accepted, Answered, NotAccepted, Reset};
     for (standing, runs, event, then, cause) in [
-        (Standing::In(at(0)), [1, 1], NotAccepted, [2, 1], None),
-        (Standing::In(at(0)), [2, 1], NotAccepted, [3, 1], Some(NotAccepting)),
-        (Standing::In(at(0)), [2, 2], Accepted, [0, 2], None),
-        (Standing::In(at(0)), [1, 1], Reset, [1, 2], None),
-        (Standing::In(at(0)), [1, 2], Reset, [1, 3], Some(Resetting)),
-        (Standing::In(at(0)), [2, 2], Answered, [2, 0], None),
-        (Standing::Out(at(9)), [2, 2], NotAccepted, [2, 2], None),
-        (Standing::Out(at(9)), [2, 2], Accepted, [2, 2], None),
-        (Standing::Out(at(9)), [2, 2], Reset, [2, 2], None),
-        (Standing::Out(at(9)), [2, 2], Answered, [2, 2], None),
+        (EjectionState::In(at(0)), [1, 1], NotAccepted, [2, 1], None),
+        (
+            EjectionState::In(at(0)),
+            [2, 1],
+            NotAccepted,
+            [3, 1],
+            Some(NotAccepting),
+        ),
+        (EjectionState::In(at(0)), [2, 2], Accepted, [0, 2], None),
+        (EjectionState::In(at(0)), [1, 1], Reset, [1, 2], None),
+        (EjectionState::In(at(0)), [1, 2], Reset, [1, 3], Some(Resetting)),
+        (EjectionState::In(at(0)), [2, 2], Answered, [2, 0], None),
+        (EjectionState::Out(at(9)), [2, 2], NotAccepted, [2, 2], None),
+        (EjectionState::Out(at(9)), [2, 2], Accepted, [2, 2], None),
+        (EjectionState::Out(at(9)), [2, 2], Reset, [2, 2], None),
+        (EjectionState::Out(at(9)), [2, 2], Answered, [2, 2], None),
     ] {
         let [not_accepted, resets] = runs;
         let mut machine = Machine {
@@ -89,7 +95,7 @@ fn failure_percentage_triggers_ejection() {
         "ejected below the minimum sample: {causes:?}"
     );
     // The same number, but over two windows.
-    machine.spare();
+    machine.skip_ejection();
     let mut tell = |event, now| machine.on(event, &passive(), now);
     for position in 0..JUDGED / 2 {
         let now = at(if position < 3 { 10 } else { 11 });
@@ -105,7 +111,7 @@ fn skipped_ejection_resets_counts() {
     for (position, cause) in causes.iter_mut().enumerate() {
         *cause = machine.on(Event::Reset, &passive(), at(1));
         if position == 2 {
-            machine.spare();
+            machine.skip_ejection();
         }
     }
     assert_eq!(causes, [None, None, Some(EjectionCause::Resetting), None]);

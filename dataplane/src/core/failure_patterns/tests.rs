@@ -9,11 +9,11 @@ fn alert(description: u8) -> [u8; 7] {
 
 /// A finished session with the given client and endpoint writes.
 fn course(client: &[&[u8]], endpoint: &[&[u8]], reason: CloseReason) -> Course {
-    let mut marks = Marks::CONNECTED;
+    let mut marks = TrafficFlags::CONNECTED;
     let mut bytes = [0; 2];
     for (side, pieces) in [(Side::Client, client), (Side::Endpoint, endpoint)] {
         for piece in pieces {
-            marks.look(side, bytes[side.index()] == 0, piece);
+            marks.inspect(side, bytes[side.index()] == 0, piece);
             bytes[side.index()] += piece.len() as u64;
         }
     }
@@ -100,7 +100,7 @@ fn silent_endpoint_needs_minimum_wait() {
     let mut living = course(&[b"PING"], &[], CloseReason::ClientFin);
     living.reason = None;
     assert_eq!(of_course(&living), silent);
-    living.marks.set(Marks::COUNTED);
+    living.marks.set(TrafficFlags::COUNTED);
     assert_eq!(of_course(&living), None, "a session counts once");
 }
 
@@ -109,7 +109,7 @@ fn idle_close_counts_only_with_loss() {
     let idle = |reason, too_late, silence| {
         let mut ended = course(&[b"GET /"], &[b"200 OK"], reason);
         if too_late {
-            ended.marks.set(Marks::TOO_LATE);
+            ended.marks.set(TrafficFlags::TOO_LATE);
         }
         of_course(&Course { silence, ..ended })
     };
@@ -137,7 +137,7 @@ fn connect_failures_map_to_causes() {
 fn close_reasons_map_to_causes() {
     let refused = |reason| {
         of_course(&Course {
-            marks: Marks::HELLO,
+            marks: TrafficFlags::HELLO,
             ..course(&[&HELLO], &[], reason)
         })
     };
@@ -161,7 +161,7 @@ fn close_reasons_map_to_causes() {
 #[test]
 fn proxy_header_causes_take_precedence() {
     let mut rejected = course(&[&HELLO], &[], CloseReason::BackendRst);
-    rejected.marks.set(Marks::HEADER_REFUSED);
+    rejected.marks.set(TrafficFlags::HEADER_REFUSED);
     assert_eq!(of_course(&rejected), Some(Cause::EndpointRefusesProxyHeader));
     for (reason, cause) in [
         (CloseReason::ProxyTlsInstead, Cause::TlsInsteadOfProxyHeader),

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const TERMS: Terms = Terms {
+const TERMS: FlowSettings = FlowSettings {
     idle: Duration::from_secs(60),
     replies: 0,
     one_way: false,
@@ -84,7 +84,7 @@ fn unanswered_flow_moves_after_first_error() {
 
 #[test]
 fn one_way_flow_moves_after_the_first_error() {
-    let terms = Terms { one_way: true, ..TERMS };
+    let terms = FlowSettings { one_way: true, ..TERMS };
     let mut flow = Flow::open(terms, NOW);
     assert_eq!(flow.on(Event::Datagrams(100), NOW), Step::Forward);
     assert_eq!(flow.on(Event::Error, NOW), Step::Nothing);
@@ -94,7 +94,7 @@ fn one_way_flow_moves_after_the_first_error() {
 
 #[test]
 fn expected_replies_scale_with_requests() {
-    let terms = Terms { replies: 2, ..TERMS };
+    let terms = FlowSettings { replies: 2, ..TERMS };
     let mut flow = Flow::open(terms, NOW);
     // A reply that no one asked for does not end the flow.
     assert_eq!(flow.on(Event::Replies(0), NOW), Step::Deliver);
@@ -121,25 +121,25 @@ fn only_datagrams_extend_idle_deadline() {
 #[test]
 fn shorter_timeout_requests_rearm() {
     let mut flow = Flow::open(TERMS, Micros(0));
-    let shorter = Terms {
+    let shorter = FlowSettings {
         idle: Duration::from_secs(1),
         ..TERMS
     };
-    assert!(flow.set_terms(shorter));
-    assert!(!flow.set_terms(TERMS));
+    assert!(flow.set_settings(shorter));
+    assert!(!flow.set_settings(TERMS));
     assert_eq!(flow.deadline(), Micros(60_000_000));
 }
 
 #[test]
 fn settings_override_node_defaults() {
     let idle = Duration::from_secs(7);
-    assert_eq!(Terms::new(&UdpSettings::default(), idle).idle, idle);
+    assert_eq!(FlowSettings::new(&UdpSettings::default(), idle).idle, idle);
     let settings = UdpSettings {
         idle_timeout: Some(Duration::from_secs(1)),
         one_way: true,
         expected_replies: Some(4),
     };
-    let terms = Terms::new(&settings, idle);
+    let terms = FlowSettings::new(&settings, idle);
     assert_eq!(
         (terms.idle, terms.one_way, terms.replies),
         (Duration::from_secs(1), true, 4)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::meta::Uid;
-use guideway_plan::plan::{Entry, KeyKind, PoolId, Standby, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry, KeyKind, PoolId, Standby};
 use guideway_plan::resource::Failback;
 
 use super::*;
@@ -14,7 +14,7 @@ fn address(entry: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], 100 + entry))
 }
 
-fn endpoint(entry: u16, standing: Standing) -> Entry {
+fn endpoint(entry: u16, standing: EndpointPhase) -> Entry {
     Entry::Endpoint {
         address: address(entry),
         origin: String::new(),
@@ -34,7 +34,7 @@ fn table(weights: &[(u16, u64)]) -> Arc<Table> {
 
 fn pool(algorithm: Algorithm, weights: &[u64]) -> Pool {
     let weights: Vec<(u16, u64)> = (0..).zip(weights.iter().copied()).collect();
-    let entries = weights.iter().map(|(entry, _)| endpoint(*entry, Standing::Ready));
+    let entries = weights.iter().map(|(entry, _)| endpoint(*entry, EndpointPhase::Ready));
     let id = PoolId {
         route: Uid::default(),
         rule: 0,
@@ -50,7 +50,7 @@ fn with_standby(mut pool: Pool) -> Pool {
     let first = u16::try_from(pool.entries.len()).expect("few entries");
     let entries = vec![first, first + 1];
     pool.entries
-        .extend(entries.iter().map(|entry| endpoint(*entry, Standing::Standby)));
+        .extend(entries.iter().map(|entry| endpoint(*entry, EndpointPhase::Standby)));
     pool.standby = Some(Box::new(Standby {
         table: table(&[(first, 1)]),
         failback: entries.iter().map(|entry| (*entry, Failback::Keep)).collect(),

@@ -2,7 +2,7 @@
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use guideway_plan::session::TcpFacts;
+use guideway_plan::session::TcpStats;
 
 /// Bytes in the send queue: those that the peer's machine has not acknowledged (tcp(7), `SIOCOUTQ`). A FIN counts as
 /// one.
@@ -27,10 +27,10 @@ pub(crate) fn segments_received(socket: &OwnedFd) -> Option<u32> {
 }
 
 /// A connection's TCP statistics, for session details.
-pub(crate) fn facts(socket: &OwnedFd) -> Option<TcpFacts> {
+pub(crate) fn tcp_stats(socket: &OwnedFd) -> Option<TcpStats> {
     // These are at the front of the structure, and in every kernel that is supported.
     let (info, _) = tcp_info(socket)?;
-    Some(TcpFacts {
+    Some(TcpStats {
         rtt_us: info.tcpi_rtt,
         rtt_deviation_us: info.tcpi_rttvar,
         retransmits: info.tcpi_total_retrans,

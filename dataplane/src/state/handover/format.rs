@@ -11,7 +11,7 @@ use guideway_accounting::handover::quic::Traffic;
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{ListenerName, Why};
-use guideway_plan::session::TablePlace;
+use guideway_plan::session::TablePosition;
 use serde::{Deserialize, Serialize};
 
 use crate::core::affinity::handover::AffinityEntry;
@@ -144,7 +144,7 @@ pub(crate) struct Stats {
     pub(crate) bytes: [u64; 2],
     pub(crate) tries: u8,
     pub(crate) why: Option<Why>,
-    pub(crate) place: TablePlace,
+    pub(crate) place: TablePosition,
     pub(crate) connect_errno: Option<NonZeroU16>,
     pub(crate) marks: u8,
     pub(crate) quiet_ds: Option<NonZeroU16>,
@@ -194,7 +194,7 @@ pub(crate) struct Flow {
     pub(crate) source: (IpAddr, u16),
     pub(crate) tries: u8,
     pub(crate) why: Why,
-    pub(crate) place: TablePlace,
+    pub(crate) place: TablePosition,
     pub(crate) opened: u64,
     pub(crate) touched: u64,
     /// When the client last sent.

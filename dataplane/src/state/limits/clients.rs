@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use guideway_maglev::Seed;
 
 use crate::core::bucket::Full;
-use crate::core::client_limits::{Allowance, Booker, Bookings, Denied};
+use crate::core::client_limits::{Allowance, ClientTable, Denied, ListenerClient};
 use crate::core::idle_entries::NamespaceId;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
@@ -25,7 +25,7 @@ const SLICE: usize = 256;
 /// The clients of this node.
 #[derive(Debug)]
 pub(crate) struct SourceTable {
-    shards: Box<[Mutex<Bookings<Arc<Meter>>>]>,
+    shards: Box<[Mutex<ClientTable<Arc<Meter>>>]>,
     capacity: usize,
     /// The hash key. It is secret, so that an attacker cannot target one shard.
     seed: Seed,
@@ -41,7 +41,7 @@ impl SourceTable {
             half.copy_from_slice(&RandomState::new().hash_one(number).to_ne_bytes());
         }
         SourceTable {
-            shards: (0..count).map(|_| Mutex::new(Bookings::new(each))).collect(),
+            shards: (0..count).map(|_| Mutex::new(ClientTable::new(each))).collect(),
             capacity: each * count,
             seed: Seed(seed),
         }
@@ -57,7 +57,7 @@ impl SourceTable {
     pub(crate) fn enter(
         &self,
         namespace: NamespaceId,
-        client_key: Booker,
+        client_key: ListenerClient,
         allowance: &Allowance,
         now: Micros,
     ) -> Result<(u64, Key), Denied> {
@@ -76,7 +76,7 @@ impl SourceTable {
         self.of(hash).leave(slot, keep_until, now);
     }
 
-    fn hash(&self, client_key: Booker) -> u64 {
+    fn hash(&self, client_key: ListenerClient) -> u64 {
         let mut bytes = [0; 20];
         let octets = match client_key.client {
             IpAddr::V4(client) => client.to_ipv6_mapped().octets(),
@@ -87,12 +87,12 @@ impl SourceTable {
         guideway_maglev::hash(self.seed, &bytes)
     }
 
-    fn of(&self, hash: u64) -> MutexGuard<'_, Bookings<Arc<Meter>>> {
+    fn of(&self, hash: u64) -> MutexGuard<'_, ClientTable<Arc<Meter>>> {
         // A shard's table uses the lower half of the hash.
         self.shard(usize::try_from((hash >> 32) % self.shards.len() as u64).unwrap_or(0))
     }
 
-    fn shard(&self, slot: usize) -> MutexGuard<'_, Bookings<Arc<Meter>>> {
+    fn shard(&self, slot: usize) -> MutexGuard<'_, ClientTable<Arc<Meter>>> {
         self.shards[slot].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,7 +6,7 @@ use guideway_accounting::handover::{Connection, HandoverError, HelloLabels, Kern
 use guideway_plan::node::Protocol;
 use guideway_plan::session::{HandoverFailure, LocalSessionId};
 
-use super::{Look, Progress};
+use super::{HandoverStep, Progress};
 use crate::admission::Permit;
 use crate::core::close_reason::CloseReason;
 use crate::core::session::{Half, State};
@@ -26,14 +26,19 @@ const MAX_PROTOCOL_BYTES: usize = 255;
 type RecordPermits = (Option<Box<Permit>>, Option<Box<EndpointSlot>>, Option<Box<AffinityRef>>);
 
 impl Sessions {
-    pub(super) fn finish(&mut self, key: Key, progress: &mut Progress, kernel: &Arc<dyn KernelForwarding>) -> Look {
+    pub(super) fn finish(
+        &mut self,
+        key: Key,
+        progress: &mut Progress,
+        kernel: &Arc<dyn KernelForwarding>,
+    ) -> HandoverStep {
         let (now, id) = (self.clock.now(), local_id(Protocol::Tcp, self.worker_index, key));
         let Some(record) = self.records.get_mut(key) else {
-            return Look::Over;
+            return HandoverStep::Over;
         };
         let Err(error) = record.hand_over(id, now, &**kernel) else {
             self.release_handed_over(key, id);
-            return Look::Over;
+            return HandoverStep::Over;
         };
         record
             .socket_pair()
@@ -52,7 +57,9 @@ impl Sessions {
         }
         match error {
             HandoverError::SegmentMissing => self.probe(key, progress),
-            HandoverError::Busy | HandoverError::Failed(_) => Look::Again(progress.schedule.next_look(now)),
+            HandoverError::Busy | HandoverError::Failed(_) => {
+                HandoverStep::Again(progress.schedule.next_inspection(now))
+            }
         }
     }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use guideway_accounting::ListenerCounters;
 
 use super::{SessionStats, TcpStats};
-use crate::core::failure_patterns::Marks;
+use crate::core::failure_patterns::TrafficFlags;
 use crate::core::time::Micros;
 use crate::state::handover::format::Stats;
 
@@ -42,10 +42,10 @@ impl TcpStats {
         if let Some(time) = saved.header_sent {
             session.set_header_sent(Micros(time.get()));
         }
-        session.marks = Marks::from_bits(saved.marks);
+        session.marks = TrafficFlags::from_bits(saved.marks);
         // The old process counted the failure, so this one has nothing to retract.
-        session.marks.clear(Marks::COUNTED);
-        if session.marks.any(Marks::CONNECTED) {
+        session.marks.clear(TrafficFlags::COUNTED);
+        if session.marks.any(TrafficFlags::CONNECTED) {
             self.counters.served(listener, 1);
         }
         session

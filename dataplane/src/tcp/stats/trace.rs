@@ -11,7 +11,7 @@ use guideway_plan::trace::{Packet, PacketKind, Step, TraceEvent};
 
 use super::{SessionStats, TcpStats};
 use crate::core::close_reason::CloseReason;
-use crate::core::failure_patterns::Marks;
+use crate::core::failure_patterns::TrafficFlags;
 use crate::core::session::Side;
 use crate::io::sockets;
 use crate::telemetry::trace;
@@ -43,9 +43,9 @@ impl TcpStats {
     pub(super) fn trace_closed(&self, session: &SessionStats, reason: CloseReason, socket: &OwnedFd) {
         if self.tracer.is_active() {
             self.trace_session(session, Some(socket.as_fd()), None, || {
-                match session.marks.any(Marks::CONNECTED) {
-                    true => Step::Closed(reason.word().to_owned()),
-                    false => Step::Refused(reason.word().to_owned()),
+                match session.marks.any(TrafficFlags::CONNECTED) {
+                    true => Step::Closed(reason.as_str().to_owned()),
+                    false => Step::Refused(reason.as_str().to_owned()),
                 }
             });
         }

@@ -23,7 +23,7 @@ impl UdpStats {
         datagrams: usize,
     ) {
         self.dropped(listener_state, reason, datagrams);
-        self.trace(listener_state, id, None, || Step::Dropped(reason.word().to_owned()));
+        self.trace(listener_state, id, None, || Step::Dropped(reason.as_str().to_owned()));
     }
 
     /// Calls `step` only if the flow is traced.

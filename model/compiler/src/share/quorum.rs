@@ -34,7 +34,7 @@ pub(super) fn elect(
     let addresses: BTreeSet<SocketAddr> = addresses.collect();
     let is_up = |address: &SocketAddr| {
         let mut health = share.health.iter();
-        addresses.contains(address) && health.all(|health| !state.is_down(&health.watched(*address)))
+        addresses.contains(address) && health.all(|health| !state.is_down(&health.check_target(*address)))
     };
     let elected = backend.spec.endpoints.iter().find_map(|endpoint| {
         let quorum = endpoint.quorum.as_ref()?;
@@ -60,7 +60,7 @@ fn votes(state: &dyn CompilerView, route: &AnyRoute<'_>, backend: &Backend, quor
     let health = checks(state, route, &referent, proxy.map(|proxy| proxy.version))?.0?;
     let (found, _) = endpoints(state, route, &referent);
     let ready = found.drained(state, route.kind == Kind::UdpRoute).ready;
-    let targets = ready.iter().map(|(address, _)| health.watched(*address));
+    let targets = ready.iter().map(|(address, _)| health.check_target(*address));
     let up = targets.filter(|watched| watched.check.probe != Probe::Sessions && !state.is_down(watched));
     Some(up.count())
 }

@@ -313,8 +313,14 @@ impl Reconciler {
     }
 
     /// The number of desired and of held pins, for gauges.
-    pub fn figures(&self) -> (usize, usize) {
+    pub fn stats(&self) -> (usize, usize) {
         (self.difference.needed(), self.difference.held())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `stats`")]
+    pub fn figures(&self) -> (usize, usize) {
+        self.stats()
     }
 
     /// Takes the last batch's pin latencies, measured from the request to the local apply.

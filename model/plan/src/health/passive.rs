@@ -32,11 +32,17 @@ pub enum EjectionCause {
 
 impl EjectionCause {
     /// The label in metrics and in the API.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             EjectionCause::NotAccepting => "NotAccepting",
             EjectionCause::Resetting => "Resetting",
             EjectionCause::OftenFailing => "OftenFailing",
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `as_str`")]
+    pub const fn word(self) -> &'static str {
+        self.as_str()
     }
 }

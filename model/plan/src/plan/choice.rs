@@ -9,7 +9,7 @@ use guideway_resources::resource::Failback;
 use guideway_resources::settings::{AffinityKind, Algorithm, Replication};
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Pool, Standing};
+use super::{EndpointPhase, Entry, Pool};
 use crate::flow::FlowKey;
 use crate::node::{Protocol, SocketKey};
 use crate::pin::PinKey;
@@ -226,7 +226,7 @@ impl Pool {
 
     /// Whether an entry is an endpoint that takes new sessions.
     pub fn is_ready(&self, entry: u16) -> bool {
-        self.standing(entry) == Some(Standing::Ready)
+        self.endpoint_phase(entry) == Some(EndpointPhase::Ready)
     }
 
     /// Whether an entry is an endpoint that sees the client's address through NAT or the proxy.
@@ -236,29 +236,35 @@ impl Pool {
 
     /// Whether an entry keeps its existing sessions.
     pub fn serves(&self, entry: u16) -> bool {
-        match self.standing(entry) {
-            Some(Standing::Ready | Standing::Draining | Standing::Closing) => true,
-            Some(Standing::Standby) => self.failback(entry) == Some(Failback::Keep),
-            Some(Standing::Leaving | Standing::Down) | None => false,
+        match self.endpoint_phase(entry) {
+            Some(EndpointPhase::Ready | EndpointPhase::Draining | EndpointPhase::Closing) => true,
+            Some(EndpointPhase::Standby) => self.failback(entry) == Some(Failback::Keep),
+            Some(EndpointPhase::Leaving | EndpointPhase::Down) | None => false,
         }
     }
 
     /// The state of an entry; `None` if it is not an endpoint.
-    pub fn standing(&self, entry: u16) -> Option<Standing> {
+    pub fn endpoint_phase(&self, entry: u16) -> Option<EndpointPhase> {
         match self.entries.get(usize::from(entry))? {
             Entry::Endpoint { standing, .. } => Some(*standing),
             Entry::Reject { .. } => None,
         }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "use `endpoint_phase`")]
+    pub fn standing(&self, entry: u16) -> Option<EndpointPhase> {
+        self.endpoint_phase(entry)
+    }
+
     /// A flow that fails over follows its pin to a draining endpoint, but a new session does not. Once the drain closes
     /// sessions, flows stop following too, or a closed flow would reopen with its next datagram.
     fn takes_pinned(&self, kind: KeyKind, entry: u16) -> bool {
-        match self.standing(entry) {
-            Some(Standing::Ready) => true,
-            Some(Standing::Draining) => kind == KeyKind::Flow,
-            Some(Standing::Standby) => self.serves(entry),
-            Some(Standing::Closing | Standing::Leaving | Standing::Down) | None => false,
+        match self.endpoint_phase(entry) {
+            Some(EndpointPhase::Ready) => true,
+            Some(EndpointPhase::Draining) => kind == KeyKind::Flow,
+            Some(EndpointPhase::Standby) => self.serves(entry),
+            Some(EndpointPhase::Closing | EndpointPhase::Leaving | EndpointPhase::Down) | None => false,
         }
     }
 

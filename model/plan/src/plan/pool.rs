@@ -68,7 +68,7 @@ pub enum Entry {
         /// Its policy settings, shared among endpoints with equal settings.
         upstream: Arc<Upstream>,
         /// The endpoint's state.
-        standing: Standing,
+        standing: EndpointPhase,
     },
     /// The share of an invalid backendRef: the session is refused.
     Reject {
@@ -79,7 +79,7 @@ pub enum Entry {
 
 /// An endpoint's state, which determines the sessions that it accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum EndpointPhase {
     /// Accepts new sessions.
     #[default]
     Ready,

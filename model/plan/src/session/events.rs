@@ -11,7 +11,7 @@ use crate::node::{Incarnation, NodeId};
 
 /// A cursor in the event stream of one node incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct WatchCursor {
     /// The incarnation that produces the stream.
     pub incarnation: Incarnation,
     /// The number of the first event that has not been seen.
@@ -21,7 +21,7 @@ pub struct Mark {
 /// A watch cursor for each node. Its text form is the `resourceVersion` of sessions, such as
 /// `1-5be8a1c0-2a_2-5be8a1c4-0`: node, incarnation and event number for each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Marks(BTreeMap<NodeId, Mark>);
+pub struct WatchCursors(BTreeMap<NodeId, WatchCursor>);
 
 /// A request for session events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub struct SessionEventQuery {
     /// Selects the sessions.
     pub filter: SessionFilter,
     /// The cursor to resume from.
-    pub after: Mark,
+    pub after: WatchCursor,
 }
 
 /// A session's open or close event.
@@ -59,31 +59,31 @@ pub enum SessionEvents {
     Lost,
 }
 
-impl Marks {
+impl WatchCursors {
     /// The cursor of one node.
-    pub fn get(&self, node: NodeId) -> Option<Mark> {
+    pub fn get(&self, node: NodeId) -> Option<WatchCursor> {
         self.0.get(&node).copied()
     }
 
     /// Sets the cursor of one node.
-    pub fn set(&mut self, node: NodeId, mark: Mark) {
+    pub fn set(&mut self, node: NodeId, mark: WatchCursor) {
         self.0.insert(node, mark);
     }
 
     /// All cursors, by node ID.
-    pub fn iter(&self) -> impl Iterator<Item = (NodeId, Mark)> + '_ {
+    pub fn iter(&self) -> impl Iterator<Item = (NodeId, WatchCursor)> + '_ {
         self.0.iter().map(|(node, mark)| (*node, *mark))
     }
 
     /// Adds the cursors from `others` for nodes that have none yet.
-    pub fn add(&mut self, others: Marks) {
+    pub fn add(&mut self, others: WatchCursors) {
         for (node, mark) in others.0 {
             self.0.entry(node).or_insert(mark);
         }
     }
 }
 
-impl fmt::Display for Marks {
+impl fmt::Display for WatchCursors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (node, mark)) in self.0.iter().enumerate() {
             let separator = if index == 0 { "" } else { "_" };
@@ -96,26 +96,26 @@ impl fmt::Display for Marks {
 /// A malformed watch cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it was not returned by a list or watch of sessions")]
-pub struct NoMarks;
+pub struct InvalidCursor;
 
-impl FromStr for Marks {
-    type Err = NoMarks;
+impl FromStr for WatchCursors {
+    type Err = InvalidCursor;
 
-    fn from_str(text: &str) -> Result<Marks, NoMarks> {
+    fn from_str(text: &str) -> Result<WatchCursors, InvalidCursor> {
         let mut marks = BTreeMap::new();
         for part in text.split('_') {
             let fields: Vec<&str> = part.split('-').collect();
             let [node, incarnation, next] = fields.as_slice() else {
-                return Err(NoMarks);
+                return Err(InvalidCursor);
             };
-            let number = |digits: &str, radix| u64::from_str_radix(digits, radix).map_err(|_| NoMarks);
-            let mark = Mark {
+            let number = |digits: &str, radix| u64::from_str_radix(digits, radix).map_err(|_| InvalidCursor);
+            let mark = WatchCursor {
                 incarnation: Incarnation(number(incarnation, 16)?),
                 next: number(next, 16)?,
             };
             marks.insert(NodeId(number(node, 10)?), mark);
         }
-        Ok(Marks(marks))
+        Ok(WatchCursors(marks))
     }
 }
 
@@ -123,8 +123,8 @@ impl FromStr for Marks {
 mod tests {
     use super::*;
 
-    fn mark(incarnation: u64, next: u64) -> Mark {
-        Mark {
+    fn mark(incarnation: u64, next: u64) -> WatchCursor {
+        WatchCursor {
             incarnation: Incarnation(incarnation),
             next,
         }
@@ -132,21 +132,21 @@ mod tests {
 
     #[test]
     fn cursors_round_trip_and_reject_invalid_text() {
-        let mut marks = Marks::default();
+        let mut marks = WatchCursors::default();
         marks.set(NodeId(10), mark(0xfe, 0));
         marks.set(NodeId(2), mark(u64::MAX, 42));
         assert_eq!(marks.to_string(), "2-ffffffffffffffff-2a_10-fe-0");
         assert_eq!(marks.to_string().parse(), Ok(marks));
         for text in ["", "7", "1-2", "1-2-3_", "1-2-3-4", "x-2-3", "1-2-3_1"] {
-            assert_eq!(text.parse::<Marks>(), Err(NoMarks), "{text}");
+            assert_eq!(text.parse::<WatchCursors>(), Err(InvalidCursor), "{text}");
         }
     }
 
     #[test]
     fn merging_keeps_existing_cursors() {
-        let mut marks = Marks::default();
+        let mut marks = WatchCursors::default();
         marks.set(NodeId(1), mark(1, 5));
-        let mut others = Marks::default();
+        let mut others = WatchCursors::default();
         others.set(NodeId(1), mark(1, 9));
         others.set(NodeId(2), mark(2, 3));
         marks.add(others);

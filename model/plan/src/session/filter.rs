@@ -40,8 +40,8 @@ enum Field {
     Route(Named),
     /// Namespace of the session.
     Namespace(String),
-    Endpoint(Place),
-    Client(Place),
+    Endpoint(AddressMatch),
+    Client(AddressMatch),
     Protocol(Protocol),
     State(SessionState),
     /// Server name, in lower case.
@@ -62,7 +62,7 @@ struct Named {
 
 /// Matches a client or endpoint address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Place {
+enum AddressMatch {
     /// Address and port.
     Socket(SocketAddr),
     /// A CIDR, with any port.
@@ -122,7 +122,7 @@ impl SessionFilter {
     /// Only sessions to this endpoint.
     #[must_use]
     pub fn to_endpoint(mut self, endpoint: SocketAddr) -> SessionFilter {
-        let field = Field::Endpoint(Place::Socket(canonical(endpoint)));
+        let field = Field::Endpoint(AddressMatch::Socket(canonical(endpoint)));
         self.tests.push(Test { field, negated: false });
         self
     }
@@ -196,11 +196,11 @@ impl Named {
     }
 }
 
-impl Place {
+impl AddressMatch {
     fn contains(&self, address: SocketAddr) -> bool {
         match self {
-            Place::Socket(wanted) => canonical(address) == *wanted,
-            Place::Network(network) => network.contains(address.ip()),
+            AddressMatch::Socket(wanted) => canonical(address) == *wanted,
+            AddressMatch::Network(network) => network.contains(address.ip()),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Marks, SessionFilter, SessionId, SessionRow, SessionSort, SortValue};
+use super::{SessionFilter, SessionId, SessionRow, SessionSort, SortValue, WatchCursors};
 use crate::node::{Incarnation, NodeId};
 
 /// A request for one page of sessions.
@@ -51,7 +51,7 @@ pub struct SessionPage {
     /// The number of matching sessions after this page.
     pub left: u64,
     /// Each node's event cursor from before its scan, if requested.
-    pub marks: Marks,
+    pub marks: WatchCursors,
 }
 
 impl Default for SessionQuery {
@@ -96,7 +96,7 @@ impl SessionQuery {
 
     /// Merges the nodes' pages into one.
     pub fn merge(&self, pages: impl IntoIterator<Item = SessionPage>) -> SessionPage {
-        let (mut sessions, mut left, mut marks) = (Vec::new(), 0_u64, Marks::default());
+        let (mut sessions, mut left, mut marks) = (Vec::new(), 0_u64, WatchCursors::default());
         for page in pages {
             sessions.extend(page.sessions);
             left = left.saturating_add(page.left);
@@ -153,7 +153,7 @@ impl SessionQuery {
             sessions,
             next,
             left,
-            marks: Marks::default(),
+            marks: WatchCursors::default(),
         }
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::facts::BLANK;
 use super::{
-    AUTHORITIES_KEY, DataKey, SecretFacts, authorities_of_config_map, certificate_facts, revocations_of_config_map,
+    AUTHORITIES_KEY, DataKey, SecretInfo, authorities_of_config_map, certificate_info, revocations_of_config_map,
 };
 use crate::object::Object;
 use crate::resource::{ConfigMap, Secret};
@@ -44,7 +44,7 @@ impl Content {
     pub fn check(self, object: &Object) -> Result<(), Unusable> {
         match (self, object) {
             (Content::Certificate, Object::Secret(secret)) => {
-                certificate_facts(secret).map(drop).map_err(Unusable::Invalid)
+                certificate_info(secret).map(drop).map_err(Unusable::Invalid)
             }
             (Content::CaBundle, Object::Secret(secret)) => check_secret_bundle(secret),
             (Content::CaBundle, Object::ConfigMap(map)) => check_config_map_bundle(map),
@@ -73,7 +73,7 @@ impl fmt::Display for Content {
 fn check_secret_bundle(secret: &Secret) -> Result<(), Unusable> {
     let facts = match &secret.sealed {
         Some(sealed) => &sealed.facts,
-        None => &SecretFacts::of(secret),
+        None => &SecretInfo::of(secret),
     };
     match &facts.authorities {
         Ok(_) => Ok(()),

@@ -4,20 +4,20 @@ use super::der::{INTEGER, Reader};
 use super::{AUTHORITIES_KEY, authorities_of_secret, of_secret};
 use crate::meta::Timestamp;
 use crate::resource::Secret;
-use crate::resource::sealed::{CertificateFacts, SecretFacts};
+use crate::resource::sealed::{CertificateInfo, SecretInfo};
 
 /// The certificate metadata of a plaintext or encrypted Secret.
 ///
 /// # Errors
 /// Why the certificate is invalid, as a sentence fragment.
-pub fn certificate_facts(secret: &Secret) -> Result<CertificateFacts, String> {
+pub fn certificate_info(secret: &Secret) -> Result<CertificateInfo, String> {
     match &secret.sealed {
         Some(sealed) => sealed.facts.certificate.clone(),
-        None => SecretFacts::of(secret).certificate,
+        None => SecretInfo::of(secret).certificate,
     }
 }
 
-/// The error in [`SecretFacts::authorities`] for a blank `ca.crt`. It is stored, so it must not change.
+/// The error in [`SecretInfo::authorities`] for a blank `ca.crt`. It is stored, so it must not change.
 pub(super) const BLANK: &str = "is empty";
 
 const VERSION: u8 = 0xa0;
@@ -50,15 +50,15 @@ fn not_after(certificate: &[u8]) -> Option<Timestamp> {
     })
 }
 
-impl SecretFacts {
+impl SecretInfo {
     /// Derives the metadata from a plaintext Secret.
     #[doc(hidden)]
-    pub fn of(secret: &Secret) -> SecretFacts {
-        let certificate = of_secret(secret).map(|read| CertificateFacts {
+    pub fn of(secret: &Secret) -> SecretInfo {
+        let certificate = of_secret(secret).map(|read| CertificateInfo {
             not_after: read.chain.first().and_then(|leaf| not_after(leaf)),
             dns_names: read.dns_names,
         });
-        SecretFacts {
+        SecretInfo {
             keys: secret.data.keys().cloned().collect(),
             certificate: certificate.map_err(|error| error.to_string()),
             authorities: match secret.data.get(AUTHORITIES_KEY) {

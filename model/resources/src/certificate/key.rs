@@ -11,7 +11,7 @@ const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// Why a private key cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeyFault {
+pub enum InvalidKey {
     /// The data key is missing.
     #[error("is not set")]
     Missing,
@@ -78,16 +78,16 @@ impl PrivateKey {
 }
 
 /// Reads the first private key in PEM text.
-pub(super) fn read_private(pem: &[u8]) -> Result<PrivateKey, KeyFault> {
+pub(super) fn read_private(pem: &[u8]) -> Result<PrivateKey, InvalidKey> {
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(|error| match error {
-        pem::Error::NoItemsFound => KeyFault::Empty,
-        other => KeyFault::Damaged(describe_pem_error(&other)),
+        pem::Error::NoItemsFound => InvalidKey::Empty,
+        other => InvalidKey::Damaged(describe_pem_error(&other)),
     })?;
     match &key {
         PrivateKeyDer::Pkcs1(key) => read_pkcs1(key.secret_pkcs1_der()),
         PrivateKeyDer::Sec1(key) => read_sec1(key.secret_sec1_der(), None),
         PrivateKeyDer::Pkcs8(key) => read_pkcs8(key.secret_pkcs8_der()),
-        _ => Err(KeyFault::Unsupported),
+        _ => Err(InvalidKey::Unsupported),
     }
 }
 
@@ -106,18 +106,18 @@ pub(super) fn read_public(info: &SubjectPublicKeyInfoDer<'_>) -> Option<PublicKe
 }
 
 /// RFC 8017, A.1.2: version, modulus, public exponent, and the private numbers.
-fn read_pkcs1(der: &[u8]) -> Result<PrivateKey, KeyFault> {
+fn read_pkcs1(der: &[u8]) -> Result<PrivateKey, InvalidKey> {
     fn numbers(der: &[u8]) -> Option<(&[u8], &[u8])> {
         let mut key = Reader::new(der).sequence()?;
         key.expect(INTEGER)?;
         Some((key.expect(INTEGER)?, key.expect(INTEGER)?))
     }
-    let (modulus, exponent) = numbers(der).ok_or(KeyFault::NotAKey)?;
+    let (modulus, exponent) = numbers(der).ok_or(InvalidKey::NotAKey)?;
     let digits = modulus.strip_prefix(&[0]).unwrap_or(modulus);
     let unused = digits.first().map_or(0, |first| first.leading_zeros());
     let bits = (digits.len() * 8).saturating_sub(usize::try_from(unused).unwrap_or(0));
     if !RSA_BITS.contains(&bits) {
-        return Err(KeyFault::RsaSize { bits });
+        return Err(InvalidKey::RsaSize { bits });
     }
     Ok(PrivateKey {
         algorithm: Some(Algorithm::Rsa),
@@ -127,13 +127,13 @@ fn read_pkcs1(der: &[u8]) -> Result<PrivateKey, KeyFault> {
 
 /// RFC 5915: version, private key, optional `[0]` curve, optional `[1]` point. `outer` is the curve from the PKCS #8
 /// wrapper.
-fn read_sec1(der: &[u8], outer: Option<Algorithm>) -> Result<PrivateKey, KeyFault> {
+fn read_sec1(der: &[u8], outer: Option<Algorithm>) -> Result<PrivateKey, InvalidKey> {
     const CURVE: u8 = 0xa0;
     const POINT: u8 = 0xa1;
-    let mut key = Reader::new(der).sequence().ok_or(KeyFault::NotAKey)?;
+    let mut key = Reader::new(der).sequence().ok_or(InvalidKey::NotAKey)?;
     key.expect(INTEGER)
         .and_then(|_| key.expect(OCTET_STRING))
-        .ok_or(KeyFault::NotAKey)?;
+        .ok_or(InvalidKey::NotAKey)?;
     let mut algorithm = outer;
     let mut public = None;
     while let Some(element) = key.element() {
@@ -141,33 +141,33 @@ fn read_sec1(der: &[u8], outer: Option<Algorithm>) -> Result<PrivateKey, KeyFaul
         match element.tag {
             CURVE => {
                 let named = inner.expect(OBJECT_IDENTIFIER).and_then(curve);
-                algorithm = Some(named.ok_or(KeyFault::Unsupported)?);
+                algorithm = Some(named.ok_or(InvalidKey::Unsupported)?);
             }
-            POINT => public = Some(vec![inner.bits().ok_or(KeyFault::NotAKey)?.to_vec()]),
-            _ => return Err(KeyFault::NotAKey),
+            POINT => public = Some(vec![inner.bits().ok_or(InvalidKey::NotAKey)?.to_vec()]),
+            _ => return Err(InvalidKey::NotAKey),
         }
     }
     if outer.is_some() && outer != algorithm {
-        return Err(KeyFault::NotAKey);
+        return Err(InvalidKey::NotAKey);
     }
     Ok(PrivateKey { algorithm, public })
 }
 
 /// RFC 5958: version, algorithm, algorithm-specific key, optional `[0]` attributes, optional `[1]` public key.
-fn read_pkcs8(der: &[u8]) -> Result<PrivateKey, KeyFault> {
+fn read_pkcs8(der: &[u8]) -> Result<PrivateKey, InvalidKey> {
     const PUBLIC: u8 = 0x81;
-    let mut key = Reader::new(der).sequence().ok_or(KeyFault::NotAKey)?;
-    key.expect(INTEGER).ok_or(KeyFault::NotAKey)?;
-    let algorithm = read_algorithm(&mut key).ok_or(KeyFault::NotAKey)?;
-    let private = key.expect(OCTET_STRING).ok_or(KeyFault::NotAKey)?;
+    let mut key = Reader::new(der).sequence().ok_or(InvalidKey::NotAKey)?;
+    key.expect(INTEGER).ok_or(InvalidKey::NotAKey)?;
+    let algorithm = read_algorithm(&mut key).ok_or(InvalidKey::NotAKey)?;
+    let private = key.expect(OCTET_STRING).ok_or(InvalidKey::NotAKey)?;
     match algorithm {
-        None => Err(KeyFault::Unsupported),
+        None => Err(InvalidKey::Unsupported),
         Some(Algorithm::Rsa) => read_pkcs1(private),
         Some(curve @ (Algorithm::P256 | Algorithm::P384 | Algorithm::P521)) => read_sec1(private, Some(curve)),
         Some(Algorithm::Ed25519) => {
             // RFC 8410: an octet string in the octet string.
             let seed = Reader::new(private).expect(OCTET_STRING);
-            seed.filter(|seed| seed.len() == 32).ok_or(KeyFault::NotAKey)?;
+            seed.filter(|seed| seed.len() == 32).ok_or(InvalidKey::NotAKey)?;
             let mut public = None;
             while let Some(element) = key.element() {
                 if element.tag == PUBLIC {

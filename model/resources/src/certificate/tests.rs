@@ -65,7 +65,7 @@ fn mismatched_key_is_rejected() {
         (pem!("rsa.crt"), pem!("ed25519.key")),
         (pem!("ed25519.crt"), pem!("p256.pkcs8.key")),
     ] {
-        assert_eq!(of_secret(&secret(chain, key)), Err(CertificateFault::KeyOfAnother));
+        assert_eq!(of_secret(&secret(chain, key)), Err(InvalidCertificate::KeyOfAnother));
     }
 }
 
@@ -138,7 +138,7 @@ fn output_never_contains_key_material() {
 fn parses_ca_bundles() {
     let bundle = [pem!("p256.crt"), pem!("rsa.crt")].concat();
     let mut map = ConfigMap::default();
-    assert_eq!(authorities_of_config_map(&map), Err(PemFault::Missing));
+    assert_eq!(authorities_of_config_map(&map), Err(InvalidPem::Missing));
     map.data.insert(
         "ca.crt".to_owned(),
         String::from_utf8(bundle.clone()).expect("PEM is text"),
@@ -207,9 +207,15 @@ fn parses_crls() {
             .collect(),
         ..ConfigMap::default()
     };
-    assert_eq!(revocations_of_config_map(&map(None)), Err(RevocationFault::Missing));
-    assert_eq!(revocations_of_config_map(&map(Some("x"))), Err(RevocationFault::Empty));
+    assert_eq!(
+        revocations_of_config_map(&map(None)),
+        Err(InvalidRevocationList::Missing)
+    );
+    assert_eq!(
+        revocations_of_config_map(&map(Some("x"))),
+        Err(InvalidRevocationList::Empty)
+    );
     let no_list = "-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n";
     let refused = revocations_of_config_map(&map(Some(no_list)));
-    assert_eq!(refused, Err(RevocationFault::NotAList { place: 1 }));
+    assert_eq!(refused, Err(InvalidRevocationList::NotAList { place: 1 }));
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use guideway_maglev::Target;
 
-use super::{Check, Watched};
+use super::{Check, CheckTarget};
 
 /// The health settings of one backendRef.
 #[derive(Clone, Debug)]
@@ -24,11 +24,17 @@ pub struct Exclusion {
 
 impl Exclusion {
     /// The health-check target for an endpoint.
-    pub fn watched(&self, endpoint: SocketAddr) -> Watched {
-        Watched {
+    pub fn check_target(&self, endpoint: SocketAddr) -> CheckTarget {
+        CheckTarget {
             endpoint,
             check: Arc::clone(self.by_endpoint.get(&endpoint).unwrap_or(&self.check)),
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_target`")]
+    pub fn watched(&self, endpoint: SocketAddr) -> CheckTarget {
+        self.check_target(endpoint)
     }
 
     /// Whether the endpoints have agents.
@@ -37,13 +43,13 @@ impl Exclusion {
     }
 
     /// The endpoints to exclude, among the `targets` with non-zero weight.
-    pub fn excluded(&self, targets: &[(Target, u64)], is_down: impl Fn(&Watched) -> bool) -> BTreeSet<SocketAddr> {
+    pub fn excluded(&self, targets: &[(Target, u64)], is_down: impl Fn(&CheckTarget) -> bool) -> BTreeSet<SocketAddr> {
         let weighted = targets.iter().filter(|(_, weight)| *weight > 0);
         let endpoints: BTreeSet<SocketAddr> = weighted.filter_map(|(target, _)| address(*target)).collect();
         let down = endpoints
             .iter()
             .copied()
-            .filter(|endpoint| is_down(&self.watched(*endpoint)));
+            .filter(|endpoint| is_down(&self.check_target(*endpoint)));
         let down: BTreeSet<SocketAddr> = down.collect();
         let up = endpoints.len().saturating_sub(down.len());
         let panics = match self.panic_percent {
@@ -88,7 +94,7 @@ mod tests {
         let targets: Vec<_> = (0..4)
             .map(|last| (Target::Endpoint(endpoint(last)), u64::from(last)))
             .collect();
-        let is_down = |watched: &Watched| down.iter().any(|last| endpoint(*last) == watched.endpoint);
+        let is_down = |watched: &CheckTarget| down.iter().any(|last| endpoint(*last) == watched.endpoint);
         exclusion.excluded(&targets, is_down).len()
     }
 

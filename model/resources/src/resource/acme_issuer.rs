@@ -7,7 +7,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::TimeSpan;
+use super::GatewayDuration;
 use super::rules::{Rules, check_endpoint_address};
 use super::time_span::DurationBounds;
 use crate::format;
@@ -67,7 +67,7 @@ pub struct AcmeIssuerSpec {
     pub trusted_namespaces: Vec<String>,
     /// The wait after a first failure. It doubles with each further one, up to 6h. Default 2m.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub initial_backoff: Option<TimeSpan>,
+    pub initial_backoff: Option<GatewayDuration>,
 }
 
 /// External account binding (RFC 8555, section 7.3.4).
@@ -107,7 +107,7 @@ pub struct AcmeSolver {
     pub nameservers: Vec<SocketAddr>,
     /// For DNS-01: a further wait before validation. Default 60s without `nameservers`, and none with them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub propagation_delay: Option<TimeSpan>,
+    pub propagation_delay: Option<GatewayDuration>,
 }
 
 /// An ACME challenge type.
@@ -198,7 +198,7 @@ impl AcmeIssuerSpec {
     /// `initialBackoff`, or its default.
     pub fn initial_backoff(&self) -> Duration {
         let backoff = self.initial_backoff.as_ref();
-        backoff.map_or(Duration::from_secs(120), TimeSpan::length)
+        backoff.map_or(Duration::from_secs(120), GatewayDuration::length)
     }
 }
 
@@ -215,7 +215,7 @@ impl AcmeSolver {
     /// `propagationDelay`, or its default.
     pub fn propagation_delay(&self) -> Duration {
         let default = Duration::from_secs(if self.nameservers.is_empty() { 60 } else { 0 });
-        self.propagation_delay.as_ref().map_or(default, TimeSpan::length)
+        self.propagation_delay.as_ref().map_or(default, GatewayDuration::length)
     }
 
     fn check(&self, errors: &mut FieldErrors) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::time_span::{DurationBounds, TimeSpan};
+use super::time_span::{DurationBounds, GatewayDuration};
 use crate::meta::is_default;
 use crate::validation::FieldErrors;
 
@@ -24,7 +24,7 @@ pub struct AddressPlacement {
     pub preferred_nodes: Vec<String>,
     /// How long a node must be free of faults before addresses move to it. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub failback_after: Option<TimeSpan>,
+    pub failback_after: Option<GatewayDuration>,
 }
 
 /// The leader's placement of one address.
@@ -44,7 +44,7 @@ pub struct PlacementStatus {
 impl AddressPlacement {
     /// `failbackAfter`, or its default.
     pub fn failback_delay(&self) -> Duration {
-        (self.failback_after.as_ref()).map_or(DEFAULT_FAILBACK_AFTER, TimeSpan::length)
+        (self.failback_after.as_ref()).map_or(DEFAULT_FAILBACK_AFTER, GatewayDuration::length)
     }
 
     pub(super) fn check(&self, errors: &mut FieldErrors) {

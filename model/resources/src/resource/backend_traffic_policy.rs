@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::policy::{check_kinds, check_targets};
 use super::rules::Rules;
 use super::time_span::DurationBounds;
-use super::{HealthCheck, PolicyStatus, PolicyTarget, TcpKeepalive, TimeSpan};
+use super::{GatewayDuration, HealthCheck, PolicyStatus, PolicyTarget, TcpKeepalive};
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, is_default};
 use crate::settings::{BackendSettings, UdpSettings};
@@ -89,19 +89,19 @@ pub struct BackendTimeout {
 pub struct BackendTcpTimeout {
     /// Timeout for connecting to one endpoint, including the TLS handshake with a BackendTLSPolicy.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub connect_timeout: Option<TimeSpan>,
+    pub connect_timeout: Option<GatewayDuration>,
     /// Timeout for the endpoint's first byte, counted from the first byte sent to it. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub first_byte_timeout: Option<TimeSpan>,
+    pub first_byte_timeout: Option<GatewayDuration>,
     /// Closes a session that has had no data in either direction for this long. Default: the listener's.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub idle_timeout: Option<TimeSpan>,
+    pub idle_timeout: Option<GatewayDuration>,
     /// Closes a session whose queued data for one side has made no progress for this long. Default: off.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub write_stall_timeout: Option<TimeSpan>,
+    pub write_stall_timeout: Option<GatewayDuration>,
     /// How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_timeout: Option<TimeSpan>,
+    pub user_timeout: Option<GatewayDuration>,
 }
 
 /// Lifetime of UDP flows.
@@ -110,7 +110,7 @@ pub struct BackendTcpTimeout {
 pub struct BackendUdp {
     /// Closes a flow that has had no datagram in either direction for this long. Default 60s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub idle_timeout: Option<TimeSpan>,
+    pub idle_timeout: Option<GatewayDuration>,
     /// Whether replies are expected.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: UdpMode,
@@ -137,7 +137,7 @@ pub enum UdpMode {
 impl BackendTrafficPolicySpec {
     /// Converts to the data plane's settings.
     pub fn settings(&self) -> BackendSettings {
-        let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
+        let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
         let tcp = &self.timeout.tcp;
         let breaker = self.circuit_breaker.as_ref().map(CircuitBreaker::settings);
         let (max_connections, max_waiting) = breaker.unwrap_or_default();

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::policy::{check_kinds, check_targets};
 use super::rules::Rules;
 use super::time_span::DurationBounds;
-use super::{PolicyStatus, PolicyTarget, TcpKeepalive, TimeSpan};
+use super::{GatewayDuration, PolicyStatus, PolicyTarget, TcpKeepalive};
 use crate::kind::Kind;
 use crate::meta::{ObjectMeta, is_default};
 use crate::settings::{ClientSettings, GuardSettings, PortRange, Refusal, SourceFilter};
@@ -105,10 +105,10 @@ pub struct ClientTimeout {
 pub struct ClientTcpTimeout {
     /// Closes a session that has had no data in either direction for this long. Default 1h.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub idle_timeout: Option<TimeSpan>,
+    pub idle_timeout: Option<GatewayDuration>,
     /// How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub user_timeout: Option<TimeSpan>,
+    pub user_timeout: Option<GatewayDuration>,
 }
 
 /// Timeouts of listeners of protocol TLS.
@@ -117,7 +117,7 @@ pub struct ClientTcpTimeout {
 pub struct ClientTlsTimeout {
     /// Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub handshake_timeout: Option<TimeSpan>,
+    pub handshake_timeout: Option<GatewayDuration>,
 }
 
 impl ClientTrafficPolicySpec {
@@ -129,7 +129,7 @@ impl ClientTrafficPolicySpec {
     /// Like `settings`, with a prebuilt source filter, which is expensive to build.
     #[doc(hidden)]
     pub fn settings_with(&self, sources: Option<Arc<SourceFilter>>) -> ClientSettings {
-        let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
+        let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
         ClientSettings {
             handshake_timeout: length(&self.timeout.tls.handshake_timeout),
             tcp_idle_timeout: length(&self.timeout.tcp.idle_timeout),

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::TimeSpan;
+use super::GatewayDuration;
 use super::rules::{IMMUTABLE, Rules, check_endpoint_address};
 use super::time_span::DurationBounds;
 use crate::format;
@@ -36,7 +36,7 @@ pub struct DrainSpec {
     /// How long to wait for sessions to end, counted from the creation of the Drain. It closes nothing unless `atDeadline` is
     /// `Close`. Default: no deadline.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub deadline: Option<TimeSpan>,
+    pub deadline: Option<GatewayDuration>,
     /// What happens to the remaining sessions at the deadline.
     #[serde(default)]
     pub at_deadline: AtDeadline,

@@ -16,7 +16,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::TimeSpan;
+use super::GatewayDuration;
 use super::rules::check_endpoint_address;
 use super::time_span::DurationBounds;
 use crate::meta::is_default;
@@ -74,7 +74,7 @@ pub struct HealthCheck {
 pub struct SlowStart {
     /// Duration of the ramp: the endpoint starts at a quarter of its weight, and gains another quarter after each third of the
     /// window.
-    pub window: TimeSpan,
+    pub window: GatewayDuration,
 }
 
 /// What happens to TCP sessions when the cluster marks their endpoint down.
@@ -96,13 +96,13 @@ pub struct ActiveHealthCheck {
     pub check_type: ActiveHealthCheckType,
     /// Interval between probes while the endpoint's state is stable. Default 500ms.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub interval: Option<TimeSpan>,
+    pub interval: Option<GatewayDuration>,
     /// Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub retry_interval: Option<TimeSpan>,
+    pub retry_interval: Option<GatewayDuration>,
     /// Interval between probes while the endpoint is down. Default: the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub unhealthy_interval: Option<TimeSpan>,
+    pub unhealthy_interval: Option<GatewayDuration>,
     /// The state of a new endpoint until a majority of nodes has probed it.
     #[serde(skip_serializing_if = "is_default")]
     pub initial_state: InitialHealthState,
@@ -111,7 +111,7 @@ pub struct ActiveHealthCheck {
     pub proxy_protocol: Option<HealthCheckProxyProtocol>,
     /// Timeout of a probe. Default: the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<TimeSpan>,
+    pub timeout: Option<GatewayDuration>,
     /// Consecutive failed probes after which a node considers the endpoint down. Default 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
@@ -259,9 +259,9 @@ impl HealthCheck {
 impl ActiveHealthCheck {
     /// The check that nodes run.
     pub fn settings(&self) -> Check {
-        let interval = self.interval.as_ref().map_or(INTERVAL, TimeSpan::length);
-        let timeout = self.timeout.as_ref().map_or(interval, TimeSpan::length);
-        let optional = |span: &Option<TimeSpan>| span.as_ref().map(|span| millis(span.length()));
+        let interval = self.interval.as_ref().map_or(INTERVAL, GatewayDuration::length);
+        let timeout = self.timeout.as_ref().map_or(interval, GatewayDuration::length);
+        let optional = |span: &Option<GatewayDuration>| span.as_ref().map(|span| millis(span.length()));
         let tls = self.tls.as_ref();
         let overrides = self.overrides.as_ref();
         Check {

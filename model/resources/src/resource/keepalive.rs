@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::TimeSpan;
+use super::GatewayDuration;
 use super::time_span::DurationBounds;
 use crate::settings::Keepalive;
 use crate::validation::FieldErrors;
@@ -18,18 +18,18 @@ pub struct TcpKeepalive {
     pub probes: Option<u32>,
     /// Idle time before the first probe, in whole seconds. Default: the kernel's, 2h.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub idle_time: Option<TimeSpan>,
+    pub idle_time: Option<GatewayDuration>,
     /// Time between probes, in whole seconds. Default: the kernel's, 75s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub interval: Option<TimeSpan>,
+    pub interval: Option<GatewayDuration>,
 }
 
 impl TcpKeepalive {
     /// Converts to the data plane's settings.
     pub fn settings(&self) -> Keepalive {
         Keepalive {
-            idle: self.idle_time.as_ref().map(TimeSpan::length),
-            interval: self.interval.as_ref().map(TimeSpan::length),
+            idle: self.idle_time.as_ref().map(GatewayDuration::length),
+            interval: self.interval.as_ref().map(GatewayDuration::length),
             probes: self.probes,
         }
     }

@@ -7,11 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::Rules;
-use super::time_span::{DurationBounds, TimeSpan};
+use super::time_span::{DurationBounds, GatewayDuration};
 use crate::format;
 use crate::meta::ObjectMeta;
 use crate::meta::rules::NameRule;
-use crate::pem::{PemFault, authorities_of_pem};
+use crate::pem::{InvalidPem, authorities_of_pem};
 use crate::validation::FieldErrors;
 
 /// The prefixes of Guideway's own users and groups.
@@ -87,7 +87,7 @@ pub struct OidcProviderSpec {
     pub required_claims: BTreeMap<String, String>,
     /// How long a dashboard session lasts before the user must sign in at the provider again. Default 8h, at most 12h.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub session_lifetime: Option<TimeSpan>,
+    pub session_lifetime: Option<GatewayDuration>,
 }
 
 /// A Secret with an OAuth client secret.
@@ -112,7 +112,7 @@ impl OidcProvider {
     ///
     /// # Errors
     /// The PEM text is invalid, which validation has ruled out for a stored object.
-    pub fn authorities(&self) -> Result<Option<Vec<Vec<u8>>>, PemFault> {
+    pub fn authorities(&self) -> Result<Option<Vec<Vec<u8>>>, InvalidPem> {
         let pem = self.spec.certificate_authority.as_ref();
         pem.map(|pem| authorities_of_pem(pem.as_bytes())).transpose()
     }
@@ -161,7 +161,7 @@ impl OidcProvider {
     /// `spec.sessionLifetime` or its default.
     pub fn session_lifetime(&self) -> Duration {
         let lifetime = self.spec.session_lifetime.as_ref();
-        lifetime.map_or(Duration::from_secs(8 * 3600), TimeSpan::length)
+        lifetime.map_or(Duration::from_secs(8 * 3600), GatewayDuration::length)
     }
 
     fn prefix(&self, configured: Option<&str>) -> String {

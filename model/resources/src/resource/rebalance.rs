@@ -7,7 +7,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::TimeSpan;
+use super::GatewayDuration;
 use super::rules::{IMMUTABLE, Rules};
 use super::time_span::DurationBounds;
 use crate::format;
@@ -49,7 +49,7 @@ pub struct RebalanceSpec {
     pub max_error_percent: u8,
     /// How long to wait for clients to reconnect. Default 30s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reconnect_timeout: Option<TimeSpan>,
+    pub reconnect_timeout: Option<GatewayDuration>,
 }
 
 /// The route of a Rebalance.
@@ -187,7 +187,7 @@ impl RebalanceSpec {
     /// `reconnectTimeout`, or its default.
     pub fn reconnect_timeout(&self) -> Duration {
         let timeout = self.reconnect_timeout.as_ref();
-        timeout.map_or(Duration::from_secs(30), TimeSpan::length)
+        timeout.map_or(Duration::from_secs(30), GatewayDuration::length)
     }
 }
 

@@ -16,7 +16,7 @@ pub struct Sealed {
     /// Incremented when the data changes, so that versions can be compared without decrypting.
     pub data_version: u64,
     /// Non-secret metadata about the data.
-    pub facts: SecretFacts,
+    pub facts: SecretInfo,
 }
 
 impl fmt::Debug for Sealed {
@@ -31,11 +31,11 @@ impl fmt::Debug for Sealed {
 /// Metadata derived from a Secret's data at write time. Errors are sentence fragments and contain no secret data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SecretFacts {
+pub struct SecretInfo {
     /// Keys of the data, ascending.
     pub keys: Vec<String>,
     /// The certificate's metadata, or why the certificate or key is invalid.
-    pub certificate: Result<CertificateFacts, String>,
+    pub certificate: Result<CertificateInfo, String>,
     /// The number of CA certificates in `ca.crt`, or why the bundle is invalid.
     pub authorities: Result<usize, String>,
 }
@@ -43,7 +43,7 @@ pub struct SecretFacts {
 /// Public metadata of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct CertificateFacts {
+pub struct CertificateInfo {
     /// The leaf's DNS names, verbatim.
     pub dns_names: Vec<String>,
     /// The leaf's expiry time; `None` if it cannot be parsed.

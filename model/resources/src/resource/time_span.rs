@@ -14,7 +14,7 @@ use crate::validation::FieldErrors;
 /// original text is kept, so that it round-trips.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct TimeSpan {
+pub struct GatewayDuration {
     text: String,
     length: Duration,
 }
@@ -34,12 +34,12 @@ pub(in crate::resource) struct DurationBounds {
 #[error(
     "{text:?} is not a duration such as 1h30m or 500ms: up to four numbers of up to five digits with h, m, s or ms"
 )]
-pub struct NotATimeSpan {
+pub struct InvalidDuration {
     /// The text.
     pub text: String,
 }
 
-impl TimeSpan {
+impl GatewayDuration {
     /// The parsed duration.
     pub fn length(&self) -> Duration {
         self.length
@@ -112,7 +112,7 @@ impl DurationBounds {
     };
 
     /// Checks an optional duration.
-    pub(in crate::resource) fn check(&self, span: Option<&TimeSpan>, path: &str, errors: &mut FieldErrors) {
+    pub(in crate::resource) fn check(&self, span: Option<&GatewayDuration>, path: &str, errors: &mut FieldErrors) {
         let Some(span) = span else { return };
         let fits = (self.min..=self.max).contains(&span.length);
         if !fits || (self.whole_seconds && span.length.subsec_nanos() != 0) {
@@ -121,30 +121,30 @@ impl DurationBounds {
     }
 }
 
-impl fmt::Display for TimeSpan {
+impl fmt::Display for GatewayDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl TryFrom<String> for TimeSpan {
-    type Error = NotATimeSpan;
+impl TryFrom<String> for GatewayDuration {
+    type Error = InvalidDuration;
 
-    fn try_from(text: String) -> Result<Self, NotATimeSpan> {
+    fn try_from(text: String) -> Result<Self, InvalidDuration> {
         match parse(&text) {
-            Some(length) => Ok(TimeSpan { text, length }),
-            None => Err(NotATimeSpan { text }),
+            Some(length) => Ok(GatewayDuration { text, length }),
+            None => Err(InvalidDuration { text }),
         }
     }
 }
 
-impl From<TimeSpan> for String {
-    fn from(span: TimeSpan) -> String {
+impl From<GatewayDuration> for String {
+    fn from(span: GatewayDuration) -> String {
         span.text
     }
 }
 
-impl JsonSchema for TimeSpan {
+impl JsonSchema for GatewayDuration {
     fn schema_name() -> Cow<'static, str> {
         "Duration".into()
     }
@@ -195,7 +195,7 @@ mod tests {
             ("1s1s1s1s", 4000),
             ("99999h99999h99999h99999h", 1_439_985_600_000),
         ] {
-            let span = TimeSpan::try_from(text.to_owned()).expect(text);
+            let span = GatewayDuration::try_from(text.to_owned()).expect(text);
             assert_eq!(span.length(), Duration::from_millis(millis), "{text}");
             assert_eq!(span.to_string(), text);
         }
@@ -216,7 +216,7 @@ mod tests {
             "1S",
             "infinity",
         ] {
-            let error = TimeSpan::try_from(text.to_owned()).expect_err(text);
+            let error = GatewayDuration::try_from(text.to_owned()).expect_err(text);
             assert_eq!(error.text, text);
         }
     }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use guideway_compiler::compile::{Means, compile_sized};
 use guideway_maglev::TableSize;
-use guideway_plan::plan::{Entry, Listener, ListenerService, Plan, Pool, Route, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry, Listener, ListenerService, Plan, Pool, Route};
 use guideway_resources::kind::Kind;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -174,7 +174,7 @@ fn terminating_endpoints_drain_unless_none_is_ready() {
         let plan = compile_small(&world.state, None);
         let pool = pool(&plan);
         let addresses = (1..=4).map(|number| format!("10.0.0.{number}:80").parse().expect("an address"));
-        let standings = addresses.map(|address| pool.entry(address).and_then(|entry| pool.standing(entry)));
+        let standings = addresses.map(|address| pool.entry(address).and_then(|entry| pool.endpoint_phase(entry)));
         standings.collect::<Vec<_>>()
     };
     let terminating = || json!({"terminating": true});
@@ -185,7 +185,7 @@ fn terminating_endpoints_drain_unless_none_is_ready() {
         gone(),
         json!({"ready": false, "serving": true, "terminating": true}),
     ]));
-    let (ready, draining) = (Some(Standing::Ready), Some(Standing::Draining));
+    let (ready, draining) = (Some(EndpointPhase::Ready), Some(EndpointPhase::Draining));
     assert_eq!(standings(&world), [ready, draining, None, draining]);
     // An unready endpoint is removed, not drained.
     world.replace(with([json!({}), json!({"ready": false}), gone(), gone()]));
@@ -300,8 +300,11 @@ fn zero_weight_gets_no_new_sessions() {
     assert_eq!(pool(&plan).table.choose(1), None);
     // An endpoint with weight 0 drains.
     let endpoint = pool(&plan).entry("10.0.0.1:80".parse().expect("an address"));
-    let standing = endpoint.and_then(|entry| pool(&plan).standing(entry));
-    assert_eq!((pool(&plan).entries.len(), standing), (1, Some(Standing::Draining)));
+    let standing = endpoint.and_then(|entry| pool(&plan).endpoint_phase(entry));
+    assert_eq!(
+        (pool(&plan).entries.len(), standing),
+        (1, Some(EndpointPhase::Draining))
+    );
     world.replace(route(
         "r",
         "g",

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
-use guideway_plan::plan::{Entry, HostPattern, KeyKind, ListenerName, Standing, Why};
+use guideway_plan::plan::{EndpointPhase, Entry, HostPattern, KeyKind, ListenerName, Why};
 use guideway_resources::settings::AffinityKind;
 use guideway_status::condition;
 
@@ -80,14 +80,16 @@ pub(super) fn entry(entry: &Entry) -> String {
     }
 }
 
-pub(super) fn standing(standing: Option<Standing>) -> &'static str {
+pub(super) fn endpoint_phase(standing: Option<EndpointPhase>) -> &'static str {
     match standing {
-        Some(Standing::Ready) => "takes new sessions",
-        Some(Standing::Draining) => "is being drained: it keeps its sessions and takes no new ones",
-        Some(Standing::Closing) => "is drained, or its drain deadline has passed: it takes no sessions",
-        Some(Standing::Down) => "is marked down by health checks: it takes no sessions",
-        Some(Standing::Leaving) => "is being removed: it takes no sessions",
-        Some(Standing::Standby) => "is a standby endpoint: it takes sessions only while no primary endpoint answers",
+        Some(EndpointPhase::Ready) => "takes new sessions",
+        Some(EndpointPhase::Draining) => "is being drained: it keeps its sessions and takes no new ones",
+        Some(EndpointPhase::Closing) => "is drained, or its drain deadline has passed: it takes no sessions",
+        Some(EndpointPhase::Down) => "is marked down by health checks: it takes no sessions",
+        Some(EndpointPhase::Leaving) => "is being removed: it takes no sessions",
+        Some(EndpointPhase::Standby) => {
+            "is a standby endpoint: it takes sessions only while no primary endpoint answers"
+        }
         None => "is not in the pool",
     }
 }

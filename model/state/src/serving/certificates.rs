@@ -1,6 +1,6 @@
 //! Certificates that a node serves, but that a verifying client rejects.
 
-use guideway_resources::certificate::certificate_facts;
+use guideway_resources::certificate::certificate_info;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::object::ObjectKey;
 use guideway_status::certificates::certificates;
@@ -24,7 +24,7 @@ pub(super) fn problem(state: &State, route: &ObjectKey) -> Option<Problem> {
             let name = HostKey::of(Some(name));
             name.covers(host) || host.covers(&name)
         };
-        let all = secrets.into_iter().filter_map(|secret| certificate_facts(secret).ok());
+        let all = secrets.into_iter().filter_map(|secret| certificate_info(secret).ok());
         // Some clients fall back to the common name of a certificate without DNS names.
         let matching =
             Vec::from_iter(all.filter(|facts| facts.dns_names.is_empty() || facts.dns_names.iter().any(overlaps)));

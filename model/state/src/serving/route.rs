@@ -171,7 +171,7 @@ fn is_unreachable(state: &State, frontend: &Frontend) -> bool {
 
 fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Problem> {
     let targets = state.pool(key).map_or(&[][..], |pool| pool.wanted());
-    let watched = state.watched_by(key);
+    let watched = state.check_targets_of(key);
     let down = watched.iter().filter(|watched| state.is_down(watched));
     let down: BTreeSet<SocketAddr> = down.map(|watched| watched.endpoint).collect();
     let unresolved = conditions(route, RESOLVED_REFS, ConditionStatus::False).next();

@@ -6,7 +6,7 @@ mod provisional;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use guideway_plan::node::{NodeFacts, NodeId};
+use guideway_plan::node::{NodeId, NodeInfo};
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Timestamp, Uid};
 use guideway_resources::object::{Object, ObjectKey, validate_update};
@@ -294,7 +294,7 @@ impl State {
         batch: &mut Batch,
         cluster: Cluster,
         [namespace_uid, class_uid]: [Uid; 2],
-        node: NodeFacts,
+        node: NodeInfo,
     ) -> Result<NodeId, Refusal> {
         if self.cluster.is_some() {
             return Err(Refusal::AlreadyInitialised);

@@ -11,7 +11,7 @@ use guideway_plan::diagnosis::Finding;
 use guideway_plan::node::NodeId;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::ObjectKey;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use guideway_resources::resource::{FloatingAddress, Rebalance};
 use imbl::{OrdMap, Vector};
 
@@ -87,7 +87,7 @@ pub enum Happening {
     /// The nodes have agreed that an endpoint is down, or up again.
     Health {
         /// The health-check target.
-        watched: Watched,
+        watched: CheckTarget,
         /// Whether it is down.
         down: bool,
         /// Why it is down.
@@ -103,7 +103,7 @@ pub enum Happening {
 
 impl Happening {
     /// The event for a health transition.
-    pub(super) fn health(watched: &Watched, verdict: &Verdict) -> Happening {
+    pub(super) fn health(watched: &CheckTarget, verdict: &Verdict) -> Happening {
         Happening::Health {
             watched: watched.clone(),
             down: verdict.down,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use guideway_plan::node::Protocol;
 use guideway_resources::kind::Kind;
-use guideway_resources::probe::{Probe, Watched};
+use guideway_resources::probe::{CheckTarget, Probe};
 
 use super::State;
 
@@ -19,14 +19,14 @@ pub struct DueFailback {
     /// The standby endpoints.
     pub standby: Vec<SocketAddr>,
     /// The primary endpoints that are UP, each with its active check; never empty.
-    pub primaries: Vec<Watched>,
+    pub primaries: Vec<CheckTarget>,
 }
 
 impl DueFailback {
     /// The longest that a node's check takes to find a dead primary endpoint down. A younger session may be on a standby endpoint
     /// because of a failure that the check has not seen yet.
     pub fn detection_time(&self) -> Duration {
-        let times = self.primaries.iter().map(|Watched { check, .. }| {
+        let times = self.primaries.iter().map(|CheckTarget { check, .. }| {
             let probe_ms = check.interval_ms.saturating_add(check.timeout_ms);
             probe_ms.saturating_mul(u64::from(check.unhealthy_threshold))
         });

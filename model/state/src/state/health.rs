@@ -25,12 +25,12 @@ use std::sync::Arc;
 use guideway_compiler::desired::DesiredPool;
 use guideway_compiler::record::PoolRecord;
 use guideway_plan::fair;
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::meta::{UnixMillis, after};
 use guideway_resources::object::ObjectKey;
-use guideway_resources::probe::{Probe, Watched};
+use guideway_resources::probe::{CheckTarget, Probe};
 use guideway_status::edges::Edges;
 use imbl::{OrdMap, OrdSet};
 
@@ -49,15 +49,15 @@ const RECOUNT_DELAY_MS: u64 = 5_000;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Health {
     /// The status of each target that is not in the default state.
-    verdicts: OrdMap<Watched, Verdict>,
+    verdicts: OrdMap<CheckTarget, Verdict>,
     /// When votes are counted again because nodes were lost.
     recount: Option<UnixMillis>,
     /// The routes that use each target. Derived from the objects.
-    routes: Edges<Watched, ObjectKey>,
+    routes: Edges<CheckTarget, ObjectKey>,
     /// The targets of each route.
-    watched: OrdMap<ObjectKey, Arc<BTreeSet<Watched>>>,
+    watched: OrdMap<ObjectKey, Arc<BTreeSet<CheckTarget>>>,
     /// Targets in hold-down, by release time. Derived from `verdicts`.
-    rising: OrdSet<(UnixMillis, Watched)>,
+    rising: OrdSet<(UnixMillis, CheckTarget)>,
 }
 
 /// The other parts of the state that a change of [`Health`] reads or writes.
@@ -72,7 +72,7 @@ impl Health {
     pub(super) const MAX_CHANGES: usize = 512;
 
     /// All distinct targets.
-    pub(super) fn targets(&self) -> impl Iterator<Item = &Watched> {
+    pub(super) fn targets(&self) -> impl Iterator<Item = &CheckTarget> {
         let mut last = None;
         let all = self.routes.iter().map(|(watched, _)| watched);
         all.filter(move |watched| last.replace(*watched) != Some(*watched))
@@ -83,19 +83,19 @@ impl Health {
         self.routes.is_same(&other.routes)
     }
 
-    pub(super) fn targets_by_route(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<Watched>)> {
+    pub(super) fn targets_by_route(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<CheckTarget>)> {
         self.watched.iter().map(|(route, watched)| (route, &**watched))
     }
 
-    pub(super) fn routes_of<'a>(&'a self, watched: &'a Watched) -> impl Iterator<Item = &'a ObjectKey> {
+    pub(super) fn routes_of<'a>(&'a self, watched: &'a CheckTarget) -> impl Iterator<Item = &'a ObjectKey> {
         self.routes.of(watched)
     }
 
-    pub(super) fn namespace_of<'a>(&'a self, watched: &'a Watched) -> &'a str {
+    pub(super) fn namespace_of<'a>(&'a self, watched: &'a CheckTarget) -> &'a str {
         charged_namespace(self.routes_of(watched).map(|route| route.namespace.as_str()))
     }
 
-    pub(super) fn verdicts(&self) -> &OrdMap<Watched, Verdict> {
+    pub(super) fn verdicts(&self) -> &OrdMap<CheckTarget, Verdict> {
         &self.verdicts
     }
 
@@ -115,19 +115,19 @@ impl Health {
         self.rising.len()
     }
 
-    pub(super) fn verdict(&self, watched: &Watched) -> Option<&Verdict> {
+    pub(super) fn verdict(&self, watched: &CheckTarget) -> Option<&Verdict> {
         self.verdicts.get(watched)
     }
 
-    pub(super) fn is_down(&self, watched: &Watched) -> bool {
+    pub(super) fn is_down(&self, watched: &CheckTarget) -> bool {
         self.verdict(watched).is_some_and(|verdict| verdict.down)
     }
 
-    pub(super) fn agent_weight(&self, watched: &Watched) -> Option<u16> {
+    pub(super) fn agent_weight(&self, watched: &CheckTarget) -> Option<u16> {
         self.verdict(watched)?.weight_percent
     }
 
-    pub(super) fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<Watched>> {
+    pub(super) fn check_targets_of(&self, route: &ObjectKey) -> Arc<BTreeSet<CheckTarget>> {
         self.watched.get(route).cloned().unwrap_or_default()
     }
 
@@ -135,16 +135,16 @@ impl Health {
         &self,
         node: NodeId,
         incarnation: Incarnation,
-        down: &BTreeMap<Watched, Opinion>,
-        is_up: impl Fn(&Watched) -> bool,
-    ) -> Vec<(Watched, Option<Opinion>)> {
-        let finds = |watched: &Watched| {
+        down: &BTreeMap<CheckTarget, LocalHealth>,
+        is_up: impl Fn(&CheckTarget) -> bool,
+    ) -> Vec<(CheckTarget, Option<LocalHealth>)> {
+        let finds = |watched: &CheckTarget| {
             let found = down.get(watched).cloned();
-            found.or_else(|| is_up(watched).then(|| Opinion::new(true, String::new())))
+            found.or_else(|| is_up(watched).then(|| LocalHealth::new(true, String::new())))
         };
-        let content = |opinion: &Opinion| (opinion.up, opinion.weight_percent);
+        let content = |opinion: &LocalHealth| (opinion.up, opinion.weight_percent);
         let known = down.keys().filter(|watched| self.routes.first(watched).is_some());
-        let concerned: BTreeSet<&Watched> = known.chain(self.verdicts.keys()).collect();
+        let concerned: BTreeSet<&CheckTarget> = known.chain(self.verdicts.keys()).collect();
         let differing = concerned.into_iter().filter_map(|watched| {
             let verdict = self.verdict(watched);
             let vote = verdict.and_then(|verdict| verdict.votes.get(&node));
@@ -166,7 +166,7 @@ impl Health {
         cx: &mut Context<'_>,
         node: NodeId,
         incarnation: Incarnation,
-        changes: Vec<(Watched, Option<Opinion>)>,
+        changes: Vec<(CheckTarget, Option<LocalHealth>)>,
         events: &mut Events,
     ) {
         for (watched, opinion) in changes {
@@ -191,7 +191,7 @@ impl Health {
     }
 
     /// Counts a target's votes and stores the resulting status.
-    fn count_votes(&mut self, cx: &mut Context<'_>, watched: &Watched, mut verdict: Verdict, events: &mut Events) {
+    fn count_votes(&mut self, cx: &mut Context<'_>, watched: &CheckTarget, mut verdict: Verdict, events: &mut Events) {
         if let Some(before) = self.verdict(watched).and_then(|before| before.rises) {
             self.rising.remove(&(before, watched.clone()));
         }
@@ -220,7 +220,7 @@ impl Health {
     }
 
     /// Stores a status, or removes it if it is the default.
-    fn store(&mut self, watched: &Watched, verdict: Verdict) {
+    fn store(&mut self, watched: &CheckTarget, verdict: Verdict) {
         if verdict == Verdict::default() {
             self.verdicts.remove(watched);
         } else {
@@ -232,7 +232,7 @@ impl Health {
     pub(super) fn forget_votes(&mut self, node: NodeId, now: UnixMillis) {
         let voted = self.verdicts.iter();
         let voted = voted.filter(|(_, verdict)| verdict.votes.contains_key(&node));
-        let voted: Vec<Watched> = voted.map(|(watched, _)| watched.clone()).collect();
+        let voted: Vec<CheckTarget> = voted.map(|(watched, _)| watched.clone()).collect();
         for watched in voted {
             let Some(mut verdict) = self.verdict(&watched).cloned() else {
                 continue;
@@ -251,7 +251,7 @@ impl Health {
     }
 
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, before: UnixMillis, events: &mut Events) {
-        let mut due: BTreeSet<Watched> = BTreeSet::new();
+        let mut due: BTreeSet<CheckTarget> = BTreeSet::new();
         if self.recount.is_some_and(|recount| recount <= before) {
             self.recount = None;
             due.extend(self.verdicts.keys().cloned());
@@ -269,7 +269,7 @@ impl Health {
     pub(super) fn watch_new(
         &mut self,
         route: &ObjectKey,
-        watched: BTreeSet<Watched>,
+        watched: BTreeSet<CheckTarget>,
         now: UnixMillis,
         is_new: impl Fn(SocketAddr) -> bool,
     ) {
@@ -282,7 +282,7 @@ impl Health {
     }
 
     /// Sets a route's health-check targets, and removes the status of targets that are no longer used.
-    pub(super) fn watch(&mut self, route: &ObjectKey, watched: BTreeSet<Watched>) {
+    pub(super) fn watch(&mut self, route: &ObjectKey, watched: BTreeSet<CheckTarget>) {
         let before = self.watched.get(route).cloned().unwrap_or_default();
         if *before == watched {
             return;
@@ -314,7 +314,7 @@ impl Health {
 
     /// The endpoints that were down under a route's removed checks. A replacement check inherits that status without
     /// votes, so the endpoint gets no sessions until it passes.
-    fn down_before<'a>(&self, old: impl Iterator<Item = &'a Watched>) -> BTreeMap<SocketAddr, Verdict> {
+    fn down_before<'a>(&self, old: impl Iterator<Item = &'a CheckTarget>) -> BTreeMap<SocketAddr, Verdict> {
         let verdicts = old.filter_map(|old| Some((old.endpoint, self.verdict(old)?)));
         let down = verdicts.filter(|(_, verdict)| verdict.down);
         let down = down.map(|(endpoint, verdict)| {
@@ -335,12 +335,13 @@ impl Health {
         &self,
         route: &ObjectKey,
         desired: &DesiredPool,
-        lost: &BTreeSet<Watched>,
+        lost: &BTreeSet<CheckTarget>,
     ) -> Arc<[SocketAddr]> {
-        let watched = self.watched_by(route);
-        let keeps_sessions =
-            |watched: &Watched| desired.draining.binary_search(&watched.endpoint).is_ok() && !lost.contains(watched);
-        let is_down = |watched: &Watched| self.is_down(watched) && !keeps_sessions(watched);
+        let watched = self.check_targets_of(route);
+        let keeps_sessions = |watched: &CheckTarget| {
+            desired.draining.binary_search(&watched.endpoint).is_ok() && !lost.contains(watched)
+        };
+        let is_down = |watched: &CheckTarget| self.is_down(watched) && !keeps_sessions(watched);
         let (down, up): (Vec<_>, Vec<_>) = watched.iter().partition(|watched| is_down(watched));
         let up: BTreeSet<SocketAddr> = up.into_iter().map(|watched| watched.endpoint).collect();
         let down: BTreeSet<SocketAddr> = down.into_iter().map(|watched| watched.endpoint).collect();
@@ -348,7 +349,7 @@ impl Health {
     }
 
     /// Restores the health state from a snapshot.
-    pub(super) fn restore(&mut self, verdicts: OrdMap<Watched, Verdict>, recount: Option<UnixMillis>) {
+    pub(super) fn restore(&mut self, verdicts: OrdMap<CheckTarget, Verdict>, recount: Option<UnixMillis>) {
         let rising = verdicts.iter();
         let rising = rising.filter_map(|(watched, verdict)| Some((verdict.rises?, watched.clone())));
         self.rising = rising.collect();
@@ -362,7 +363,7 @@ impl Health {
         route: &ObjectKey,
         record: &mut PoolRecord,
         desired: &DesiredPool,
-        excluded: &BTreeSet<Watched>,
+        excluded: &BTreeSet<CheckTarget>,
     ) {
         let lost = desired.lost(excluded, |watched| self.is_down(watched));
         record.health.down = self.down_of(route, desired, &lost);

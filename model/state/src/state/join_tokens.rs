@@ -1,14 +1,14 @@
 //! Join tokens and member keys.
 
 use guideway_plan::digest::Digest;
-use guideway_plan::node::{NodeFacts, NodeId};
+use guideway_plan::node::{NodeId, NodeInfo};
 use guideway_resources::meta::UnixMillis;
 use guideway_status::wording;
 use serde::{Deserialize, Serialize};
 
 use super::State;
 use super::reconcile::Events;
-use crate::outcome::{Refusal, TokenFault};
+use crate::outcome::{InvalidJoinToken, Refusal};
 
 /// The replicated record of a join token. It omits the secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,13 +72,19 @@ impl State {
     ///
     /// # Errors
     /// Why the token is invalid. An unknown ID and a wrong secret are indistinguishable to the caller.
-    pub fn check_join_token(&self, id: &str, secret: &Digest, key: &Digest, now: UnixMillis) -> Result<(), TokenFault> {
+    pub fn check_join_token(
+        &self,
+        id: &str,
+        secret: &Digest,
+        key: &Digest,
+        now: UnixMillis,
+    ) -> Result<(), InvalidJoinToken> {
         let token = self.join_tokens.get(id).filter(|token| token.secret == *secret);
-        let token = token.ok_or(TokenFault::Unknown)?;
+        let token = token.ok_or(InvalidJoinToken::Unknown)?;
         if token.is_used_up() && !token.users().any(|node| self.is_join_retry(node, key)) {
-            Err(TokenFault::Used)
+            Err(InvalidJoinToken::Used)
         } else if token.expires <= now {
-            Err(TokenFault::Expired)
+            Err(InvalidJoinToken::Expired)
         } else {
             Ok(())
         }
@@ -95,7 +101,7 @@ impl State {
             Some(node) if !self.is_join_retry(node, key) => Err(Refusal::NodeNameTaken(name.to_owned())),
             None if token.is_used_up() => Err(Refusal::JoinToken {
                 id: id.to_owned(),
-                fault: TokenFault::Used,
+                fault: InvalidJoinToken::Used,
             }),
             _ => Ok(()),
         }
@@ -146,7 +152,7 @@ impl State {
             Some(_) => Ok(()),
             None => Err(Refusal::JoinToken {
                 id: id.to_owned(),
-                fault: TokenFault::Unknown,
+                fault: InvalidJoinToken::Unknown,
             }),
         }
     }
@@ -154,7 +160,7 @@ impl State {
     /// Adds the node that presents a token, and counts the use.
     pub(super) fn admit(
         &mut self,
-        facts: NodeFacts,
+        facts: NodeInfo,
         key: Digest,
         id: String,
         secret: &Digest,

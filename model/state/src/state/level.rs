@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use guideway_plan::node::NodeFacts;
+use guideway_plan::node::NodeInfo;
 use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::quota::RuntimeMeasure;
@@ -158,7 +158,7 @@ impl State {
     }
 
     /// Refuses a node whose binary cannot apply the current level. Level 6 has no such check.
-    pub(super) fn check_binary(&self, facts: &NodeFacts) -> Result<(), Refusal> {
+    pub(super) fn check_binary(&self, facts: &NodeInfo) -> Result<(), Refusal> {
         if self.level > State::OLDEST_LEVEL {
             check_supports(facts, self.level)?;
         }
@@ -166,7 +166,7 @@ impl State {
     }
 }
 
-fn check_supports(facts: &NodeFacts, needed: u32) -> Result<(), Refusal> {
+fn check_supports(facts: &NodeInfo, needed: u32) -> Result<(), Refusal> {
     if facts.level >= needed {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use guideway_plan::member::NodeRecord;
-use guideway_plan::node::{BindResult, Incarnation, NodeFacts, NodeId, SocketKey};
+use guideway_plan::node::{BindResult, Incarnation, NodeId, NodeInfo, SocketKey};
 use guideway_plan::pin::Holder;
 use imbl::OrdMap;
 
@@ -43,7 +43,7 @@ impl State {
     }
 
     /// Adds a member. If a node of the same name never started, this is treated as its retry.
-    pub(super) fn join_node(&mut self, facts: NodeFacts) -> Result<NodeId, Refusal> {
+    pub(super) fn join_node(&mut self, facts: NodeInfo) -> Result<NodeId, Refusal> {
         self.check_binary(&facts)?;
         if let Some(id) = self.node_named(&facts.name) {
             let time = self.time;
@@ -78,7 +78,7 @@ impl State {
         &mut self,
         id: NodeId,
         incarnation: Incarnation,
-        facts: NodeFacts,
+        facts: NodeInfo,
         events: &mut Events,
     ) -> Result<(), Refusal> {
         self.check_binary(&facts)?;

@@ -29,7 +29,7 @@ use imbl::{OrdMap, OrdSet};
 use super::events::EventRing;
 use super::reconcile::Events;
 use super::{Happening, Renaming, State};
-use crate::naming::{Answer, Departed, NameReport, Objection};
+use crate::naming::{Answer, Departed, DownVote, NameReport};
 
 pub(super) use self::users::Users;
 
@@ -50,7 +50,7 @@ pub(super) struct Names {
 /// The removal votes, errors and departed addresses of one name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NameRecord {
-    pub(super) objections: OrdMap<NodeId, Objection>,
+    pub(super) objections: OrdMap<NodeId, DownVote>,
     /// In order of removal; the last [`State::ADDRESSES_PER_NAME`] are kept.
     pub(super) departed: Vec<Departed>,
 }
@@ -170,7 +170,7 @@ impl Names {
             if let Some(problem) = &mut problem {
                 shorten(problem, NameReport::PROBLEM_BYTES);
             }
-            let objection = Objection {
+            let objection = DownVote {
                 incarnation,
                 missed: missed.intersection(&addresses).copied().collect(),
                 problem,

@@ -151,7 +151,7 @@ impl Pools {
     pub(super) fn watch(&self, cx: &mut Context<'_>, route: &ObjectKey, desired: &DesiredPool) {
         let known = self.get(route);
         let is_new = |endpoint| known.is_none_or(|record| !record.knows(endpoint));
-        cx.health.watch_new(route, desired.watched(), cx.now, is_new);
+        cx.health.watch_new(route, desired.check_targets(), cx.now, is_new);
     }
 
     pub(super) fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
@@ -253,7 +253,7 @@ impl Pools {
         record: &mut PoolRecord,
         desired: &DesiredPool,
     ) {
-        cx.health.watch(route, desired.watched());
+        cx.health.watch(route, desired.check_targets());
         let excluded = desired.excluded(|watched| cx.health.is_down(watched));
         cx.health.record_down(route, record, desired, &excluded);
         if let Some(next) = record.health.next() {

@@ -14,7 +14,7 @@ use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::{ForwardingMode, PortRange};
 use guideway_status::backend_traffic;
 use guideway_status::host::HostKey;
-use guideway_status::index::{AttachPoint, Claim, Fault, target_key};
+use guideway_status::index::{AttachPoint, Claim, Rejection, target_key};
 use guideway_status::owner::Owner;
 use guideway_status::policy::winner;
 use guideway_status::view::StateView;
@@ -85,7 +85,7 @@ impl State {
         })
     }
 
-    fn range_verdict(&self, point: &AttachPoint, range: PortRange) -> Result<PortRange, Fault> {
+    fn range_verdict(&self, point: &AttachPoint, range: PortRange) -> Result<PortRange, Rejection> {
         self.reserve_range(point, range)?;
         let (count, limit) = (range.ports().len(), self.port_limit(point));
         if count > limit {
@@ -93,25 +93,25 @@ impl State {
                 "it has {count} ports, and a proxied listener may have {limit}; shorten it, or set spec.forwarding.mode in a \
                  BackendTrafficPolicy for the route"
             );
-            return Err(fault("Invalid", range, &problem));
+            return Err(rejection("Invalid", range, &problem));
         }
         Ok(range)
     }
 
     /// The claims of a listener, if its range is reserved.
-    fn reserve_range(&self, point: &AttachPoint, range: PortRange) -> Result<Vec<(SocketKey, Claim)>, Fault> {
+    fn reserve_range(&self, point: &AttachPoint, range: PortRange) -> Result<Vec<(SocketKey, Claim)>, Rejection> {
         let name = &point.listener;
         let listeners = Owner::of(self, &point.owner).map_or(&[][..], |owner| owner.listeners);
         let Some(listener) = listeners.iter().find(|listener| listener.name == *name) else {
-            return Err(fault("TargetNotFound", range, "there is no such listener"));
+            return Err(rejection("TargetNotFound", range, "there is no such listener"));
         };
         if !matches!(listener.protocol.as_str(), "TCP" | "UDP") {
             let problem = format!("listener {name:?} has protocol {}; use TCP or UDP", listener.protocol);
-            return Err(fault("Invalid", range, &problem));
+            return Err(rejection("Invalid", range, &problem));
         }
         if listener.port != range.start {
             let problem = format!("listener {name:?} has port {}; set start to it", listener.port);
-            return Err(fault("Invalid", range, &problem));
+            return Err(rejection("Invalid", range, &problem));
         }
         let claims = self.index.claims_of(&point.owner);
         let claims = claims.iter().filter(|(_, claim)| claim.listener == *name);
@@ -122,7 +122,7 @@ impl State {
         };
         if claims.is_empty() || !claims.iter().all(is_held) {
             let problem = format!("listener {name:?} is not served; see its conditions");
-            return Err(fault("Conflicted", range, &problem));
+            return Err(rejection("Conflicted", range, &problem));
         }
         for (socket, claim) in &claims {
             let mut inside = self.claims_after_start(socket.protocol, range);
@@ -131,7 +131,7 @@ impl State {
                     "port {} belongs to listener {:?} of {}; choose other ports or another address",
                     taken.port, other.listener, other.rank.owner
                 );
-                return Err(fault("Conflicted", range, &problem));
+                return Err(rejection("Conflicted", range, &problem));
             }
         }
         Ok(claims)
@@ -173,7 +173,7 @@ impl State {
     }
 }
 
-fn fault(reason: &'static str, range: PortRange, problem: &str) -> Fault {
+fn rejection(reason: &'static str, range: PortRange, problem: &str) -> Rejection {
     let message = format!("spec.portRange {range} is not in force: {problem}. The policy's other settings apply");
     (reason, message)
 }

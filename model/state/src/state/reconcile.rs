@@ -19,7 +19,7 @@ use guideway_plan::node::SocketKey;
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use guideway_status::attach::attach_points;
 use guideway_status::claims::claims;
 use guideway_status::drain::phase;
@@ -58,7 +58,7 @@ pub(super) struct Events {
     /// Addresses that were added to or removed from a DNS name.
     pub(super) addresses: BTreeSet<IpAddr>,
     /// Targets whose health status has changed.
-    pub(super) health: BTreeSet<Watched>,
+    pub(super) health: BTreeSet<CheckTarget>,
     /// Routes whose deferred health change is due.
     pub(super) damped: BTreeSet<ObjectKey>,
 }
@@ -149,7 +149,7 @@ impl State {
             }
         }
         for watched in &events.health {
-            work.affected.routes.extend(self.routes_of_watched(watched).cloned());
+            work.affected.routes.extend(self.routes_of_target(watched).cloned());
         }
         work.affected.routes.extend(events.damped.iter().cloned());
         self.reconcile_pools(&work.affected.routes);

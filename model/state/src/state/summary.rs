@@ -54,7 +54,7 @@ impl State {
     }
 
     fn down_behind(&self, route: &ObjectKey) -> BTreeSet<SocketAddr> {
-        let watched = self.watched_by(route);
+        let watched = self.check_targets_of(route);
         watched
             .iter()
             .filter(|one| self.is_down(one))

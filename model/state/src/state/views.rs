@@ -15,7 +15,7 @@ use guideway_resources::certificate::Content;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use guideway_resources::resource::{Backend, BackendEndpoint, Drain, IpAddressPool, Service};
 use guideway_status::index::{Claim, Index};
 use guideway_status::view::{Iter, StateView};
@@ -176,11 +176,11 @@ impl CompilerView for State {
         State::all_resolved(self)
     }
 
-    fn is_down(&self, watched: &Watched) -> bool {
+    fn is_down(&self, watched: &CheckTarget) -> bool {
         self.health.is_down(watched)
     }
 
-    fn agent_weight(&self, watched: &Watched) -> Option<u16> {
+    fn agent_weight(&self, watched: &CheckTarget) -> Option<u16> {
         self.health.agent_weight(watched)
     }
 

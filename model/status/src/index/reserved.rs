@@ -48,10 +48,10 @@ impl HeldBack {
 }
 
 /// Reason and message of the policy's `Accepted` condition.
-pub type Fault = (&'static str, String);
+pub type Rejection = (&'static str, String);
 
 /// By listener: the range that is in force, or why it is not.
-pub type Verdicts = Arc<BTreeMap<AttachPoint, Result<PortRange, Fault>>>;
+pub type Verdicts = Arc<BTreeMap<AttachPoint, Result<PortRange, Rejection>>>;
 
 /// The index of port ranges.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use guideway_admin::{membership, node_info};
-use guideway_config::{Config, Faults};
+use guideway_config::{Config, FieldErrors};
 use guideway_consensus::{
     self as consensus, Backup, BackupError, CredentialsError, Keyring, RestoreError, Restoring, StartError, Stopped,
 };
@@ -39,7 +39,7 @@ pub(crate) enum VerifyError {
     #[error("cannot create a temporary directory: {0}; set TMPDIR to a writable one")]
     Temporary(io::Error),
     #[error(transparent)]
-    Config(#[from] Faults),
+    Config(#[from] FieldErrors),
     #[error(transparent)]
     Read(#[from] BackupError),
     #[error("the backup does not restore: {0}")]
@@ -70,7 +70,7 @@ pub(crate) async fn verify(args: VerifyArgs) -> Result<String, VerifyError> {
     let (config, _) = Config::parse(Path::new("verify.toml"), "name = \"verify\"")?;
     let restoring = Restoring {
         founding: membership::founding(&config),
-        facts: node_info::facts(&config),
+        facts: node_info::node_info(&config),
         identity: args.identity,
     };
     consensus::restore(temporary.path(), backup, restoring).await?;

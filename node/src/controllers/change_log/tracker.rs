@@ -111,7 +111,7 @@ fn endpoint_lines(before: &State, after: &State) -> Vec<String> {
 fn down_endpoints(state: &State) -> Down<'_> {
     let mut down = Down::new();
     for (watched, verdict) in state.verdicts().filter(|(_, verdict)| verdict.down) {
-        for route in state.routes_of_watched(watched) {
+        for route in state.routes_of_target(watched) {
             let endpoints = down.entry(route).or_default();
             endpoints.insert(watched.endpoint, verdict.reason.as_str());
         }
@@ -141,7 +141,7 @@ fn unavailable_routes(state: &State) -> BTreeSet<ObjectKey> {
 }
 
 fn checked_endpoints(state: &State, route: &ObjectKey) -> BTreeSet<SocketAddr> {
-    let checks = state.watched_by(route);
+    let checks = state.check_targets_of(route);
     checks.iter().map(|watched| watched.endpoint).collect()
 }
 
@@ -164,7 +164,7 @@ fn bounded(mut lines: Vec<String>, what: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::health::Opinion;
+    use guideway_model::health::LocalHealth;
     use guideway_model::{Command, Incarnation, NodeId};
     use serde_json::json;
 
@@ -197,12 +197,16 @@ mod tests {
     }
 
     fn vote(state: &mut State, index: usize, up: bool) {
-        let watched = state.watched().nth(index).expect("the endpoint is checked").clone();
+        let watched = state
+            .check_targets()
+            .nth(index)
+            .expect("the endpoint is checked")
+            .clone();
         let reason = if up { "" } else { "connection refused" }.to_owned();
         let report = Command::ReportHealth {
             node: NodeId(1),
             incarnation: Incarnation(1),
-            changes: vec![(watched, Some(Opinion::new(up, reason)))],
+            changes: vec![(watched, Some(LocalHealth::new(up, reason)))],
         };
         apply(state, NOW, report);
     }

@@ -48,7 +48,7 @@ async fn catch_up(consensus: &Consensus, forwarding: &Arc<Forwarding>, peer: Nod
         };
         let Some(pull) = pull else { return peer };
         let response = consensus
-            .ask(peer, pull.request.clone().into(), PULL_TIMEOUT)
+            .call_peer(peer, pull.request.clone().into(), PULL_TIMEOUT)
             .await
             .ok();
         let own = Arc::clone(forwarding);

@@ -25,7 +25,7 @@ impl HealthTask {
                 let mut opinions = failback
                     .primaries
                     .iter()
-                    .filter_map(|watched| self.prober.opinion(watched));
+                    .filter_map(|watched| self.prober.local_health(watched));
                 opinions.any(|opinion| opinion.up)
             });
             if due.is_empty() {

@@ -25,7 +25,7 @@ pub(super) struct Secrets {
 impl Secrets {
     /// Takes the checks from a state whose targets have changed.
     pub(super) fn follow_checks(&mut self, state: &State) {
-        let checks = state.watched().map(|watched| &watched.check);
+        let checks = state.check_targets().map(|watched| &watched.check);
         let checks = checks
             .filter(|check| check.options.secrets.is_some())
             .cloned()

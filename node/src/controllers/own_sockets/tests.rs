@@ -39,7 +39,7 @@ fn local_socket_is_recognized_by_any_address() {
 
 /// The plan of a cluster in which a TCP and a TLS port lead to these endpoints.
 fn plan_to(config: &Config, endpoints: &[&str]) -> Arc<Plan> {
-    let mut state = fixture::founded_by(node_info::facts(config));
+    let mut state = fixture::founded_by(node_info::node_info(config));
     let endpoints = endpoints.iter().map(|endpoint| {
         let endpoint = address(endpoint);
         json!({"ip": endpoint.ip(), "port": endpoint.port()})
@@ -120,7 +120,7 @@ fn precheck_covers_changed_listeners() {
 #[test]
 fn probes_of_management_sockets_are_detected() {
     let own = OwnSockets::of(&config(""));
-    let watched = |endpoint: &str, port: Option<u16>, probe: Probe| Watched {
+    let watched = |endpoint: &str, port: Option<u16>, probe: Probe| CheckTarget {
         endpoint: address(endpoint),
         check: Arc::new(Check {
             probe,

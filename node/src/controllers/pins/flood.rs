@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
 use guideway_model::flow::FlowKey;
 use guideway_model::meta::Uid;
-use guideway_model::node::{Incarnation, NodeFacts, NodeFigures, Protocol};
+use guideway_model::node::{Incarnation, NodeInfo, NodeStats, Protocol};
 use guideway_model::object::{FieldValidation, Object};
 use guideway_model::pin::{Holder, PinKey, Pins, PoolNumber};
 use guideway_model::{Command, Kind, State};
@@ -219,7 +219,7 @@ fn endpoint() -> SocketAddr {
 }
 
 async fn start(directory: &Path) -> Vec<Member> {
-    let facts: Vec<NodeFacts> = (1..=NODES).map(facts).collect();
+    let facts: Vec<NodeInfo> = (1..=NODES).map(facts).collect();
     let dirs: Vec<_> = facts.iter().map(|facts| directory.join(&facts.name)).collect();
     let init = Command::InitCluster {
         cluster: Uid("cluster".to_owned()),
@@ -255,7 +255,7 @@ async fn start(directory: &Path) -> Vec<Member> {
     members
 }
 
-async fn member(dir: &Path, facts: &NodeFacts) -> Member {
+async fn member(dir: &Path, facts: &NodeInfo) -> Member {
     static STARTS: AtomicU64 = AtomicU64::new(1);
     let incarnation = Incarnation(STARTS.fetch_add(1, Ordering::Relaxed));
     let config = Config {
@@ -264,9 +264,9 @@ async fn member(dir: &Path, facts: &NodeFacts) -> Member {
         facts: facts.clone(),
         names: Names::default(),
         incarnation,
-        figures: Arc::new(NodeFigures::default),
+        figures: Arc::new(NodeStats::default),
         answers: Arc::new(|request| Box::pin(async move { request })),
-        ledger: guideway_consensus::no_ledger(),
+        ledger: guideway_consensus::no_audit_sink(),
         entries: guideway_consensus::as_written(),
         tuning: Tuning::default(),
     };
@@ -293,13 +293,13 @@ async fn member(dir: &Path, facts: &NodeFacts) -> Member {
     }
 }
 
-fn facts(number: u32) -> NodeFacts {
+fn facts(number: u32) -> NodeInfo {
     // An address range for this process, so that a port that was free stays free.
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let number = u8::try_from(number).expect("fits");
     let ip = Ipv4Addr::new(127, high | 0x80, low, number);
     let free = std::net::TcpListener::bind((ip, 0)).and_then(|listener| listener.local_addr());
-    NodeFacts {
+    NodeInfo {
         name: format!("node-{number}"),
         peer_address: free.expect("a free port").to_string(),
         api_url: String::new(),

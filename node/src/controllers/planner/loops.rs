@@ -17,7 +17,7 @@ use std::sync::Arc;
 use guideway_model::diagnosis::{Cause, Finding, Subject};
 use guideway_model::node::SocketKey;
 use guideway_model::plan::{
-    Entry, HostPattern, Listener, ListenerName, ListenerService, Route, Standing, TlsHandling, Upstream,
+    EndpointPhase, Entry, HostPattern, Listener, ListenerName, ListenerService, Route, TlsHandling, Upstream,
 };
 use guideway_model::resource::PortRange;
 use guideway_model::{NodeId, Plan, State};
@@ -119,7 +119,7 @@ impl Loops {
                     if let Entry::Endpoint { address, standing, .. } = entry
                         && looping.endpoints.contains(address)
                     {
-                        *standing = Standing::Down;
+                        *standing = EndpointPhase::Down;
                     }
                 }
             }
@@ -206,7 +206,7 @@ fn hops(listener: &Listener) -> impl Iterator<Item = Hop<'_>> {
 fn endpoints(route: &Route) -> impl Iterator<Item = (SocketAddr, &Upstream)> {
     route.pool.entries.iter().filter_map(|entry| match entry {
         Entry::Endpoint {
-            standing: Standing::Leaving,
+            standing: EndpointPhase::Leaving,
             ..
         }
         | Entry::Reject { .. } => None,

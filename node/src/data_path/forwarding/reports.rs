@@ -9,12 +9,12 @@ use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use guideway_model::plan::ListenerName;
 
-type Symptoms = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
+type FailureCounts = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
 
 pub(super) struct Reports {
     reporter: ExternalReporter,
     /// By listener and route, for the forwarded routes of the plan.
-    symptoms: Mutex<Symptoms>,
+    symptoms: Mutex<FailureCounts>,
 }
 
 impl Reports {
@@ -26,7 +26,7 @@ impl Reports {
     }
 
     pub(super) fn retain(&self, subjects: &BTreeSet<(ListenerName, String)>) {
-        let mut symptoms = self.symptoms();
+        let mut symptoms = self.failure_counts();
         let keys = subjects
             .iter()
             .map(|(listener, route)| (Arc::new(listener.clone()), Arc::from(route.as_str())));
@@ -36,7 +36,7 @@ impl Reports {
     }
 
     pub(super) fn add_to(&self, all: &mut BTreeMap<Subject, Counts>) {
-        for ((listener, route), own) in self.symptoms().iter() {
+        for ((listener, route), own) in self.failure_counts().iter() {
             let (listener, route) = ((**listener).clone(), route.to_string());
             let sum = all.entry(Subject { listener, route }).or_default();
             sum.seen.iter_mut().zip(own.seen).for_each(|(sum, own)| *sum += own);
@@ -49,7 +49,7 @@ impl Reports {
         }
     }
 
-    fn symptoms(&self) -> MutexGuard<'_, Symptoms> {
+    fn failure_counts(&self) -> MutexGuard<'_, FailureCounts> {
         self.symptoms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -83,13 +83,13 @@ impl Observer for Reports {
     }
 
     fn report(&self, reports: &[Report]) {
-        let mut symptoms = self.symptoms();
+        let mut symptoms = self.failure_counts();
         let is_same_route = |one: &Report, other: &Report| {
             Arc::ptr_eq(&one.row.listener, &other.row.listener) && Arc::ptr_eq(&one.row.route, &other.row.route)
         };
         for run in reports.chunk_by(is_same_route) {
             if let Some(counts) = symptoms.get_mut(&(Arc::clone(&run[0].row.listener), Arc::clone(&run[0].row.route))) {
-                run.iter().for_each(|report| count_symptom(counts, report));
+                run.iter().for_each(|report| count_failure(counts, report));
             }
         }
         drop(symptoms);
@@ -97,7 +97,7 @@ impl Observer for Reports {
     }
 }
 
-fn count_symptom(counts: &mut Counts, report: &Report) {
+fn count_failure(counts: &mut Counts, report: &Report) {
     let (basis, cause) = match report.event {
         Event::Connected(_) => (Some(Basis::Attempts), None),
         Event::AttemptFailed(failure) | Event::Redispatched(failure) => match failure {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guideway_forwarding::support;
 use guideway_model::Plan;
-use guideway_model::plan::{Entry, Listener, Pool, Standing};
+use guideway_model::plan::{EndpointPhase, Entry, Listener, Pool};
 use guideway_model::resource::ForwardingMode;
 
 /// The pools that only the proxy serves, but whose endpoints the forwarder probes.
@@ -30,7 +30,7 @@ pub(super) fn exclude_other_family(plan: &mut Arc<Plan>) {
             let entries = Arc::make_mut(&mut route.pool).entries.iter_mut();
             for entry in entries.filter(|entry| is_other_family(entry, is_ipv4)) {
                 if let Entry::Endpoint { standing, .. } = entry {
-                    *standing = Standing::Down;
+                    *standing = EndpointPhase::Down;
                 }
             }
         }

@@ -9,7 +9,7 @@ use guideway_api::ports::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
 use guideway_model::session::{
-    LocalSessionId, Look, Marks, SessionDetail, SessionEventQuery, SessionFilter, SessionId, SessionQuery,
+    LocalSessionId, Sampling, SessionDetail, SessionEventQuery, SessionFilter, SessionId, SessionQuery, WatchCursors,
 };
 use guideway_model::{Incarnation, NodeId, Plan};
 
@@ -41,7 +41,7 @@ impl Sessions for ConsensusCluster {
         .boxed()
     }
 
-    fn session_events(&self, filter: SessionFilter, after: Marks) -> BoxFuture<'_, FoundEvents> {
+    fn session_events(&self, filter: SessionFilter, after: WatchCursors) -> BoxFuture<'_, FoundEvents> {
         async move {
             let wanted = self.rpc.live_nodes_where(|node, name| filter.wants_node(node, name));
             let gone = after.iter().map(|(node, _)| node).filter(|node| !wanted.contains(node));
@@ -71,7 +71,7 @@ impl Sessions for ConsensusCluster {
         .boxed()
     }
 
-    fn session(&self, id: SessionId, look: Look) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
+    fn session(&self, id: SessionId, look: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
         async move {
             // A node that is down has no reachable sessions.
             if !self.rpc.live_nodes().contains(&id.node) {
@@ -82,7 +82,7 @@ impl Sessions for ConsensusCluster {
                 id: id.local,
                 look,
             };
-            let response = self.rpc.ask(id.node, &request, |response| match response {
+            let response = self.rpc.call_peer(id.node, &request, |response| match response {
                 RpcResponse::Session(detail) => Some(detail),
                 _ => None,
             });

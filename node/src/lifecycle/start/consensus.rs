@@ -86,7 +86,7 @@ fn consensus_config(
     guideway_consensus::Config {
         data_dir: config.data_dir.clone(),
         peer_listen: config.peer_listen,
-        facts: node_info::facts(config),
+        facts: node_info::node_info(config),
         names: node_info::names(config),
         incarnation,
         figures: Arc::new(move || {
@@ -98,7 +98,7 @@ fn consensus_config(
             let audit = audit_phase.borrow().replica().map(|replica| replica.audit.clone());
             Box::pin(async move {
                 let audit = audit.ok_or("the node is starting; nothing was changed, try again")?;
-                audit.admit_errand().await
+                audit.admit_admin_request().await
             })
         }),
         entries: Arc::new(move |proposal| parts.entry(proposal)),

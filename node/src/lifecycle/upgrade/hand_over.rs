@@ -180,7 +180,7 @@ impl Node {
         successor.wait_for(|message| matches!(message, Message::Copied).then_some(()))?;
 
         successor.send_sections(&self.late_sections()?)?;
-        let sessions = u32::try_from(self.data_plane.figures().sessions).unwrap_or(u32::MAX);
+        let sessions = u32::try_from(self.data_plane.stats().sessions).unwrap_or(u32::MAX);
         let pause_timeout = PAUSE_TIMEOUT + PAUSE_TIMEOUT_PER_SESSION * sessions;
         successor.begin("receiving the sessions", timeout.min(pause_timeout))?;
         successor.is_traffic_paused = true;

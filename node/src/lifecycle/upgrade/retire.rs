@@ -36,7 +36,7 @@ impl Node {
         let relayed = async {
             let mut known = 0;
             loop {
-                let sessions = data_plane.figures().sessions;
+                let sessions = data_plane.stats().sessions;
                 if sessions == 0 || Instant::now() >= end || !node_runs(data_dir, successor).await {
                     return;
                 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use guideway_admin::node_info::VERSION;
 use guideway_config::Config;
-use guideway_consensus::{Consensus, CredentialsError, shown_identity};
+use guideway_consensus::{Consensus, CredentialsError, identity_summary};
 use guideway_dataplane::plane::handover::{Import, ImportError};
 use guideway_model::{Incarnation, State};
 use guideway_system::channel::{Channel, Frame};
@@ -187,7 +187,7 @@ fn check(offer: &Offer, config: &Config) -> Result<(), TakeOverError> {
         return Err(TakeOverError::DataDir(offer.data_dir.clone()));
     }
     // The version of identity.json rises with those of the log and the snapshots.
-    shown_identity(&config.data_dir)?;
+    identity_summary(&config.data_dir)?;
     Ok(())
 }
 

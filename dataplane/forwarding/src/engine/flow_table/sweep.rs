@@ -11,7 +11,7 @@ use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Opera
 use crate::engine::services::Service;
 use crate::engine::{Engine, FlowTable, Inputs, Program, now, number};
 use crate::kernel::{DirtySlots, Slot};
-use crate::lifetime::{self, SECOND, Situation, Terms, Verdict};
+use crate::lifetime::{self, FlowSettings, SECOND, Situation, Verdict};
 use crate::session::{Event, Failure, Reason};
 
 /// Slots that are swept under one lock.
@@ -33,12 +33,12 @@ pub(crate) struct Sweep {
     is_full: bool,
     /// By [`Kind`], without free slots.
     counts: [u32; 4],
-    census: Option<Census>,
+    census: Option<SlotUsage>,
 }
 
 /// Usage figures that need a scan of every flow.
 #[derive(Default)]
-struct Census {
+struct SlotUsage {
     /// The listener addresses that are sources too, with this node's ports; and the share of those in use toward each endpoint.
     listener_sources: BTreeMap<IpAddr, abi::PortSpan>,
     listener_shares: BTreeMap<(IpAddr, u8, SocketAddr), f64>,
@@ -51,7 +51,7 @@ struct Census {
 impl Sweep {
     pub(crate) fn new(takes_census: bool) -> Sweep {
         Sweep {
-            census: takes_census.then(Census::default),
+            census: takes_census.then(SlotUsage::default),
             ..Sweep::default()
         }
     }
@@ -130,7 +130,7 @@ impl Engine {
     }
 }
 
-impl Census {
+impl SlotUsage {
     fn fullest(&self) -> f64 {
         let shares = self.ports.iter().map(|((_, endpoint), used)| {
             let sources = self
@@ -291,7 +291,7 @@ impl FlowTable {
             }
             return self.free_soon(slot, now);
         }
-        let terms = inputs.terms(&flow, service);
+        let terms = inputs.flow_settings(&flow, service);
         let situation = self.situation(slot, now, is_carrier);
         match lifetime::judge(&flow, &terms, &situation) {
             Verdict::Forget => operations.push(Operation::on(Code::Unlink, slot)),
@@ -332,7 +332,14 @@ impl FlowTable {
     }
 
     /// Logs a flow for the peers if they need to hear of it. Returns when that is due next.
-    fn replicate(&mut self, slot: u32, flow: &Flow, terms: &Terms, situation: &Situation, is_urgent: bool) -> i64 {
+    fn replicate(
+        &mut self,
+        slot: u32,
+        flow: &Flow,
+        terms: &FlowSettings,
+        situation: &Situation,
+        is_urgent: bool,
+    ) -> i64 {
         if flow.has(flag::UNREPLICATED) {
             return i64::MAX;
         }

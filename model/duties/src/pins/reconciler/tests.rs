@@ -127,7 +127,7 @@ fn changes_are_batched_with_one_in_flight() {
     fixture.at(600).needs(2, None);
     assert_eq!(fixture.at(620).propose(), batch(3, &[(2, None)]));
     fixture.applied(&[(2, None)]);
-    assert_eq!(fixture.core.figures(), (2, 2));
+    assert_eq!(fixture.core.stats(), (2, 2));
     assert_eq!(
         (fixture.at(9000).propose(), fixture.next_in()),
         (Proposed::Nothing, None)

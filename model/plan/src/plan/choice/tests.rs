@@ -9,13 +9,13 @@ use super::*;
 use crate::plan::{PoolId, Upstream};
 
 const KINDS: [KeyKind; 3] = [KeyKind::Relayed, KeyKind::Flow, KeyKind::Client];
-const STANDINGS: [Standing; 6] = [
-    Standing::Ready,
-    Standing::Draining,
-    Standing::Closing,
-    Standing::Leaving,
-    Standing::Down,
-    Standing::Standby,
+const STANDINGS: [EndpointPhase; 6] = [
+    EndpointPhase::Ready,
+    EndpointPhase::Draining,
+    EndpointPhase::Closing,
+    EndpointPhase::Leaving,
+    EndpointPhase::Down,
+    EndpointPhase::Standby,
 ];
 
 fn address(number: u8) -> SocketAddr {
@@ -41,7 +41,7 @@ fn entry(target: Target) -> Entry {
             address,
             origin: String::new(),
             upstream: Arc::new(Upstream::default()),
-            standing: Standing::Ready,
+            standing: EndpointPhase::Ready,
         },
         Target::Reject(_) => Entry::Reject { origin: String::new() },
     }
@@ -94,7 +94,7 @@ impl Pool {
         self
     }
 
-    fn standing_of(mut self, number: u8, standing: Standing) -> Pool {
+    fn standing_of(mut self, number: u8, standing: EndpointPhase) -> Pool {
         let index = usize::from(self.entry(address(number)).expect("an endpoint"));
         if let Entry::Endpoint { standing: stored, .. } = &mut self.entries[index] {
             *stored = standing;
@@ -133,7 +133,7 @@ fn hash_where(wanted: &[(&[u8], u8)]) -> u64 {
 
 #[test]
 fn pin_applies_depending_on_endpoint_state() {
-    use Standing::{Closing, Down, Draining, Leaving, Ready, Standby};
+    use EndpointPhase::{Closing, Down, Draining, Leaving, Ready, Standby};
     let hash = hash_where(&[(&[1, 2], 1)]);
     for kind in KINDS {
         for standing in STANDINGS {
@@ -166,7 +166,7 @@ fn unready_endpoint_is_skipped() {
         }
     };
     for kind in KINDS {
-        for standing in [Standing::Draining, Standing::Leaving, Standing::Down] {
+        for standing in [EndpointPhase::Draining, EndpointPhase::Leaving, EndpointPhase::Down] {
             let active = pool(&[1, 2, 3]).standing_of(1, standing);
             assert_eq!(active.chosen(kind, hash, None), Ok((along, Why::Leaving)));
             // The prepared table takes precedence over the next candidate.
@@ -190,10 +190,10 @@ fn invalid_ref_share_survives_endpoint_removal() {
     // The pin predates the invalid ref, so it still applies.
     assert_eq!(pool.chosen(KeyKind::Flow, rejected, Some(1)), Ok((1, Why::Pin)));
     let hash = hash_where(&[(&[0, 1], 1), (&[0, 2], 0)]);
-    let preparing = pool.preparing(&[0, 2]).standing_of(1, Standing::Leaving);
+    let preparing = pool.preparing(&[0, 2]).standing_of(1, EndpointPhase::Leaving);
     assert_eq!(preparing.chosen(KeyKind::Flow, hash, None), Err(NoChoice::Rejected));
     // Without a prepared table the next endpoint is used, because this row never belonged to the invalid ref.
-    let leaving = self::pool(&[0, 1, 2]).standing_of(1, Standing::Leaving);
+    let leaving = self::pool(&[0, 1, 2]).standing_of(1, EndpointPhase::Leaving);
     let hash = hash_where(&[(&[0, 1, 2], 1)]);
     assert_eq!(leaving.chosen(KeyKind::Flow, hash, None), Ok((2, Why::Leaving)));
 }
@@ -209,7 +209,7 @@ fn unknown_keys_use_lost_node_tables() {
         assert_eq!(pool.chosen(kind, moved, None), Ok((3, Why::Grace)));
         assert_eq!(pool.chosen(kind, same, None), Ok((1, Why::Table)));
         assert_eq!(pool.chosen(kind, moved, Some(1)), Ok((1, Why::Pin)));
-        for standing in [Standing::Draining, Standing::Leaving, Standing::Down] {
+        for standing in [EndpointPhase::Draining, EndpointPhase::Leaving, EndpointPhase::Down] {
             let gone = pool.clone().standing_of(3, standing);
             assert_eq!(gone.chosen(kind, moved, None), Ok((2, Why::Table)));
         }
@@ -217,7 +217,7 @@ fn unknown_keys_use_lost_node_tables() {
         let twice = self::pool(active).in_grace(&[2, 4]).in_grace(lost);
         let hash = hash_where(&[(active, 2), (&[2, 4], 4), (lost, 3)]);
         assert_eq!(twice.chosen(kind, hash, None), Ok((4, Why::Grace)));
-        let twice = twice.standing_of(4, Standing::Leaving);
+        let twice = twice.standing_of(4, EndpointPhase::Leaving);
         assert_eq!(twice.chosen(kind, hash, None), Ok((3, Why::Grace)));
     }
 }
@@ -244,12 +244,12 @@ fn pin_is_needed_when_tables_disagree() {
     let preparing = pool(active).preparing(next);
     assert!(needs(&preparing, moved, 3), "endpoint 2 returns with the next table");
     assert!(needs(&preparing, moved, 2), "the prepared table disagrees");
-    let leaving = preparing.clone().standing_of(2, Standing::Leaving);
+    let leaving = preparing.clone().standing_of(2, EndpointPhase::Leaving);
     assert!(!needs(&leaving, moved, 2), "the session is rebalanced");
     assert!(needs(&leaving, moved, 3), "2 may come back");
-    let draining = preparing.standing_of(2, Standing::Draining);
+    let draining = preparing.standing_of(2, EndpointPhase::Draining);
     assert!(needs(&draining, moved, 2), "a draining endpoint keeps its sessions");
-    let emptied = pool(&[]).in_grace(&[2]).standing_of(2, Standing::Draining);
+    let emptied = pool(&[]).in_grace(&[2]).standing_of(2, EndpointPhase::Draining);
     assert!(needs(&emptied, moved, 2));
     let grace = pool(next).in_grace(active);
     assert!(needs(&grace, moved, 2), "the active table disagrees");
@@ -269,7 +269,7 @@ fn always_replication_pins_every_entry() {
         !pool.needs_pin(KeyKind::Flow, hash, address(1)),
         "a flow is not an affinity entry"
     );
-    let pool = pool.standing_of(1, Standing::Leaving);
+    let pool = pool.standing_of(1, EndpointPhase::Leaving);
     assert!(!pool.needs_pin(KeyKind::Client, hash, address(1)));
 }
 

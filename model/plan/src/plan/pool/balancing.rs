@@ -10,7 +10,7 @@ use guideway_resources::settings::{Algorithm, LimitScope};
 
 use crate::flow::FlowKey;
 use crate::pin::{PinKey, PoolNumber};
-use crate::plan::{Choice, Entry, Pool, Standing, Why};
+use crate::plan::{Choice, EndpointPhase, Entry, Pool, Why};
 
 /// The algorithm of a pool. Whichever it is, the tables reject the share of invalid backendRefs and order redispatch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Balancing {
 /// The endpoints of a pool that have `backup: true`.
 ///
 /// Once every primary endpoint of a backendRef is DOWN or drained, its standby endpoints are in the pool's ordinary tables. Until
-/// then they are [`Standing::Standby`], and only redispatch reaches them.
+/// then they are [`EndpointPhase::Standby`], and only redispatch reaches them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standby {
     /// Selects among those that would replace the primary endpoints.
@@ -92,7 +92,7 @@ impl Pool {
 
     /// Whether an entry is a standby endpoint that only redispatch reaches.
     pub fn is_standby(&self, entry: u16) -> bool {
-        self.standing(entry) == Some(Standing::Standby)
+        self.endpoint_phase(entry) == Some(EndpointPhase::Standby)
     }
 
     /// The entries that a session tries, in this order, when no endpoint of the tables answers.

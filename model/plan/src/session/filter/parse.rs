@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use guideway_resources::quantity::quantity;
 
-use super::{Bound, Field, Named, Place, Test, canonical};
+use super::{AddressMatch, Bound, Field, Named, Test, canonical};
 use crate::node::Protocol;
 use crate::plan::Why;
 use crate::session::{SessionQueryError, SessionState};
@@ -20,7 +20,7 @@ pub(super) fn tests(selector: &str) -> Result<Vec<Test>, SessionQueryError> {
     let mut tests = Vec::new();
     for term in terms(selector) {
         if tests.len() == MAX_TERMS {
-            return Err(fault("fieldSelector", selector, "must have at most 32 terms"));
+            return Err(invalid("fieldSelector", selector, "must have at most 32 terms"));
         }
         tests.push(test(&term)?);
     }
@@ -69,7 +69,7 @@ fn test(term: &str) -> Result<Test, SessionQueryError> {
         .find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
     let Some((operator, value)) = found else {
         let rule = "must be a field, one of =, !=, > and <, and a value, such as client=10.0.0.0/8 or age>5m";
-        return Err(fault("fieldSelector", term, rule));
+        return Err(invalid("fieldSelector", term, rule));
     };
     let (name, value) = (name.trim(), value.trim());
     // Accept both a Session's full field paths and their short forms.
@@ -81,7 +81,7 @@ fn test(term: &str) -> Result<Test, SessionQueryError> {
             field,
             negated: operator == Operator::Unequal,
         })
-        .map_err(|rule| fault(name, value, rule))
+        .map_err(|rule| invalid(name, value, rule))
 }
 
 /// Parses a term's field and value, or returns the broken rule.
@@ -171,11 +171,11 @@ fn named(value: &str) -> Result<Named, &'static str> {
     })
 }
 
-fn place(value: &str) -> Result<Place, &'static str> {
+fn place(value: &str) -> Result<AddressMatch, &'static str> {
     if let Ok(address) = value.parse() {
-        return Ok(Place::Socket(canonical(address)));
+        return Ok(AddressMatch::Socket(canonical(address)));
     }
-    value.parse().map(Place::Network).map_err(|_| {
+    value.parse().map(AddressMatch::Network).map_err(|_| {
         "must be an address such as 10.0.0.7, an address and port such as 10.0.0.7:5432 or [2001:db8::7]:5432, or a CIDR such \
          as 10.0.0.0/8"
     })
@@ -192,7 +192,7 @@ fn bound<T>(operator: Operator, value: T) -> Bound<T> {
     }
 }
 
-fn fault(field: &str, value: &str, rule: &'static str) -> SessionQueryError {
+fn invalid(field: &str, value: &str, rule: &'static str) -> SessionQueryError {
     SessionQueryError {
         field: field.to_owned(),
         value: value.to_owned(),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::format::is_label_value;
 use crate::meta::is_default;
 use crate::resource::time_span::DurationBounds;
-use crate::resource::{BackendTrafficPolicySpec, TimeSpan, UdpMode};
+use crate::resource::{BackendTrafficPolicySpec, GatewayDuration, UdpMode};
 use crate::settings::{Affinity, AffinityKind, ForwardingMode, QuicSettings, Replication};
 use crate::validation::FieldErrors;
 
@@ -67,7 +67,7 @@ pub struct ClientIpAffinity {
     pub ipv6_prefix_length: u8,
     /// How long a client keeps its endpoint after its last session has ended. Default 3h.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<TimeSpan>,
+    pub timeout: Option<GatewayDuration>,
     /// Name of an affinity group. Routes whose policies in this namespace name the same group keep a client on one server (IP
     /// address) across their ports and protocols. Default: each listener port and protocol has its own affinity.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -107,7 +107,7 @@ impl BackendAffinity {
                 AffinityKind::ClientIp {
                     v4_prefix: client.ipv4_prefix_length,
                     v6_prefix: client.ipv6_prefix_length,
-                    timeout: client.timeout.as_ref().map_or(TIMEOUT, TimeSpan::length),
+                    timeout: client.timeout.as_ref().map_or(TIMEOUT, GatewayDuration::length),
                 }
             }
         };

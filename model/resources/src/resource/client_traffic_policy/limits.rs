@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::meta::is_default;
-use crate::resource::TimeSpan;
+use crate::resource::GatewayDuration;
 use crate::resource::time_span::DurationBounds;
 use crate::settings::{ClientPrefix, ClusterGuard, LimitScope, Rate};
 use crate::validation::FieldErrors;
@@ -45,7 +45,7 @@ pub struct ClientConnectionLimit {
     pub scope: LimitScope,
     /// Closes a session this long after it was accepted, even if it is active. Default: never.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_connection_duration: Option<TimeSpan>,
+    pub max_connection_duration: Option<GatewayDuration>,
 }
 
 /// Rate limits on new connections and flows; one over a limit is refused with `rate_limited`.

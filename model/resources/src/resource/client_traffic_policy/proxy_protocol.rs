@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::meta::is_default;
 use crate::network::Network;
-use crate::resource::TimeSpan;
+use crate::resource::GatewayDuration;
 use crate::resource::time_span::DurationBounds;
 use crate::settings::ProxyIn;
 use crate::validation::FieldErrors;
@@ -39,7 +39,7 @@ pub struct ClientProxyProtocol {
     pub ignore_untrusted: bool,
     /// Timeout for the complete header, counted from accept. Default 5s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<TimeSpan>,
+    pub timeout: Option<GatewayDuration>,
     /// Maximum header size in bytes. Default 1024.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 232, max = 4096))]
@@ -55,7 +55,7 @@ impl ClientProxyProtocol {
             optional: self.optional,
             ignores_untrusted: self.ignore_untrusted,
             trusted: trusted.filter_map(|network| network.parse().ok()).collect(),
-            timeout: self.timeout.as_ref().map_or(TIMEOUT, TimeSpan::length),
+            timeout: self.timeout.as_ref().map_or(TIMEOUT, GatewayDuration::length),
             max_header_bytes: usize::try_from(limit).unwrap_or(usize::MAX),
         })
     }

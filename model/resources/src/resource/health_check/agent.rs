@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::millis;
 use crate::probe::AgentProbe;
-use crate::resource::TimeSpan;
+use crate::resource::GatewayDuration;
 use crate::resource::rules::check_endpoint_address;
 use crate::resource::time_span::DurationBounds;
 use crate::validation::FieldErrors;
@@ -29,7 +29,7 @@ pub struct AgentHealthCheck {
     pub ip: Option<IpAddr>,
     /// Interval between polls, and the timeout of each. Default 2s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub interval: Option<TimeSpan>,
+    pub interval: Option<GatewayDuration>,
     /// Text to send after connecting. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024))]
@@ -42,7 +42,7 @@ impl AgentHealthCheck {
         AgentProbe {
             address: self.ip.map(|ip| ip.to_canonical()),
             port: port.unwrap_or(self.port),
-            interval_ms: millis(self.interval.as_ref().map_or(INTERVAL, TimeSpan::length)),
+            interval_ms: millis(self.interval.as_ref().map_or(INTERVAL, GatewayDuration::length)),
             send: self.send.clone().unwrap_or_default().into_bytes(),
         }
     }

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::probe::Passive;
-use crate::resource::TimeSpan;
+use crate::resource::GatewayDuration;
 use crate::resource::time_span::DurationBounds;
 use crate::validation::FieldErrors;
 
@@ -37,13 +37,13 @@ pub struct PassiveHealthCheck {
     pub failure_percentage_threshold: Option<u8>,
     /// Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub interval: Option<TimeSpan>,
+    pub interval: Option<GatewayDuration>,
     /// Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub base_ejection_time: Option<TimeSpan>,
+    pub base_ejection_time: Option<GatewayDuration>,
     /// Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_ejection_time: Option<TimeSpan>,
+    pub max_ejection_time: Option<GatewayDuration>,
     /// Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
     /// down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -54,7 +54,7 @@ pub struct PassiveHealthCheck {
 impl PassiveHealthCheck {
     /// Converts to the data plane's settings.
     pub(super) fn settings(&self, panic_threshold: Option<u8>) -> Passive {
-        let length = |span: &Option<TimeSpan>| span.as_ref().map(TimeSpan::length);
+        let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
         let ejection = length(&self.base_ejection_time).unwrap_or(EJECTION_TIME);
         let longest = length(&self.max_ejection_time).unwrap_or(MAX_EJECTION_TIME);
         let limit = self.max_ejection_percent.unwrap_or(MAX_EJECTION_PERCENT);

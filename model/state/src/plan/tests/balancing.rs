@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_plan::flow::FlowKey;
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId, Protocol};
 use guideway_plan::pin::PinKey;
-use guideway_plan::plan::{KeyKind, Plan, Pool, Standing, Why};
+use guideway_plan::plan::{EndpointPhase, KeyKind, Plan, Pool, Why};
 use guideway_resources::kind::Kind;
 use guideway_resources::object::{FieldValidation, Object};
 use serde_json::{Value, json};
@@ -65,9 +65,12 @@ fn with_standby(standby: Value) -> Value {
 }
 
 fn vote(world: &mut World, last: u8, up: bool) {
-    let watched = world.state.watched().find(|watched| watched.endpoint == server(last));
+    let watched = world
+        .state
+        .check_targets()
+        .find(|watched| watched.endpoint == server(last));
     let reason = String::new();
-    let changes = vec![(watched.expect("checked").clone(), Some(Opinion::new(up, reason)))];
+    let changes = vec![(watched.expect("checked").clone(), Some(LocalHealth::new(up, reason)))];
     let outcome = world.apply(Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(1),
@@ -77,18 +80,18 @@ fn vote(world: &mut World, last: u8, up: bool) {
 }
 
 /// The states of endpoints 1, 2 and 3.
-fn standings(world: &World) -> [Standing; 3] {
+fn standings(world: &World) -> [EndpointPhase; 3] {
     let pool = pool_at(&compile_small(&world.state, None), 53);
     [1, 2, 3].map(|last| {
         let entry = pool.entry(server(last)).expect("in the pool");
-        pool.standing(entry).expect("an endpoint")
+        pool.endpoint_phase(entry).expect("an endpoint")
     })
 }
 
 #[test]
 fn standby_endpoints_take_over_in_order() {
-    use Standing::{Down, Ready};
-    let waits = Standing::Standby;
+    use EndpointPhase::{Down, Ready};
+    let waits = EndpointPhase::Standby;
     let mut world = world_with(with_standby(json!({"mode": "First"})));
     assert_eq!(standings(&world), [Ready, waits, waits]);
     let steps = reviewed(&world, Protocol::Udp, 53, 1).steps;
@@ -111,7 +114,7 @@ fn standby_endpoints_take_over_in_order() {
 
 #[test]
 fn quorum_elects_one_endpoint() {
-    use Standing::{Down, Ready, Standby};
+    use EndpointPhase::{Down, Ready, Standby};
     let mut main = with_standby(json!({}));
     let quorum = json!({"backend": "voters", "minUp": 2});
     main["spec"]["endpoints"] = json!([{"ip": "10.0.0.1", "port": 80}, {"ip": "10.0.0.2", "port": 80, "quorum": quorum}, {"ip": "10.0.0.3", "port": 80}]);
@@ -178,7 +181,10 @@ fn failback_controls_standby_sessions() {
         assert_eq!(pool.needs_pin(KeyKind::Flow, 7, server(2)), stays, "{failback}");
         assert_eq!(world.state.due_failbacks().is_empty(), stays, "{failback}");
         vote(&mut world, 1, false);
-        assert_eq!(standings(&world), [Standing::Down, Standing::Ready, Standing::Ready]);
+        assert_eq!(
+            standings(&world),
+            [EndpointPhase::Down, EndpointPhase::Ready, EndpointPhase::Ready]
+        );
         assert!(world.state.due_failbacks().is_empty(), "{failback}");
     }
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use guideway_plan::node::{NodeId, Protocol};
-use guideway_plan::plan::{Choice, KeyKind, NoChoice, Plan, Pool, Standing, Why};
+use guideway_plan::plan::{Choice, EndpointPhase, KeyKind, NoChoice, Plan, Pool, Why};
 use serde_json::json;
 
 use super::{compile_small, entries, pool};
@@ -43,8 +43,8 @@ fn at(address: &str) -> SocketAddr {
     address.parse().expect("an address")
 }
 
-fn standing(pool: &Pool, address: &str) -> Option<Standing> {
-    pool.standing(pool.entry(at(address))?)
+fn endpoint_phase(pool: &Pool, address: &str) -> Option<EndpointPhase> {
+    pool.endpoint_phase(pool.entry(at(address))?)
 }
 
 fn hashes() -> impl Iterator<Item = u64> {
@@ -88,12 +88,12 @@ fn table_is_built_at_prepare_not_activation() {
         ]
     );
     assert_eq!(phase.entries, [0, 2]);
-    assert_eq!(standing(&preparing, OLD), Some(Standing::Leaving));
-    assert_eq!(standing(&preparing, NEW), Some(Standing::Ready));
+    assert_eq!(endpoint_phase(&preparing, OLD), Some(EndpointPhase::Leaving));
+    assert_eq!(endpoint_phase(&preparing, NEW), Some(EndpointPhase::Ready));
     // A further change is queued, and builds nothing yet.
     set_endpoints(&mut world, &["10.0.0.1", "10.0.0.3", "10.0.0.4"]);
     assert_eq!(next(&world, &mut plan), 0);
-    assert_eq!(standing(pool(&plan), "10.0.0.4:80"), Some(Standing::Ready));
+    assert_eq!(endpoint_phase(pool(&plan), "10.0.0.4:80"), Some(EndpointPhase::Ready));
     world.prepare();
     assert_eq!(
         next(&world, &mut plan),
@@ -181,7 +181,7 @@ fn grace_table_appears_on_change_and_expires() {
     assert_eq!(next(&world, &mut plan), 1);
     let generations: Vec<u64> = pool(&plan).past.iter().map(|phase| phase.generation).collect();
     assert_eq!(generations, [0]);
-    assert_eq!(standing(pool(&plan), "10.0.0.1:80"), Some(Standing::Leaving));
+    assert_eq!(endpoint_phase(pool(&plan), "10.0.0.1:80"), Some(EndpointPhase::Leaving));
     let (reasons, old) = selection_reasons(pool(&plan), pins, OLD);
     assert_eq!(reasons, [Why::Table, Why::Grace]);
     assert!(

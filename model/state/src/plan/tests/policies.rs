@@ -244,8 +244,8 @@ fn policy_health_check_overrides_backend() {
         json
     };
     let asks = |world: &World| {
-        let watched = world.state.watched();
-        watched.map(|watched| watched.check.probe.word()).collect::<Vec<_>>()
+        let watched = world.state.check_targets();
+        watched.map(|watched| watched.check.probe.as_str()).collect::<Vec<_>>()
     };
     let mut world = World::new();
     world.create(gateway("g", json!([tcp("a", 1)])));
@@ -266,10 +266,15 @@ fn policy_health_check_overrides_backend() {
         json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]),
     ));
     assert_eq!(asks(&world), ["TCP"], "the Redis preset is a TCP probe");
-    let before = world.state.watched().next().expect("a health-check target").clone();
+    let before = world
+        .state
+        .check_targets()
+        .next()
+        .expect("a health-check target")
+        .clone();
     let other = json!({"timeout": {"tcp": {"connectTimeout": "1s"}}});
     world.create(policy("backend", "guideway.dev", "Backend", "b", other));
-    assert_eq!(world.state.watched().next(), Some(&before));
+    assert_eq!(world.state.check_targets().next(), Some(&before));
     world.replace(policy("backend", "guideway.dev", "Backend", "b", http));
     assert_eq!(asks(&world), ["HTTP"]);
 }

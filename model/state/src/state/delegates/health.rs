@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::ObjectKey;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 
 use crate::outcome::Refusal;
 use crate::state::health::{Context, Health};
@@ -19,8 +19,14 @@ impl State {
     pub const HEALTH_CHANGES: usize = Health::MAX_CHANGES;
 
     /// All distinct health-check targets.
-    pub fn watched(&self) -> impl Iterator<Item = &Watched> {
+    pub fn check_targets(&self) -> impl Iterator<Item = &CheckTarget> {
         self.health.targets()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_targets`")]
+    pub fn watched(&self) -> impl Iterator<Item = &CheckTarget> {
+        self.check_targets()
     }
 
     /// Whether both states have the same health-check targets. O(1), with possible false negatives.
@@ -29,33 +35,39 @@ impl State {
     }
 
     /// Each route that has health checks, with its targets.
-    pub fn watching_routes(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<Watched>)> {
+    pub fn watching_routes(&self) -> impl Iterator<Item = (&ObjectKey, &BTreeSet<CheckTarget>)> {
         self.health.targets_by_route()
     }
 
     /// The routes that use a health-check target.
-    pub fn routes_of_watched<'a>(&'a self, watched: &'a Watched) -> impl Iterator<Item = &'a ObjectKey> {
+    pub fn routes_of_target<'a>(&'a self, watched: &'a CheckTarget) -> impl Iterator<Item = &'a ObjectKey> {
         self.health.routes_of(watched)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `routes_of_target`")]
+    pub fn routes_of_watched<'a>(&'a self, watched: &'a CheckTarget) -> impl Iterator<Item = &'a ObjectKey> {
+        self.routes_of_target(watched)
     }
 
     /// The namespace whose share of the probes and reports a target uses.
     #[doc(hidden)]
-    pub fn namespace_of_watched<'a>(&'a self, watched: &'a Watched) -> &'a str {
+    pub fn namespace_of_target<'a>(&'a self, watched: &'a CheckTarget) -> &'a str {
         self.health.namespace_of(watched)
     }
 
     /// The cluster's status of a target; `None` if it is up, with no votes or history.
-    pub fn verdict(&self, watched: &Watched) -> Option<&Verdict> {
+    pub fn verdict(&self, watched: &CheckTarget) -> Option<&Verdict> {
         self.health.verdict(watched)
     }
 
     /// All recorded health statuses, ordered by endpoint.
-    pub fn verdicts(&self) -> impl Iterator<Item = (&Watched, &Verdict)> {
+    pub fn verdicts(&self) -> impl Iterator<Item = (&CheckTarget, &Verdict)> {
         self.health.verdicts().iter()
     }
 
     /// Whether the cluster has marked a target down.
-    pub fn is_down(&self, watched: &Watched) -> bool {
+    pub fn is_down(&self, watched: &CheckTarget) -> bool {
         self.health.is_down(watched)
     }
 
@@ -72,9 +84,9 @@ impl State {
         &self,
         node: NodeId,
         incarnation: Incarnation,
-        down: &BTreeMap<Watched, Opinion>,
-        is_up: impl Fn(&Watched) -> bool,
-    ) -> Vec<(Watched, Option<Opinion>)> {
+        down: &BTreeMap<CheckTarget, LocalHealth>,
+        is_up: impl Fn(&CheckTarget) -> bool,
+    ) -> Vec<(CheckTarget, Option<LocalHealth>)> {
         self.health.pending_votes(node, incarnation, down, is_up)
     }
 
@@ -83,7 +95,7 @@ impl State {
         &mut self,
         node: NodeId,
         incarnation: Incarnation,
-        changes: Vec<(Watched, Option<Opinion>)>,
+        changes: Vec<(CheckTarget, Option<LocalHealth>)>,
         events: &mut Events,
     ) -> Result<(), Refusal> {
         self.check_incarnation(node, incarnation)?;
@@ -113,8 +125,14 @@ impl State {
     }
 
     /// The health-check targets of a route.
-    pub fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<Watched>> {
-        self.health.watched_by(route)
+    pub fn check_targets_of(&self, route: &ObjectKey) -> Arc<BTreeSet<CheckTarget>> {
+        self.health.check_targets_of(route)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_targets_of`")]
+    pub fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<CheckTarget>> {
+        self.check_targets_of(route)
     }
 
     fn update_health(&mut self, update: impl FnOnce(&mut Health, &mut Context<'_>)) {

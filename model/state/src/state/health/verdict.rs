@@ -1,6 +1,6 @@
 //! The cluster's health status of one endpoint, and the votes behind it.
 
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::meta::{UnixMillis, after};
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub struct Vote {
     /// The reporting node's incarnation.
     pub incarnation: Incarnation,
     /// The reported status.
-    pub opinion: Opinion,
+    pub opinion: LocalHealth,
     /// When it was reported.
     pub since: UnixMillis,
 }
@@ -46,7 +46,7 @@ const BASE_HOLD_DOWN_MS: u64 = 1_000;
 const MAX_HOLD_DOWN_MS: u64 = 60_000;
 
 /// Whether a vote says nothing about a target that is up, and so is not stored.
-pub(super) fn is_implicit(opinion: &Opinion) -> bool {
+pub(super) fn is_implicit(opinion: &LocalHealth) -> bool {
     opinion.up && opinion.weight_percent.is_none()
 }
 

@@ -40,7 +40,7 @@ impl State {
 
     /// The Gateway that allows a ListenerSet, and the set's index entry.
     fn merged(&self, set: &ObjectKey) -> Option<(Name, MergedSet)> {
-        let owner = Owner::of(self, set).filter(|owner| owner.fault(self).is_none())?;
+        let owner = Owner::of(self, set).filter(|owner| owner.rejection(self).is_none())?;
         let merged = MergedSet {
             precedence: Precedence::of_object(self.get(set)?),
             listeners: owner.listeners.len(),

@@ -2,7 +2,7 @@
 
 use guideway_plan::node::NodeId;
 use guideway_resources::meta::UnixMillis;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ pub(super) struct HealthHeader {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct VerdictRecord {
-    watched: Watched,
+    watched: CheckTarget,
     down: bool,
     since: UnixMillis,
     reason: String,
@@ -62,7 +62,7 @@ pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + us
 /// Collects this section's records while a snapshot is read.
 #[derive(Default)]
 pub(super) struct HealthReader {
-    verdicts: OrdMap<Watched, Verdict>,
+    verdicts: OrdMap<CheckTarget, Verdict>,
 }
 
 impl HealthReader {

@@ -6,7 +6,7 @@ use guideway_plan::node::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Record;
-use crate::naming::{Departed, Objection};
+use crate::naming::{Departed, DownVote};
 use crate::state::State;
 use crate::state::names::NameRecord;
 
@@ -15,7 +15,7 @@ use crate::state::names::NameRecord;
 #[serde(deny_unknown_fields)]
 pub(super) struct NameEntry {
     name: String,
-    objections: Vec<(NodeId, Objection)>,
+    objections: Vec<(NodeId, DownVote)>,
     departed: Vec<Departed>,
 }
 

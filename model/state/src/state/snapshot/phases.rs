@@ -11,7 +11,7 @@ use guideway_plan::pin::{Holder, PoolNumber, compact};
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::ObjectKey;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use serde::{Deserialize, Serialize};
 
 use super::Record;
@@ -71,7 +71,7 @@ pub(super) struct PoolRecordV2 {
     past: Vec<PastRecord>,
     /// This and the following fields are the pool's health exclusions and flap damping state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    out: Vec<Watched>,
+    out: Vec<CheckTarget>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     turns: Vec<UnixMillis>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
-use guideway_plan::plan::{Plan, Standing};
+use guideway_plan::plan::{EndpointPhase, Plan};
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::object::Object;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use guideway_resources::resource::{Drain, DrainEndpoint, DrainPhase};
 use serde_json::{Value, json};
 
@@ -117,19 +117,22 @@ fn world() -> World {
 }
 
 /// An endpoint's state in each pool. Also checks that incremental and full compilation agree.
-fn standings(world: &World, endpoint: &str, plan: &mut Plan) -> Vec<Option<Standing>> {
+fn standings(world: &World, endpoint: &str, plan: &mut Plan) -> Vec<Option<EndpointPhase>> {
     let next = compile_small(&world.state, Some(plan));
     assert_eq!(next, compile_small(&world.state, None));
     *plan = next;
     let pools = plan.listeners.iter().map(|listener| &listener.service.routes()[0].pool);
     pools
-        .map(|pool| pool.entry(address(endpoint)).and_then(|entry| pool.standing(entry)))
+        .map(|pool| {
+            pool.entry(address(endpoint))
+                .and_then(|entry| pool.endpoint_phase(entry))
+        })
         .collect()
 }
 
-const READY: Option<Standing> = Some(Standing::Ready);
-const DRAINING: Option<Standing> = Some(Standing::Draining);
-const CLOSING: Option<Standing> = Some(Standing::Closing);
+const READY: Option<EndpointPhase> = Some(EndpointPhase::Ready);
+const DRAINING: Option<EndpointPhase> = Some(EndpointPhase::Draining);
+const CLOSING: Option<EndpointPhase> = Some(EndpointPhase::Closing);
 
 #[test]
 fn endpoint_is_drained_in_every_pool() {
@@ -319,10 +322,10 @@ fn draining_last_endpoint_needs_force() {
 
 /// The only node finds an endpoint down.
 fn fail(world: &mut World, endpoint: &str) {
-    let is_target = |watched: &&Watched| watched.endpoint == address(endpoint);
+    let is_target = |watched: &&CheckTarget| watched.endpoint == address(endpoint);
     let watched = world
         .state
-        .watched()
+        .check_targets()
         .find(is_target)
         .expect("a health-check target")
         .clone();
@@ -330,7 +333,7 @@ fn fail(world: &mut World, endpoint: &str) {
     let command = Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(1),
-        changes: vec![(watched, Some(Opinion::new(up, reason)))],
+        changes: vec![(watched, Some(LocalHealth::new(up, reason)))],
     };
     assert_eq!(world.apply(command), Outcome::Done);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use guideway_maglev::Target;
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::kind::Kind;
 use serde_json::{Value, json};
@@ -63,12 +63,12 @@ fn shares(world: &World) -> Vec<(u16, u64)> {
 fn vote_up(world: &mut World, node: u64, port: u16, weight_percent: Option<u16>) {
     let watched = world
         .state
-        .watched()
+        .check_targets()
         .find(|watched| watched.endpoint.port() == port)
         .cloned();
-    let opinion = Opinion {
+    let opinion = LocalHealth {
         weight_percent,
-        ..Opinion::new(true, String::new())
+        ..LocalHealth::new(true, String::new())
     };
     let votes = BTreeMap::from([(watched.expect("a target"), opinion)]);
     let (node, incarnation) = (NodeId(node), Incarnation(1));

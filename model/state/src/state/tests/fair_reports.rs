@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_plan::plan::ListenerName;
 use guideway_resources::kind::Kind;
@@ -43,14 +43,14 @@ fn first_health_report_has_every_namespace() {
     let world = world(endpoints("10.0.0.1", 600), endpoints("10.0.0.2", 1));
     let down = world
         .state
-        .watched()
-        .map(|watched| (watched.clone(), Opinion::new(false, String::new())));
+        .check_targets()
+        .map(|watched| (watched.clone(), LocalHealth::new(false, String::new())));
     let report = world.state.health_report(NODE, INCARNATION, &down.collect(), |_| false);
     assert_eq!(report.len(), State::HEALTH_CHANGES);
     assert!(
         report
             .iter()
-            .any(|(watched, _)| world.state.namespace_of_watched(watched) == "shop")
+            .any(|(watched, _)| world.state.namespace_of_target(watched) == "shop")
     );
 }
 

@@ -1,11 +1,11 @@
 //! Tests health voting, its effect on pools, and flap damping.
 
 use guideway_maglev::Target;
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
-use guideway_plan::plan::{Entry, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry};
 use guideway_resources::kind::Kind;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use serde_json::{Value, json};
 
 use crate::command::Command;
@@ -33,16 +33,16 @@ fn checked(count: u8, check: Value) -> Value {
     json
 }
 
-fn endpoint(world: &World, last: u8) -> Watched {
-    let mut watched = world.state.watched();
-    let wanted = |watched: &&Watched| watched.endpoint == ([10, 0, 0, last], 80).into();
+fn endpoint(world: &World, last: u8) -> CheckTarget {
+    let mut watched = world.state.check_targets();
+    let wanted = |watched: &&CheckTarget| watched.endpoint == ([10, 0, 0, last], 80).into();
     watched.find(wanted).expect("a health-check target").clone()
 }
 
 /// Reports a node's vote in the same second as the last command.
 fn vote(world: &mut World, node: u64, last: u8, up: bool) -> Outcome {
     let reason = if up { "" } else { "connection refused" }.to_owned();
-    let changes = vec![(endpoint(world, last), Some(Opinion::new(up, reason)))];
+    let changes = vec![(endpoint(world, last), Some(LocalHealth::new(up, reason)))];
     let command = Command::ReportHealth {
         node: NodeId(node),
         incarnation: Incarnation(1),
@@ -59,10 +59,10 @@ fn all_vote(world: &mut World, last: u8, up: bool) {
 
 /// Endpoints that take new sessions, by the last part of their address.
 fn ready(world: &World) -> Vec<u8> {
-    standing(world, Standing::Ready)
+    endpoint_phase(world, EndpointPhase::Ready)
 }
 
-fn standing(world: &World, wanted: Standing) -> Vec<u8> {
+fn endpoint_phase(world: &World, wanted: EndpointPhase) -> Vec<u8> {
     let plan = compile_small(&world.state, None);
     let pool = plan.listeners[0].service.routes()[0].pool.clone();
     let mut found: Vec<u8> = pool
@@ -97,7 +97,7 @@ fn health_change_needs_live_majority() {
         (ready(&world), world.state.active_generation()),
         (vec![1, 3], before + 1)
     );
-    assert_eq!(standing(&world, Standing::Down), [2]);
+    assert_eq!(endpoint_phase(&world, EndpointPhase::Down), [2]);
     let down = endpoint(&world, 2);
     let verdict = world.state.verdict(&down).expect("a verdict");
     assert_eq!((verdict.down, verdict.reason.as_str()), (true, "connection refused"));
@@ -203,7 +203,7 @@ fn rate_limit_masks_failures_and_defers_recoveries() {
     all_vote(&mut world, 10, false);
     assert_eq!(world.state.active_generation(), before + generations);
     assert!(!ready(&world).contains(&10));
-    assert!(standing(&world, Standing::Down).contains(&10));
+    assert!(endpoint_phase(&world, EndpointPhase::Down).contains(&10));
     // A recovery is deferred.
     all_vote(&mut world, 1, true);
     assert!(!ready(&world).contains(&1));
@@ -347,7 +347,7 @@ fn report_contains_only_changed_votes() {
     let report = |world: &World, node: u64, down: &[u8]| {
         let found = |last: &u8| {
             let (up, reason) = (false, String::new());
-            (endpoint(world, *last), Opinion::new(up, reason))
+            (endpoint(world, *last), LocalHealth::new(up, reason))
         };
         let down = down.iter().map(found).collect();
         world.state.health_report(NodeId(node), Incarnation(1), &down, |_| true)
@@ -366,7 +366,7 @@ fn report_contains_only_changed_votes() {
     }
     let changes = report(&world, 1, &[]);
     assert!(
-        matches!(changes.as_slice(), [(_, Some(Opinion { up: true, .. }))]),
+        matches!(changes.as_slice(), [(_, Some(LocalHealth { up: true, .. }))]),
         "{changes:?}"
     );
     // A node withdraws its down vote when the endpoint recovers.
@@ -398,23 +398,26 @@ fn draining_endpoint_is_health_checked() {
         closing.map(|(_, endpoint)| endpoint.port()).collect()
     };
     assert_eq!(
-        (standing(&world, Standing::Draining), closing(&world)),
+        (endpoint_phase(&world, EndpointPhase::Draining), closing(&world)),
         (vec![3], vec![])
     );
     all_vote(&mut world, 3, false);
-    assert_eq!((standing(&world, Standing::Down), closing(&world)), (vec![3], vec![80]));
+    assert_eq!(
+        (endpoint_phase(&world, EndpointPhase::Down), closing(&world)),
+        (vec![3], vec![80])
+    );
     // Without a healthy alternative, it keeps its sessions.
     all_vote(&mut world, 1, false);
     all_vote(&mut world, 2, false);
     assert_eq!(
-        (standing(&world, Standing::Draining), closing(&world)),
+        (endpoint_phase(&world, EndpointPhase::Draining), closing(&world)),
         (vec![3], vec![])
     );
     assert_eq!(ready(&world), [1, 2]);
     all_vote(&mut world, 2, true);
     all_vote(&mut world, 3, true);
     assert_eq!(
-        (standing(&world, Standing::Draining), ready(&world)),
+        (endpoint_phase(&world, EndpointPhase::Draining), ready(&world)),
         (vec![3], vec![2])
     );
 }
@@ -425,10 +428,10 @@ fn identical_checks_share_one_target() {
     world.create(gateway("h", json!([tcp("pg", 5433)])));
     let refs = json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]);
     world.create(route("other", "h", refs));
-    assert_eq!(world.state.watched().count(), 2);
+    assert_eq!(world.state.check_targets().count(), 2);
     all_vote(&mut world, 2, false);
     let shared = endpoint(&world, 2);
-    let routes: Vec<_> = world.state.routes_of_watched(&shared).collect();
+    let routes: Vec<_> = world.state.routes_of_target(&shared).collect();
     assert_eq!(routes.len(), 2);
     for route in routes {
         assert!(!world.state.takes_sessions(route, shared.endpoint), "{route:?}");
@@ -465,7 +468,7 @@ fn unused_targets_are_removed() {
     world.replace(checked(1, json!({"active": {"interval": "1s"}})));
     assert_eq!(world.state.verdicts().count(), 0);
     let route = key(Kind::TcpRoute, "default", "r");
-    assert_eq!(world.state.watched_by(&route).len(), 1);
+    assert_eq!(world.state.check_targets_of(&route).len(), 1);
     world.delete(Kind::TcpRoute, "default", "r");
-    assert_eq!(world.state.watched().count(), 0);
+    assert_eq!(world.state.check_targets().count(), 0);
 }

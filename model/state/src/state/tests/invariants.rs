@@ -8,7 +8,7 @@ use guideway_plan::node::NodeId;
 use guideway_plan::pin::Holder;
 use guideway_resources::kind::Kind;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 
 use crate::command::Command;
 use crate::outcome::Outcome;
@@ -129,12 +129,12 @@ fn check_health_of(state: &State, route: &ObjectKey, desired: &DesiredPool) {
     );
     let next = health.next().map(|next| (next, route.clone()));
     assert!(next.is_none_or(|next| state.pools.timers().contains(&next)));
-    assert_eq!(*state.watched_by(route), desired.watched());
+    assert_eq!(*state.check_targets_of(route), desired.check_targets());
 }
 
 /// Every status has a target, and every vote is from a member's current incarnation.
 fn check_health(state: &State) {
-    let watched: BTreeSet<&Watched> = state.watched().collect();
+    let watched: BTreeSet<&CheckTarget> = state.check_targets().collect();
     let mut rising = 0;
     for (about, verdict) in state.verdicts() {
         assert!(watched.contains(about) && *verdict != Verdict::default());

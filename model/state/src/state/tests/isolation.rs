@@ -1,7 +1,7 @@
 //! Tenant isolation: endpoints, forwarding modes, address allocation and sharing, and the quotas for addresses and flows.
 
 use guideway_plan::node::{Incarnation, NodeId};
-use guideway_plan::plan::{Entry, ListenerService, Plan, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry, ListenerService, Plan};
 use guideway_resources::kind::Kind;
 use guideway_resources::object::{FieldValidation, Object};
 use serde_json::{Value, json};
@@ -79,7 +79,7 @@ impl Checked {
         let entries = routes.flat_map(|route| route.pool.entries.iter());
         let addresses = entries.filter_map(|entry| match entry {
             Entry::Endpoint { address, standing, .. } => {
-                (*standing != Standing::Leaving).then(|| address.ip().to_string())
+                (*standing != EndpointPhase::Leaving).then(|| address.ip().to_string())
             }
             Entry::Reject { .. } => None,
         });
@@ -224,7 +224,7 @@ fn forbidden_endpoints_get_no_traffic_or_probes() {
     cluster.world.resolve("db.test", &["10.0.0.1", "127.0.0.1"]);
     cluster.check();
     assert_eq!(cluster.endpoints(), ["10.0.0.1"]);
-    assert_eq!(cluster.world.state.watched().count(), 1);
+    assert_eq!(cluster.world.state.check_targets().count(), 1);
     let parent = cluster.world.parent("r");
     let healthy = condition(&parent.conditions, "guideway.dev/Healthy");
     assert_eq!(healthy.reason, "EndpointNotAllowed");

@@ -6,7 +6,7 @@ use guideway_resources::meta::UnixMillis;
 
 use crate::command::Command;
 use crate::fixture::{World, facts, init_cluster, refused};
-use crate::outcome::{Outcome, Refusal, TokenFault};
+use crate::outcome::{InvalidJoinToken, Outcome, Refusal};
 use crate::state::State;
 
 fn join(world: &mut World, name: &str) -> Outcome {
@@ -114,7 +114,7 @@ fn admit(world: &mut World, name: &str, key: Digest, token: &str, secret: Digest
     })
 }
 
-fn fault(outcome: Outcome) -> TokenFault {
+fn fault(outcome: Outcome) -> InvalidJoinToken {
     match refused(outcome) {
         Refusal::JoinToken { fault, .. } => fault,
         other => panic!("{other:?}"),
@@ -127,12 +127,12 @@ fn token_is_single_use_and_needs_secret() {
     assert_eq!(token(&mut world, "t", 3600), Outcome::Done);
     assert_eq!(
         fault(admit(&mut world, "b", KEY, "t", KEY)),
-        TokenFault::Unknown,
+        InvalidJoinToken::Unknown,
         "another secret"
     );
     assert_eq!(
         fault(admit(&mut world, "b", KEY, "u", SECRET)),
-        TokenFault::Unknown,
+        InvalidJoinToken::Unknown,
         "another id"
     );
     assert_eq!(admit(&mut world, "b", KEY, "t", SECRET), Outcome::NodeId(NodeId(2)));
@@ -144,19 +144,19 @@ fn token_is_single_use_and_needs_secret() {
     );
     assert_eq!(
         fault(admit(&mut world, "c", SECRET, "t", SECRET)),
-        TokenFault::Used,
+        InvalidJoinToken::Used,
         "another key"
     );
     world.node_up(2, 1, "b");
     assert_eq!(
         fault(admit(&mut world, "b", KEY, "t", SECRET)),
-        TokenFault::Used,
+        InvalidJoinToken::Used,
         "it has started"
     );
     assert_eq!(world.apply(Command::RemoveNode { node: NodeId(2) }), Outcome::Done);
     assert_eq!(
         fault(admit(&mut world, "b", KEY, "t", SECRET)),
-        TokenFault::Used,
+        InvalidJoinToken::Used,
         "it was removed"
     );
     assert_eq!(world.state.highest_node(), NodeId(2));
@@ -188,8 +188,12 @@ fn multi_use_token_enforces_node_limit() {
         Outcome::NodeId(NodeId(2)),
         "an earlier node can still retry"
     );
-    assert_eq!(fault(join("d", 3)), TokenFault::Used);
-    assert_eq!(fault(join("d", 1)), TokenFault::Used, "a retry under another name");
+    assert_eq!(fault(join("d", 3)), InvalidJoinToken::Used);
+    assert_eq!(
+        fault(join("d", 1)),
+        InvalidJoinToken::Used,
+        "a retry under another name"
+    );
 }
 
 #[test]
@@ -201,14 +205,17 @@ fn expired_token_is_refused_and_evicted() {
         admit(&mut world, "b", KEY, "none", SECRET),
         admit(&mut world, "b", KEY, "none", SECRET)
     );
-    assert_eq!(fault(admit(&mut world, "b", KEY, "short", SECRET)), TokenFault::Expired);
+    assert_eq!(
+        fault(admit(&mut world, "b", KEY, "short", SECRET)),
+        InvalidJoinToken::Expired
+    );
     let revoke = Command::RevokeJoinToken { id: "short".to_owned() };
     for number in 0..State::JOIN_TOKENS_KEPT {
         assert_eq!(token(&mut world, &format!("t{number}"), 3600), Outcome::Done);
     }
     assert_eq!(
         fault(world.apply(revoke)),
-        TokenFault::Unknown,
+        InvalidJoinToken::Unknown,
         "the expired token was evicted"
     );
     assert!(matches!(
@@ -217,7 +224,10 @@ fn expired_token_is_refused_and_evicted() {
     ));
     let revoke = Command::RevokeJoinToken { id: "t0".to_owned() };
     assert_eq!(world.apply(revoke), Outcome::Done);
-    assert_eq!(fault(admit(&mut world, "b", KEY, "t0", SECRET)), TokenFault::Unknown);
+    assert_eq!(
+        fault(admit(&mut world, "b", KEY, "t0", SECRET)),
+        InvalidJoinToken::Unknown
+    );
     assert_eq!(token(&mut world, "more", 3600), Outcome::Done);
 }
 

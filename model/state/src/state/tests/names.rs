@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use guideway_plan::node::{Incarnation, NodeId};
-use guideway_plan::plan::{Entry, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry};
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
 use serde_json::json;
@@ -76,7 +76,7 @@ fn known(world: &World) -> Vec<IpAddr> {
         .unwrap_or_default()
 }
 
-fn standing(world: &World, wanted: Standing) -> Vec<IpAddr> {
+fn endpoint_phase(world: &World, wanted: EndpointPhase) -> Vec<IpAddr> {
     let plan = compile_small(&world.state, None);
     let pool = plan.listeners[0].service.routes()[0].pool.clone();
     let entries = pool.entries.iter().filter_map(|entry| match entry {
@@ -113,8 +113,8 @@ fn one_node_adds_but_removal_is_unanimous() {
     assert_eq!(known(&world), addresses(&[1, 2, 3]), "one node still finds it");
     find(&mut world, 3, &answer(&[1, 3], &[2]));
     assert_eq!(known(&world), addresses(&[1, 3]));
-    assert_eq!(standing(&world, Standing::Ready), addresses(&[1, 3]));
-    assert_eq!(standing(&world, Standing::Draining), addresses(&[2]));
+    assert_eq!(endpoint_phase(&world, EndpointPhase::Ready), addresses(&[1, 3]));
+    assert_eq!(endpoint_phase(&world, EndpointPhase::Draining), addresses(&[2]));
     // An address that is already removed needs no further report.
     for node in 1..=3 {
         assert_eq!(find(&mut world, node, &answer(&[1, 3], &[2])), 0);
@@ -128,8 +128,8 @@ fn one_node_adds_but_removal_is_unanimous() {
 
     // Back again, it takes new sessions.
     assert_eq!(find(&mut world, 2, &answer(&[1, 2, 3], &[])), 1);
-    assert_eq!(standing(&world, Standing::Ready).len(), 3);
-    assert!(standing(&world, Standing::Draining).is_empty());
+    assert_eq!(endpoint_phase(&world, EndpointPhase::Ready).len(), 3);
+    assert!(endpoint_phase(&world, EndpointPhase::Draining).is_empty());
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn departed_addresses_expire() {
     assert_eq!(next.0 - world.state.time().0, 600_000);
     world.wait(599);
     world.expire();
-    assert!(standing(&world, Standing::Draining).is_empty());
+    assert!(endpoint_phase(&world, EndpointPhase::Draining).is_empty());
     assert_eq!(known(&world), addresses(&[1]));
 }
 

@@ -1,10 +1,10 @@
 //! Tests slow start: the table share of a new or recovered endpoint, and the rate of table changes.
 
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_plan::plan::Entry;
 use guideway_resources::kind::Kind;
-use guideway_resources::probe::Watched;
+use guideway_resources::probe::CheckTarget;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -34,10 +34,10 @@ fn starting(count: u8, window: &str) -> Value {
 
 /// Reports the only node's vote.
 fn vote(world: &mut World, last: u8, up: bool) {
-    let wanted = |watched: &&Watched| watched.endpoint == ([10, 0, 0, last], 80).into();
+    let wanted = |watched: &&CheckTarget| watched.endpoint == ([10, 0, 0, last], 80).into();
     let watched = world
         .state
-        .watched()
+        .check_targets()
         .find(wanted)
         .expect("a health-check target")
         .clone();
@@ -45,7 +45,7 @@ fn vote(world: &mut World, last: u8, up: bool) {
     let command = Command::ReportHealth {
         node: NodeId(1),
         incarnation: Incarnation(1),
-        changes: vec![(watched, Some(Opinion::new(up, reason)))],
+        changes: vec![(watched, Some(LocalHealth::new(up, reason)))],
     };
     assert_eq!(world.apply_in_same_second(command), Outcome::Done);
 }

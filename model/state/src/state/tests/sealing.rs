@@ -1,11 +1,11 @@
 use guideway_compiler::compile::Means;
 use guideway_plan::plan::TlsHandling;
-use guideway_resources::certificate::SecretFacts;
+use guideway_resources::certificate::SecretInfo;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::Uid;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{Blob, Secret};
-use guideway_resources::sealing::{Sealer, SealerFault, open, seal};
+use guideway_resources::sealing::{Sealer, SealerError, open, seal};
 use serde_json::json;
 
 use crate::command::{Command, Part};
@@ -19,18 +19,18 @@ use crate::state::State;
 struct FakeSealer(std::sync::atomic::AtomicU32);
 
 impl Sealer for FakeSealer {
-    fn seal(&self, plain: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn seal(&self, plain: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerError> {
         let number = self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let length = u32::try_from(aad.len()).expect("short").to_be_bytes();
         let inverted: Vec<u8> = plain.iter().map(|byte| !byte).collect();
         Ok([&number.to_be_bytes(), length.as_slice(), aad, &inverted].concat())
     }
 
-    fn open(&self, envelope: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerFault> {
+    fn open(&self, envelope: &[u8], aad: &[u8]) -> Result<Vec<u8>, SealerError> {
         let length = u32::try_from(aad.len()).expect("short").to_be_bytes();
         let head = [length.as_slice(), aad].concat();
         let inverted = envelope.get(4..).and_then(|rest| rest.strip_prefix(head.as_slice()));
-        let inverted = inverted.ok_or_else(|| SealerFault("sealed elsewhere".to_owned()))?;
+        let inverted = inverted.ok_or_else(|| SealerError("sealed elsewhere".to_owned()))?;
         Ok(inverted.iter().map(|byte| !byte).collect())
     }
 }
@@ -209,9 +209,9 @@ fn only_serving_plans_need_the_key() {
 fn ca_count_needs_no_decryption() {
     let mut secret = plain("ca", "x", "");
     let bundle = include_bytes!("../../../../testdata/certificates/p256.crt").to_vec();
-    assert_eq!(SecretFacts::of(&secret).authorities, Err("is not set".to_owned()));
+    assert_eq!(SecretInfo::of(&secret).authorities, Err("is not set".to_owned()));
     secret.data.insert("ca.crt".to_owned(), Blob(bundle));
-    assert_eq!(SecretFacts::of(&secret).authorities, Ok(1));
+    assert_eq!(SecretInfo::of(&secret).authorities, Ok(1));
 }
 
 const NOT_AFTER: &str = "2126-10-30T12:20:28Z";

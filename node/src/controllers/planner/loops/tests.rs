@@ -1,7 +1,7 @@
 //! Which routes form a loop. This node is `a`; `b` has the peer address 203.0.113.2. Nothing is sent.
 
 use guideway_model::meta::UnixMillis;
-use guideway_model::node::{BindAddress, BindFailure, BindResult, NodeFacts, Protocol};
+use guideway_model::node::{BindAddress, BindFailure, BindResult, NodeInfo, Protocol};
 use guideway_model::{Command, Incarnation, Kind, plan};
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ const OWN: NodeId = NodeId(1);
 
 fn cluster() -> State {
     let mut state = fixture::founded_by(fixture::facts("a"));
-    let b = NodeFacts {
+    let b = NodeInfo {
         peer_address: "203.0.113.2:7000".to_owned(),
         ..fixture::facts("b")
     };
@@ -61,7 +61,7 @@ fn broken(state: &State) -> Vec<String> {
     for route in served.listeners.iter().flat_map(|listener| listener.service.routes()) {
         for entry in &route.pool.entries {
             if let Entry::Endpoint { address, standing, .. } = entry
-                && *standing == Standing::Down
+                && *standing == EndpointPhase::Down
             {
                 broken.push(format!("{} {address}", route.name));
             }

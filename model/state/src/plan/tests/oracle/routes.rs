@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_plan::plan::{Entry, Pool, Standing};
+use guideway_plan::plan::{EndpointPhase, Entry, Pool};
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{AnyRoute, BackendRef, IpProtocol, ReferenceGrantFrom};
@@ -178,7 +178,7 @@ pub(super) fn check_pool(state: &State, route: &AnyRoute<'_>, pool: &Pool) {
     for entry in active {
         if let Entry::Endpoint {
             address,
-            standing: Standing::Ready,
+            standing: EndpointPhase::Ready,
             ..
         } = entry
         {

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_plan::flow::FlowKey;
-use guideway_plan::health::Opinion;
+use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId, Protocol};
 use guideway_plan::pin::{PinBatch, PinChange, PinKey, PoolNumber};
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::Object;
-use guideway_resources::probe::{Check, Probe, Watched};
+use guideway_resources::probe::{Check, CheckTarget, Probe};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use serde_json::{Value, json};
@@ -118,8 +118,8 @@ pub(super) fn phase_command() -> impl Strategy<Value = Command> {
 }
 
 /// A placeholder for a health-check target.
-fn nth_watched(nth: u16) -> Watched {
-    Watched {
+fn nth_watched(nth: u16) -> CheckTarget {
+    CheckTarget {
         endpoint: SocketAddr::from(([203, 0, 113, 1], nth)),
         check: Arc::new(Check {
             interval_ms: 1,
@@ -135,8 +135,8 @@ fn nth_watched(nth: u16) -> Watched {
     }
 }
 
-fn opinion(up: bool) -> Opinion {
-    Opinion {
+fn opinion(up: bool) -> LocalHealth {
+    LocalHealth {
         up,
         reason: format!("it is {up}"),
         weight_percent: None,
@@ -198,7 +198,7 @@ pub(super) fn aimed(mut command: Command, state: &State, time: u64) -> Command {
             changes,
         } => {
             *incarnation = current(state, *node).unwrap_or(*incarnation);
-            let watched: Vec<_> = state.watched().collect();
+            let watched: Vec<_> = state.check_targets().collect();
             for (about, _) in changes {
                 if let Some(found) = watched.get(usize::from(about.endpoint.port()) % watched.len().max(1)) {
                     *about = (*found).clone();
