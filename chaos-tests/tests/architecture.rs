@@ -174,7 +174,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "dataplane",
-        "core config io tls telemetry state admission listener udp tcp worker control",
+        "pages core config io tls telemetry state admission listener udp tcp worker control",
     ),
     (
         "node",

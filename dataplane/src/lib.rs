@@ -13,6 +13,7 @@ mod control;
 pub mod core;
 mod io;
 mod listener;
+mod pages;
 mod state;
 mod tcp;
 mod telemetry;

@@ -1,6 +1,6 @@
 //! The core uses no I/O, clock or thread.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Names that are forbidden in the core.
 const OUTSIDE: [&str; 12] = [
@@ -18,25 +18,31 @@ const OUTSIDE: [&str; 12] = [
     "metrics",
 ];
 
+fn sources(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).expect("a directory");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths
+        .flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] })
+        .collect()
+}
+
 #[test]
 fn core_has_no_io_dependencies() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core");
-    let mut files = 0;
-    for entry in std::fs::read_dir(&folder).expect("core") {
-        let path = entry.expect("entry").path();
-        if path.extension().is_none_or(|extension| extension != "rs") {
-            continue;
-        }
-        files += 1;
-        let text = std::fs::read_to_string(&path).expect("text");
+    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core");
+    let files = sources(&core);
+    assert!(
+        files.iter().any(|path| path.parent() != Some(&core)),
+        "no nested module was found"
+    );
+    for path in files.iter().filter(|path| !path.ends_with("tests.rs")) {
+        let text = std::fs::read_to_string(path).expect("text");
         for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
             for outside in OUTSIDE {
                 assert!(!line.contains(outside), "{}: `{line}` names {outside}", path.display());
             }
-            // The core imports no other module of this crate.
-            let own = line.matches("crate::").count();
-            assert_eq!(own, line.matches("crate::core").count(), "{}: `{line}`", path.display());
+            // The core imports no other module of this crate but the slab's allocator.
+            let allowed = line.matches("crate::core").count() + line.matches("crate::pages").count();
+            assert_eq!(line.matches("crate::").count(), allowed, "{}: `{line}`", path.display());
         }
     }
-    assert!(files >= 6, "only {files} files under {}", folder.display());
 }

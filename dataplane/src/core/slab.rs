@@ -2,12 +2,10 @@
 //! chunks drain after a burst, and a chunk that stays empty is unmapped.
 
 mod handover;
-mod pages;
-
 use std::time::Duration;
 
-use self::pages::Pages;
 use crate::core::time::Micros;
+use crate::pages::Pages;
 
 /// Slots in one chunk.
 const CHUNK: usize = 256;

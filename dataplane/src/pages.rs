@@ -9,7 +9,7 @@ use rustix::mm::{self, MapFlags, ProtFlags};
 
 /// A fixed-length array; empty by default.
 #[derive(Debug)]
-pub(super) struct Pages<T> {
+pub(crate) struct Pages<T> {
     first: NonNull<T>,
     length: usize,
 }
@@ -28,7 +28,7 @@ impl<T> Default for Pages<T> {
 
 impl<T> Pages<T> {
     /// Builds each value from its index. Aborts when out of memory, like any allocation.
-    pub(super) fn new(length: usize, make: impl Fn(usize) -> T) -> Pages<T> {
+    pub(crate) fn new(length: usize, make: impl Fn(usize) -> T) -> Pages<T> {
         let layout = Layout::array::<T>(length).unwrap_or_else(|error| panic!("{length} values: {error}"));
         if layout.size() == 0 {
             return Pages::default();
