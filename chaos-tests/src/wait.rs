@@ -41,11 +41,13 @@ pub fn until_within<T>(deadline: Duration, what: &str, mut probe: impl FnMut() -
 
 /// Pauses a poll that began at `start` for a tenth of its time so far, so that a long wait costs few probes.
 pub(crate) fn back_off(start: Instant) {
+    #[expect(clippy::disallowed_methods, reason = "paces a poll")]
     std::thread::park_timeout((start.elapsed() / 10).clamp(PAUSE, MAX_PAUSE));
 }
 
 /// Paces a loop. Do not use it to wait for a state.
 pub fn pause() {
+    #[expect(clippy::disallowed_methods, reason = "paces a poll")]
     std::thread::park_timeout(PAUSE);
 }
 

@@ -26,6 +26,7 @@ pub(crate) fn offer<T: Send>(open: impl Fn(usize) -> io::Result<T> + Sync) -> Ve
     let client = || {
         let attempts = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
         let admitted = attempts.take_while(|attempt| *attempt < 300).filter_map(|attempt| {
+            #[expect(clippy::disallowed_methods, reason = "paces the clients")]
             std::thread::park_timeout(Duration::from_millis(attempt.into()).saturating_sub(start.elapsed()));
             open(attempt as usize).ok()
         });

@@ -56,6 +56,7 @@ fn power_cuts(mut site: Site) {
         load.add(&routes, 8);
         if is_soak {
             // The promise is about a connection's age, which only an idle machine keeps.
+            #[expect(clippy::disallowed_methods, reason = "the promise is about connections of this age")]
             std::thread::park_timeout(Duration::from_secs(1));
         } else {
             site.wait_for_handovers();

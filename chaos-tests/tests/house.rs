@@ -36,6 +36,14 @@ fn no_test_is_ignored_and_no_test_sleeps() {
         let is_test = path.iter().any(|part| part == "tests") || path.starts_with("chaos-tests");
         for (number, line) in text.lines().enumerate() {
             let code = line.split("//").next().unwrap_or_default();
+            let has_reason =
+                || (text.lines().take(number).skip(number.saturating_sub(3))).any(|line| line.contains("reason = "));
+            assert!(
+                !code.contains(concat!("park_", "timeout")) || has_reason(),
+                "{}:{}: wait for a state with a deadline, or give the reason for a pause in #[expect]",
+                path.display(),
+                number + 1
+            );
             for (word, rule) in words {
                 let sleeping = word.ends_with("sleep");
                 if code.contains(word) && (is_test || !sleeping) {

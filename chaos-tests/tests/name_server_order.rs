@@ -52,6 +52,7 @@ fn slow_link(server: SocketAddr) -> SocketAddr {
         let mut bytes = [0; 4096];
         loop {
             let (length, client) = near.recv_from(&mut bytes)?;
+            #[expect(clippy::disallowed_methods, reason = "the server's distance")]
             std::thread::park_timeout(Duration::from_millis(50));
             far.send_to(&bytes[..length], server)?;
             let length = far.recv(&mut bytes)?;

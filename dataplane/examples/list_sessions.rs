@@ -31,6 +31,7 @@ fn main() {
     for client in &clients {
         ask(client, udp_port.address(), b"1");
     }
+    #[expect(clippy::disallowed_methods, reason = "the length of a measurement")]
     let quiet = latencies(&udp_port, || std::thread::park_timeout(Duration::from_millis(200)));
     let mut rows: Vec<SessionRow> = Vec::with_capacity(SESSIONS);
     let mut took = Duration::ZERO;

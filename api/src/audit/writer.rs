@@ -71,6 +71,10 @@ impl Writer {
             match self.queue.poll_recv(&mut context) {
                 Poll::Ready(Some(line)) => self.write(&line),
                 Poll::Ready(None) => break,
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "the queue wakes it; the timeout ends the window"
+                )]
                 Poll::Pending => thread::park_timeout(left),
             }
         }

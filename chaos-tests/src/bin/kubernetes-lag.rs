@@ -51,6 +51,7 @@ fn main() -> io::Result<()> {
         for node in NODES {
             while ask(site.cluster.listener(node, port), site.cluster.addresses().client(0))? != wanted {
                 assert!(began.elapsed() < wait::DEADLINE, "{}", site.describe(node));
+                #[expect(clippy::disallowed_methods, reason = "the resolution of a measurement")]
                 std::thread::park_timeout(Duration::from_millis(2));
             }
         }

@@ -68,6 +68,7 @@ impl ShortConnections {
     /// Opens connections until `ended` is set.
     pub(super) fn connect_loop(&self, thread: usize) {
         while !self.ended.load(Ordering::Relaxed) {
+            #[expect(clippy::disallowed_methods, reason = "paces a client")]
             std::thread::park_timeout(self.take_next());
             let Some((node, epoch)) = self.availability.enter(thread % self.listeners.len()) else {
                 continue;

@@ -361,6 +361,7 @@ fn repeat(shared: &Shared, interval: Duration, mut work: impl FnMut() -> io::Res
     while !shared.stop.load(Ordering::Relaxed) {
         work()?;
         next += interval;
+        #[expect(clippy::disallowed_methods, reason = "paces a client")]
         std::thread::park_timeout(next.saturating_duration_since(Instant::now()));
     }
     Ok(())

@@ -172,6 +172,7 @@ fn run(mut connection: Connection, kind: Kind, progress: &Progress) -> io::Resul
         Kind::Echo(pace) => {
             while goes_on() {
                 transfer(stream)?;
+                #[expect(clippy::disallowed_methods, reason = "paces a client")]
                 std::thread::park_timeout(pace.interval);
             }
         }

@@ -94,6 +94,7 @@ fn process(lab: &mut Lab, address: IpAddr, runs: u32) {
             let time = outage(lab, &[address], |lab| {
                 lab.process(victim).signal(signal);
                 // A signal takes a moment to reach every thread.
+                #[expect(clippy::disallowed_methods, reason = "part of a measurement")]
                 std::thread::park_timeout(Duration::from_millis(20));
             });
             lab.sole_owner(address, &others(victim));
@@ -144,6 +145,7 @@ fn moves(lab: &Lab, addresses: [IpAddr; 2], runs: u32) {
                 lab.guideway(to, &format!("address move {address} --to {}", name(to)))
                     .expect("a move");
                 lab.sole_owner(address, &[to]);
+                #[expect(clippy::disallowed_methods, reason = "part of a measurement")]
                 std::thread::park_timeout(Duration::from_millis(200));
             })
         });

@@ -43,6 +43,7 @@ pub(super) fn outage(lab: &mut Lab, addresses: &[IpAddr], fault: impl FnOnce(&mu
                 sockets.len()
             );
             sockets.iter().for_each(|socket| drop(socket.send(&[0])));
+            #[expect(clippy::disallowed_methods, reason = "paces a poll")]
             std::thread::park_timeout(pause);
             sockets.retain(|socket| !is_answered(socket));
         }
@@ -64,6 +65,7 @@ pub(super) fn longest_gap(lab: &Lab, address: IpAddr, action: impl FnOnce()) -> 
             let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
             while !done.load(Ordering::Relaxed) {
                 socket.send(&[0]).ok();
+                #[expect(clippy::disallowed_methods, reason = "the resolution of a measurement")]
                 std::thread::park_timeout(RESOLUTION);
                 longest = longest.max(last.elapsed());
                 if is_answered(&socket) {
@@ -81,6 +83,7 @@ pub(super) fn longest_gap(lab: &Lab, address: IpAddr, action: impl FnOnce()) -> 
 
 /// Waits for a different part of a second in each run, so that faults meet every phase of heartbeats and leases.
 pub(super) fn shift_phase(run: u32) {
+    #[expect(clippy::disallowed_methods, reason = "part of a measurement")]
     std::thread::park_timeout(Duration::from_millis(u64::from(run) * 337 % 1000));
 }
 

@@ -146,6 +146,7 @@ fn serve(mut stream: TcpStream, shared: &Mutex<State>) -> Result<(), Box<dyn std
         Behaviour::Works => {
             drop(state);
             respond(&mut stream, 202, "").ok();
+            #[expect(clippy::disallowed_methods, reason = "the provider's delay")]
             std::thread::park_timeout(DELAY);
             lock(shared).route(change);
         }

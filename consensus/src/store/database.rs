@@ -65,6 +65,7 @@ impl Database {
                 .unwrap_or_else(|panic| Err(io::Error::new(io::ErrorKind::InvalidData, panic_text(panic.as_ref()))));
             match opened {
                 Err(error) if error.to_string().contains("could not acquire lock") && Instant::now() < deadline => {
+                    #[expect(clippy::disallowed_methods, reason = "sled has no notification for it")]
                     std::thread::park_timeout(Duration::from_millis(20));
                 }
                 other => break other?,

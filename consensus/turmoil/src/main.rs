@@ -99,6 +99,7 @@ impl Pace {
         sim.step().map_err(|error| anyhow::anyhow!("a node ended: {error}"))?;
         self.1 += TICK;
         if let Some(ahead) = self.1.checked_sub(self.0.elapsed()) {
+            #[expect(clippy::disallowed_methods, reason = "keeps simulated time behind real time")]
             std::thread::park_timeout(ahead);
         }
         Ok(())

@@ -139,6 +139,7 @@ fn print_sustained(cpus: &[usize], rate: u32) -> Result<()> {
         let mut refused = 0_u32;
         while began.elapsed() < LOAD {
             if f64::from(next.load(Ordering::Relaxed)) > began.elapsed().as_secs_f64() * f64::from(rate) {
+                #[expect(clippy::disallowed_methods, reason = "paces the load")]
                 thread::park_timeout(Duration::from_millis(1));
             } else if !connect_and_close(&program, next.fetch_add(1, Ordering::Relaxed)) {
                 refused += 1;

@@ -79,8 +79,10 @@ fn measure(flows: u32) -> Result<()> {
     until("the sweep", || {
         (node.forwarder.session_count() == u64::from(flows)).then_some(())
     });
+    #[expect(clippy::disallowed_methods, reason = "lets the sweep settle before a measurement")]
     std::thread::park_timeout(IDLE / 2);
     let began = cpu_seconds(ClockId::ProcessCPUTime);
+    #[expect(clippy::disallowed_methods, reason = "the length of a measurement")]
     let sweep = 100.0 / seconds(|| std::thread::park_timeout(IDLE)) * (cpu_seconds(ClockId::ProcessCPUTime) - began);
     let megabytes = memory()?.saturating_sub(before) / 1_000_000;
     let peer = start(2, flows);

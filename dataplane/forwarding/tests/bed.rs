@@ -349,6 +349,7 @@ pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        #[expect(clippy::disallowed_methods, reason = "paces a poll")]
         std::thread::park_timeout(Duration::from_millis(2));
     }
 }

@@ -64,6 +64,7 @@ fn source_flood_evicts_only_itself() {
                     }
                     assert_eq!(try_echo(&mut dial(source(8, fourth))), EchoOutcome::Served);
                     asked.fetch_add(1, Ordering::Relaxed);
+                    #[expect(clippy::disallowed_methods, reason = "paces a client")]
                     std::thread::park_timeout(Duration::from_millis(50));
                 }
             });
@@ -104,6 +105,7 @@ fn flood(sources: u32, dial: &impl Fn(Ipv4Addr) -> TcpStream) {
             let used = text.split_whitespace().next().and_then(|used| used.parse().ok());
             let used = Duration::from_nanos(used.expect("a number"));
             if used > since.elapsed() / 2 {
+                #[expect(clippy::disallowed_methods, reason = "limits the flood to half a core")]
                 std::thread::park_timeout(used.saturating_sub(since.elapsed() / 2));
             }
         }

@@ -144,6 +144,7 @@ fn probe(log: &Weak<Mutex<Log>>, index: usize, attempt: impl Fn() -> io::Result<
         let (began, result) = (Instant::now(), attempt());
         lock(&log).record(index, began, result.map_err(|error| error.kind()));
         drop(log);
+        #[expect(clippy::disallowed_methods, reason = "paces a client")]
         std::thread::park_timeout(INTERVAL.saturating_sub(began.elapsed()));
     }
 }
@@ -184,6 +185,7 @@ fn watch_causes(log: &Weak<Mutex<Log>>, api: &Api) {
             lock(&log).named.push(Instant::now());
         }
         drop(log);
+        #[expect(clippy::disallowed_methods, reason = "paces a poll")]
         std::thread::park_timeout(3 * INTERVAL);
     }
 }

@@ -84,6 +84,7 @@ impl Sessions {
         for (route, client) in pending {
             route.handed_over(site, client);
         }
+        #[expect(clippy::disallowed_methods, reason = "the promise is about connections of this age")]
         std::thread::park_timeout(REPLICATION_DELAY);
         self.opened += opened.len() as u64;
         self.generations.push_back(opened);
