@@ -4,6 +4,32 @@
 //! The log drives [`guideway_model::State`]. This crate replicates commands and snapshots without interpreting them,
 //! except for membership and key rotation. [`Consensus`] is one running node. The wall clock is read in one module,
 //! which gives the leader its proposal timestamps.
+//!
+//! # Modules
+//!
+//! They have no import cycle.
+//!
+//! | `consensus` module | job |
+//! |---|---|
+//! | `config`, `runtime` | startup configuration; clocks, tasks, metrics and openraft's types |
+//! | `identity` | a node's keys and certificates on disk |
+//! | `store` | the Raft log, vote and snapshots on disk |
+//! | `transport` | peer RPC: HTTP/2 over mutual TLS |
+//! | `raft` | proposals, reads, leadership transfer and the state machine |
+//! | `membership` | join, removal, finalization and key rotation |
+//! | `backup` | backup, restore and recovery |
+//! | `server` | one running member: its components, peer request handler and admin requests |
+//!
+//! # Code paths
+//!
+//! Paths that start with `src/` or `bpf/` are in this crate; others start at the root of the repository.
+//!
+//! ## Upgrades
+//!
+//! `guideway cluster finalize` checks that every member runs the new binary (`src/membership/finalize.rs`), and `Command::Finalize` raises
+//! the cluster level (`model/state/src/state/level.rs`). Logs, snapshots, backups and `identity.json` are then written in their new
+//! formats, and older peers are refused (`src/transport/level.rs`). Until then, `State::check_level` keeps commands of the new level out of
+//! the log.
 #![forbid(unsafe_code)]
 
 mod backup;

@@ -4,6 +4,24 @@
 //! A node has one [`Accounting`]. Each proxy worker counts in its own [`Counters`] and buffers log lines in its own
 //! [`Batch`], and flushes both a few times a second. Other data paths, such as kernel forwarding, pass batches of
 //! events to [`Accounting::report`]. Reporting never waits for I/O.
+//!
+//! # Code paths
+//!
+//! Paths that start with `src/` or `bpf/` are in this crate; others start at the root of the repository.
+//!
+//! ## A packet trace
+//!
+//! `guideway trace` polls `api/src/resources/packet_traces.rs`, which renews a lease on every node and reads its events
+//! (`node/src/rpc/trace.rs`, `src/tracer.rs`). The proxy reports where it counts (`dataplane/src/tcp/stats/trace.rs`,
+//! `dataplane/src/udp/stats/trace.rs`). The BPF program samples its counters and the flow before and after a matching packet
+//! (`dataplane/forwarding/bpf/trace.h`), and `dataplane/forwarding/src/verdict.rs` derives the event from the difference.
+//!
+//! ## Traffic statistics
+//!
+//! Workers count in their own memory, and flush to the node's series and closed-session log four times a second (`src/traffic.rs`).
+//! Sessions outside the workers come in through `ExternalReporter`. The API lists the objects from its plan
+//! (`model/state/src/inventory.rs`), asks every live node for one page of them, and sums the responses
+//! (`api/src/resources/traffic_stats.rs`).
 
 #![forbid(unsafe_code)]
 

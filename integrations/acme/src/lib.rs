@@ -2,6 +2,17 @@
 //!
 //! [`run`] works while its node is the Raft leader. Each step of an order is committed before the ACME server can depend on it,
 //! so another leader resumes from the state. A [`Responder`] on every node answers the challenges in that state.
+//!
+//! # Code paths
+//!
+//! Paths that start with `src/` or `bpf/` are in this crate; others start at the root of the repository.
+//!
+//! ## An ACME order
+//!
+//! On the leader, `src/controller.rs` starts a job for each certificate that is due (`src/schedule.rs`). `src/order.rs` commits the order,
+//! its challenges and the certificate as `Command::ReportAcme`, which stores a status and a Secret together
+//! (`model/state/src/state/acme.rs`). Every node answers the committed challenges (`node/src/controllers/acme/responder.rs`): on a socket
+//! of its own, or on connections that the proxy has peeked at before admission (`dataplane/src/tcp/acme.rs`).
 
 #![forbid(unsafe_code)]
 

@@ -3,6 +3,15 @@
 //! The Raft leader runs one `worker` for each KubernetesSource. Watches fill a `cache`; `selection` derives from it what should be
 //! stored; the worker proposes the difference, and `status` computes the patches for Kubernetes. Every pass compares both sides in
 //! full, so nothing depends on which events a leader has seen. `remote`, `cache`, `selection`, `reclaim`, `node_ports`, `status` and `report` do no I/O.
+//!
+//! # Code paths
+//!
+//! Paths that start with `src/` or `bpf/` are in this crate; others start at the root of the repository.
+//!
+//! ## Kubernetes sources
+//!
+//! On the leader, `src/watcher.rs` lists and watches each kind, `src/selection.rs` derives what to store, and the difference is proposed as
+//! `Command::Mirror` (`model/state/src/state/apply/mirror.rs`). `src/status.rs` computes the patches that go back (ADR 0030).
 #![forbid(unsafe_code)]
 
 mod cache;
