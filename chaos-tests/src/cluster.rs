@@ -1,13 +1,11 @@
-//! A cluster of real `guideway` processes, started by `guideway demo` or in network namespaces.
+//! A cluster of real `guideway` processes, on loopback or in network namespaces.
 
 mod boxed;
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
-use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -15,42 +13,35 @@ use crate::addresses::Addresses;
 use crate::api::{Api, NodeStatus};
 use crate::boxes::Boxes;
 use crate::hardware::Hardware;
+use crate::member::{Launch, Member};
 use crate::process::{self, Process};
 use crate::traffic::{self, Answer};
-use crate::{binary, credentials, wait};
+use crate::wait;
 
 pub use boxed::FaultyPart;
 
 /// A running cluster. Dropping it ends its processes.
 #[derive(Debug)]
 pub struct Cluster {
+    /// The latest process of each node.
+    processes: Vec<Process>,
     /// One per node, or empty. Dropped before the directories in which the disks are mounted.
     hardware: Vec<Hardware>,
-    origin: Origin,
+    members: Vec<Member>,
     nodes: Vec<Node>,
+    launch: Launch,
+    /// One network namespace per node, from box 1; `None` on loopback.
+    boxes: Option<Boxes>,
     kubeconfig: PathBuf,
-    /// Nodes that are child processes of the test, by name: all in namespaces, and the restarted ones of a demo.
-    started: BTreeMap<String, Process>,
     addresses: Addresses,
     directory: PathBuf,
-    /// The bug that is injected into every node.
-    part: Option<FaultyPart>,
     /// `None` if the test supplied the directory.
     temporary: Option<TempDir>,
     keep_alive: bool,
 }
 
-/// How the nodes were started.
-#[derive(Debug)]
-enum Origin {
-    /// Started and ended by `guideway demo`.
-    Demo(Process),
-    /// One network namespace per node, from box 1.
-    Boxes(Boxes),
-}
-
 /// One member.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug)]
 pub struct Node {
     /// Name in the cluster.
     pub name: String,
@@ -64,15 +55,8 @@ pub struct Node {
     pub metrics: String,
 }
 
-/// The demo's subdirectory.
-const DATA: &str = "demo";
-
-/// The contents of `--ready-file`.
-#[derive(Deserialize)]
-struct Ready {
-    kubeconfig: PathBuf,
-    nodes: Vec<Node>,
-}
+/// The subdirectory of the nodes on loopback.
+const NODES: &str = "nodes";
 
 impl Cluster {
     /// Starts three nodes with an empty configuration and waits until they answer.
@@ -85,12 +69,13 @@ impl Cluster {
         Cluster::start_nodes(3, settings)
     }
 
-    /// Starts one node, for tests in which several could not bind the same address.
+    /// Starts one node.
     pub fn start_single() -> Cluster {
         Cluster::start_nodes(1, &[])
     }
 
-    fn start_nodes(nodes: usize, settings: &[&str]) -> Cluster {
+    /// Starts so many nodes, with `KEY=VALUE` settings.
+    pub fn start_nodes(nodes: u8, settings: &[&str]) -> Cluster {
         let temporary = tempfile::tempdir().expect("a temporary directory can be made");
         let mut cluster = Cluster::start_in_with(temporary.path(), nodes, settings);
         cluster.temporary = Some(temporary);
@@ -102,34 +87,78 @@ impl Cluster {
         Cluster::start_in_with(directory, 3, &[])
     }
 
-    fn start_in_with(directory: &Path, nodes: usize, settings: &[&str]) -> Cluster {
-        let addresses = Addresses::claim();
-        let ready_file = directory.join("ready.json");
-        let (base, data) = (addresses.base().to_string(), directory.join(DATA));
-        let (data, ready) = (data.to_string_lossy(), ready_file.to_string_lossy());
-        let count = nodes.to_string();
-        let mut arguments = vec!["demo", "--no-endpoints", "--nodes", &count, "--base-address", &base];
-        arguments.extend(["--data-dir", &data, "--ready-file", &ready]);
-        arguments.extend(settings.iter().flat_map(|setting| ["--set", *setting]));
-        let mut demo = Process::start(binary::guideway(), arguments);
-        let ready: Ready = wait::until("the demo cluster is ready", || {
-            assert!(demo.exited().is_none(), "the demo ended:\n{}", demo.tail());
-            let text = std::fs::read(&ready_file).map_err(|error| format!("{error}; output:\n{}", demo.tail()))?;
-            serde_json::from_slice(&text).map_err(|error| error.to_string())
-        });
-        assert_eq!(ready.nodes.len(), nodes, "the ready file lists every node");
-        credentials::read(&ready.kubeconfig);
+    fn start_in_with(directory: &Path, nodes: u8, settings: &[&str]) -> Cluster {
+        let launch = Launch {
+            stops_with_test: true,
+            ..Launch::default()
+        };
+        let mut cluster = Cluster::empty(directory, Addresses::claim(), None, launch);
+        for number in 1..=nodes {
+            let address = (u32::from(cluster.addresses.base()) + u32::from(number) - 1).into();
+            let mut member = Member::prepare(&directory.join(NODES), &format!("node-{number}"), address);
+            settings.iter().for_each(|setting| member.set(setting));
+            cluster.add(member);
+        }
+        (0..cluster.size()).for_each(|index| cluster.wait_ready(index));
+        cluster.wait_voting();
+        // It has a context for each node. The last one's is current, so that kubectl outlives the first.
+        let last = cluster.members.last().expect("a node");
+        let text = wait::until("a kubeconfig", || last.guideway(&["kubeconfig", "--print"]));
+        std::fs::write(&cluster.kubeconfig, text).expect("the directory is writable");
+        cluster
+    }
+
+    fn empty(directory: &Path, addresses: Addresses, boxes: Option<Boxes>, launch: Launch) -> Cluster {
         Cluster {
-            origin: Origin::Demo(demo),
-            nodes: ready.nodes,
-            kubeconfig: ready.kubeconfig,
-            started: BTreeMap::new(),
+            processes: Vec::new(),
+            hardware: Vec::new(),
+            members: Vec::new(),
+            nodes: Vec::new(),
+            launch,
+            boxes,
+            kubeconfig: directory.join("kubeconfig"),
             addresses,
             directory: directory.to_owned(),
             temporary: None,
             keep_alive: true,
-            hardware: Vec::new(),
-            part: None,
+        }
+    }
+
+    /// Enrols and starts the next node. On loopback its output goes to [`Cluster::log_file`].
+    fn add(&mut self, member: Member) {
+        member.enrol(self.members.first());
+        let (index, api, address) = (self.size(), member.api(), member.address());
+        let metrics = match self.boxes {
+            // The metrics listener is on the node's loopback.
+            Some(_) => api.url("/metrics"),
+            None => format!("http://{address}:7445/metrics"),
+        };
+        let launch = Launch {
+            log: (self.boxes.is_none()).then(|| member.config().with_file_name("guideway.log")),
+            ..self.launch.clone().on(self.hardware.get_mut(index))
+        };
+        let process = member.spawn_with(&launch);
+        self.nodes.push(Node {
+            name: member.name().to_owned(),
+            pid: process.pid(),
+            address: address.into(),
+            api: format!("https://{address}:7443"),
+            metrics,
+        });
+        self.processes.push(process);
+        self.members.push(member);
+        if index == 0 {
+            // An invitation needs a leader, and each attempt starts a process.
+            self.wait_ready(0);
+        }
+    }
+
+    /// Waits until each node sees that all of them vote.
+    fn wait_voting(&self) {
+        for index in 0..self.size() {
+            wait::until("every node votes", || {
+                (self.api(index).voters(self.size())).map_err(|error| format!("{error}\n{}", self.output()))
+            });
         }
     }
 
@@ -147,6 +176,11 @@ impl Cluster {
     /// A member, from 0.
     pub fn node(&self, index: usize) -> &Node {
         &self.nodes[index]
+    }
+
+    /// A member's launcher.
+    pub fn member(&self, index: usize) -> &Member {
+        &self.members[index]
     }
 
     /// The API of a member.
@@ -182,40 +216,30 @@ impl Cluster {
 
     /// A member's data directory.
     pub fn data_dir(&self, index: usize) -> PathBuf {
-        self.node_dir(index).join("data")
+        self.members[index].data_dir().to_owned()
     }
 
     /// The data directories that [`Cluster::start_in`] will use.
     pub fn data_dirs(directory: &Path, count: usize) -> Vec<PathBuf> {
         (1..=count)
-            .map(|number| directory.join(DATA).join(format!("node-{number}")).join("data"))
+            .map(|number| directory.join(NODES).join(format!("node-{number}")).join("data"))
             .collect()
     }
 
-    /// A member's log, which includes its access log.
+    /// The output of a member's first process on loopback, which includes its access log.
     pub fn log_file(&self, index: usize) -> PathBuf {
-        self.node_dir(index).join("guideway.log")
+        self.members[index].config().with_file_name("guideway.log")
     }
 
-    /// The last output of the demo and of every node.
+    /// The last output of every node.
     pub fn output(&self) -> String {
-        let mut text = match &self.origin {
-            Origin::Demo(demo) => format!("== demo\n{}\n", demo.tail()),
-            Origin::Boxes(_) => String::new(),
-        };
-        for (index, node) in self.nodes.iter().enumerate() {
+        let mut text = String::new();
+        for (index, (node, process)) in self.nodes.iter().zip(&self.processes).enumerate() {
             let log = std::fs::read(self.log_file(index)).unwrap_or_default();
-            let end = String::from_utf8_lossy(&log[log.len().saturating_sub(8192)..]).into_owned();
-            text += &format!("== {}\n{end}\n", node.name);
-            if let Some(process) = self.started.get(&node.name) {
-                text += &format!("== {}, started by the test\n{}\n", node.name, process.tail());
-            }
+            let end = String::from_utf8_lossy(&log[log.len().saturating_sub(8192)..]);
+            text += &format!("== {}\n{end}{}\n", node.name, process.tail());
         }
         text
-    }
-
-    fn node_dir(&self, index: usize) -> PathBuf {
-        self.directory.join(DATA).join(&self.nodes[index].name)
     }
 
     /// Waits until the nodes in `ask` agree on a live leader, and returns its index.
@@ -245,41 +269,22 @@ impl Cluster {
 
     /// `kill -9`, and waits until the process is gone and its sockets with it.
     pub fn kill(&mut self, index: usize) {
-        let Node { name, pid, .. } = self.nodes[index].clone();
-        process::signal(pid, Signal::KILL);
-        wait::until(&format!("{name} is dead"), || {
-            // A restarted node is the test's child and must be reaped here; the others are the demo's.
-            if let Some(process) = self.started.get_mut(&name)
-                && process.pid() == pid
-            {
-                process.exited();
-            }
-            if process::is_present(pid) {
-                Err(format!("pid {pid} is still there"))
-            } else {
-                Ok(())
-            }
-        });
+        let process = &mut self.processes[index];
+        if process.exited().is_none() {
+            process.end(Signal::KILL);
+        }
     }
 
-    /// Starts a dead node as it was started, or with the command that the demo printed for it. Does not wait for it.
+    /// Starts a dead node again. Does not wait for it.
     pub fn start_again(&mut self, index: usize) {
-        let name = self.nodes[index].name.clone();
-        let process = match &self.origin {
-            Origin::Demo(demo) => Process::start_shell(&restart_command(demo, &name)),
-            Origin::Boxes(boxes) => {
-                let hardware = self.hardware.get_mut(index);
-                boxed::run(boxes, boxed::box_of(index), hardware, self.part)
-            }
-        };
-        self.nodes[index].pid = process.pid();
-        self.started.insert(name, process);
+        let launch = self.launch.clone().on(self.hardware.get_mut(index));
+        self.processes[index] = self.members[index].spawn_with(&launch);
+        self.nodes[index].pid = self.processes[index].pid();
     }
 
-    /// A restarted node's process.
+    /// A node's latest process.
     pub fn restarted(&mut self, index: usize) -> &mut Process {
-        let name = &self.nodes[index].name;
-        self.started.get_mut(name).expect("the node was restarted")
+        &mut self.processes[index]
     }
 
     /// Starts a dead node again and waits until it is ready.
@@ -293,10 +298,8 @@ impl Cluster {
         let api = self.api(index);
         let name = self.nodes[index].name.clone();
         wait::until(&format!("{name} is ready"), || {
-            if let Some(process) = self.started.get_mut(&name)
-                && let Some(status) = process.exited()
-            {
-                panic!("{name} ended with {status}:\n{}", process.tail());
+            if let Some(status) = self.processes[index].exited() {
+                panic!("{name} ended with {status}:\n{}", self.output());
             }
             let response = api.get("/readyz").map_err(|error| error.to_string())?;
             if response.status == 200 {
@@ -358,16 +361,11 @@ impl Cluster {
     }
 }
 
-fn restart_command(demo: &Process, name: &str) -> String {
-    wait::until(&format!("the demo prints how to restart {name}"), || {
-        let lines = demo.output();
-        lines
-            .iter()
-            .rev()
-            .find(|line| line.contains(" run ") && line.contains(name) && line.contains("guideway"))
-            .map(|line| line.trim().trim_start_matches("$ ").to_owned())
-            .ok_or_else(|| demo.tail())
-    })
+impl Drop for Cluster {
+    /// A graceful stop would wait for peers that have stopped already.
+    fn drop(&mut self) {
+        (0..self.size()).for_each(|index| self.kill(index));
+    }
 }
 
 fn leader_of(nodes: &[NodeStatus]) -> Option<&str> {

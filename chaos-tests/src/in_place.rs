@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::process::Signal;
 
 use crate::api::Api;
-use crate::member::Member;
+use crate::member::{Launch, Member};
 use crate::process::{self, Process};
 use crate::{binary, credentials, wait};
 
@@ -43,29 +43,23 @@ impl Node {
     /// Starts a cluster of one node, with more lines of configuration and with environment variables as `NAME=VALUE`.
     pub fn init(folder: &Path, address: Ipv4Addr, settings: &[&str], variables: &[&str]) -> Node {
         let member = prepare(folder, "first", address, settings);
-        member.guideway(&["init"]).expect("a new cluster");
+        member.enrol(None);
         Node::start(member, variables)
     }
 
     /// Starts another member of this node's cluster.
     pub fn add(&self, folder: &Path, name: &str, address: Ipv4Addr) -> Node {
         let member = prepare(folder, name, address, &[]);
-        member.join(self.member.config());
+        member.enrol(Some(&self.member));
         Node::start(member, &[])
     }
 
     fn start(member: Member, variables: &[&str]) -> Node {
-        let (binary, config) = (binary::guideway(), member.config());
-        let mut arguments: Vec<String> = variables.iter().map(|variable| (*variable).to_owned()).collect();
-        arguments.extend([
-            binary.display().to_string(),
-            "run".to_owned(),
-            format!("--config={}", config.display()),
-            format!("--stop-with={}", std::process::id()),
-        ]);
-        let first = Process::start("env", arguments);
-        let kubeconfig = member.data_dir().join("admin.kubeconfig");
-        credentials::show(&kubeconfig, &format!("{}:7443", member.address()));
+        let first = member.spawn_with(&Launch {
+            prefix: variables.iter().map(|variable| (*variable).to_owned()).collect(),
+            stops_with_test: true,
+            ..Launch::default()
+        });
         let node = Node {
             member,
             first,

@@ -33,8 +33,9 @@ use crate::boxes::Boxes;
 use crate::guest::Guest;
 use crate::hardware::Hardware;
 use crate::in_place::reported_pid;
+use crate::member::{Launch, Member};
 use crate::process::{self, Process};
-use crate::{binary, credentials, manifest, program, unit, unprivileged, wait};
+use crate::{binary, manifest, program, unit, unprivileged, wait};
 
 /// The nodes.
 pub const NODES: [u8; 3] = [1, 2, 3];
@@ -95,8 +96,8 @@ pub struct Lab {
     daemons: BTreeMap<(u8, Feature), Process>,
     guest: Option<Guest>,
     hardware: BTreeMap<u8, Hardware>,
-    /// What stands before `run` in a node's command line.
-    program: String,
+    launchers: BTreeMap<u8, Member>,
+    launch: Launch,
     setup: Setup,
     layout: Layout,
     members: Vec<u8>,
@@ -130,7 +131,8 @@ impl Lab {
             daemons: BTreeMap::new(),
             guest: None,
             hardware: BTreeMap::new(),
-            program: "guideway".to_owned(),
+            launchers: BTreeMap::new(),
+            launch: Launch::default(),
             setup: setup.clone(),
             layout: layout.clone(),
             members: Vec::new(),
@@ -149,10 +151,12 @@ impl Lab {
             let (folder, copy) = (lab.boxes.folder(OUTSIDE), lab.boxes.folder(OUTSIDE).join("guideway"));
             std::fs::copy(binary::guideway(), &copy).expect("the binary can be copied");
             program::must(program::command("chmod").arg("a+rx").args(folder.parent()));
-            lab.program = format!("{} {}", unit::sandbox(&folder, capabilities), copy.display());
+            let sandbox = unit::sandbox(&folder, capabilities);
+            lab.launch.prefix = sandbox.split_whitespace().map(str::to_owned).collect();
+            lab.launch.binary = Some(copy);
         }
         if let Setup::Mutant(part) = setup {
-            lab.program = format!("GUIDEWAY_FAULTY_PART={part} {}", binary::mutant().display());
+            lab.launch = Launch::mutant(part);
         }
         (0..layout.members).for_each(|_| lab.add_member());
         lab.wait_for_voters();
@@ -173,8 +177,9 @@ impl Lab {
                 .insert(node, Hardware::make(&folder.join("hardware"), &folder.join("data")));
         }
         self.set_up_host(node);
-        self.enrol(node);
-        credentials::read(&self.kubeconfig(node));
+        let launcher = self.launcher(node);
+        launcher.enrol(self.launchers.get(&1));
+        self.launchers.insert(node, launcher);
         if matches!(self.setup, Setup::Sandboxed(_)) {
             unprivileged::own(&folder);
         }
@@ -188,31 +193,14 @@ impl Lab {
         }
     }
 
-    fn enrol(&self, node: u8) {
-        let (name, address) = (name(node), self.boxes.second_host(node));
-        let mut file = format!(
-            "name = \"{name}\"\ndata_dir = \"/var/lib/guideway\"\npeer.listen = \"{address}:7444\"\n\
-             api.listen = \"{address}:7443\"\n"
-        );
-        file.extend(
-            self.layout
-                .settings
-                .iter()
-                .map(|(key, value)| format!("{key} = {value}\n")),
-        );
-        self.must(node, &format!("cat >{FILE} <<'END'\n{file}END"));
-        if node == 1 {
-            self.must(node, "guideway init");
-        } else {
-            let invitation = wait::until("a token", || self.boxes.run(1, "guideway invite", &[]));
-            self.must(
-                node,
-                &format!(
-                    "guideway join --token '{}'",
-                    invitation.trim_end().lines().last().unwrap_or_default()
-                ),
-            );
+    /// Writes a node's configuration. `/etc/guideway` in a setting stands for its directory.
+    fn launcher(&self, node: u8) -> Member {
+        let mut launcher = Member::in_box(&self.boxes, node, self.boxes.second_host(node));
+        let folder = self.boxes.folder(node).display().to_string();
+        for (key, value) in &self.layout.settings {
+            launcher.set(&format!("{key} = {}", value.replace("/etc/guideway", &folder)));
         }
+        launcher
     }
 
     /// The nodes that have joined.
@@ -284,15 +272,8 @@ impl Lab {
 
     /// Starts the process of a node, without waiting for it.
     pub fn run(&mut self, node: u8) {
-        let variables = self.hardware.get_mut(&node).map(Hardware::begin).unwrap_or_default();
-        let variables: String = variables
-            .iter()
-            .map(|(name, value)| format!("{name}={} ", value.display()))
-            .collect();
-        let process = self
-            .boxes
-            .start(node, &format!("env {variables}{} run --config {FILE}", self.program));
-        self.running.insert(node, process);
+        let launch = self.launch.clone().on(self.hardware.get_mut(&node));
+        self.running.insert(node, self.launchers[&node].spawn_with(&launch));
     }
 
     /// The process of a node.
@@ -468,5 +449,16 @@ impl Lab {
             .iter()
             .map(|(node, process)| format!("== box {node}\n{}\n", process.tail()));
         tails.collect()
+    }
+}
+
+impl Drop for Lab {
+    /// A graceful stop would wait for peers that have stopped already.
+    fn drop(&mut self) {
+        for process in self.running.values_mut() {
+            if process.exited().is_none() {
+                process.signal(Signal::KILL);
+            }
+        }
     }
 }

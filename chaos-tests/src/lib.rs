@@ -1,6 +1,6 @@
 //! The end-to-end test harness: clusters of real `guideway` processes, real clients and real servers.
 //!
-//! A test starts a [`Cluster`] through `guideway demo`, drives it as a user would (REST, `kubectl`, TCP clients,
+//! A test starts a [`Cluster`] of [`member::Member`]s, drives it as a user would (REST, `kubectl`, TCP clients,
 //! signals) and waits for states with [`wait::until`]. Nothing here reaches into the product's crates, so a test can
 //! only see what a user can see.
 //!

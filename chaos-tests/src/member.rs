@@ -1,4 +1,6 @@
-//! A single node, managed as an operator would: a configuration, then `join` or `restore`, then `run`.
+//! The launcher: one node, managed as an operator would. It gets a configuration, then `init`, `join` or `restore`, then `run`.
+//!
+//! Clusters and labs consist of these.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -7,6 +9,8 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use crate::api::Api;
+use crate::boxes::Boxes;
+use crate::hardware::Hardware;
 use crate::process::Process;
 use crate::{binary, credentials, http, manifest, program, samples, wait};
 
@@ -18,22 +22,73 @@ pub struct Member {
     config: PathBuf,
     data_dir: PathBuf,
     binary: PathBuf,
-    /// Additional configuration lines.
+    /// What stands before a program to run it in the node's network namespace; empty on loopback.
+    namespace: Vec<String>,
+    /// Additional configuration lines. They replace the defaults of their keys.
     settings: String,
     process: Option<Process>,
 }
 
+/// How `guideway run` is started.
+#[derive(Clone, Debug, Default)]
+pub struct Launch {
+    /// Another binary than the node's own.
+    pub binary: Option<PathBuf>,
+    /// Environment variables as `NAME=VALUE`, and then the command of a sandbox.
+    pub prefix: Vec<String>,
+    /// Whether processes that take over in an in-place upgrade end with the test too.
+    pub stops_with_test: bool,
+    /// The file that gets its output, instead of the [`Process`].
+    pub log: Option<PathBuf>,
+}
+
+impl Launch {
+    /// The mutant binary, with this value of `GUIDEWAY_FAULTY_PART`.
+    pub fn mutant(part: &str) -> Launch {
+        Launch {
+            binary: Some(binary::mutant()),
+            prefix: vec![format!("GUIDEWAY_FAULTY_PART={part}")],
+            ..Launch::default()
+        }
+    }
+
+    /// Adds the fault-injection library, if there is one.
+    #[must_use]
+    pub fn on(mut self, hardware: Option<&mut Hardware>) -> Launch {
+        let variables = hardware.map(Hardware::begin).unwrap_or_default().into_iter();
+        (self.prefix).splice(
+            ..0,
+            variables.map(|(name, value)| format!("{name}={}", value.display())),
+        );
+        self
+    }
+}
+
 impl Member {
-    /// Writes the configuration of a node below `folder`; nothing runs yet.
+    /// Writes the configuration of a node on loopback, below `folder`; nothing runs yet.
     pub fn prepare(folder: &Path, name: &str, address: Ipv4Addr) -> Member {
-        let own = folder.join(name);
-        std::fs::create_dir_all(&own).expect("a directory can be made");
+        Member::new(&folder.join(name), name, address, Vec::new())
+    }
+
+    /// The same for the node `box-NUMBER`, whose peer transport and API listen on `address`.
+    pub fn in_box(boxes: &Boxes, number: u8, address: Ipv4Addr) -> Member {
+        Member::new(
+            &boxes.folder(number),
+            &format!("box-{number}"),
+            address,
+            boxes.inside(number),
+        )
+    }
+
+    fn new(directory: &Path, name: &str, address: Ipv4Addr, namespace: Vec<String>) -> Member {
+        std::fs::create_dir_all(directory).expect("a directory can be made");
         let member = Member {
             name: name.to_owned(),
             address,
-            config: own.join("guideway.toml"),
-            data_dir: own.join("data"),
+            config: directory.join("guideway.toml"),
+            data_dir: directory.join("data"),
             binary: binary::guideway(),
+            namespace,
             settings: String::new(),
             process: None,
         };
@@ -66,15 +121,22 @@ impl Member {
 
     fn write_config(&self) {
         let (name, address, data_dir) = (&self.name, self.address, self.data_dir.display());
-        let text = format!(
-            "name = \"{name}\"\n\
-             data_dir = \"{data_dir}\"\n\
-             peer.listen = \"{address}:7444\"\n\
-             api.listen = \"{address}:7443\"\n\
-             metrics.listen = \"{address}:7445\"\n\
-             data.address = \"{address}\"\n\
-             shutdown.deadline = \"1s\"\n"
-        );
+        let mut defaults = vec![
+            ("name", name.clone()),
+            ("data_dir", data_dir.to_string()),
+            ("peer.listen", format!("{address}:7444")),
+            ("api.listen", format!("{address}:7443")),
+        ];
+        if self.namespace.is_empty() {
+            defaults.extend([
+                ("metrics.listen", format!("{address}:7445")),
+                ("data.address", address.to_string()),
+                ("shutdown.deadline", "1s".to_owned()),
+            ]);
+        }
+        let is_set = |key: &str| (self.settings.lines()).any(|line| line.split([' ', '=']).next() == Some(key));
+        defaults.retain(|(key, _)| !is_set(key));
+        let text = String::from_iter(defaults.iter().map(|(key, value)| format!("{key} = \"{value}\"\n")));
         std::fs::write(&self.config, text + &self.settings).expect("the configuration can be written");
     }
 
@@ -85,9 +147,31 @@ impl Member {
 
     /// The command line of `guideway` with its configuration.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.binary);
+        let mut command = match self.namespace.split_first() {
+            Some((ip, rest)) => {
+                let mut command = program::command(ip);
+                command.args(rest).arg(&self.binary);
+                command
+            }
+            None => Command::new(&self.binary),
+        };
         command.args(arguments).arg("--config").arg(&self.config);
         command
+    }
+
+    /// Creates a cluster, or joins that of a running member, and registers the administrator's credentials.
+    pub fn enrol(&self, through: Option<&Member>) {
+        let done = match through {
+            Some(through) => self.guideway(&["join", "--token", &through.invite()]),
+            None => self.guideway(&["init"]),
+        };
+        done.unwrap_or_else(|failure| panic!("{}: {failure}", self.name));
+        credentials::read(&self.kubeconfig());
+    }
+
+    /// A join token from this node, once it runs.
+    pub fn invite(&self) -> String {
+        token(|| self.guideway(&["invite"]))
     }
 
     /// Joins with a token from the member whose configuration file is `through`.
@@ -100,7 +184,7 @@ impl Member {
     /// Starts it and waits until it is ready.
     pub fn start(&mut self) {
         let mut process = self.spawn();
-        let kubeconfig = self.data_dir.join("admin.kubeconfig");
+        let kubeconfig = self.kubeconfig();
         if !kubeconfig.exists() {
             wait::until("a new kubeconfig", || {
                 assert!(process.exited().is_none(), "{} ended:\n{}", self.name, process.tail());
@@ -122,10 +206,22 @@ impl Member {
 
     /// Starts the node without waiting; the caller owns the process.
     pub fn spawn(&self) -> Process {
-        Process::start(
-            &self.binary,
-            ["run".as_ref(), "--config".as_ref(), self.config.as_os_str()],
-        )
+        self.spawn_with(&Launch::default())
+    }
+
+    /// [`Member::spawn`] in another way.
+    pub fn spawn_with(&self, launch: &Launch) -> Process {
+        let text = |path: &Path| path.display().to_string();
+        let mut line = self.namespace.clone();
+        if let Some(log) = &launch.log {
+            line.extend(["sh", "-c", r#"exec "$@" >>"$0" 2>&1"#, &text(log)].map(str::to_owned));
+        }
+        line.push("env".to_owned());
+        line.extend_from_slice(&launch.prefix);
+        let binary = text(launch.binary.as_ref().unwrap_or(&self.binary));
+        line.extend([&binary, "run", "--config", &text(&self.config)].map(str::to_owned));
+        line.extend((launch.stops_with_test).then(|| format!("--stop-with={}", std::process::id())));
+        Process::start(program::find(&line[0]), &line[1..])
     }
 
     /// The output of its process so far.
@@ -177,6 +273,16 @@ impl Member {
         &self.config
     }
 
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The administrator's kubeconfig in its data directory.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.data_dir.join("admin.kubeconfig")
+    }
+
     /// Its data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
@@ -191,7 +297,11 @@ pub fn guideway(config: &Path, arguments: &[&str]) -> Result<String, String> {
 
 /// The token that `guideway invite` prints.
 pub fn invited(config: &Path) -> String {
-    let printed = wait::until("a token to join with", || guideway(config, &["invite"]));
+    token(|| guideway(config, &["invite"]))
+}
+
+fn token(invite: impl FnMut() -> Result<String, String>) -> String {
+    let printed = wait::until("a token to join with", invite);
     let token = printed.lines().find(|line| !line.starts_with('#'));
     token.expect("a token is printed").to_owned()
 }

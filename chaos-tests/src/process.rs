@@ -130,13 +130,6 @@ pub fn is_running(pid: u32) -> bool {
     })
 }
 
-/// Whether a process has not been reaped yet.
-///
-/// A zombie's other threads may still hold sockets; it can be reaped only after all have exited.
-pub fn is_present(pid: u32) -> bool {
-    std::fs::exists(format!("/proc/{pid}")).unwrap_or(true)
-}
-
 fn drain(stream: Option<impl Read + Send + 'static>, output: &Arc<Mutex<VecDeque<String>>>) {
     let Some(stream) = stream else { return };
     let output = Arc::clone(output);

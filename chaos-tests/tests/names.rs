@@ -72,7 +72,7 @@ fn one_resolver_fails(cluster: &mut Cluster, names: &Named) {
     silent.signal(Signal::STOP);
     cluster.kill(2);
     let file = cluster.data_dir(2).with_file_name("guideway.toml");
-    let configuration = std::fs::read_to_string(&file).expect("the demo has written it");
+    let configuration = std::fs::read_to_string(&file).expect("a configuration");
     let (before, after) = (names.address().to_string(), silent.address().to_string());
     assert!(configuration.contains(&before), "{configuration}");
     std::fs::write(&file, configuration.replace(&before, &after)).expect("the file can be written");

@@ -4,7 +4,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixDatagram;
 
-use guideway_chaos_tests::process::Process;
+use guideway_chaos_tests::member::Launch;
 use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, wait};
 use serde_json::json;
@@ -48,15 +48,10 @@ fn systemd_is_notified_once_connections_are_accepted() {
     let path = cluster.directory().join("notify");
     let systemd = UnixDatagram::bind(&path).expect("a socket");
     systemd.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
-    let config = cluster.data_dir(0).with_file_name("guideway.toml");
-    let arguments = [
-        format!("NOTIFY_SOCKET={}", path.display()),
-        binary::guideway().display().to_string(),
-        "run".to_owned(),
-        format!("--config={}", config.display()),
-        format!("--stop-with={}", std::process::id()),
-    ];
-    let node = Process::start("env", arguments);
+    let node = cluster.member(0).spawn_with(&Launch {
+        prefix: vec![format!("NOTIFY_SOCKET={}", path.display())],
+        ..Launch::default()
+    });
     let mut state = [0; 256];
     let length = systemd.recv(&mut state).expect("a notification");
     assert!(state[..length].starts_with(b"READY=1"), "{}", node.tail());

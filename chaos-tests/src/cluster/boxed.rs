@@ -1,19 +1,16 @@
 //! Clusters with a network namespace (a box) per node. Needs root and `ip`.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use super::{Cluster, Node, Origin};
+use super::Cluster;
 use crate::addresses::Addresses;
-use crate::api::Api;
 use crate::boxes::Boxes;
 use crate::hardware::{Hardware, Kept};
-use crate::process::{self, Process};
-use crate::{binary, credentials, wait};
+use crate::member::{Launch, Member};
+use crate::{process, wait};
 
 /// The default cluster size.
 const NODES: u8 = 3;
@@ -24,12 +21,6 @@ const CLIENTS: u8 = 32;
 
 /// The client number that `wait_traffic` uses.
 const PROBE_CLIENT: u8 = 49;
-
-/// A quick shutdown, frequent snapshots, and an access log outside the faulty disk.
-const CHAOS_SETTINGS: &str = "[shutdown]\ndeadline = \"1s\"\n[store]\nsnapshot_log_bytes = \"1MiB\"\n\
-                         [access_log]\nto = \"/etc/guideway/access.log\"\n";
-
-const FILE: &str = "/etc/guideway/guideway.toml";
 
 /// The kernel's default ephemeral port range.
 const ALL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
@@ -75,21 +66,8 @@ struct Options<'a> {
 }
 
 /// The box of a node.
-pub(super) fn box_of(index: usize) -> u8 {
+fn box_of(index: usize) -> u8 {
     u8::try_from(index + 1).expect("few nodes")
-}
-
-/// Starts the node of a box, with the fault-injection library if `hardware` is given.
-pub(super) fn run(boxes: &Boxes, number: u8, hardware: Option<&mut Hardware>, part: Option<FaultyPart>) -> Process {
-    let variables = hardware.map(Hardware::begin).unwrap_or_default();
-    let variables = variables
-        .iter()
-        .map(|(name, value)| format!("{name}={} ", value.display()));
-    let variables: String = variables.collect();
-    let program = part.map_or("guideway".to_owned(), |part| {
-        format!("GUIDEWAY_FAULTY_PART={} {}", part.name(), binary::mutant().display())
-    });
-    boxes.start(number, &format!("env {variables}{program} run --config {FILE}"))
 }
 
 impl FaultyPart {
@@ -184,41 +162,25 @@ impl Cluster {
         }
         let range = format!("{} {}", few_ports.start(), few_ports.end());
         let narrow = format!("echo '{range}' >/proc/sys/net/ipv4/ip_local_port_range");
-        must(&boxes, count, &narrow, &[]);
+        must(&boxes, count, &narrow);
         boxes.enter(outside);
 
-        let mut started = BTreeMap::new();
-        let mut nodes = Vec::new();
-        let mut hardware = Vec::new();
+        let launch = part.map_or_else(Launch::default, |part| Launch::mutant(part.name()));
+        let mut cluster = Cluster::empty(&boxes.folder(1), addresses, Some(boxes), launch);
         for number in 1..=count {
+            let (boxes, folder) = (cluster.boxes(), cluster.boxes().folder(number));
+            let mut member = Member::in_box(boxes, number, boxes.host(number));
+            data.iter().for_each(|setting| member.set(&format!("data.{setting}")));
             if with_hardware {
-                let folder = boxes.folder(number);
-                hardware.push(Hardware::make(&folder.join("hardware"), &folder.join("data")));
-                must(&boxes, number, REUSE_PORTS, &[]);
+                must(boxes, number, REUSE_PORTS);
+                // A quick shutdown, frequent snapshots, and an access log outside the faulty disk.
+                member.set("shutdown.deadline = \"1s\"\nstore.snapshot_log_bytes = \"1MiB\"");
+                member.set(&format!("access_log.to = {:?}", folder.join("access.log")));
+                (cluster.hardware).push(Hardware::make(&folder.join("hardware"), member.data_dir()));
             }
-            configure(&boxes, number, data, with_hardware);
-            if number == 1 {
-                must(&boxes, number, &format!("guideway init --config {FILE}"), &[]);
-                credentials::read(&boxes.folder(number).join("data/admin.kubeconfig"));
-            } else {
-                join(&boxes, number, 1);
-            }
-            let process = run(&boxes, number, hardware.last_mut(), part);
-            nodes.push(node(&boxes, number, process.pid()));
-            started.insert(format!("box-{number}"), process);
+            cluster.add(member);
         }
-        let cluster = Cluster {
-            kubeconfig: boxes.folder(1).join("data/admin.kubeconfig"),
-            directory: boxes.folder(1),
-            origin: Origin::Boxes(boxes),
-            nodes,
-            started,
-            addresses,
-            temporary: None,
-            keep_alive: true,
-            hardware,
-            part,
-        };
+        cluster.kubeconfig = cluster.members[0].kubeconfig();
         cluster.wait_voting();
         cluster
     }
@@ -233,10 +195,7 @@ impl Cluster {
 
     /// The access log of a node that [`Cluster::start_on_hardware`] started.
     pub fn access_log(&self, index: usize) -> PathBuf {
-        let Origin::Boxes(boxes) = &self.origin else {
-            panic!("demo nodes have no separate access log");
-        };
-        boxes.folder(box_of(index)).join("access.log")
+        self.boxes().folder(box_of(index)).join("access.log")
     }
 
     /// Kills a node, and runs `guideway remove` for it on the node `through`.
@@ -246,21 +205,18 @@ impl Cluster {
             let number = self.node(index).field(&self.api(through), "/status/id")?;
             number.as_u64().ok_or_else(|| number.to_string())
         });
-        self.in_box(through, &format!("guideway remove --config {FILE} {number}"));
+        self.in_box(through, &format!("guideway remove {number}"));
     }
 
     /// Runs `guideway recover`, which makes a node the only member of its cluster.
     pub fn recover(&self, index: usize) {
-        self.in_box(index, &format!("guideway recover --config {FILE} --yes"));
+        self.in_box(index, "guideway recover --yes");
     }
 
     /// Makes a removed node a member again, with an empty disk, and starts it.
     pub fn join_again(&mut self, index: usize, through: usize) {
         self.hardware(index).wipe_disk();
-        let Origin::Boxes(boxes) = &self.origin else {
-            panic!("demo nodes have no namespaces");
-        };
-        join(boxes, box_of(index), box_of(through));
+        self.members[index].enrol(Some(&self.members[through]));
         self.start_again(index);
         self.wait_ready(index);
         self.wait_voting();
@@ -282,94 +238,36 @@ impl Cluster {
     /// The nodes' namespaces; the first node is in box 1.
     ///
     /// # Panics
-    /// For a demo cluster.
+    /// For a cluster on loopback.
     pub fn boxes(&self) -> &Boxes {
-        let Origin::Boxes(boxes) = &self.origin else {
-            panic!("demo nodes have no namespaces");
-        };
-        boxes
+        self.boxes.as_ref().expect("the nodes have namespaces")
     }
 
     /// Runs a shell script in a node's namespace.
     ///
     /// # Panics
-    /// For a demo cluster, or if the script fails.
+    /// For a cluster on loopback, or if the script fails.
     pub fn in_box(&self, index: usize, lines: &str) {
-        must(self.boxes(), box_of(index), lines, &[]);
+        must(self.boxes(), box_of(index), lines);
     }
 
     /// Delays all of a node's packets in each direction. Only one node can be delayed at a time.
     pub fn move_away(&mut self, index: usize, delay_ms: u32) {
-        if let Origin::Boxes(boxes) = &mut self.origin {
+        if let Some(boxes) = &mut self.boxes {
             boxes.move_away(box_of(index), delay_ms);
         }
     }
 
     /// Removes the delay of [`Cluster::move_away`].
     pub fn move_back(&mut self) {
-        if let Origin::Boxes(boxes) = &mut self.origin {
+        if let Some(boxes) = &mut self.boxes {
             boxes.move_back();
         }
     }
-
-    /// Waits until each node sees that all of them vote.
-    fn wait_voting(&self) {
-        for index in 0..self.size() {
-            wait::until("every node votes", || {
-                let nodes = self
-                    .api(index)
-                    .nodes()
-                    .map_err(|error| format!("{error}\n{}", self.output()))?;
-                let votes = nodes
-                    .iter()
-                    .filter(|node| ["leader", "follower"].contains(&node.role.as_str()));
-                if votes.count() == self.size() {
-                    Ok(())
-                } else {
-                    Err(format!("{nodes:?}"))
-                }
-            });
-        }
-    }
 }
 
-/// Joins a node with a token from the node `through`.
-fn join(boxes: &Boxes, number: u8, through: u8) {
-    let token = wait::until("a node gives out a token", || {
-        boxes.run(through, &format!("guideway invite --config {FILE}"), &[])
-    });
-    let token = token.trim_end().lines().last().unwrap_or_default();
-    let join = format!("guideway join --config {FILE} --token \"$TOKEN\"");
-    must(boxes, number, &join, &[("TOKEN", token)]);
-    credentials::read(&boxes.folder(number).join("data/admin.kubeconfig"));
-}
-
-fn configure(boxes: &Boxes, number: u8, data: &[&str], with_hardware: bool) {
-    let address = boxes.host(number);
-    let data: Vec<String> = data.iter().map(|setting| setting.replace('=', " = ")).collect();
-    let file = format!(
-        "name = \"box-{number}\"\ndata_dir = \"/var/lib/guideway\"\n[peer]\nlisten = \"{address}:7444\"\n\
-         [api]\nlisten = \"{address}:7443\"\n{}[data]\n{}\n",
-        if with_hardware { CHAOS_SETTINGS } else { "" },
-        data.join("\n")
-    );
-    must(boxes, number, &format!("cat >{FILE} <<'END'\n{file}END"), &[]);
-}
-
-fn node(boxes: &Boxes, number: u8, pid: u32) -> Node {
-    let api = format!("https://{}:7443", boxes.host(number));
-    Node {
-        name: format!("box-{number}"),
-        pid,
-        address: IpAddr::V4(boxes.host(number)),
-        // The metrics listener is on the node's loopback, so this uses the API.
-        metrics: Api::new(&api).url("/metrics"),
-        api,
-    }
-}
-
-fn must(boxes: &Boxes, number: u8, lines: &str, variables: &[(&str, &str)]) {
-    if let Err(failure) = boxes.run(number, lines, variables) {
+fn must(boxes: &Boxes, number: u8, lines: &str) {
+    if let Err(failure) = boxes.run(number, lines, &[]) {
         panic!("box {number}: {failure}");
     }
 }

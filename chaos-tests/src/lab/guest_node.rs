@@ -77,13 +77,24 @@ impl Lab {
             }
             Wiring::Bond(mode) => self.wire_bond(mode),
         }
-        self.enrol(GUEST);
+        self.enrol_guest();
         let kubeconfig = self.boxes.folder(GUEST).join("admin.kubeconfig");
         std::fs::write(&kubeconfig, self.must(GUEST, "cat /var/lib/guideway/admin.kubeconfig")).expect("a new file");
         credentials::read(&kubeconfig);
         self.must(GUEST, "systemctl enable --now guideway");
         self.members.push(GUEST);
         self.wait_for_voters();
+    }
+
+    fn enrol_guest(&self) {
+        let launcher = self.launcher(GUEST);
+        let config = std::fs::read_to_string(launcher.config()).expect("a configuration");
+        let config = config.replace(&launcher.data_dir().display().to_string(), "/var/lib/guideway");
+        self.must(GUEST, &format!("cat >/etc/guideway/guideway.toml <<'END'\n{config}END"));
+        self.must(
+            GUEST,
+            &format!("guideway join --token '{}'", self.launchers[&1].invite()),
+        );
     }
 
     pub(super) fn guest(&self, number: u8) -> Option<&Guest> {
