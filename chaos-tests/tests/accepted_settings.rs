@@ -74,7 +74,7 @@ fn wait_for_last_cells(kubectl: &Kubectl, object: &str, expected: &[&str]) {
 
 #[test]
 fn warnings_and_columns_say_why_traffic_fails() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let kubectl = Kubectl::new(cluster.kubeconfig());
     let run = |lines: &str, objects: &[Value]| {
         let variables = [

@@ -39,7 +39,7 @@ fn python() -> PathBuf {
 fn grpc_and_libpq_negotiate_alpn() {
     let python = python().display().to_string();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/alpn/clients.py");
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let api = cluster.api(0);
     let certificate = Certificate::make(cluster.directory(), NAME);
     let [crt, key] = [&certificate.certificate, &certificate.key].map(|path| path.display().to_string());

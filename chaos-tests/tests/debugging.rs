@@ -19,7 +19,7 @@ const NAME: &str = "shop.example.com";
 
 #[test]
 fn debugging_guide_commands_work() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let host = |number| cluster.addresses().endpoint(number);
     let ports = [cluster.free_port(), cluster.free_port()];
     let [plain, tls] = ports;

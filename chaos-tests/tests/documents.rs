@@ -17,7 +17,7 @@ fn documented_manifests_take_effect() {
     // The pages have IPAddressPools, whose addresses must not be announced on the real network.
     let boxes = Boxes::make(1);
     boxes.enter(1);
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let kubectl = Kubectl::new(cluster.kubeconfig());
     let mut applied: BTreeMap<String, usize> = BTreeMap::new();
     for path in pages() {

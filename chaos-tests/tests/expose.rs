@@ -124,7 +124,7 @@ fn a_dry_run_prints_manifests_that_serve() {
 
 #[test]
 fn a_conflict_changes_nothing() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let cli = CommandLine::new(cluster.kubeconfig());
     let endpoint = Endpoint::start("red", cluster.addresses().endpoint(0));
     let (to, port, other) = (endpoint.address(), cluster.free_port(), cluster.free_port());
@@ -179,7 +179,7 @@ fn a_conflict_changes_nothing() {
 
 #[test]
 fn endpoints_that_are_down_are_reported() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (cli, addresses) = (CommandLine::new(cluster.kubeconfig()), cluster.addresses());
     let port = cluster.free_port();
     let [late, dead] = [0, 1].map(|number| SocketAddr::from((addresses.endpoint(number), port)));

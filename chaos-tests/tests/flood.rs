@@ -92,7 +92,7 @@ fn flood_is_limited_and_spares_other_clients() {
 #[test]
 fn syn_flood_blocks_no_client() {
     // One queue, however many processors there are.
-    let cluster = Cluster::start_with(&["data.threads=1"]);
+    let cluster = Cluster::start_nodes(1, &["data.threads=1"]);
     let fixture = Fixture::of(&cluster);
     let own = cluster.addresses().client(0);
     let _filter = SynAckFilter::begin();

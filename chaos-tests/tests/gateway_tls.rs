@@ -36,7 +36,7 @@ fn listener_condition(gateway: &Value, listener: &str, condition: &str) -> (Stri
 #[test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn frontend_validation_admits_valid_clients_and_fails_closed() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let api = cluster.api(0);
     let [server, member, stranger] =
         ["server", "member", "stranger"].map(|name| Certificate::make(cluster.directory(), name));
@@ -168,7 +168,7 @@ fn upstream_tls_presents_the_gateway_certificate() {
 
 #[test]
 fn passthrough_forwards_hellos_that_rustls_cannot_answer() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let api = cluster.api(0);
     let old = ["-cipher", "DEFAULT@SECLEVEL=0", "-min_protocol", "TLSv1"];
     let port = cluster.free_port();

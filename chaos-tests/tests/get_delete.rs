@@ -17,7 +17,7 @@ fn words(line: &str) -> Vec<&str> {
 
 #[test]
 fn every_served_type_can_be_listed() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (cli, kubectl) = (
         CommandLine::new(cluster.kubeconfig()),
         Kubectl::new(cluster.kubeconfig()),
@@ -67,7 +67,7 @@ fn every_served_type_can_be_listed() {
 
 #[test]
 fn long_lists_are_read_in_pages() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let cli = CommandLine::new(cluster.kubeconfig());
     let maps: Vec<Value> = (0..510)
         .map(|number| manifest::config_map(&format!("map-{number:03}"), "x"))
@@ -86,7 +86,7 @@ fn long_lists_are_read_in_pages() {
 
 #[test]
 fn only_the_selected_objects_are_deleted() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (cli, api) = (CommandLine::new(cluster.kubeconfig()), cluster.api(0));
     api.apply(&manifest::namespace("shop"));
     for (namespace, name, app) in [

@@ -95,7 +95,7 @@ fn endpoints(cluster: &Cluster) -> [Endpoint; 3] {
 
 #[test]
 fn weights_and_backups_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (port, client) = (cluster.free_port(), cluster.addresses().client(0));
     let [red, blue, green] = endpoints(&cluster);
     let spare = Endpoint::start("spare", cluster.addresses().endpoint(3));
@@ -119,7 +119,7 @@ fn weights_and_backups_agree() {
 
 #[test]
 fn least_connections_and_stickiness_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (least, sticky, shared) = (cluster.free_port(), cluster.free_port(), cluster.free_port());
     let running = endpoints(&cluster);
     let servers = format!(" server a {}\n server b {}", running[0].address(), running[1].address());
@@ -156,7 +156,7 @@ fn least_connections_and_stickiness_agree() {
 
 #[test]
 fn source_acls_and_the_proxy_protocol_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (direct, proxied) = (cluster.free_port(), cluster.free_port());
     let red = Endpoint::start("red", cluster.addresses().endpoint(0));
     let clients = [0, 1, 2, 4].map(|number| cluster.addresses().client(number));
@@ -186,7 +186,7 @@ fn source_acls_and_the_proxy_protocol_agree() {
 
 #[test]
 fn sni_routing_agrees() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let port = cluster.free_port();
     let servers = [(0, "shop"), (1, "mail"), (2, "rest")].map(|(number, name)| {
         let certificate = Certificate::make(cluster.directory(), name);
@@ -218,7 +218,7 @@ fn sni_routing_agrees() {
 
 #[test]
 fn tls_and_plaintext_on_one_port_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let port = cluster.free_port();
     let web = TlsServer::start(
         cluster.addresses().endpoint(0),
@@ -249,7 +249,7 @@ fn tls_and_plaintext_on_one_port_agree() {
 /// The usual file for Kubernetes API servers, and the same with a check port per server.
 #[test]
 fn https_checks_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let [own, apart, first, second] = [(); 4].map(|()| cluster.free_port());
     let host = |number: u8| cluster.addresses().endpoint(number);
     let certificate = Certificate::make(cluster.directory(), "api");
@@ -277,7 +277,7 @@ fn https_checks_agree() {
 
 #[test]
 fn tls_termination_and_client_certificates_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let port = cluster.free_port();
     let [red, blue, _] = endpoints(&cluster);
     let folder = tempfile::tempdir().expect("a directory");

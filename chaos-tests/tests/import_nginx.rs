@@ -57,7 +57,7 @@ impl Pair {
 
 #[test]
 fn weights_acls_and_sni_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (addresses, plain, tls) = (cluster.addresses(), cluster.free_port(), cluster.free_port());
     let endpoints = [("red", 0), ("blue", 1)].map(|(label, number)| Endpoint::start(label, addresses.endpoint(number)));
     let servers = [(2, "shop"), (3, "rest")].map(|(number, name)| {
@@ -107,7 +107,7 @@ fn weights_acls_and_sni_agree() {
 
 #[test]
 fn real_ip_and_udp_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (addresses, proxied, udp) = (cluster.addresses(), cluster.free_port(), cluster.free_port());
     let red = Endpoint::start("red", addresses.endpoint(0));
     let collectors = [1, 2].map(|number| UdpSocket::bind((addresses.endpoint(number), 0)).expect("a free port"));

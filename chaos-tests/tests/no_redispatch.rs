@@ -10,7 +10,7 @@ const CONNECTIONS: usize = 100;
 
 #[test]
 fn only_one_connection_fails_before_ejection() {
-    let cluster = Cluster::start_with(&["data.max_tries=1"]);
+    let cluster = Cluster::start_nodes(1, &["data.max_tries=1"]);
     let addresses = cluster.addresses();
     let [stays, goes] = ["stays", "goes"].map(|label| Endpoint::start(label, addresses.endpoint(0)));
     let port = cluster.free_port();

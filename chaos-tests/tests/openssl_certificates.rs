@@ -61,7 +61,7 @@ fn behind_tcp_route(cluster: &Cluster, case: &Case, arguments: &[&str]) -> (TlsS
 #[test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn common_certificates_work_on_every_side() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let api = cluster.api(0);
     let endpoint = Endpoint::start("plain", cluster.addresses().endpoint(1));
     api.apply(&manifest::backend("plain", &[endpoint.address()]));
@@ -137,7 +137,7 @@ fn common_certificates_work_on_every_side() {
 
 #[test]
 fn a_key_that_a_listener_cannot_use_is_explained() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let encrypt = "openssl pkey -in $N.key -aes256 -passout pass:secret -out $N.new; mv $N.new $N.key";
     let recipes: &[(&str, &[&str])] = &[
         ("rsa-1024", &["openssl genrsa -out $N.key 1024", SELF_SIGN]),
@@ -172,7 +172,7 @@ fn a_key_that_a_listener_cannot_use_is_explained() {
 
 #[test]
 fn an_endpoint_certificate_that_is_refused_is_explained() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let recipes: &[(&str, &[&str])] = &[
         ("sha-1", &[EC, REQUEST, &format!("{SIGN} -sha1")]),
         ("rsa-1024", &["openssl genrsa -out $N.key 1024", SELF_SIGN]),

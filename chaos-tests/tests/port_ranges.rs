@@ -142,7 +142,7 @@ fn datagrams_reach_the_same_port_and_come_back_from_it() {
 
 #[test]
 fn a_range_that_cannot_be_served_says_why() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let ip = cluster.addresses().endpoint(0);
     let _servers = serve(ip);
     for (policy, wanted) in [(range(5, 5), "greater than start"), (range(1, 10_001), "split it")] {
@@ -171,7 +171,7 @@ fn a_range_that_cannot_be_served_says_why() {
 
 #[test]
 fn a_range_that_leads_to_itself_is_a_forwarding_loop() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let std::net::IpAddr::V4(node) = cluster.listener(0, FIRST).ip() else {
         panic!("nodes have IPv4 addresses");
     };

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use guideway_chaos_tests::{Cluster, http, wait};
+use guideway_chaos_tests::{Cluster, http, program, wait};
 use serde_json::{Value, json};
 
 /// A marker in the Secret's data.
@@ -108,18 +108,14 @@ fn forms(text: &str) -> Vec<String> {
 
 /// The files below a directory that hold a text.
 fn holders(folder: &Path, wanted: &str) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("a directory") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            found.extend(holders(&path, wanted));
-        } else if let Ok(bytes) = std::fs::read(&path)
-            && String::from_utf8_lossy(&bytes).contains(wanted)
-        {
-            found.push(path);
-        }
-    }
-    found
+    let output = program::command("grep").arg("-rlFe").arg(wanted).arg(folder).output();
+    let output = output.expect("grep runs");
+    // It exits with 2 if a running node deletes a file meanwhile.
+    assert!(matches!(output.status.code(), Some(0..=2)), "{output:?}");
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .map(PathBuf::from)
+        .collect()
 }
 
 fn mode(path: &Path) -> u32 {

@@ -23,7 +23,7 @@ fn with_token(cluster: &Cluster, name: &str, token: &str) -> CommandLine {
 
 #[test]
 fn a_token_has_its_own_role_until_it_is_revoked() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let admin = CommandLine::new(cluster.kubeconfig());
     cluster.api(0).apply(&manifest::namespace("shop"));
     admin.must("get namespace shop");

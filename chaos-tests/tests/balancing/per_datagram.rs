@@ -18,7 +18,7 @@ fn has_arrived(collectors: &[DatagramEndpoint], burst: usize) -> bool {
 
 #[test]
 fn datagrams_follow_weights_and_avoid_dead_endpoints() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let start = |number| DatagramEndpoint::start(cluster.addresses().endpoint(number), true);
     let mut collectors: Vec<DatagramEndpoint> = (0..3).map(start).collect();
     let backend = manifest::weighted_backend("logs", collectors.iter().map(DatagramEndpoint::address).zip([1, 1, 2]));

@@ -13,7 +13,7 @@ use super::{Pair, backend_for, count_by_label, endpoints};
 
 #[test]
 fn ordered_servers_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let (ports, client) = ([(); 3].map(|()| cluster.free_port()), cluster.addresses().client(0));
     let [red, blue, green] = endpoints(&cluster);
     let ([a, b, c], [first, counted, probed]) = ([&red, &blue, &green].map(Endpoint::address), ports);
@@ -91,7 +91,7 @@ fn stick_on_dst_track_and_overflow_agree() {
 /// Both servers claim the role `master`, as after a partition.
 #[test]
 fn sentinel_quorum_agrees() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::start_single();
     let [port, redis_port, sentinel_port] = [(); 3].map(|()| cluster.free_port());
     let host = |number: u8| cluster.addresses().endpoint(number);
     let _servers = [0, 1].map(|number| Redis::start(host(number), redis_port));
