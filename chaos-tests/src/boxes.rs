@@ -52,10 +52,10 @@ impl Boxes {
             rustix::process::geteuid().is_root(),
             "this test makes network namespaces: run it as root"
         );
-        let boxes = Boxes {
+        let mut boxes = Boxes {
             prefix: format!("gw{:x}-{serial}", std::process::id()),
             network,
-            count,
+            count: 0,
             cables: Vec::new(),
             folder: tempfile::tempdir().expect("a temporary folder can be made"),
         };
@@ -63,20 +63,32 @@ impl Boxes {
         ip(&["netns", "add", &switch]);
         ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"]);
         ip(&["-n", &switch, "link", "set", "switch", "up"]);
-        for number in 1..=count {
-            let (name, port) = (boxes.name(number), format!("port{number}"));
-            ip(&["netns", "add", &name]);
-            ip(&["-n", &name, "link", "set", "lo", "up"]);
-            let cable = [
-                "-n", &name, "link", "add", "eth0", "type", "veth", "peer", "name", &port, "netns", &switch,
-            ];
-            ip(&cable);
-            ip(&["-n", &switch, "link", "set", &port, "master", "switch", "up"]);
-            ip(&["-n", &name, "link", "set", "eth0", "up"]);
+        for _ in 0..count {
+            let number = boxes.add("switch");
             boxes.add_address(number, boxes.host(number));
-            std::fs::create_dir_all(boxes.folder(number)).expect("a folder for the box");
         }
         boxes
+    }
+
+    /// Adds a box without an address, whose `eth0` is on a bridge of the switch. Returns its number.
+    pub fn add(&mut self, bridge: &str) -> u8 {
+        self.count += 1;
+        let (number, name) = (self.count, self.name(self.count));
+        ip(&["netns", "add", &name]);
+        ip(&["-n", &name, "link", "set", "lo", "up"]);
+        self.connect(number, "eth0", (bridge, &format!("port{number}")));
+        std::fs::create_dir_all(self.folder(number)).expect("a folder for the box");
+        number
+    }
+
+    /// Gives a box another interface, with a cable to a new port of a bridge of the switch.
+    pub fn connect(&self, number: u8, interface: &str, (bridge, port): (&str, &str)) {
+        let switch = self.switch();
+        self.ip(
+            number,
+            &format!("link add {interface} up type veth peer name {port} netns {switch}"),
+        );
+        ip(&["-n", &switch, "link", "set", port, "master", bridge, "up"]);
     }
 
     /// The address of a box that [`Boxes::make`] has made.
@@ -102,20 +114,8 @@ impl Boxes {
         let switch = self.switch();
         ip(&["-n", &switch, "link", "add", "second", "up", "type", "bridge"]);
         for number in 1..=self.count {
-            let (name, port) = (self.name(number), format!("second{number}"));
-            ip(&[
-                "-n", &name, "link", "add", "eth1", "up", "type", "veth", "peer", "name", &port, "netns", &switch,
-            ]);
-            ip(&["-n", &switch, "link", "set", &port, "master", "second", "up"]);
-            ip(&[
-                "-n",
-                &name,
-                "addr",
-                "add",
-                &format!("{}/24", self.second_host(number)),
-                "dev",
-                "eth1",
-            ]);
+            self.connect(number, "eth1", ("second", &format!("second{number}")));
+            self.ip(number, &format!("addr add {}/24 dev eth1", self.second_host(number)));
         }
     }
 
@@ -126,7 +126,12 @@ impl Boxes {
 
     /// Runs a shell command on the switch, whose ports are `port1` and up, and `second1` and up.
     pub fn on_switch(&self, line: &str) {
-        ip(&["netns", "exec", &self.switch(), "sh", "-ec", line]);
+        self.read_on_switch(line);
+    }
+
+    /// [`Boxes::on_switch`], which returns the output.
+    pub fn read_on_switch(&self, line: &str) -> String {
+        program::must(program::command("ip").args(["netns", "exec", &self.switch(), "sh", "-ec", line]))
     }
 
     /// Starts a program with its arguments on the switch.

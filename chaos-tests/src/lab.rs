@@ -15,6 +15,7 @@ pub mod measure;
 pub mod preamble;
 pub mod profile;
 pub mod route;
+pub mod routed;
 pub mod servers;
 pub mod site;
 mod stopwatch;

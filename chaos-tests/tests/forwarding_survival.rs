@@ -1,9 +1,10 @@
 //! Promise: forwarded TCP connections and UDP flows survive the loss of the node that carries them, with NAT and DirectReturn, over
-//! IPv4 and IPv6, with Layer 2 and ECMP. `GUIDEWAY_SOAK` asks for 20 power cuts, and for packet loss with ECMP too.
+//! IPv4 and IPv6, with Layer 2 and ECMP, also for clients behind a router. `GUIDEWAY_SOAK` asks for 20 power cuts, and for packet loss with ECMP too.
 //!
 //! Needs root, which makes network namespaces, and BIRD, and PostgreSQL, and systemd, and the tools: ethtool, ip, nft.
 
 pub(crate) mod database;
+mod routed;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use database::Database;
+use routed::Routed;
 
 const CONNECTIONS: usize = 1000;
 
@@ -149,16 +151,19 @@ fn with_bgp_source_addresses_replies_may_pass_any_node() {
 }
 
 fn power_cuts(topology: Topology) {
-    let site = Site::start(topology);
+    let mut site = Site::start(topology);
+    let clients = site.add_routed_clients();
     let databases = Mode::FORWARDED.map(|mode| Database::start(&site, mode));
     let mut scene = Scene::start(site, TIMEOUT);
     let workloads = databases.map(Database::begin_work);
     scene.open(CONNECTIONS);
+    let mut routed = Routed::open(&scene.site, &clients, &scene.routes);
     for (round, victim) in (0..if is_soak() { 20 } else { 3 }).zip(NODES.into_iter().cycle()) {
         scene.change_endpoints(round);
         scene.site.gather_on(victim);
         scene.open(12);
         scene.survive_cut(victim);
+        routed.assert_echoes(&format!("after the power cut of node {victim}"));
         scene.power_on(victim);
     }
     scene.load.finish();

@@ -188,8 +188,8 @@ impl Site {
         self.wait_for_sources();
     }
 
-    /// Makes the outside box the endpoints' router.
-    fn route_sources(&self) {
+    /// Makes the outside box a router that sends no redirects.
+    pub(super) fn route_outside(&self) {
         self.lab.must(
             OUTSIDE,
             "cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding; \
@@ -197,6 +197,11 @@ impl Site {
              nft 'add table ip6 router; add chain ip6 router out { type filter hook output priority 0; }; \
              add rule ip6 router out icmpv6 type nd-redirect drop'",
         );
+    }
+
+    /// Makes the outside box the endpoints' router.
+    fn route_sources(&self) {
+        self.route_outside();
         for (number, router) in ENDPOINTS
             .into_iter()
             .flat_map(|number| self.host(OUTSIDE).map(|ip| (number, ip)))

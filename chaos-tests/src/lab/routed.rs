@@ -1,0 +1,131 @@
+//! Clients that are not beside the nodes. All but one are behind the outside box, which is their router:
+//!
+//! ```text
+//! far ── 40 ms ────┐
+//! narrow ── 1 400 ─┼─ access ─ outside ─ the data network ─ nodes and endpoints
+//! lossy ── 2 % ────┘
+//! ```
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::clients::Connection;
+use super::route::Route;
+use super::site::{ENDPOINTS, Site};
+use super::{NODES, OUTSIDE};
+
+/// The round-trip time of [`Link::Far`].
+pub const FAR: Duration = Duration::from_millis(2 * DELAY_MS as u64);
+const DELAY_MS: u32 = 20;
+
+/// The path MTU of [`Link::Narrow`].
+pub const NARROW_MTU: u32 = 1400;
+
+/// What lies between a client and the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// Distance.
+    Far,
+    /// A smaller MTU that only the router knows of, and no MSS clamping.
+    Narrow,
+    /// A link that drops 2 % of the packets in each direction.
+    Lossy,
+    /// Nothing: the client runs on the last node.
+    OnNode,
+}
+
+/// A client's box, and its IPv4 and IPv6 address.
+#[derive(Clone, Copy, Debug)]
+pub struct Client {
+    /// Its way to the nodes.
+    pub link: Link,
+    /// Its box.
+    pub number: u8,
+    /// By family.
+    pub addresses: [IpAddr; 2],
+}
+
+impl Client {
+    /// Opens a TCP connection on a route.
+    pub fn connect(&self, site: &Site, route: &Route, family: usize) -> io::Result<Connection> {
+        let open = || Connection::open_with(route.preamble, route.target(family), self.addresses[family]);
+        site.lab.inside(self.number, open)
+    }
+}
+
+impl Site {
+    /// Builds the access network, and returns a client of each [`Link`].
+    pub fn add_routed_clients(&mut self) -> [Client; 4] {
+        self.lab.boxes.on_switch("ip link add access up type bridge");
+        self.lab.boxes.connect(OUTSIDE, "eth2", ("access", "router"));
+        self.address_on_access(OUTSIDE, "eth2");
+        self.route_outside();
+        let ([v4, v6], [via_v4, via_v6]) = (access(0), self.host(OUTSIDE));
+        for number in NODES.into_iter().chain(ENDPOINTS) {
+            let routes = format!("ip route add {v4}/24 via {via_v4}; ip route add {v6}/64 via {via_v6}");
+            self.lab.must(number, &routes);
+        }
+        [Link::Far, Link::Narrow, Link::Lossy, Link::OnNode].map(|link| self.add_client(link))
+    }
+
+    /// How many packets the link of [`Link::Lossy`] has dropped.
+    pub fn lost_packets(&self) -> u64 {
+        let counter = self.lab.boxes.read_on_switch("nft list counter netdev access lost");
+        let packets = counter.split_whitespace().skip_while(|word| *word != "packets").nth(1);
+        packets.and_then(|packets| packets.parse().ok()).expect("a counter")
+    }
+
+    fn add_client(&mut self, link: Link) -> Client {
+        let (number, addresses) = match link {
+            Link::OnNode => (NODES[2], self.host(NODES[2])),
+            Link::Far | Link::Narrow | Link::Lossy => {
+                let number = self.lab.boxes.add("access");
+                self.address_on_access(number, "eth0");
+                for router in access(OUTSIDE) {
+                    self.lab.boxes.ip(number, &format!("route add default via {router}"));
+                }
+                (number, access(number))
+            }
+        };
+        let (boxes, port) = (&mut self.lab.boxes, format!("port{number}"));
+        match link {
+            Link::Far => boxes.delay_port(("access", &port), DELAY_MS),
+            Link::Narrow => {
+                for address in addresses {
+                    boxes.ip(OUTSIDE, &format!("route add {address} dev eth2 mtu lock {NARROW_MTU}"));
+                }
+            }
+            Link::Lossy => {
+                for hook in ["ingress", "egress"] {
+                    boxes.on_switch(&format!(
+                        "nft 'add table netdev access; add counter netdev access lost; \
+                         add chain netdev access of_{hook} {{ type filter hook {hook} device {port} priority 0; }}; \
+                         add rule netdev access of_{hook} meta l4proto {{ tcp, udp }} numgen random mod 100 < 2 counter name lost drop'"
+                    ));
+                }
+            }
+            Link::OnNode => {}
+        }
+        Client {
+            link,
+            number,
+            addresses,
+        }
+    }
+
+    fn address_on_access(&self, number: u8, interface: &str) {
+        let [v4, v6] = access(number);
+        self.lab.boxes.ip(number, &format!("addr add {v4}/24 dev {interface}"));
+        self.lab
+            .boxes
+            .ip(number, &format!("addr add {v6}/64 dev {interface} nodad"));
+    }
+}
+
+fn access(last: u8) -> [IpAddr; 2] {
+    [
+        [198, 51, 100, last].into(),
+        [0x2001, 0xdb8, 0x100, 0, 0, 0, 0, u16::from(last)].into(),
+    ]
+}
