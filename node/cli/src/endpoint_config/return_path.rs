@@ -23,6 +23,9 @@ return_path() {
   for gateway; do
     [ -z "$(ip "$family" -o address show to "$gateway")" ] || continue
     ip "$family" route replace default via "$gateway" table "$table" protocol kernel 2>/dev/null || continue
+    # While a rule is replaced, replies bypass the nodes and their clients reset the connections. ip shows 53-53 as 53.
+    shown=${ports#"${ports#*-}"-}
+    ! ip "$family" rule show table "$table" | grep -qF "from $from iif lo sport $shown " || return 0
     rule="priority 26 from $from iif lo sport $ports table $table protocol kernel"
     # shellcheck disable=SC2086
     { ip "$family" rule del $rule 2>/dev/null || true; ip "$family" rule add $rule; }
