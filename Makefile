@@ -23,7 +23,7 @@ check: ## Format, lints and unit tests: the quick check before a commit
 test: ## Install what the tests need, and run all but the long ones
 	@scripts/test.sh
 
-test-long: ## As root: the slow tests in scripts/long-tests.txt, rustdoc and the doctests
+test-long: ## As root: the slow tests in scripts/long-tests.txt, and rustdoc
 	@scripts/test-long.sh
 
 test-kernels: ## As root: NIC drivers, bonds and bad links under Debian's kernels in QEMU; takes FILTER (docs/kernels.md)

@@ -147,7 +147,8 @@ class Runner:
             if not passed:
                 print(f"FAILED {test} (exit status {process.returncode})\n{output}", flush=True)
             elif result.seconds >= 10:
-                print(f"ok {result.seconds:5.0f} s  {test}", flush=True)
+                verdicts = [f"\n    {line}" for line in output.splitlines() if line.startswith("case ok ")]
+                print(f"ok {result.seconds:5.0f} s  {test}", *verdicts, sep="", flush=True)
 
     def stop(self, *_: object) -> None:
         """Starts no more tests, and terminates those that run."""
@@ -157,7 +158,7 @@ class Runner:
 
 
 def run_all(tests: list[Test], jobs: int) -> list[Result]:
-    """Runs the tests that need an idle machine one by one, then the rest; the slow ones of real clusters first."""
+    """Runs the tests that need an idle machine one by one, then the rest: scenarios and real clusters first."""
     runner = Runner()
     signal.signal(signal.SIGINT, runner.stop)
     signal.signal(signal.SIGTERM, runner.stop)
@@ -167,7 +168,7 @@ def run_all(tests: list[Test], jobs: int) -> list[Result]:
         alone = [test for test in others if "Runs alone" in header(test.source)]
         for test in alone:
             runner.run(test, 0)
-        others.sort(key=lambda test: test.crate.name != "chaos-tests")
+        others.sort(key=lambda test: (not test.name.startswith("scenarios::"), test.crate.name != "chaos-tests"))
         futures += [waiting.submit(runner.run, test, 0) for test in others if test not in alone]
     for future in futures:
         future.result()
@@ -194,7 +195,7 @@ def main() -> int:
     parser.add_argument("--filter", default="", metavar="REGEX", help="only tests whose 'crate/target name' matches")
     parser.add_argument("--length", choices=["short", "long"], help="without, or only, the tests in long-tests.txt")
     # With more, the idle nodes of clusters that wait for a core take most of the CPU time.
-    parser.add_argument("--jobs", type=int, default=3 * CORES // 2, help="waiting tests at a time: 1.5 per core")
+    parser.add_argument("--jobs", type=int, default=2 * CORES, help="waiting tests at a time: 2 per core")
     parser.add_argument("--times", type=Path, metavar="FILE", help="write the wall and CPU seconds of every test")
     arguments = parser.parse_args()
     if arguments.list:

@@ -32,14 +32,14 @@ for seed in {1..20}; do
 done
 GUIDEWAY_SOAK=1 cargo test --package guideway-api --locked --test api client_go::
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 \
-  bad_input:: sessions_stay:: node_loss:: renewals:: rolling_restart:: health::
+  bad_input:: sessions_stay:: node_loss:: renewals:: drains_and_health
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 in_place_upgrade::ten_upgrades
 # The negative controls against real clusters; `make test` replays most of them from traces.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 chaos::
 # Forwarded connections through twenty power cuts.
-GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 forwarding_survival:: forwarding_auto:: forwarding_handover::
+GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 scenarios::power_cuts::
 # Every wrong edit.
-GUIDEWAY_SOAK=1 GUIDEWAY_SEED=$RANDOM cargo test --package guideway-chaos-tests --locked --test promises -- wrong_edits::
+GUIDEWAY_SOAK=1 GUIDEWAY_SEED=$RANDOM cargo test --package guideway-chaos-tests --locked --test promises -- scenarios::forwarding::edits
 # Every mode on shared hosts.
 SEED=1 MINUTES=30 NETWORK=layer2 scripts/chaos.sh
 SEED=2 MINUTES=30 NETWORK=bgp scripts/chaos.sh

@@ -116,6 +116,10 @@ leave_out() {
   left_out+=("$2")
 }
 
+doctests() {
+  cargo test --workspace --doc --locked --quiet
+}
+
 # With the tests' profile, clippy reuses the build scripts and procedural macros of their build.
 lint_rust() {
   cargo fmt --all -- --check &&
@@ -208,6 +212,7 @@ else
   start 'test clients' when_idle build_clients
   finish 'build'
   start 'Rust format and lints' when_idle lint_rust
+  start 'doctests' when_idle doctests
   start 'other lints, generated files, dashboard checks' when_idle lint_others
   finish 'test clients'
   step 'Rust tests' tests
@@ -219,6 +224,7 @@ else
   [[ $(id -u) -ne 0 ]] || finish 'conformance'
   finish 'other lints, generated files, dashboard checks'
   finish 'Rust format and lints'
+  finish 'doctests'
   summary
 fi
 

@@ -5,7 +5,7 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::random::Random;
 
@@ -16,7 +16,7 @@ use crate::random::Random;
 pub struct Addresses {
     network: [u8; 3],
     /// Allocated ports, which the kernel does not reserve until something binds them.
-    allocated: Mutex<BTreeSet<u16>>,
+    allocated: Arc<Mutex<BTreeSet<u16>>>,
     /// The lock on the block: a socket on .254, which the kernel releases even after a crash. `None` in a private
     /// network.
     claim: Option<UdpSocket>,
@@ -46,7 +46,7 @@ impl Addresses {
             if let Ok(claim) = UdpSocket::bind(claim) {
                 return Addresses {
                     network: [127, second, third],
-                    allocated: Mutex::default(),
+                    allocated: Arc::default(),
                     claim: Some(claim),
                 };
             }
@@ -54,11 +54,19 @@ impl Addresses {
         panic!("no free block of loopback addresses after 1000 attempts");
     }
 
+    /// Claims a block that allocates none of this one's ports.
+    pub(crate) fn claim_another(&self) -> Addresses {
+        Addresses {
+            allocated: Arc::clone(&self.allocated),
+            ..Addresses::claim()
+        }
+    }
+
     /// Uses a private network, in which every port is free.
     pub fn alone(network: [u8; 3]) -> Addresses {
         Addresses {
             network,
-            allocated: Mutex::default(),
+            allocated: Arc::default(),
             claim: None,
         }
     }

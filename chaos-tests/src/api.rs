@@ -5,7 +5,7 @@ use std::io;
 use serde_json::{Value, json};
 
 use crate::http::{self, Response};
-use crate::{manifest, wait};
+use crate::{namespace, wait};
 
 /// One node's API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl Api {
     pub fn apply_together(&self, objects: &[Value]) {
         let set = json!({
             "apiVersion": "guideway.dev/v1alpha1", "kind": "ChangeSet",
-            "metadata": {"name": "together", "namespace": manifest::NAMESPACE},
+            "metadata": {"name": "together", "namespace": namespace::current()},
             "spec": {"objects": objects},
         });
         let path = format!("{}?fieldManager=together&force=true", collection_of(&set));

@@ -2,41 +2,39 @@
 
 mod cable;
 
-use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use rustix::process::Signal;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use guideway_netns::Namespace;
 use tempfile::TempDir;
 
 use self::cable::Cable;
-use crate::process::{self, Process};
+use crate::process::Process;
 use crate::{binary, program};
 
 /// The prefix of every box's address, unless it is asked for another: for documentation (RFC 5737), and in no one's way inside a namespace.
 const NETWORK: [u8; 3] = [192, 0, 2];
 
-/// Sets of boxes that one test process has made. Each has names of its own, and its own network where it asks for one.
+/// The sets of boxes with a network of their own that this process has made.
 static MADE: AtomicU8 = AtomicU8::new(0);
 
 /// Boxes that are removed, with everything in them, when they are dropped.
 #[derive(Debug)]
 pub struct Boxes {
-    prefix: String,
     network: [u8; 3],
-    count: u8,
+    /// Dropped before the switch.
     cables: Vec<Cable>,
+    namespaces: Vec<Namespace>,
+    switch: Namespace,
     folder: TempDir,
 }
 
 impl Boxes {
     /// Makes `count` boxes, numbered from 1, with the addresses 192.0.2.1 and up.
     pub fn make(count: u8) -> Boxes {
-        Boxes::make_in(NETWORK, count, MADE.fetch_add(1, Ordering::Relaxed))
+        Boxes::make_in(NETWORK, count)
     }
 
     /// Makes `count` boxes whose addresses no other boxes of this process have: what is known by address, such as who signs
@@ -44,25 +42,18 @@ impl Boxes {
     pub fn make_apart(count: u8) -> Boxes {
         let serial = MADE.fetch_add(1, Ordering::Relaxed);
         // For tests of networks (RFC 2544).
-        Boxes::make_in([198, 18, serial], count, serial)
+        Boxes::make_in([198, 18, serial], count)
     }
 
-    fn make_in(network: [u8; 3], count: u8, serial: u8) -> Boxes {
-        assert!(
-            rustix::process::geteuid().is_root(),
-            "this test makes network namespaces: run it as root"
-        );
+    fn make_in(network: [u8; 3], count: u8) -> Boxes {
         let mut boxes = Boxes {
-            prefix: format!("gw{:x}-{serial}", std::process::id()),
             network,
-            count: 0,
             cables: Vec::new(),
+            namespaces: Vec::new(),
+            switch: Namespace::new(),
             folder: tempfile::tempdir().expect("a temporary folder can be made"),
         };
-        let switch = boxes.switch();
-        ip(&["netns", "add", &switch]);
-        ip(&["-n", &switch, "link", "add", "switch", "type", "bridge"]);
-        ip(&["-n", &switch, "link", "set", "switch", "up"]);
+        boxes.switch.ip("link add switch up type bridge");
         for _ in 0..count {
             let number = boxes.add("switch");
             boxes.add_address(number, boxes.host(number));
@@ -72,10 +63,8 @@ impl Boxes {
 
     /// Adds a box without an address, whose `eth0` is on a bridge of the switch. Returns its number.
     pub fn add(&mut self, bridge: &str) -> u8 {
-        self.count += 1;
-        let (number, name) = (self.count, self.name(self.count));
-        ip(&["netns", "add", &name]);
-        ip(&["-n", &name, "link", "set", "lo", "up"]);
+        self.namespaces.push(Namespace::new());
+        let number = self.count();
         self.connect(number, "eth0", (bridge, &format!("port{number}")));
         std::fs::create_dir_all(self.folder(number)).expect("a folder for the box");
         number
@@ -83,12 +72,13 @@ impl Boxes {
 
     /// Gives a box another interface, with a cable to a new port of a bridge of the switch.
     pub fn connect(&self, number: u8, interface: &str, (bridge, port): (&str, &str)) {
-        let switch = self.switch();
-        self.ip(
-            number,
-            &format!("link add {interface} up type veth peer name {port} netns {switch}"),
-        );
-        ip(&["-n", &switch, "link", "set", port, "master", bridge, "up"]);
+        self.namespace(number).link(interface, &self.switch, port);
+        self.switch.ip(&format!("link set {port} master {bridge}"));
+    }
+
+    /// How many there are.
+    pub fn count(&self) -> u8 {
+        u8::try_from(self.namespaces.len()).expect("boxes are numbered by a byte")
     }
 
     /// The address of a box that [`Boxes::make`] has made.
@@ -105,15 +95,13 @@ impl Boxes {
 
     /// Gives a box one more address.
     pub fn add_address(&self, number: u8, address: Ipv4Addr) {
-        let address = format!("{address}/24");
-        ip(&["-n", &self.name(number), "addr", "add", &address, "dev", "eth0"]);
+        self.ip(number, &format!("addr replace {address}/24 dev eth0"));
     }
 
     /// Connects every box to a second switch by `eth1`, with the address [`Boxes::second_host`].
     pub fn add_second_network(&self) {
-        let switch = self.switch();
-        ip(&["-n", &switch, "link", "add", "second", "up", "type", "bridge"]);
-        for number in 1..=self.count {
+        self.switch.ip("link add second up type bridge");
+        for number in 1..=self.count() {
             self.connect(number, "eth1", ("second", &format!("second{number}")));
             self.ip(number, &format!("addr add {}/24 dev eth1", self.second_host(number)));
         }
@@ -131,26 +119,17 @@ impl Boxes {
 
     /// [`Boxes::on_switch`], which returns the output.
     pub fn read_on_switch(&self, line: &str) -> String {
-        program::must(program::command("ip").args(["netns", "exec", &self.switch(), "sh", "-ec", line]))
+        self.switch.run(line)
     }
 
     /// Starts a program with its arguments on the switch.
     pub fn start_on_switch(&self, command: Vec<String>) -> Process {
-        Process::start(
-            "ip",
-            ["netns".to_owned(), "exec".to_owned(), self.switch()]
-                .into_iter()
-                .chain(command),
-        )
+        Process::start("env", self.switch.prefix().into_iter().chain(command))
     }
 
     /// Runs `ip` with these arguments in a box, and returns its output.
     pub fn ip(&self, number: u8, arguments: &str) -> String {
-        program::must(
-            program::command("ip")
-                .args(["-n", &self.name(number)])
-                .args(arguments.split(' ')),
-        )
+        self.namespace(number).ip(arguments)
     }
 
     /// Whether a box has this address on an interface, so that its kernel answers ARP or NDP for it.
@@ -166,7 +145,7 @@ impl Boxes {
 
     /// Delays the frames of a port of the bridge `switch` or `second`, each way.
     pub fn delay_port(&mut self, port: (&'static str, &str), delay_ms: u32) {
-        let cable = Cable::lay(&self.switch(), port, self.folder.path(), delay_ms);
+        let cable = Cable::lay(&self.switch, port, self.folder.path(), delay_ms);
         self.cables.push(cable);
     }
 
@@ -178,16 +157,12 @@ impl Boxes {
     /// Moves the calling thread into a box: the sockets it makes, the threads it starts and the programs it runs are there.
     /// It stays there when the boxes are removed, so this is for a thread that ends with them, as that of a test does.
     pub fn enter(&self, number: u8) {
-        let name = self.name(number);
-        let space = File::open(format!("/run/netns/{name}")).expect("ip keeps names of namespaces here");
-        move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network))
-            .unwrap_or_else(|error| panic!("cannot enter {name}: {error}"));
+        self.namespace(number).enter();
     }
 
     /// What stands before a program and its arguments to run it in a box.
     pub fn inside(&self, number: u8) -> Vec<String> {
-        let name = self.name(number);
-        ["ip", "netns", "exec", &name].map(str::to_owned).to_vec()
+        self.namespace(number).prefix()
     }
 
     /// What a box has of its own of the file system, in the stead of `/etc/guideway` and `/var/lib/guideway`.
@@ -225,7 +200,7 @@ impl Boxes {
             .args([
                 "netns",
                 "exec",
-                &self.name(number),
+                self.namespace(number).name(),
                 "bash",
                 "-euo",
                 "pipefail",
@@ -236,30 +211,7 @@ impl Boxes {
             .env("GUIDEWAY_CONFIG", format!("{folder}/guideway.toml"));
     }
 
-    fn name(&self, number: u8) -> String {
-        format!("{}-{number}", self.prefix)
+    fn namespace(&self, number: u8) -> &Namespace {
+        &self.namespaces[usize::from(number) - 1]
     }
-
-    fn switch(&self) -> String {
-        format!("{}-switch", self.prefix)
-    }
-}
-
-impl Drop for Boxes {
-    fn drop(&mut self) {
-        self.cables.clear();
-        for name in (1..=self.count).map(|number| self.name(number)).chain([self.switch()]) {
-            // What lines of shell have started may outlive them, and would keep the namespace.
-            let left = program::run(program::command("ip").args(["netns", "pids", &name])).unwrap_or_default();
-            for pid in left.lines().filter_map(|line| line.trim().parse().ok()) {
-                process::signal(pid, Signal::KILL);
-            }
-            // One that was not made is not there to be removed.
-            drop(program::run(program::command("ip").args(["netns", "del", &name])));
-        }
-    }
-}
-
-fn ip(arguments: &[&str]) {
-    program::must(program::command("ip").args(arguments));
 }

@@ -1,6 +1,7 @@
 //! A cluster of real `guideway` processes, on loopback or in network namespaces.
 
 mod boxed;
+mod shared;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -15,8 +16,8 @@ use crate::boxes::Boxes;
 use crate::hardware::Hardware;
 use crate::member::{Launch, Member};
 use crate::process::{self, Process};
-use crate::traffic::{self, Answer};
 use crate::wait;
+use crate::workload::traffic::{self, Answer};
 
 pub use boxed::FaultyPart;
 
@@ -38,6 +39,8 @@ pub struct Cluster {
     /// `None` if the test supplied the directory.
     temporary: Option<TempDir>,
     keep_alive: bool,
+    /// That of the case, in a view of a shared cluster.
+    namespace: Option<String>,
 }
 
 /// One member.
@@ -53,6 +56,7 @@ pub struct Node {
     pub api: String,
     /// URL of its metrics.
     pub metrics: String,
+    log: PathBuf,
 }
 
 /// The subdirectory of the nodes on loopback.
@@ -121,6 +125,7 @@ impl Cluster {
             directory: directory.to_owned(),
             temporary: None,
             keep_alive: true,
+            namespace: None,
         }
     }
 
@@ -133,8 +138,9 @@ impl Cluster {
             Some(_) => api.url("/metrics"),
             None => format!("http://{address}:7445/metrics"),
         };
+        let log = member.config().with_file_name("guideway.log");
         let launch = Launch {
-            log: (self.boxes.is_none()).then(|| member.config().with_file_name("guideway.log")),
+            log: self.boxes.is_none().then(|| log.clone()),
             ..self.launch.clone().on(self.hardware.get_mut(index))
         };
         let process = member.spawn_with(&launch);
@@ -144,6 +150,7 @@ impl Cluster {
             address: address.into(),
             api: format!("https://{address}:7443"),
             metrics,
+            log,
         });
         self.processes.push(process);
         self.members.push(member);
@@ -228,7 +235,7 @@ impl Cluster {
 
     /// The output of a member's first process on loopback, which includes its access log.
     pub fn log_file(&self, index: usize) -> PathBuf {
-        self.members[index].config().with_file_name("guideway.log")
+        self.nodes[index].log.clone()
     }
 
     /// The last output of every node.
@@ -364,7 +371,7 @@ impl Cluster {
 impl Drop for Cluster {
     /// A graceful stop would wait for peers that have stopped already.
     fn drop(&mut self) {
-        (0..self.size()).for_each(|index| self.kill(index));
+        (0..self.processes.len()).for_each(|index| self.kill(index));
     }
 }
 

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::process::Process;
-use crate::{binary, program};
+use crate::{binary, manifest, namespace, program};
 
-/// `guideway` with one kubeconfig. A command is a line of arguments separated by spaces.
+/// `guideway` with one kubeconfig, in the current [`namespace`]. A command is a line of arguments separated by spaces.
 #[derive(Debug)]
 pub struct CommandLine {
     kubeconfig: PathBuf,
@@ -80,6 +80,10 @@ impl CommandLine {
 
     fn arguments(&self, line: &str) -> Vec<String> {
         let kubeconfig = format!("--kubeconfig={}", self.kubeconfig.display());
-        line.split(' ').map(str::to_owned).chain([kubeconfig]).collect()
+        let (words, namespace) = (Vec::from_iter(line.split(' ')), namespace::current());
+        let is_namespaced =
+            ["apply", "delete", "expose", "get", "rebalance"].contains(&words[0]) && !words.contains(&"-A");
+        let flag = (is_namespaced && namespace != manifest::NAMESPACE).then(|| format!("--namespace={namespace}"));
+        (words.into_iter().map(str::to_owned).chain([kubeconfig]).chain(flag)).collect()
     }
 }

@@ -4,17 +4,15 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::{Cluster, wait};
+use crate::{Cluster, namespace, wait};
 
-/// A node's EndpointHealth for an endpoint of a route in the namespace `default`.
+/// A node's EndpointHealth for an endpoint of a route.
 ///
 /// # Errors
 /// The node does not answer, or the endpoint is not checked for that route.
 pub fn of(cluster: &Cluster, node: usize, route: &str, endpoint: SocketAddr) -> Result<Value, String> {
-    let (key, place) = (format!("default/{route}"), endpoint.to_string());
-    let all = cluster
-        .api(node)
-        .list("/apis/guideway.dev/v1alpha1/endpointhealths", 100)?;
+    let (key, place) = (namespace::qualified(route), endpoint.to_string());
+    let all = cluster.api(node).list(&namespace::path("endpointhealths"), 100)?;
     let mut found = all
         .into_iter()
         .filter(|health| health["spec"]["route"] == key.as_str() && health["spec"]["endpoint"] == place.as_str());

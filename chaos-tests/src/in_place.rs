@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::api::Api;
 use crate::member::{Launch, Member};
 use crate::process::{self, Process};
-use crate::{binary, credentials, wait};
+use crate::wait;
 
 /// A running node. Dropping it kills its current process; old ones then exit by themselves.
 #[derive(Debug)]

@@ -6,20 +6,19 @@
 
 pub mod bgp;
 mod binaries;
-pub mod clients;
 mod endpoint_link;
 pub mod guest_node;
 mod host;
 pub mod load;
 pub mod measure;
-pub mod preamble;
 pub mod profile;
+mod reports;
+mod restore;
 pub mod route;
 pub mod routed;
-pub mod servers;
+pub mod service;
 pub mod site;
 mod stopwatch;
-pub mod traffic;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -60,6 +59,13 @@ pub enum Setup {
     Mutant(&'static str),
 }
 
+impl Setup {
+    /// The sandbox of the systemd unit, with its capabilities.
+    pub fn unit() -> Setup {
+        Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" "))
+    }
+}
+
 /// What a lab consists of.
 #[derive(Clone, Debug)]
 pub struct Layout {
@@ -85,6 +91,27 @@ impl Default for Layout {
             ]),
             profile: Profile::default(),
         }
+    }
+}
+
+impl Layout {
+    /// Sets a key of the nodes' configuration file.
+    #[must_use]
+    pub fn with(mut self, key: &'static str, value: &'static str) -> Layout {
+        self.settings.insert(key, value);
+        self
+    }
+
+    /// No UDP flow times out, also while other cases run.
+    #[must_use]
+    pub fn keeping_flows(self) -> Layout {
+        self.with("data.udp_idle_timeout", "\"1h\"")
+    }
+
+    /// Slow heartbeats. On a busy machine, a stall of three default intervals causes a failover.
+    #[must_use]
+    pub fn patient(self) -> Layout {
+        self.with("failover.heartbeat_interval", "\"300ms\"")
     }
 }
 
@@ -289,15 +316,35 @@ impl Lab {
 
     /// Upgrades a node in place to the same binary.
     pub fn upgrade(&mut self, node: u8) {
-        let output = self.guideway(node, "upgrade --timeout 50");
+        self.upgrade_with(node, "");
+    }
+
+    /// [`Lab::upgrade`] with more flags.
+    pub fn upgrade_with(&mut self, node: u8, flags: &str) {
+        let output = self.guideway(node, &format!("upgrade --timeout 50 {flags}"));
         let output = output.unwrap_or_else(|failure| panic!("{failure}\n{}", self.output()));
         self.upgraded.insert(node, reported_pid(&output));
     }
 
+    /// The process that serves on a node, also after an upgrade.
+    pub fn pid(&self, node: u8) -> u32 {
+        let upgraded = self.upgraded.get(&node).copied();
+        upgraded.unwrap_or_else(|| self.process(node).pid())
+    }
+
+    /// Checks that a node runs as `nobody`, with a system call filter.
+    #[track_caller]
+    pub fn assert_sandboxed(&self, node: u8) {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid(node))).expect("it runs");
+        assert!(
+            status.contains("Uid:\t65534") && status.contains("Seccomp:\t2"),
+            "{status}"
+        );
+    }
+
     /// Sends a signal to the process that serves on a node.
     pub fn signal(&self, node: u8, signal: Signal) {
-        let upgraded = self.upgraded.get(&node).copied();
-        process::signal(upgraded.unwrap_or_else(|| self.process(node).pid()), signal);
+        process::signal(self.pid(node), signal);
     }
 
     /// Ends the process of a node with this signal, and waits until it is gone.

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
+use crate::namespace;
+
 /// The namespace every test works in unless it says otherwise.
 pub const NAMESPACE: &str = "default";
 
@@ -15,7 +17,7 @@ pub fn gateway(name: &str, listeners: &[(&str, u16)]) -> Value {
         .collect();
     json!({
         "apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "spec": {"gatewayClassName": "guideway", "listeners": listeners},
     })
 }
@@ -28,7 +30,7 @@ pub fn tcp_route(name: &str, gateway: &str, section: &str, services: &[(&str, u1
         .collect();
     json!({
         "apiVersion": "gateway.networking.k8s.io/v1", "kind": "TCPRoute",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "spec": {
             "parentRefs": [{"name": gateway, "sectionName": section}],
             "rules": [{"backendRefs": refs}],
@@ -40,7 +42,7 @@ pub fn tcp_route(name: &str, gateway: &str, section: &str, services: &[(&str, u1
 pub fn service(name: &str, port: u16) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Service",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "spec": {"ports": [{"name": "main", "port": port, "protocol": "TCP"}]},
     })
 }
@@ -49,7 +51,7 @@ pub fn service(name: &str, port: u16) -> Value {
 pub fn config_map(name: &str, value: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "data": {"value": value},
     })
 }
@@ -58,7 +60,7 @@ pub fn config_map(name: &str, value: &str) -> Value {
 pub fn tls_secret(name: &str, certificate: &str, key: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "stringData": {"tls.crt": certificate, "tls.key": key},
     })
 }
@@ -76,7 +78,7 @@ pub fn slice(name: &str, service: &str, endpoints: &[SocketAddr]) -> Value {
         .collect();
     json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
-        "metadata": {"name": name, "namespace": NAMESPACE, "labels": {"kubernetes.io/service-name": service}},
+        "metadata": {"name": name, "namespace": namespace::current(), "labels": {"kubernetes.io/service-name": service}},
         "addressType": "IPv4",
         "ports": [{"name": "main", "port": port, "protocol": "TCP"}],
         "endpoints": endpoints,
@@ -109,7 +111,7 @@ pub fn weighted_backend(name: &str, endpoints: impl IntoIterator<Item = (SocketA
         .collect();
     json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "Backend",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "spec": {"endpoints": endpoints},
     })
 }
@@ -140,7 +142,7 @@ pub fn backend_traffic_policy(name: &str, route_kind: &str, route: &str, mut fie
     fields["targetRefs"] = json!([{"group": "gateway.networking.k8s.io", "kind": route_kind, "name": route}]);
     json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "BackendTrafficPolicy",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "spec": fields,
     })
 }
@@ -152,7 +154,7 @@ pub fn client_traffic_policy(gateway: &str, listener: &str, mut fields: Value) -
     }]);
     json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "ClientTrafficPolicy",
-        "metadata": {"name": listener, "namespace": NAMESPACE},
+        "metadata": {"name": listener, "namespace": namespace::current()},
         "spec": fields,
     })
 }
@@ -206,7 +208,7 @@ pub fn terminating_listener(name: &str, port: u16, secret: &str) -> Value {
 pub fn backend_tls_policy(name: &str, hostname: &str, ca: &str) -> Value {
     json!({
         "apiVersion": "gateway.networking.k8s.io/v1", "kind": "BackendTLSPolicy",
-        "metadata": {"name": name, "namespace": NAMESPACE},
+        "metadata": {"name": name, "namespace": namespace::current()},
         "spec": {
             "targetRefs": [{"group": "", "kind": "Service", "name": name}],
             "validation": {"hostname": hostname, "caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": ca}]},

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::{Value, json};
 
-use crate::crowd::{Crowd, LabelledEndpoint, Round, Shortage};
+use crate::workload::crowd::{Crowd, LabelledEndpoint, Round, Shortage};
 use crate::{Api, Cluster, manifest, wait};
 
 /// Name of its Gateway, UDPRoute and Backend.

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::crowd::{Crowd, LabelledEndpoint, Shortage};
 use crate::member::Member;
-use crate::traffic::Session;
 use crate::wait::{self, StopOnDrop};
+use crate::workload::crowd::{Crowd, LabelledEndpoint, Shortage};
+use crate::workload::traffic::Session;
 use crate::{Addresses, Api, Endpoint, manifest};
 
 const FLOWS: usize = 300;

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use guideway_chaos_tests::kubectl::Kubectl;
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, wait};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 /// Three endpoints with one port, and the Endpoints object of the Service `db` that lists them.
@@ -21,17 +21,15 @@ fn endpoints(cluster: &Cluster) -> (Vec<Endpoint>, Value) {
         .map(|server| json!({"ip": server.address().ip()}))
         .collect();
     let object = json!({
-        "apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "db", "namespace": manifest::NAMESPACE},
+        "apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "db", "namespace": namespace::current()},
         "subsets": [{"addresses": addresses, "ports": [{"name": "main", "port": port}]}],
     });
     (servers, object)
 }
 
-#[test]
-fn service_endpoints_and_affinity_take_effect() {
-    let cluster = Cluster::start();
+pub(crate) fn service_endpoints_and_affinity_take_effect(cluster: &Cluster) {
     let (api, port) = (cluster.api(0), cluster.free_port());
-    let (_servers, mut listed) = endpoints(&cluster);
+    let (_servers, mut listed) = endpoints(cluster);
     let mut service = manifest::service("db", 5432);
     let route = manifest::tcp_route("db", "edge", "db", &[("db", 5432, 1)]);
     api.apply_all(&[

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 37] = [
+const MAY_SEE: [(&str, &[&str]); 38] = [
     ("maglev", &[]),
     ("resources", &["maglev"]),
     ("plan", &["maglev", "resources"]),
@@ -100,7 +100,8 @@ const MAY_SEE: [(&str, &[&str]); 37] = [
             "x509",
         ],
     ),
-    ("chaos-tests", &[]),
+    ("netns", &[]),
+    ("chaos-tests", &["netns"]),
     ("mutant", &["model", "node"]),
     (
         "released-api",

@@ -5,7 +5,7 @@
 use std::io;
 
 use guideway_chaos_tests::http::{self, Response};
-use guideway_chaos_tests::traffic::Answer;
+use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 

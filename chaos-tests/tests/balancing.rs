@@ -4,16 +4,16 @@
 //!
 //! See docs/balancing.md.
 
-mod affinity_group;
-mod algorithms;
+pub(crate) mod affinity_group;
+pub(crate) mod algorithms;
 mod per_datagram;
-mod standby;
+pub(crate) mod standby;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, manifest, wait};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 /// Serves a Backend on a new port, through a Gateway, a route and a policy of the same name; returns the port.
@@ -64,9 +64,9 @@ fn responder(socket: &UdpSocket, listener: SocketAddr) -> String {
 
 /// Waits until a route has sessions, all of which give this reason for their endpoint.
 fn wait_reason(cluster: &Cluster, route: &str, reason: &str) {
-    let route = format!("default/{route}");
+    let route = namespace::qualified(route);
     wait::until(&format!("the sessions of {route} have the reason {reason}"), || {
-        let mut sessions = cluster.api(0).list("/apis/guideway.dev/v1alpha1/sessions", 500)?;
+        let mut sessions = cluster.api(0).list(&namespace::path("sessions"), 500)?;
         sessions.retain(|session| session["spec"]["route"] == route.as_str());
         let has_reason = |session: &Value| session["status"]["choice"]["reason"] == reason;
         if !sessions.is_empty() && sessions.iter().all(has_reason) {

@@ -8,8 +8,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::command_line::CommandLine;
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::json;
 

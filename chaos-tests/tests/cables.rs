@@ -6,11 +6,11 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
-use guideway_chaos_tests::lab::clients::Connection;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::SMALL;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::servers::SMALL;
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -37,8 +37,7 @@ pub(crate) fn let_heartbeats_pass(site: &Site) {
 }
 
 /// Clients on `eth0`; endpoints, source addresses and Raft on `eth1`. Node 1 has the addresses, and an open connection.
-fn two_nics(mode: Mode, answers_pings: bool) -> (Site, Route, Connection) {
-    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &Site::layout());
+fn two_nics(site: &Site, mode: Mode, answers_pings: bool) -> (Route, Connection) {
     let behind = |last| IpAddr::from(site.lab.boxes().second_host(last));
     let sources = [format!("{}-{}", behind(200), behind(202))];
     site.lab.api(1).apply(&manifest::address_pool(
@@ -49,22 +48,21 @@ fn two_nics(mode: Mode, answers_pings: bool) -> (Site, Route, Connection) {
     if !answers_pings {
         site.filter_pings(&ENDPOINTS);
     }
-    let mut route = Route::new(&site, "TCP", mode);
+    let mut route = Route::new(site, "TCP", mode);
     route.endpoints = vec![(behind(ENDPOINTS[0]), 1)];
-    route.apply(&site);
+    route.apply(site);
     site.lab.move_to(site.addresses[IPV4], 1);
-    let_heartbeats_pass(&site);
+    let_heartbeats_pass(site);
     let connection = route.connect_to(IPV4, ENDPOINTS[0]);
-    (site, route, connection)
+    (route, connection)
 }
 
-#[test]
-fn owner_that_reaches_no_endpoint_gives_up_the_address() {
-    let (site, route, _) = two_nics(Mode::Proxy, true);
+pub(crate) fn owner_that_reaches_no_endpoint_gives_up_the_address(site: &mut Site) {
+    let (route, _) = two_nics(site, Mode::Proxy, true);
     let (address, endpoint) = (site.addresses[IPV4], route.endpoints[0].0);
     let moves = site.sample(&NODES, MOVES, &[]);
-    drop_on_switch(&site, &format!("ip daddr {endpoint}"));
-    let_heartbeats_pass(&site);
+    drop_on_switch(site, &format!("ip daddr {endpoint}"));
+    let_heartbeats_pass(site);
     assert_eq!(site.sample(&NODES, MOVES, &[]), moves, "no node is better");
 
     site.lab.boxes().on_switch("nft 'flush chain netdev faults second2'");
@@ -80,18 +78,16 @@ fn owner_that_reaches_no_endpoint_gives_up_the_address() {
     site.lab.sole_owner(address, &[1, 3]);
 }
 
-#[test]
-fn endpoints_that_filter_pings_are_probed_by_syn() {
-    let (site, route, _) = two_nics(Mode::Proxy, false);
+pub(crate) fn endpoints_that_filter_pings_are_probed_by_syn(site: &mut Site) {
+    let (route, _) = two_nics(site, Mode::Proxy, false);
     let (node, endpoint) = (site.lab.boxes().second_host(1), route.endpoints[0].0);
-    drop_on_switch(&site, &format!("ip saddr {node} ip daddr {endpoint}"));
+    drop_on_switch(site, &format!("ip saddr {node} ip daddr {endpoint}"));
     site.lab.sole_owner(site.addresses[IPV4], &[2, 3]);
     route.connect_to(IPV4, ENDPOINTS[0]);
 }
 
-#[test]
-fn blocked_source_address_is_named_before_a_client_connects() {
-    let (site, route, connection) = two_nics(Mode::Nat, true);
+pub(crate) fn blocked_source_address_is_named_before_a_client_connects(site: &mut Site) {
+    let (route, connection) = two_nics(site, Mode::Nat, true);
     let source = connection.greeting.peer.ip();
     site.lab.must(
         ENDPOINTS[0],
@@ -111,10 +107,8 @@ fn blocked_source_address_is_named_before_a_client_connects() {
     site.wait_for_status("SourceAddressBlocked", false);
 }
 
-#[test]
-fn dry_run_counts_resets_when_probes_do_not_arrive() {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Proxy);
+pub(crate) fn dry_run_counts_resets_when_probes_do_not_arrive(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Proxy);
     site.gather_on(1);
     let _connection = route.connect(IPV4);
     let wait_for_dry_run = |resets| {
@@ -137,9 +131,8 @@ fn dry_run_counts_resets_when_probes_do_not_arrive() {
     wait_for_dry_run(false);
 }
 
-#[test]
-fn nat_connection_survives_the_loss_of_either_cable() {
-    let (site, route, mut connection) = two_nics(Mode::Nat, true);
+pub(crate) fn nat_connection_survives_the_loss_of_either_cable(site: &mut Site) {
+    let (route, mut connection) = two_nics(site, Mode::Nat, true);
     let address = site.addresses[IPV4];
     for cable in ["port1", "second1"] {
         site.lab.move_to(address, 1);
@@ -158,10 +151,8 @@ fn nat_connection_survives_the_loss_of_either_cable() {
     );
 }
 
-#[test]
-fn nat_replies_follow_the_routing_table() {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn nat_replies_follow_the_routing_table(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Nat);
     let client = IpAddr::from([198, 51, 100, 7]);
     // The outside box is the client's router, and does not answer ARP for the client.
     site.lab.must(
@@ -192,25 +183,21 @@ fn nat_replies_follow_the_routing_table() {
     });
 }
 
-#[test]
-fn addresses_stay_when_the_switch_suppresses_broadcast() {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Proxy);
+pub(crate) fn addresses_stay_when_the_switch_suppresses_broadcast(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Proxy);
     site.gather_on(1);
-    let_heartbeats_pass(&site);
+    let_heartbeats_pass(site);
     let mut connections = FAMILIES.map(|family| route.connect(family));
-    drop_on_switch(&site, "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00");
-    let_heartbeats_pass(&site);
+    drop_on_switch(site, "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00");
+    let_heartbeats_pass(site);
     assert_eq!(site.addresses.map(|address| site.lab.settled(address).0), [1, 1]);
     connections
         .iter_mut()
         .for_each(|connection| connection.assert_echoes(SMALL.bytes));
 }
 
-#[test]
-fn lost_records_are_reported_without_traffic() {
-    let site = Site::start(Topology::Layer2);
-    let _route = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn lost_records_are_reported_without_traffic(site: &mut Site) {
+    let _route = Route::served(site, "TCP", Mode::Nat);
     site.gather_on(1);
     let wait_for_problems = |count| {
         wait::until(&format!("{count} nodes miss records"), || {
@@ -219,7 +206,7 @@ fn lost_records_are_reported_without_traffic() {
         });
     };
     drop_on_switch(
-        &site,
+        site,
         &format!("ip saddr {} udp dport 7446", site.lab.boxes().second_host(1)),
     );
     wait_for_problems(2.0);
@@ -227,9 +214,7 @@ fn lost_records_are_reported_without_traffic() {
     wait_for_problems(0.0);
 }
 
-#[test]
-fn routed_neighbour_advertisement_claims_no_address() {
-    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &Site::layout());
+pub(crate) fn routed_neighbour_advertisement_claims_no_address(site: &mut Site) {
     let address = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100);
     let mac_option = [2, 1, 2, 0, 0, 0, 0, 1];
     let advertisement = [&[136, 0, 0, 0, 0x20, 0, 0, 0][..], &address.octets(), &mac_option].concat();
@@ -246,17 +231,15 @@ fn routed_neighbour_advertisement_claims_no_address() {
                 wait::pause();
             }
         });
-        let route = Route::new(&site, "TCP", Mode::Proxy);
-        route.apply(&site);
+        let route = Route::new(site, "TCP", Mode::Proxy);
+        route.apply(site);
         site.wait_for_status("another host (MAC 02:00:00:00:00:01)", true);
         hop_limit.store(254, Relaxed);
         site.lab.settled(address.into());
     });
 }
 
-#[test]
-fn broadcast_address_and_rp_filter_are_named() {
-    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &Site::layout());
+pub(crate) fn broadcast_address_and_rp_filter_are_named(site: &mut Site) {
     let announce = |name: &str, address: String, fields| {
         let mut gateway = manifest::gateway_with(name, json!([{"name": "web", "port": 80, "protocol": "TCP"}]));
         gateway["spec"]["addresses"] = json!([{"value": address}]);

@@ -58,18 +58,13 @@ fn bgp_with_replies_through_other_nodes() {
 }
 
 #[test]
-fn bgp_survives_the_loss_of_either_cable() {
+fn bgp_survives_the_loss_of_either_cable_and_of_raft() {
     let steps = [
         (None, Fault::Cut(Cable::Front)),
         (Some(Change::Weights([1, 2, 0])), Fault::Cut(Cable::Back)),
+        // After 15 s without Raft the node hands its Layer 2 source addresses over, and must withdraw.
+        (Some(Change::Weights([2, 1, 1])), Fault::PeerPort),
     ];
-    assert_ok(Network::Bgp, Profile::of([Feature::TwoNics]), &steps);
-}
-
-/// After 15 s without Raft the node hands its Layer 2 source addresses over.
-#[test]
-fn bgp_node_without_source_addresses_withdraws() {
-    let steps = [(Some(Change::Weights([2, 1, 1])), Fault::PeerPort)];
     assert_ok(Network::Bgp, Profile::of([Feature::TwoNics]), &steps);
 }
 

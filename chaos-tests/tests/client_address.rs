@@ -7,18 +7,18 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use guideway_chaos_tests::lab::clients::{Connection, Flow};
+use crate::forwarding_diagnosis::assert_diagnosed;
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, VICTIM};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::named::{self, Named};
 use guideway_chaos_tests::nginx::Nginx;
 use guideway_chaos_tests::postgres::Postgres;
+use guideway_chaos_tests::scenario::Fault;
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::{Connection, Flow};
 use socket2::{Domain, Socket, Type};
-
-use crate::forwarding_diagnosis::assert_diagnosed;
 
 /// Far longer than a failover and the retransmission backoff that follows it.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,16 +70,15 @@ fn assert_serves(site: &Site, route: &Route) {
     }
 }
 
-fn survives_a_power_cut(site: &mut Site, nat: &[Route; 2], proxied: &[Route; 2]) {
+fn survives_a_power_cut(site: &mut Site, nat: &[Route; 2], proxied: &[Route; 2], fault: Fault<'_, Site>) {
     for route in nat.iter().chain(proxied) {
         wait_until_served(site, route);
         assert_serves(site, route);
     }
-    site.gather_on(3);
+    site.gather_on(VICTIM);
     let mut load = Load::new(TIMEOUT);
     load.add(nat, 12);
-    site.lab.cut_power(3);
-    site.wait_for_takeover(&site.lab.running());
+    fault.inject(site);
     load.assert_progress("after the power cut");
     for route in nat.iter().chain(proxied) {
         wait_until_served(site, route);
@@ -88,11 +87,9 @@ fn survives_a_power_cut(site: &mut Site, nat: &[Route; 2], proxied: &[Route; 2])
     load.finish();
 }
 
-#[test]
-fn endpoints_see_clients_with_layer_2() {
-    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+pub(crate) fn endpoints_see_clients_with_layer_2(site: &mut Site, fault: Fault<'_, Site>) {
     site.disable_offload(NODES.into_iter().chain([OUTSIDE, ENDPOINTS[0]]));
-    let (nat, proxied) = (preserving(&site, Mode::Nat), preserving(&site, Mode::Proxy));
+    let (nat, proxied) = (preserving(site, Mode::Nat), preserving(site, Mode::Proxy));
     site.wait_for_members();
     site.configure(&ENDPOINTS[..1], "");
     for route in nat.iter().chain(&proxied) {
@@ -100,7 +97,7 @@ fn endpoints_see_clients_with_layer_2() {
             .host(ENDPOINTS[1])
             .map(|address| SocketAddr::new(address, route.port).to_string());
         wait::until("the endpoint without the rule is named", || {
-            let message = assert_diagnosed(&site, route, "ReturnPathNotConfigured", "guideway endpoint-config");
+            let message = assert_diagnosed(site, route, "ReturnPathNotConfigured", "guideway endpoint-config");
             let is_named = unconfigured.iter().any(|endpoint| message.contains(endpoint));
             is_named.then_some(()).ok_or(message)
         });
@@ -111,38 +108,33 @@ fn endpoints_see_clients_with_layer_2() {
 
     // Both the client's packets and the endpoint's now arrive at a node that does not have the sockets.
     site.gather_on(1);
-    wait_until_served(&site, &proxied[0]);
+    wait_until_served(site, &proxied[0]);
     let mut connections = FAMILIES.map(|family| proxied[0].connect(family));
     site.gather_on(2);
     connections
         .iter_mut()
         .for_each(|connection| connection.assert_echoes(LARGE));
 
-    survives_a_power_cut(&mut site, &nat, &proxied);
+    survives_a_power_cut(site, &nat, &proxied, fault);
 }
 
 /// The listeners' addresses are routed, so the endpoints' gateway is a source address, which one node has.
-#[test]
-fn endpoints_see_clients_with_ecmp() {
-    let mut site = Site::start(Topology::Ecmp);
-    let (nat, proxied) = (preserving(&site, Mode::Nat), preserving(&site, Mode::Proxy));
+pub(crate) fn endpoints_see_clients_with_ecmp(site: &mut Site, fault: Fault<'_, Site>) {
+    let (nat, proxied) = (preserving(site, Mode::Nat), preserving(site, Mode::Proxy));
     site.wait_for_members();
     site.configure(&ENDPOINTS, "");
-    survives_a_power_cut(&mut site, &nat, &proxied);
+    survives_a_power_cut(site, &nat, &proxied, fault);
 }
 
-fn cut_the_owner(site: &mut Site) {
+fn cut_the_owner(site: &mut Site, fault: Fault<'_, Site>) {
     // The site's waits expect its IPv6 address to be in use too.
     Route::new(site, "TCP", Mode::Nat).apply(site);
     site.wait_for_members();
-    site.gather_on(3);
-    site.lab.cut_power(3);
-    site.wait_for_takeover(&[1, 2]);
+    site.gather_on(VICTIM);
+    fault.inject(site);
 }
 
-#[test]
-fn real_servers_see_clients() {
-    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+pub(crate) fn real_servers_see_clients(site: &mut Site, fault: Fault<'_, Site>) {
     let (host, address, port) = (ENDPOINTS[0], site.addresses[IPV4], site.ports());
     let IpAddr::V4(endpoint) = site.lab.v4(host) else {
         unreachable!("it is IPv4")
@@ -171,9 +163,10 @@ fn real_servers_see_clients() {
         ("", "NAT after a power cut"),
         ("--forwarding Proxy", "Proxy"),
     ];
+    let mut fault = Some(fault);
     for (flags, mode) in rounds {
-        if flags.is_empty() {
-            cut_the_owner(&mut site);
+        if let Some(fault) = fault.take_if(|_| flags.is_empty()) {
+            cut_the_owner(site, fault);
         }
         for (name, port, to, protocol) in services.into_iter().filter(|_| !flags.is_empty()) {
             let line =
@@ -224,13 +217,11 @@ fn connect_from(client: SocketAddr, server: SocketAddr) -> std::io::Result<Socke
     Ok(socket)
 }
 
-#[test]
-fn bad_combinations_are_named() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
-    let mut first = Route::new(&site, "TCP", Mode::Nat);
+pub(crate) fn bad_combinations_are_named(site: &mut Site) {
+    let mut first = Route::new(site, "TCP", Mode::Nat);
     (first.preserves_client_address, first.inherits_mode) = (true, false);
-    first.set_weights(&site, &[(ENDPOINTS[0], 1)]);
-    first.apply(&site);
+    first.set_weights(site, &[(ENDPOINTS[0], 1)]);
+    first.apply(site);
     let (address, endpoint, port) = (site.addresses[IPV4], site.lab.v4(ENDPOINTS[0]), site.ports());
     let line = format!(
         "expose second --address {address} --port {port} --to {endpoint}:{} --forwarding NAT --preserve-client-address",
@@ -239,7 +230,7 @@ fn bad_combinations_are_named() {
     site.lab.guideway(1, &line).expect("exposed");
     site.wait_for_members();
     site.configure(&ENDPOINTS[..1], "");
-    wait_until_served(&site, &first);
+    wait_until_served(site, &first);
 
     let (client, second) = (
         SocketAddr::new(site.lab.v4(OUTSIDE), site.ports()),
@@ -256,16 +247,16 @@ fn bad_combinations_are_named() {
         connect_from(client, second).map_err(|error| error.to_string())
     });
 
-    let mut mixed = Route::new(&site, "TCP", Mode::Proxy);
+    let mut mixed = Route::new(site, "TCP", Mode::Proxy);
     (mixed.preserves_client_address, mixed.inherits_mode) = (true, false);
     mixed.endpoints = vec![(site.host(ENDPOINTS[0])[1], 1)];
-    mixed.apply(&site);
-    assert_diagnosed(&site, &mixed, "EndpointNotForwardable", "address family");
+    mixed.apply(site);
+    assert_diagnosed(site, &mixed, "EndpointNotForwardable", "address family");
     assert!(mixed.try_connect(IPV4).is_err());
 
-    let mut on_node = Route::without_servers(&site, "TCP", Mode::Nat);
+    let mut on_node = Route::without_servers(site, "TCP", Mode::Nat);
     (on_node.preserves_client_address, on_node.inherits_mode) = (true, false);
-    on_node.set_weights(&site, &[(2, 1)]);
-    on_node.apply(&site);
-    assert_diagnosed(&site, &on_node, "EndpointNotForwardable", "needs it on another host");
+    on_node.set_weights(site, &[(2, 1)]);
+    on_node.apply(site);
+    assert_diagnosed(site, &on_node, "EndpointNotForwardable", "needs it on another host");
 }

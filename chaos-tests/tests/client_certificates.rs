@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::{Cluster, Endpoint, manifest, program, wait};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, namespace, program, wait};
 use serde_json::{Value, json};
 
 const LABEL: &str = "behind-the-door";
@@ -108,16 +108,14 @@ impl Authority {
     }
 }
 
-#[test]
-fn only_valid_client_certificates_are_accepted() {
-    let cluster = Cluster::start();
+pub(crate) fn only_valid_client_certificates_are_accepted(cluster: &Cluster) {
     let folder = cluster.directory();
     let (members, other_ca) = (Authority::make(folder, "members"), Authority::make(folder, "other"));
     let (alice, mallory, eve) = (members.sign("alice"), members.sign("mallory"), other_ca.sign("eve"));
     members.revoke(&mallory);
     let endpoint = Endpoint::start(LABEL, cluster.addresses().endpoint(0));
     let ports = [cluster.free_port(), cluster.free_port()];
-    configure(&cluster, &members, endpoint.address(), ports);
+    configure(cluster, &members, endpoint.address(), ports);
 
     let [required, optional] = ports;
     for index in 0..cluster.size() {
@@ -145,12 +143,12 @@ fn only_valid_client_certificates_are_accepted() {
     }
     let mut client = dial(cluster.listener(0, required), "-tls1_3", Some(&alice));
     assert!(outcome(&mut client));
-    let session = session_of(&cluster);
+    let session = session_of(cluster);
     let shown = &session["status"]["clientCertificate"];
     assert_eq!(shown["subject"], "CN=alice,O=Example", "{session}");
     assert_eq!(shown["alternativeNames"], json!(["URI:spiffe://example.test/alice"]));
-    damaged_crl_is_ignored(&cluster, &members, &other_ca, [&eve, &mallory], required);
-    missing_crl_fails_closed(&cluster, &alice, required);
+    damaged_crl_is_ignored(cluster, &members, &other_ca, [&eve, &mallory], required);
+    missing_crl_fails_closed(cluster, &alice, required);
 }
 
 /// The last good CRL stays in force, and does not hold back a change of the CA bundle.
@@ -218,7 +216,7 @@ fn missing_crl_fails_closed(cluster: &Cluster, alice: &Certificate, required: u1
 fn config_map(name: &str, data: &Value) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",
-        "metadata": {"name": name, "namespace": manifest::NAMESPACE}, "data": data,
+        "metadata": {"name": name, "namespace": namespace::current()}, "data": data,
     })
 }
 
@@ -227,7 +225,7 @@ fn policy(listener: &str, crls: &[&str], optional: bool) -> Value {
     let crls: Vec<Value> = crls.iter().map(|name| reference(name)).collect();
     json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "ClientTrafficPolicy",
-        "metadata": {"name": listener, "namespace": manifest::NAMESPACE},
+        "metadata": {"name": listener, "namespace": namespace::current()},
         "spec": {
             "targetRefs": [{
                 "group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "door", "sectionName": listener,
@@ -243,7 +241,7 @@ fn configure(cluster: &Cluster, members: &Authority, endpoint: SocketAddr, ports
     let read = |path: &Path| std::fs::read_to_string(path).expect("the file exists");
     api.apply(&json!({
         "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
-        "metadata": {"name": "door", "namespace": manifest::NAMESPACE},
+        "metadata": {"name": "door", "namespace": namespace::current()},
         "stringData": {"tls.crt": read(&server.certificate), "tls.key": read(&server.key)},
     }));
     api.apply(&config_map("members", &json!({"ca.crt": members.text("crt")})));
@@ -312,7 +310,7 @@ fn session_of(cluster: &Cluster) -> Value {
             .filter(wanted)
             .filter_map(|session| session["metadata"]["name"].as_str());
         for name in found {
-            let one = format!("{path}/namespaces/{}/sessions/{name}", manifest::NAMESPACE);
+            let one = format!("{path}/namespaces/{}/sessions/{name}", namespace::current());
             let session = cluster.api(0).get(&one).map_err(|error| error.to_string())?.json();
             if session["status"]["clientCertificate"].is_object() {
                 return Ok(session);

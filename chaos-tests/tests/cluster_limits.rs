@@ -7,9 +7,10 @@ use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use guideway_chaos_tests::crowd::LabelledEndpoint;
-use guideway_chaos_tests::traffic::Session;
-use guideway_chaos_tests::{Cluster, Endpoint, datagrams, manifest, wait};
+use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
+use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::traffic::Session;
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 pub(crate) const LIMIT: usize = 100;
@@ -93,9 +94,7 @@ impl Service<'_> {
     }
 }
 
-#[test]
-fn limits_hold_wherever_traffic_arrives() {
-    let cluster = Cluster::start();
+pub(crate) fn limits_hold_wherever_traffic_arrives(cluster: &Cluster) {
     let hourly = json!({"connections": 1, "unit": "Hour", "burst": LIMIT});
     let connections = |field: &str| json!({"connectionLimit": {field: LIMIT, "scope": "Cluster"}});
     let rate = |field: &str| json!({"rateLimit": {field: hourly, "scope": "Cluster"}});
@@ -115,26 +114,24 @@ fn limits_hold_wherever_traffic_arrives() {
     ] {
         for nodes in [&ALL[..], &[2]] {
             let name = format!("{kind}-{}", nodes.len());
-            let service = Service::start(&cluster, &name, connection.clone(), backend.clone());
-            let mut open = service.offer(&cluster, nodes);
+            let service = Service::start(cluster, &name, connection.clone(), backend.clone());
+            let mut open = service.offer(cluster, nodes);
             assert!((90..=LIMIT).contains(&open.len()), "{name}: {}", open.len());
             open[0].echo("admitted").expect("an echo");
-            let labels = [("route", &*format!("default/{name}")), ("reason", reason)];
+            let labels = [("route", &*namespace::qualified(&name)), ("reason", reason)];
             cluster.wait_sample(nodes, "guideway_dataplane_sessions_closed_total", &labels, |sum| {
                 sum >= 200.0
             });
             if kind.starts_with("client") {
-                service.open(&cluster, 1, 1).expect("another client is admitted");
+                service.open(cluster, 1, 1).expect("another client is admitted");
             }
         }
     }
 }
 
-#[test]
-fn node_scope_admits_the_limit_on_each_node() {
-    let cluster = Cluster::start();
-    let service = Service::start(&cluster, "each", json!({"connectionLimit": {"value": 50}}), json!({}));
-    assert_eq!(service.offer(&cluster, &ALL).len(), 150);
+pub(crate) fn node_scope_admits_the_limit_on_each_node(cluster: &Cluster) {
+    let service = Service::start(cluster, "each", json!({"connectionLimit": {"value": 50}}), json!({}));
+    assert_eq!(service.offer(cluster, &ALL).len(), 150);
     let rounds = cluster.sample(&ALL, ROUNDS, &[]);
     assert_eq!(rounds, 0.0, "nothing is exchanged without the scope Cluster");
 }
@@ -159,16 +156,14 @@ fn dead_node_stops_counting() {
     service.fill(&cluster, &[2], 30);
 }
 
-#[test]
-fn queued_connection_gets_slot_from_another_node() {
-    let cluster = Cluster::start();
+pub(crate) fn queued_connection_gets_slot_from_another_node(cluster: &Cluster) {
     let backend = json!({
         "circuitBreaker": {"perEndpoint": {"maxConnections": 1}, "scope": "Cluster"},
         "loadBalancer": {"type": "RoundRobin"},
         "timeout": {"tcp": {"connectTimeout": "25s"}},
     });
-    let service = Service::start(&cluster, "queue", json!({}), backend);
-    let open = [(); 2].map(|()| service.open(&cluster, 1, 0).expect("a free endpoint"));
+    let service = Service::start(cluster, "queue", json!({}), backend);
+    let open = [(); 2].map(|()| service.open(cluster, 1, 0).expect("a free endpoint"));
     let (listener, client) = (cluster.listener(2, service.port), cluster.addresses().client(0));
     let queued = std::thread::spawn(move || Session::open(listener, client));
     cluster.wait_sample(&[2], "guideway_dataplane_sessions_waiting", &[], |sum| sum == 1.0);
@@ -177,26 +172,23 @@ fn queued_connection_gets_slot_from_another_node() {
     queued.join().expect("a client").expect("a freed slot");
 }
 
-#[test]
-fn standby_overflow_waits_for_the_whole_limit() {
-    let cluster = Cluster::start();
+pub(crate) fn standby_overflow_waits_for_the_whole_limit(cluster: &Cluster) {
     let breaker = json!({"circuitBreaker": {"perEndpoint": {"maxConnections": 30}, "scope": "Cluster"}});
-    let service = Service::start(&cluster, "overflow", json!({}), breaker);
+    let service = Service::start(cluster, "overflow", json!({}), breaker);
     let mut backend = manifest::backend("overflow", &service.endpoints.each_ref().map(Endpoint::address));
     backend["spec"]["endpoints"][1]["backup"] = json!(true);
     backend["spec"]["standby"] = json!({"overflow": true});
     cluster.api(0).apply(&backend);
     wait::until("the primary endpoint is full before the standby gets any", || {
-        let open: io::Result<Vec<Session>> = (0..31).map(|_| service.open(&cluster, 2, 0)).collect();
+        let open: io::Result<Vec<Session>> = (0..31).map(|_| service.open(cluster, 2, 0)).collect();
         let open = open.map_err(|error| error.to_string())?;
         let labels: String = open.iter().map(Session::label).collect();
         (labels == "a".repeat(30) + "b").then_some(()).ok_or(labels)
     });
 }
 
-#[test]
-fn rate_limit_counts_the_udp_flows_of_every_node() {
-    let (cluster, name) = (Cluster::start(), "flows");
+pub(crate) fn rate_limit_counts_the_udp_flows_of_every_node(cluster: &Cluster) {
+    let name = "flows";
     let (endpoint, port) = (
         LabelledEndpoint::start("a", cluster.addresses().endpoint(0)),
         cluster.free_port(),
@@ -226,13 +218,11 @@ fn rate_limit_counts_the_udp_flows_of_every_node() {
     }
 }
 
-#[test]
-fn least_connections_counts_every_node() {
-    let cluster = Cluster::start();
+pub(crate) fn least_connections_counts_every_node(cluster: &Cluster) {
     let balancer = json!({"loadBalancer": {"type": "LeastConnections", "scope": "Cluster"}});
-    let service = Service::start(&cluster, "least", json!({}), balancer);
+    let service = Service::start(cluster, "least", json!({}), balancer);
     let open = |node: usize, count: usize| -> Vec<Session> {
-        let sessions = (0..count).map(|_| service.open(&cluster, node, 0).expect("a session"));
+        let sessions = (0..count).map(|_| service.open(cluster, node, 0).expect("a session"));
         sessions.collect()
     };
     let mut kept = open(0, 40);

@@ -7,9 +7,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, namespace, wait};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use serde_json::{Value, json};
@@ -19,20 +19,18 @@ const CLIENTS: usize = 1_500;
 const VALID_PERCENT: f64 = 20.0;
 const DROPPED: &str = "guideway_dataplane_datagrams_dropped_total";
 
-#[test]
-fn conditions_and_traffic_agree() {
-    let cluster = Cluster::start();
+pub(crate) fn conditions_and_traffic_agree(cluster: &Cluster) {
     let endpoint = Endpoint::start("endpoint", cluster.addresses().endpoint(0));
     let mirror = DatagramEndpoint::start(cluster.addresses().endpoint(1), false);
     let api = cluster.api(0);
     api.apply(&manifest::backend("tcp", &[endpoint.address()]));
     api.apply(&manifest::backend("udp", &[mirror.address()]));
 
-    invalid_shares_of_udp_are_dropped(&cluster);
-    invalid_shares_of_tls_are_rejected(&cluster);
-    parents_that_do_not_match(&cluster);
-    port_conflicts(&cluster);
-    revoked_grants(&cluster, &endpoint, &mirror);
+    invalid_shares_of_udp_are_dropped(cluster);
+    invalid_shares_of_tls_are_rejected(cluster);
+    parents_that_do_not_match(cluster);
+    port_conflicts(cluster);
+    revoked_grants(cluster, &endpoint, &mirror);
 }
 
 fn invalid_shares_of_udp_are_dropped(cluster: &Cluster) {
@@ -195,8 +193,8 @@ fn revoked_grants(cluster: &Cluster, endpoint: &Endpoint, mirror: &DatagramEndpo
         "metadata": {"name": "far", "namespace": "other"},
         "spec": {
             "from": [
-                {"group": "gateway.networking.k8s.io", "kind": "UDPRoute", "namespace": "default"},
-                {"group": "gateway.networking.k8s.io", "kind": "TLSRoute", "namespace": "default"},
+                {"group": "gateway.networking.k8s.io", "kind": "UDPRoute", "namespace": namespace::current()},
+                {"group": "gateway.networking.k8s.io", "kind": "TLSRoute", "namespace": namespace::current()},
             ],
             "to": [{"group": "guideway.dev", "kind": "Backend"}],
         },

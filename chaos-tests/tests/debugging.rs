@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::datagrams::DatagramEndpoint;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::page::{self, Block};
 use guideway_chaos_tests::tls_server::TlsServer;
-use guideway_chaos_tests::traffic::{self, Answer, Session};
 use guideway_chaos_tests::wait::{self, StopOnDrop};
+use guideway_chaos_tests::workload::datagrams::DatagramEndpoint;
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::json;
 

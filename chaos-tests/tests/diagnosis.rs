@@ -6,7 +6,7 @@
 mod addresses;
 mod case;
 mod clients;
-mod loops;
+pub(crate) mod loops;
 mod policies;
 mod proxy;
 mod tls;
@@ -17,11 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::tls_server::TlsServer;
-use guideway_chaos_tests::traffic::Answer;
 use guideway_chaos_tests::trouble::{Behaviour, FaultyServer, Firewall, UnreachableRoute, WrongPortServer};
 use guideway_chaos_tests::wait::{self, StopOnDrop};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, repository};
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use guideway_chaos_tests::tmpfs::Tmpfs;
-use guideway_chaos_tests::traffic::{Answer, Session};
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, wait};
 use serde_json::json;
 

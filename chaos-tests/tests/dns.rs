@@ -6,8 +6,8 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::named::{Named, dig};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::{Cluster, descriptors, manifest, wait};
 use serde_json::{Value, json};
 
@@ -18,9 +18,7 @@ const ACTIVE: &str = "guideway_dataplane_sessions_active";
 /// Concurrent clients, each with its own socket.
 const CLIENTS: usize = 10_000;
 
-#[test]
-fn dns_by_udp_and_tcp_on_one_port() {
-    let cluster = Cluster::start();
+pub(crate) fn dns_by_udp_and_tcp_on_one_port(cluster: &Cluster) {
     let servers = ["first", "second"].map(Named::start);
     let port = cluster.free_port();
     let api = cluster.api(0);
@@ -33,7 +31,7 @@ fn dns_by_udp_and_tcp_on_one_port() {
         api.wait_parent_condition(&route, "Accepted", "True", "Accepted");
     }
     api.wait_condition(&gateway, "Programmed", "True");
-    everywhere(&cluster, port, "first");
+    everywhere(cluster, port, "first");
     for index in NODES {
         let listener = cluster.listener(index, port);
         let long = ["long.example.test", "TXT", "+bufsize=512"];
@@ -49,9 +47,9 @@ fn dns_by_udp_and_tcp_on_one_port() {
 
     // Each query has a new source port, so it is a new flow and reaches the new server.
     api.apply(&manifest::backend("dns", &[servers[1].address()]));
-    everywhere(&cluster, port, "second");
-    many_clients(&cluster, &servers[1]);
-    flows_follow_their_policy(&cluster);
+    everywhere(cluster, port, "second");
+    many_clients(cluster, &servers[1]);
+    flows_follow_their_policy(cluster);
 }
 
 fn everywhere(cluster: &Cluster, port: u16, label: &str) {

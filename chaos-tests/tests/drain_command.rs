@@ -2,20 +2,19 @@
 
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::traffic::{Answer, Session};
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, wait};
 
-struct Service {
-    cluster: Cluster,
+struct Service<'a> {
+    cluster: &'a Cluster,
     cli: CommandLine,
     endpoints: [Endpoint; 2],
     port: u16,
 }
 
-impl Service {
+impl Service<'_> {
     /// Without health checks, so that a busy machine cannot make one endpoint the last healthy one.
-    fn start() -> Service {
-        let cluster = Cluster::start();
+    fn start(cluster: &Cluster) -> Service<'_> {
         let cli = CommandLine::new(cluster.kubeconfig());
         let endpoints =
             [(0, "red"), (1, "blue")].map(|(number, name)| Endpoint::start(name, cluster.addresses().endpoint(number)));
@@ -50,9 +49,8 @@ fn wait_for_output(command: &Process, text: &str) {
     });
 }
 
-#[test]
-fn an_endpoint_is_drained_with_progress_and_undrained() {
-    let service = Service::start();
+pub(crate) fn an_endpoint_is_drained_with_progress_and_undrained(cluster: &Cluster) {
+    let service = Service::start(cluster);
     let (cli, red) = (&service.cli, service.endpoints[0].address());
     let mut session = service.session_to_red();
 
@@ -78,9 +76,8 @@ fn an_endpoint_is_drained_with_progress_and_undrained() {
     assert_eq!(cli.must("get drains -o name").out, "");
 }
 
-#[test]
-fn a_running_drain_is_cancelled_or_given_a_deadline() {
-    let service = Service::start();
+pub(crate) fn a_running_drain_is_cancelled_or_given_a_deadline(cluster: &Cluster) {
+    let service = Service::start(cluster);
     let (cli, red) = (&service.cli, service.endpoints[0].address());
     let mut session = service.session_to_red();
 
@@ -99,9 +96,8 @@ fn a_running_drain_is_cancelled_or_given_a_deadline() {
     assert_eq!(drains["items"][0]["spec"]["pace"]["sessionsPerSecond"], 100, "{drains}");
 }
 
-#[test]
-fn a_node_is_drained_by_name() {
-    let service = Service::start();
+pub(crate) fn a_node_is_drained_by_name(cluster: &Cluster) {
+    let service = Service::start(cluster);
     let session = service.session_to_red();
     let wait_readyz = |wanted: u16| {
         wait::until(&format!("/readyz of node-1 returns {wanted}"), || {

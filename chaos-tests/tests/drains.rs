@@ -6,9 +6,9 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Instant;
 
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::mesh::{wait_pinned, wait_settled};
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Api, Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 
@@ -232,12 +232,10 @@ fn closed(cluster: &Cluster, reason: &str) -> f64 {
 }
 
 /// The clients keep sending, and each flow is pinned to the drained endpoint.
-#[test]
-fn deadline_closes_udp_flows_at_the_rate() {
+pub(crate) fn deadline_closes_udp_flows_at_the_rate(cluster: &Cluster) {
     const FLOWS: usize = 24;
     const PACE: usize = 6;
-    let cluster = Cluster::start();
-    let flows = Flows::pinned(&cluster, FLOWS);
+    let flows = Flows::pinned(cluster, FLOWS);
     let api = cluster.api(0);
     let begun = Instant::now();
     let pace = json!({"sessionsPerSecond": PACE, "jitterPercent": 0});
@@ -249,7 +247,7 @@ fn deadline_closes_udp_flows_at_the_rate() {
     api.apply(&ends);
     wait::until("every flow is closed", || {
         flows.ask("still")?;
-        let count = closed(&cluster, "drained");
+        let count = closed(cluster, "drained");
         if count >= FLOWS as f64 {
             Ok(())
         } else {
@@ -265,7 +263,7 @@ fn deadline_closes_udp_flows_at_the_rate() {
     flows.ask("last").expect("the new endpoint answers");
     assert!(!flows.old.received().contains(b"last".as_slice()), "a flow is back");
     api.wait_condition(&ends, "Drained", "True");
-    let (drained, gone) = (closed(&cluster, "drained"), closed(&cluster, "endpoint_gone"));
+    let (drained, gone) = (closed(cluster, "drained"), closed(cluster, "endpoint_gone"));
     assert!(
         drained == FLOWS as f64 && gone == 0.0,
         "{drained} were closed by the drain, {gone} lost their endpoint"
@@ -301,10 +299,7 @@ fn drain_waits_for_a_lost_nodes_flow() {
     api.apply(&ends);
     api.wait_condition(&ends, "Drained", "True");
     cluster.wait_caught_up(&others);
-    // The endpoint records a datagram after replying, so only the second reply proves that the first is recorded.
-    for word in ["last", "after"] {
-        flows.ask(word).expect("the new endpoint answers");
-    }
+    flows.ask("last").expect("the new endpoint answers");
     assert!(flows.new.received().contains(b"last".as_slice()), "the flow is back");
 }
 
@@ -337,10 +332,8 @@ fn node_drain_closes_tcp_and_keeps_udp() {
     assert_eq!(flows.new.received().len(), 0, "a flow has moved");
 }
 
-#[test]
-fn draining_the_last_endpoint_needs_force() {
-    let cluster = Cluster::start();
-    let site = Site::start(&cluster, 2);
+pub(crate) fn draining_the_last_endpoint_needs_force(cluster: &Cluster) {
+    let site = Site::start(cluster, 2);
     let api = cluster.api(0);
     api.apply(&drain("first", site.address(0), json!({})));
     let second = drain("second", site.address(1), json!({}));
@@ -356,7 +349,7 @@ fn draining_the_last_endpoint_needs_force() {
         "it names the route: {}",
         refused.text()
     );
-    site.wait_answering(&cluster, 1, &["e1"]);
+    site.wait_answering(cluster, 1, &["e1"]);
     let forced = drain("second", site.address(1), json!({"force": true}));
     api.apply(&forced);
     cluster.wait_traffic(&NODES, site.port, "nobody", |answer| *answer == Answer::Rejected);

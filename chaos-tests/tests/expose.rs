@@ -7,10 +7,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::command_line::CommandLine;
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::member::Member;
 use guideway_chaos_tests::tls_server::{self, TlsServer};
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Addresses, Cluster, Endpoint, manifest, wait};
 use serde_json::json;
 
@@ -18,9 +18,7 @@ fn label(name: &str) -> Answer {
     Answer::Label(name.to_owned())
 }
 
-#[test]
-fn a_tcp_service_is_exposed_updated_and_deleted() {
-    let cluster = Cluster::start();
+pub(crate) fn a_tcp_service_is_exposed_updated_and_deleted(cluster: &Cluster) {
     let (cli, addresses) = (CommandLine::new(cluster.kubeconfig()), cluster.addresses());
     let red = Endpoint::start("red", addresses.endpoint(0));
     let blue = Endpoint::start("blue", addresses.endpoint(1));
@@ -63,9 +61,7 @@ fn a_tcp_service_is_exposed_updated_and_deleted() {
     cluster.wait_traffic(&[0, 1, 2], port, "a closed port", |answer| *answer == Answer::Refused);
 }
 
-#[test]
-fn udp_and_tls_services_share_a_port_number() {
-    let cluster = Cluster::start();
+pub(crate) fn udp_and_tls_services_share_a_port_number(cluster: &Cluster) {
     let (cli, addresses) = (CommandLine::new(cluster.kubeconfig()), cluster.addresses());
     let port = cluster.free_port();
     let echo = DatagramEndpoint::start(addresses.endpoint(0), false);
@@ -91,9 +87,7 @@ fn udp_and_tls_services_share_a_port_number() {
     }
 }
 
-#[test]
-fn a_dry_run_prints_manifests_that_serve() {
-    let cluster = Cluster::start();
+pub(crate) fn a_dry_run_prints_manifests_that_serve(cluster: &Cluster) {
     let cli = CommandLine::new(cluster.kubeconfig());
     let endpoint = Endpoint::start("red", cluster.addresses().endpoint(0));
     let port = cluster.free_port();

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, program, repository, wait};
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@
 
 use guideway_chaos_tests::api::{Api, condition_of};
 use guideway_chaos_tests::kubectl::Kubectl;
-use guideway_chaos_tests::lab::traffic::{self, Servers};
-use guideway_chaos_tests::lab::{Lab, OUTSIDE, Setup, name, others};
+use guideway_chaos_tests::lab::service::{self, Servers};
+use guideway_chaos_tests::lab::{Lab, OUTSIDE, name, others};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::{Value, json};
 
@@ -26,20 +26,18 @@ fn wait_failure(api: &Api, gateway: &Value, reason: &str, text: &str) {
     });
 }
 
-#[test]
 #[expect(clippy::too_many_lines, reason = "one scenario on one cluster")]
-fn bad_pools_are_refused_and_the_working_address_stays() {
-    let lab = Lab::start(&Setup::Plain);
-    let (api, kubectl, servers) = (lab.api(1), Kubectl::new(&lab.kubeconfig(1)), Servers::start(&lab));
+pub(crate) fn bad_pools_are_refused_and_the_working_address_stays(lab: &mut Lab) {
+    let (api, kubectl, servers) = (lab.api(1), Kubectl::new(&lab.kubeconfig(1)), Servers::start(lab));
     let address = lab.v4(100);
     let pool =
         |name: &str, addresses: String, fields: Value| manifest::address_pool(name, &[addresses], fields).to_string();
     kubectl
         .apply("pool.json", &pool("one", address.to_string(), json!({})))
         .expect("a pool");
-    let first = servers.expose(&lab, "first", json!([]));
+    let first = servers.expose(lab, "first", json!([]));
     api.wait_condition(&first, "Programmed", "True");
-    let mut session = traffic::connect(&lab, address);
+    let mut session = service::connect(lab, address);
 
     let in_use = format!("Gateway default/first has {address}");
     for (manifest, cause) in [
@@ -73,7 +71,7 @@ fn bad_pools_are_refused_and_the_working_address_stays() {
         .run(&["delete", "floatingaddress", &address.to_string()])
         .expect_err("the cluster manages it");
 
-    let second = servers.expose(&lab, "second", json!([]));
+    let second = servers.expose(lab, "second", json!([]));
     wait_failure(
         &api,
         &second,
@@ -100,7 +98,7 @@ fn bad_pools_are_refused_and_the_working_address_stays() {
 
     api.delete(&first);
     api.wait_condition(&second, "Programmed", "True");
-    traffic::connect(&lab, address);
+    service::connect(lab, address);
     api.delete(&second);
     wait::until("the address is removed", || {
         lab.holders(address).is_empty().then_some(()).ok_or(lab.output())
@@ -108,10 +106,8 @@ fn bad_pools_are_refused_and_the_working_address_stays() {
     kubectl.must(&["delete", "ipaddresspool", "one"]);
 }
 
-#[test]
-fn an_address_that_is_taken_or_fits_no_interface_is_named() {
-    let lab = Lab::start(&Setup::Plain);
-    let (api, servers) = (lab.api(1), Servers::start(&lab));
+pub(crate) fn an_address_that_is_taken_or_fits_no_interface_is_named(lab: &mut Lab) {
+    let (api, servers) = (lab.api(1), Servers::start(lab));
     // Another host's, and one that a node has from keepalived.
     let taken = [
         (lab.v4(100), OUTSIDE, "another host (MAC"),
@@ -137,7 +133,7 @@ fn an_address_that_is_taken_or_fits_no_interface_is_named() {
     configure("add");
     lab.add_pool();
     let gateways =
-        [0, 1, 2].map(|place| servers.expose(&lab, &format!("taken-{place}"), json!([{"value": taken[place].0}])));
+        [0, 1, 2].map(|place| servers.expose(lab, &format!("taken-{place}"), json!([{"value": taken[place].0}])));
     for (gateway, (address, number, cause)) in gateways.iter().zip(taken) {
         wait_failure(&api, gateway, "AddressNotUsable", cause);
         assert!(lab.holders(address).iter().all(|holder| *holder == number));
@@ -150,12 +146,12 @@ fn an_address_that_is_taken_or_fits_no_interface_is_named() {
     configure("del");
     for (gateway, (address, ..)) in gateways.iter().zip(taken) {
         api.wait_condition(gateway, "Programmed", "True");
-        traffic::connect(&lab, address);
+        service::connect(lab, address);
     }
 
     let pool = |fields| manifest::address_pool("far", &["203.0.113.1".to_owned()], fields);
     api.apply(&pool(json!({})));
-    let far = servers.expose(&lab, "far", json!([{"type": "NamedAddress", "value": "far"}]));
+    let far = servers.expose(lab, "far", json!([{"type": "NamedAddress", "value": "far"}]));
     wait_failure(
         &api,
         &far,
@@ -167,14 +163,12 @@ fn an_address_that_is_taken_or_fits_no_interface_is_named() {
     api.apply(&pool(json!({"interface": "eth0"})));
     api.wait_condition(&far, "Programmed", "True");
     lab.boxes().ip(OUTSIDE, "route add 203.0.113.1 dev eth0");
-    traffic::connect(&lab, "203.0.113.1".parse().expect("an address"));
+    service::connect(lab, "203.0.113.1".parse().expect("an address"));
 }
 
-#[test]
-fn missing_capabilities_are_named() {
-    let lab = Lab::start(&Setup::Sandboxed("CAP_NET_BIND_SERVICE".to_owned()));
+pub(crate) fn missing_capabilities_are_named(lab: &mut Lab) {
     lab.add_pool();
-    let gateway = Servers::start(&lab).expose(&lab, "main", json!([]));
+    let gateway = Servers::start(lab).expose(lab, "main", json!([]));
     wait_failure(
         &lab.api(1),
         &gateway,
@@ -190,9 +184,7 @@ fn missing_capabilities_are_named() {
     );
 }
 
-#[test]
-fn the_api_is_reached_at_a_floating_address_through_a_power_cut() {
-    let mut lab = Lab::start(&Setup::Plain);
+pub(crate) fn the_api_is_reached_at_a_floating_address_through_a_power_cut(lab: &mut Lab) {
     for (pool, address) in [("v4", lab.v4(100)), ("v6", lab.v6(0x100))] {
         lab.api(1).apply(&manifest::address_pool(
             pool,

@@ -5,24 +5,21 @@
 use std::net::IpAddr;
 
 use guideway_chaos_tests::lab::bgp::{self, wait_next_hops};
-use guideway_chaos_tests::lab::traffic::{self, Flows, Servers};
-use guideway_chaos_tests::lab::{Lab, NODES, Setup};
+use guideway_chaos_tests::lab::service::{self, Flows, Servers};
+use guideway_chaos_tests::lab::{Lab, NODES};
 use guideway_chaos_tests::{manifest, wait};
 use rustix::process::Signal;
 use serde_json::json;
 
-#[test]
-fn bird_announces_the_nodes_that_can_serve() {
-    router_follows_the_nodes("bird");
+pub(crate) fn bird_announces_the_nodes_that_can_serve(lab: &mut Lab) {
+    router_follows_the_nodes(lab, "bird");
 }
 
-#[test]
-fn frr_announces_the_nodes_that_can_serve() {
-    router_follows_the_nodes("frr");
+pub(crate) fn frr_announces_the_nodes_that_can_serve(lab: &mut Lab) {
+    router_follows_the_nodes(lab, "frr");
 }
 
-fn router_follows_the_nodes(format: &str) {
-    let mut lab = Lab::start(&Setup::Plain);
+fn router_follows_the_nodes(lab: &mut Lab, format: &str) {
     let no_pool = lab.guideway(1, &format!("bgp-config --format {format}"));
     assert!(
         no_pool.as_ref().is_err_and(|text| text.contains("no IPAddressPool")),
@@ -32,21 +29,21 @@ fn router_follows_the_nodes(format: &str) {
     let ranges = ["203.0.113.5-203.0.113.9", "2001:db8:ff::10/124"].map(str::to_owned);
     lab.api(1)
         .apply(&manifest::address_pool("routed", &ranges, json!({"announce": "BGP"})));
-    let servers = Servers::start(&lab);
-    let gateway = servers.expose(&lab, "main", json!([{"type": "IPAddress"}, {"type": "IPAddress"}]));
+    let servers = Servers::start(lab);
+    let gateway = servers.expose(lab, "main", json!([{"type": "IPAddress"}, {"type": "IPAddress"}]));
     // An address on loopback that is in no pool must not be exported.
-    lab.boxes().ip(1, "addr add 203.0.113.10/32 dev lo");
-    let _speakers = bgp::start(&lab, [format; 3]);
+    lab.boxes().ip(1, "addr replace 203.0.113.10/32 dev lo");
+    let _speakers = bgp::start(lab, [format; 3]);
     lab.api(1).wait_condition(&gateway, "Programmed", "True");
     addresses
         .iter()
-        .for_each(|address| wait_next_hops(&lab, *address, &NODES));
+        .for_each(|address| wait_next_hops(lab, *address, &NODES));
     assert_eq!(
-        bgp::next_hops(&lab, "203.0.113.10".parse().expect("an address")),
+        bgp::next_hops(lab, "203.0.113.10".parse().expect("an address")),
         [0_u8; 0]
     );
 
-    let mut flows = addresses.map(|address| Flows::open(&lab, address, 40));
+    let mut flows = addresses.map(|address| Flows::open(lab, address, 40));
     wait::until("ECMP has given every node flows", || {
         let nodes = lab.api(1).nodes()?;
         nodes
@@ -59,43 +56,43 @@ fn router_follows_the_nodes(format: &str) {
         for (address, flows) in addresses.into_iter().zip(&mut flows) {
             wait_next_hops(lab, address, nodes);
             flows.assert_kept(lab);
-            traffic::connect(lab, address);
+            service::connect(lab, address);
         }
     };
 
     let drain = manifest::node_drain("box-1");
     lab.api(2).apply(&drain);
-    served_by(&lab, &[2, 3]);
+    served_by(lab, &[2, 3]);
     lab.api(2).wait_condition(&drain, "Drained", "True");
     lab.api(2).delete(&drain);
-    served_by(&lab, &NODES);
+    served_by(lab, &NODES);
 
     // Only the daemons' traffic is lost, so nothing else tells the node.
     let rule = "add table inet faults; add chain inet faults input { type filter hook input priority 0; }; \
                 add rule inet faults input udp dport 3784 drop; add rule inet faults input tcp sport 179 drop; \
                 add rule inet faults input tcp dport 179 drop";
-    wait_for_bgp_problems(&lab, &[]);
+    wait_for_bgp_problems(lab, &[]);
     lab.must(2, &format!("nft '{rule}'"));
-    served_by(&lab, &[1, 3]);
-    wait_for_bgp_problems(&lab, &["box-2"]);
+    served_by(lab, &[1, 3]);
+    wait_for_bgp_problems(lab, &["box-2"]);
     lab.must(2, "nft delete table inet faults");
-    served_by(&lab, &NODES);
-    wait_for_bgp_problems(&lab, &[]);
+    served_by(lab, &NODES);
+    wait_for_bgp_problems(lab, &[]);
 
     // The link stays up, so only BFD can tell before the hold time.
     ["ingress", "egress"]
         .iter()
         .for_each(|direction| lab.drop_frames("port2", direction));
-    served_by(&lab, &[1, 3]);
+    served_by(lab, &[1, 3]);
     lab.pass_frames();
-    served_by(&lab, &NODES);
+    served_by(lab, &NODES);
 
     lab.process(3).signal(Signal::STOP);
-    served_by(&lab, &[1, 2]);
+    served_by(lab, &[1, 2]);
     lab.end(2, Signal::KILL);
-    served_by(&lab, &[1]);
+    served_by(lab, &[1]);
     lab.process(3).signal(Signal::CONT);
-    served_by(&lab, &[1, 3]);
+    served_by(lab, &[1, 3]);
 }
 
 fn wait_for_bgp_problems(lab: &Lab, expected: &[&str]) {

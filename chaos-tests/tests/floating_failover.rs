@@ -7,38 +7,34 @@ use std::io::Read;
 use std::net::IpAddr;
 
 use guideway_chaos_tests::api::collection_of;
-use guideway_chaos_tests::lab::traffic::{self, Flows, Servers};
-use guideway_chaos_tests::lab::{Lab, NODES, OUTSIDE, Setup, name, others};
-use guideway_chaos_tests::{manifest, samples, unit, wait};
+use guideway_chaos_tests::lab::service::{self, Flows, Servers};
+use guideway_chaos_tests::lab::{Lab, NODES, OUTSIDE, name, others};
+use guideway_chaos_tests::{manifest, samples, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 /// A lab with an IPv4 and an IPv6 address, and flows through both.
-struct Scene {
+struct Scene<'a> {
     addresses: [IpAddr; 2],
     flows: Vec<Flows>,
     servers: Servers,
-    lab: Lab,
+    lab: &'a mut Lab,
 }
 
-impl Scene {
-    fn start(setup: &Setup) -> Scene {
-        let lab = Lab::start(setup);
+impl Scene<'_> {
+    fn start(lab: &mut Lab) -> Scene<'_> {
         lab.add_pool();
-        let servers = Servers::start(&lab);
+        let servers = Servers::start(lab);
         let addresses = [lab.v4(100), lab.v6(0x100)];
         let gateway = servers.expose(
-            &lab,
+            lab,
             "main",
             json!([{"type": "IPAddress"}, {"type": "NamedAddress", "value": "public"}]),
         );
         lab.api(1).wait_condition(&gateway, "Programmed", "True");
         let shown = addresses.map(|address| json!({"type": "IPAddress", "value": address}));
         assert_eq!(lab.api(1).read(&gateway)["status"]["addresses"], json!(shown));
-        let flows = addresses
-            .iter()
-            .map(|address| Flows::open(&lab, *address, 20))
-            .collect();
+        let flows = addresses.iter().map(|address| Flows::open(lab, *address, 20)).collect();
         Scene {
             addresses,
             flows,
@@ -56,10 +52,10 @@ impl Scene {
     /// Waits until each address is on exactly one of these nodes and carries traffic; returns the owners.
     fn served_by(&mut self, nodes: &[u8]) -> [u8; 2] {
         let owners = self.addresses.map(|address| self.lab.sole_owner(address, nodes));
-        self.flows.iter_mut().for_each(|flows| flows.assert_kept(&self.lab));
+        self.flows.iter_mut().for_each(|flows| flows.assert_kept(self.lab));
         self.addresses
             .iter()
-            .for_each(|address| drop(traffic::connect(&self.lab, *address)));
+            .for_each(|address| drop(service::connect(self.lab, *address)));
         owners
     }
 
@@ -77,9 +73,8 @@ impl Scene {
     }
 }
 
-#[test]
-fn addresses_survive_a_power_cut_of_the_leader_and_of_a_follower() {
-    let mut scene = Scene::start(&Setup::Plain);
+pub(crate) fn addresses_survive_a_power_cut_of_the_leader_and_of_a_follower(lab: &mut Lab) {
+    let mut scene = Scene::start(lab);
     // The flows now differ from the tables, so only their pins keep them.
     scene.lab.api(1).apply(&manifest::weighted_backend(
         "udp",
@@ -114,19 +109,14 @@ fn addresses_survive_a_power_cut_of_the_leader_and_of_a_follower() {
     }
 }
 
-#[test]
-fn a_killed_or_frozen_process_loses_its_addresses_under_the_unit_s_sandbox() {
-    let mut scene = Scene::start(&Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" ")));
-    let status = std::fs::read_to_string(format!("/proc/{}/status", scene.lab.process(1).pid())).expect("it runs");
-    assert!(
-        status.contains("Uid:\t65534") && status.contains("Seccomp:\t2"),
-        "{status}"
-    );
+pub(crate) fn a_killed_or_frozen_process_loses_its_addresses(lab: &mut Lab) {
+    let mut scene = Scene::start(lab);
+    scene.lab.assert_sandboxed(1);
 
     scene.gather_on(1);
-    scene.lab.process(1).signal(Signal::STOP);
+    scene.lab.signal(1, Signal::STOP);
     let owners = scene.served_by(&[2, 3]);
-    scene.lab.process(1).signal(Signal::CONT);
+    scene.lab.signal(1, Signal::CONT);
     scene.assert_stayed(owners, "OwnerLost");
 
     scene.gather_on(2);
@@ -136,9 +126,8 @@ fn a_killed_or_frozen_process_loses_its_addresses_under_the_unit_s_sandbox() {
     scene.assert_stayed(owners, "OwnerLost");
 }
 
-#[test]
-fn a_cut_or_one_way_link_leaves_one_owner() {
-    let mut scene = Scene::start(&Setup::Plain);
+pub(crate) fn a_cut_or_one_way_link_leaves_one_owner(lab: &mut Lab) {
+    let mut scene = Scene::start(lab);
     for directions in [&["ingress", "egress"][..], &["ingress"], &["egress"]] {
         scene.gather_on(1);
         directions
@@ -150,9 +139,8 @@ fn a_cut_or_one_way_link_leaves_one_owner() {
     }
 }
 
-#[test]
-fn an_owner_that_is_cut_from_raft_serves_until_it_hands_over() {
-    let mut scene = Scene::start(&Setup::Plain);
+pub(crate) fn an_owner_that_is_cut_from_raft_serves_until_it_hands_over(lab: &mut Lab) {
+    let mut scene = Scene::start(lab);
     scene.gather_on(1);
     scene.lab.boxes().on_switch("ip link set second1 down");
     scene.served_by(&NODES);
@@ -161,9 +149,8 @@ fn an_owner_that_is_cut_from_raft_serves_until_it_hands_over() {
     scene.assert_stayed(owners, "OwnerBehind");
 }
 
-#[test]
-fn one_survivor_serves_everything_also_after_a_cold_start() {
-    let mut scene = Scene::start(&Setup::Plain);
+pub(crate) fn one_survivor_serves_everything_also_after_a_cold_start(lab: &mut Lab) {
+    let mut scene = Scene::start(lab);
     scene.lab.move_to(scene.addresses[0], 1);
     scene.lab.move_to(scene.addresses[1], 2);
     scene.lab.cut_power(1);
@@ -185,9 +172,8 @@ fn one_survivor_serves_everything_also_after_a_cold_start() {
     scene.assert_stayed([3, 3], "OwnerLost");
 }
 
-#[test]
-fn blocked_heartbeats_are_reported_and_failover_still_works() {
-    let mut scene = Scene::start(&Setup::Plain);
+pub(crate) fn blocked_heartbeats_are_reported_and_failover_still_works(lab: &mut Lab) {
+    let mut scene = Scene::start(lab);
     scene.gather_on(1);
     for node in NODES {
         scene.lab.must(node, "nft 'add table inet f; add chain inet f i { type filter hook input priority 0; }; add rule inet f i udp dport 7446 drop'");
@@ -210,14 +196,12 @@ fn blocked_heartbeats_are_reported_and_failover_still_works() {
     scene.served_by(&[2, 3]);
 }
 
-#[test]
-fn without_cap_bpf_a_drain_or_stop_moves_addresses_first_and_resets_connections() {
+pub(crate) fn without_cap_bpf_a_drain_or_stop_moves_addresses_first_and_resets_connections(lab: &mut Lab) {
     // With it they would get a second chance: see forwarding_second_chance.rs.
-    let capabilities = unit::setting("AmbientCapabilities").join(" ").replace("CAP_BPF", "");
-    let mut scene = Scene::start(&Setup::Sandboxed(capabilities));
+    let mut scene = Scene::start(lab);
     scene.gather_on(1);
     scene.served_by(&[1]);
-    let sessions = [0, 0, 1].map(|family| traffic::connect(&scene.lab, scene.addresses[family]));
+    let sessions = [0, 0, 1].map(|family| service::connect(scene.lab, scene.addresses[family]));
     let (api, drain) = (scene.lab.api(2), manifest::node_drain("box-1"));
     let reset = |count: u8| format!("{count} be reset because their floating address leaves the node");
     wait::until("dry runs count the connections", || {
@@ -267,7 +251,7 @@ fn without_cap_bpf_a_drain_or_stop_moves_addresses_first_and_resets_connections(
         listed.iter().all(|address| address["spec"]["moveTo"].is_null()),
         "{listed:?}"
     );
-    assert_forwarding_is_refused(&scene.lab);
+    assert_forwarding_is_refused(scene.lab);
 }
 
 fn assert_forwarding_is_refused(lab: &Lab) {

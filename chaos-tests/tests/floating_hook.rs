@@ -9,11 +9,12 @@ mod provider;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use guideway_chaos_tests::lab::clients::{self, Connection, Flow};
-use guideway_chaos_tests::lab::servers::Server;
-use guideway_chaos_tests::lab::traffic::{self, Servers};
+use guideway_chaos_tests::lab::service::{self, Servers};
 use guideway_chaos_tests::lab::{Lab, Layout, NODES, OUTSIDE, Setup, name, others};
-use guideway_chaos_tests::{manifest, page, samples, unit, wait};
+use guideway_chaos_tests::scenario::{Fixture, Scenario};
+use guideway_chaos_tests::workload::clients::{self, Connection, Flow};
+use guideway_chaos_tests::workload::servers::Server;
+use guideway_chaos_tests::{manifest, page, samples, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -150,20 +151,50 @@ impl Scene {
     }
 }
 
-fn sandboxed() -> (Scene, Servers, u8) {
-    let setup = Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" "));
-    let scene = Scene::start(&setup, &["203.0.113.7"], "--forwarding Proxy --interface eth0");
+#[test]
+fn hooks_that_fail_or_answer_late() {
+    Scenario::on(Scene::start(
+        &Setup::unit(),
+        &["203.0.113.7"],
+        "--forwarding Proxy --interface eth0",
+    ))
+    .run(failing_hook_is_reported_and_retried)
+    .run(late_request_of_a_previous_owner_is_undone)
+    .finish();
+}
+
+impl Fixture for Scene {
+    type Snapshot = <Lab as Fixture>::Snapshot;
+
+    fn snapshot(&self) -> Self::Snapshot {
+        self.lab.snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &Self::Snapshot) {
+        self.provider.set(&NODES, Behaviour::Works);
+        for node in NODES {
+            self.lab.must(node, "chmod a+x /etc/guideway/move-address");
+        }
+        self.lab.restore(snapshot);
+    }
+
+    fn diagnostics(&self) -> String {
+        self.lab.output()
+    }
+}
+
+/// Serves the first address, and returns its owner too.
+fn serve(scene: &Scene) -> (Servers, u8) {
     let servers = Servers::start(&scene.lab);
     let gateway = servers.expose(&scene.lab, "main", json!([{"value": scene.addresses[0]}]));
     scene.lab.api(1).wait_condition(&gateway, "Programmed", "True");
     let owner = scene.wait_until_routed(&NODES);
-    traffic::connect(&scene.lab, scene.addresses[0]);
-    (scene, servers, owner)
+    service::connect(&scene.lab, scene.addresses[0]);
+    (servers, owner)
 }
 
-#[test]
-fn late_request_of_a_previous_owner_is_undone() {
-    let (scene, _servers, first) = sandboxed();
+fn late_request_of_a_previous_owner_is_undone(scene: &mut Scene) {
+    let (_servers, first) = serve(scene);
     let (lab, provider, address) = (&scene.lab, &scene.provider, scene.addresses[0]);
     // Its heartbeats use the same port and interface as the routed ones.
     let layer2 = IpAddr::from(lab.boxes().second_host(100));
@@ -182,18 +213,18 @@ fn late_request_of_a_previous_owner_is_undone() {
     scene.move_to(second);
     scene.wait_for_late_request();
     // The provider still sends the traffic to the first owner.
-    traffic::connect(lab, address);
+    service::connect(lab, address);
     scene.move_to(third);
     scene.wait_until_routed(&[third]);
     let late = provider.state().late[0].0;
     provider.release();
     scene.wait_until_routed(&[third]);
-    traffic::connect(lab, address);
+    service::connect(lab, address);
     assert!(provider.state().routes[&address].epoch > late.epoch, "{provider:?}");
 
     provider.set(&[second], Behaviour::Works);
-    isolated_owner_makes_no_calls(&scene, third);
-    drain_waits_for_the_provider(&scene);
+    isolated_owner_makes_no_calls(scene, third);
+    drain_waits_for_the_provider(scene);
 }
 
 /// The owner loses its peers, and can still reach the provider.
@@ -219,7 +250,7 @@ fn isolated_owner_makes_no_calls(scene: &Scene, owner: u8) {
     assert_eq!(after_more_calls(), after_more_calls(), "no calls without a majority");
     lab.pass_frames();
     scene.wait_until_routed(&majority);
-    traffic::connect(lab, scene.addresses[0]);
+    service::connect(lab, scene.addresses[0]);
 }
 
 fn drain_waits_for_the_provider(scene: &Scene) {
@@ -232,16 +263,15 @@ fn drain_waits_for_the_provider(scene: &Scene) {
         status["hook"]["state"] == "Failed"
     });
     lab.api(1).wait_condition(&drain, "Drained", "False");
-    traffic::connect(lab, scene.addresses[0]);
+    service::connect(lab, scene.addresses[0]);
     provider.set(&NODES, Behaviour::Works);
     provider.release();
     lab.api(1).wait_condition(&drain, "Drained", "True");
     scene.wait_until_routed(&others(owner));
 }
 
-#[test]
-fn failing_hook_is_reported_and_retried() {
-    let (scene, _servers, lost) = sandboxed();
+fn failing_hook_is_reported_and_retried(scene: &mut Scene) {
+    let (_servers, lost) = serve(scene);
     let (address, survivors) = (scene.addresses[0], others(lost));
     let (node, has_error) = (survivors[0], |status: &Value, text: &str| {
         status["hook"]["lastError"]
@@ -269,7 +299,7 @@ fn failing_hook_is_reported_and_retried() {
     scene.provider.set(&NODES, Behaviour::Fails);
     scene.provider.set(&[working], Behaviour::Works);
     scene.wait_until_routed(&[working]);
-    traffic::connect(&scene.lab, address);
+    service::connect(&scene.lab, address);
     scene.wait_for(node, "a success that keeps the last error", |status| {
         status["hook"]["state"] == "Succeeded" && has_error(status, "node")
     });
@@ -321,7 +351,7 @@ fn expose_endpoint(scene: &Scene) -> [Server; 2] {
 
 /// Waits for a TCP connection and a UDP flow whose endpoint sees the listener's address, which means NAT.
 fn open_forwarded(lab: &Lab, address: IpAddr) -> (Connection, Flow) {
-    let (server, client) = (SocketAddr::new(address, 6000), traffic::client_address(lab, address));
+    let (server, client) = (SocketAddr::new(address, 6000), service::client_address(lab, address));
     wait::until(&format!("NAT on {address}"), || {
         let connection = Connection::open(server, client).map_err(|error| error.to_string())?;
         let flow = Flow::open(server, client).map_err(|error| error.to_string())?;

@@ -9,18 +9,12 @@ use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{Site, Topology};
-use guideway_chaos_tests::lab::traffic::{self, Servers};
-use guideway_chaos_tests::lab::{Lab, Layout, NODES, Setup, name};
+use guideway_chaos_tests::lab::service::{self, Servers};
+use guideway_chaos_tests::lab::site::Site;
+use guideway_chaos_tests::lab::{Lab, NODES, name};
 use guideway_chaos_tests::{api, manifest, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-
-/// Slow heartbeats, so that a loaded machine causes no failover.
-fn patient(mut layout: Layout) -> Layout {
-    layout.settings.insert("failover.heartbeat_interval", "\"300ms\"");
-    layout
-}
 
 fn set_placement(lab: &Lab, placement: &Value) {
     let path = api::path_of(&manifest::address_pool("public", &[], json!({})));
@@ -46,9 +40,7 @@ fn wait_until_spread(lab: &Lab, addresses: &[IpAddr]) {
     });
 }
 
-#[test]
-fn addresses_spread_again_after_a_rolling_reboot() {
-    let mut lab = Lab::start_with(&Setup::Plain, &patient(Layout::default()));
+pub(crate) fn addresses_spread_again_after_a_rolling_reboot(lab: &mut Lab) {
     let addresses: Vec<IpAddr> = (100..106).map(|last| lab.v4(last)).collect();
     let create = format!(
         "pool create public {}-{} --forwarding Proxy",
@@ -68,19 +60,19 @@ fn addresses_spread_again_after_a_rolling_reboot() {
     }
     lab.guideway(1, &format!("{create} --spread --failback-after 2s"))
         .expect("a pool");
-    let servers = Servers::start(&lab);
+    let servers = Servers::start(lab);
     for (index, own) in [0..3, 3..4, 4..5, 5..6].into_iter().enumerate() {
         let entries = addresses[own].iter().map(|address| json!({"value": address}));
-        servers.expose(&lab, &format!("gateway-{index}"), entries.collect());
+        servers.expose(lab, &format!("gateway-{index}"), entries.collect());
     }
-    wait_until_spread(&lab, &addresses);
+    wait_until_spread(lab, &addresses);
     let refusal = lab.guideway(1, &format!("address move {}", addresses[0]));
     assert!(
         refusal.as_ref().is_err_and(|text| text.contains("decides the owner")),
         "{refusal:?}"
     );
 
-    set_placement(&lab, &json!({"failbackAfter": "1h"}));
+    set_placement(lab, &json!({"failbackAfter": "1h"}));
     for node in NODES {
         lab.end(node, Signal::TERM);
         lab.power_on(node);
@@ -92,10 +84,10 @@ fn addresses_spread_again_after_a_rolling_reboot() {
     }
     let mut sessions: Vec<_> = addresses
         .iter()
-        .map(|address| traffic::connect(&lab, *address))
+        .map(|address| service::connect(lab, *address))
         .collect();
-    set_placement(&lab, &json!({"failbackAfter": "2s"}));
-    wait_until_spread(&lab, &addresses);
+    set_placement(lab, &json!({"failbackAfter": "2s"}));
+    wait_until_spread(lab, &addresses);
     for session in &mut sessions {
         session
             .echo("after the moves")
@@ -114,19 +106,17 @@ fn wait_for_failback(site: &Site, node: u8) {
     }
 }
 
-#[test]
-fn failback_keeps_connections_and_waits_for_a_flapping_node() {
+pub(crate) fn failback_keeps_connections_and_waits_for_a_flapping_node(site: &mut Site) {
     // `failbackAfter`, less the time by which the leader's last sight of a fault may precede its repair.
     const LEAST_WAIT: Duration = Duration::from_secs(8 - 3);
-    let mut site = Site::start_with(Topology::Layer2, &Setup::Plain, &patient(Site::layout()));
-    let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
-    let proxied = [Route::served(&site, "TCP", Mode::Proxy)];
+    let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(site, protocol, Mode::Nat));
+    let proxied = [Route::served(site, "TCP", Mode::Proxy)];
     site.gather_on(1);
     set_placement(
         &site.lab,
         &json!({"preferredNodes": ["box-2", "box-3"], "failbackAfter": "1s"}),
     );
-    wait_for_failback(&site, 2);
+    wait_for_failback(site, 2);
     set_placement(&site.lab, &json!({"failbackAfter": "8s"}));
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&forwarded, 4);
@@ -159,7 +149,7 @@ fn failback_keeps_connections_and_waits_for_a_flapping_node() {
         repaired.elapsed() >= LEAST_WAIT,
         "the last fault did not restart the wait"
     );
-    wait_for_failback(&site, 2);
+    wait_for_failback(site, 2);
     site.wait_sample(&[2], "guideway_vip_moves_total", &[("reason", "Placement")], 2.0);
     load.assert_progress("after the failback");
     load.finish();

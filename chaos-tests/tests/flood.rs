@@ -10,13 +10,14 @@
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use guideway_chaos_tests::traffic::Session;
-use guideway_chaos_tests::{Cluster, backlog, datagrams, descriptors, manifest, program, wait};
+use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::traffic::Session;
+use guideway_chaos_tests::{Cluster, backlog, descriptors, manifest, program, wait};
 use serde_json::{Value, json};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -259,7 +260,7 @@ impl<'a> Fixture<'a> {
         for (place, socket) in silent.iter_mut().enumerate() {
             socket.write_all(&[22, 3, 1, 2, 0][..place % 5]).ok();
         }
-        let mut slow: Vec<TcpStream> = (40..44)
+        let mut slow: Vec<_> = (40..44)
             .map(|number| {
                 let session = Session::open(self.tcp, addresses.client(number)).expect("a session");
                 session.into_stream()

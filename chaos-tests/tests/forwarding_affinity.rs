@@ -2,10 +2,10 @@
 //!
 //! Needs root, which makes network namespaces, and the tools: ip.
 
-use guideway_chaos_tests::lab::clients::Connection;
+use guideway_chaos_tests::lab::NODES;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
+use guideway_chaos_tests::workload::clients::Connection;
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 
@@ -44,41 +44,39 @@ fn assert_kept(route: &Route, mode: Mode) {
     });
 }
 
-#[test]
-fn affinity_outlasts_a_stop_of_all_nodes() {
-    let mut site = Site::start(Topology::Layer2);
+pub(crate) fn affinity_outlasts_a_stop_of_all_nodes(site: &mut Site) {
     let mut routes = [
-        sticky_route(&site, "TCP", Mode::Nat, "Always"),
-        sticky_route(&site, "UDP", Mode::Nat, "Always"),
-        sticky_route(&site, "TCP", Mode::Nat, "OnChange"),
-        sticky_route(&site, "TCP", Mode::DirectReturn, "OnChange"),
+        sticky_route(site, "TCP", Mode::Nat, "Always"),
+        sticky_route(site, "UDP", Mode::Nat, "Always"),
+        sticky_route(site, "TCP", Mode::Nat, "OnChange"),
+        sticky_route(site, "TCP", Mode::DirectReturn, "OnChange"),
     ];
     // Without affinity, it shows where the table sends the client.
-    let mut witness = sticky_route(&site, "TCP", Mode::Nat, "OnChange");
+    let mut witness = sticky_route(site, "TCP", Mode::Nat, "OnChange");
     witness.policy = json!({});
     for route in routes.iter().chain([&witness]) {
-        route.apply(&site);
+        route.apply(site);
         site.lab.api(1).wait_condition(&route.gateway(), "Programmed", "True");
         assert_kept(route, route.mode);
     }
     // The last pin of Always shows that the sweep has seen every entry.
-    let mut last = sticky_route(&site, "TCP", Mode::Nat, "Always");
-    last.apply(&site);
+    let mut last = sticky_route(site, "TCP", Mode::Nat, "Always");
+    last.apply(site);
     assert_kept(&last, Mode::Nat);
-    wait_for_pins(&site, &last, 1);
+    wait_for_pins(site, &last, 1);
     for (route, pins) in routes.iter().zip([1, 1, 0, 0]) {
-        wait_for_pins(&site, route, pins);
+        wait_for_pins(site, route, pins);
     }
 
     for route in routes.iter_mut().chain([&mut witness]) {
-        add_heavy_endpoint(&site, route);
+        add_heavy_endpoint(site, route);
     }
     witness.connect_to(IPV4, ENDPOINTS[1]);
-    routes.iter().for_each(|route| wait_for_pins(&site, route, 1));
+    routes.iter().for_each(|route| wait_for_pins(site, route, 1));
     // A pin goes with its entry.
     last.policy = json!({});
-    last.apply(&site);
-    wait_for_pins(&site, &last, 0);
+    last.apply(site);
+    wait_for_pins(site, &last, 0);
 
     NODES.into_iter().for_each(|node| site.lab.cut_power(node));
     NODES.into_iter().for_each(|node| site.lab.power_on(node));
@@ -87,16 +85,14 @@ fn affinity_outlasts_a_stop_of_all_nodes() {
     witness.connect_to(IPV4, ENDPOINTS[1]);
 }
 
-#[test]
-fn auto_keeps_affinity_through_changes_of_mode() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+pub(crate) fn auto_keeps_affinity_through_changes_of_mode(site: &mut Site) {
     // One client begins with NAT, and the other in the proxy.
-    let mut routes = [Mode::Nat, Mode::Proxy].map(|mode| sticky_route(&site, "TCP", mode, "OnChange"));
+    let mut routes = [Mode::Nat, Mode::Proxy].map(|mode| sticky_route(site, "TCP", mode, "OnChange"));
     let set_mode = |route: &mut Route, mode: Mode| {
         let policy = route.policy.as_object_mut().expect("an object");
         policy.remove("tcpKeepalive");
         policy.extend((mode == Mode::Proxy).then(|| ("tcpKeepalive".to_owned(), json!({"probes": 3}))));
-        route.apply(&site);
+        route.apply(site);
     };
     for (route, [first, second]) in routes
         .iter_mut()
@@ -117,8 +113,8 @@ fn auto_keeps_affinity_through_changes_of_mode() {
             });
         }
         assert_kept(route, first);
-        add_heavy_endpoint(&site, route);
-        wait_for_pins(&site, route, if first == Mode::Nat { 2 } else { 1 });
+        add_heavy_endpoint(site, route);
+        wait_for_pins(site, route, if first == Mode::Nat { 2 } else { 1 });
         set_mode(route, second);
         assert_kept(route, second);
     }

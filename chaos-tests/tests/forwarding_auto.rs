@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, VICTIM};
+use guideway_chaos_tests::scenario::Fault;
 use guideway_chaos_tests::wait;
 use serde_json::json;
 
@@ -31,62 +31,39 @@ pub(crate) fn wait_for_mode(site: &Site, route: &Route, mode: Mode, detail: &str
     route.wait_for_all(IPV4, mode.name(), |greeting| Mode::of(greeting.peer.ip()) == mode);
 }
 
-fn survives_upgrades_and_power_cuts(topology: Topology) {
-    let (cuts, connections) = if std::env::var_os("GUIDEWAY_SOAK").is_some() {
-        (20, 50)
-    } else {
-        (1, 40)
-    };
-    let mut site = Site::start_auto(topology, &Setup::Plain, &Site::layout());
-    let routes = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
+pub(crate) fn one_address_survives_an_upgrade_and_a_power_cut(site: &mut Site, fault: Fault<'_, Site>) {
+    let routes = ["TCP", "UDP"].map(|protocol| Route::served(site, protocol, Mode::Nat));
     let mut load = Load::new(TIMEOUT);
-    for victim in NODES.into_iter().cycle().take(cuts) {
-        site.wait_for_members();
-        site.gather_on(victim);
-        routes
-            .iter()
-            .for_each(|route| wait_for_mode(&site, route, Mode::Nat, ""));
-        assert_eq!(routes[0].connect(IPV4).greeting.peer.ip(), site.addresses[IPV4]);
-        load.add(&routes, connections);
-        site.lab.upgrade(victim);
-        // Each new session must have NAT at the first attempt.
-        load.add(&routes, 4);
-        load.assert_progress("after the upgrade");
-        site.lab.cut_power(victim);
-        site.wait_for_takeover(&site.lab.running());
-        load.add(&routes, 4);
-        load.assert_progress("after the power cut");
-        site.lab.power_on(victim);
-    }
     site.wait_for_members();
+    site.gather_on(VICTIM);
+    for route in &routes {
+        wait_for_mode(site, route, Mode::Nat, "");
+    }
+    assert_eq!(routes[0].connect(IPV4).greeting.peer.ip(), site.addresses[IPV4]);
+    load.add(&routes, 40);
+    site.lab.upgrade(VICTIM);
+    // Each new session must have NAT at the first attempt.
+    load.add(&routes, 4);
+    load.assert_progress("after the upgrade");
+    fault.inject(site);
+    load.add(&routes, 4);
+    load.assert_progress("after the power cut");
     load.finish();
 }
 
-#[test]
-fn one_address_survives_with_layer_2() {
-    survives_upgrades_and_power_cuts(Topology::Layer2);
-}
-
-#[test]
-fn one_address_survives_with_ecmp() {
-    survives_upgrades_and_power_cuts(Topology::Ecmp);
-}
-
-#[test]
-fn auto_falls_back_to_the_proxy_and_says_why() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+pub(crate) fn auto_falls_back_to_the_proxy_and_says_why(site: &mut Site) {
     let block = format!(
         "nft 'add table ip faults; add chain ip faults input {{ type filter hook input priority 0; }}; \
          add rule ip faults input ip saddr {} drop'",
         site.addresses[IPV4]
     );
     site.lab.must(ENDPOINTS[0], &block);
-    let [mut tcp, udp] = ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, Mode::Proxy));
-    [&tcp, &udp].iter().for_each(|route| route.apply(&site));
+    let [mut tcp, udp] = ["TCP", "UDP"].map(|protocol| Route::new(site, protocol, Mode::Proxy));
+    [&tcp, &udp].iter().for_each(|route| route.apply(site));
     site.lab.api(1).wait_condition(&tcp.gateway(), "Programmed", "True");
     let mut proxied = tcp.connect(IPV4);
     for route in [&tcp, &udp] {
-        wait_for_mode(&site, route, Mode::Proxy, "not the NAT source address");
+        wait_for_mode(site, route, Mode::Proxy, "not the NAT source address");
     }
     let mut flow = udp.flow(IPV4);
     assert!(
@@ -103,14 +80,14 @@ fn auto_falls_back_to_the_proxy_and_says_why() {
     site.lab.must(ENDPOINTS[0], "nft delete table ip faults");
     [&tcp, &udp]
         .iter()
-        .for_each(|route| wait_for_mode(&site, route, Mode::Nat, ""));
+        .for_each(|route| wait_for_mode(site, route, Mode::Nat, ""));
     proxied.assert_echoes(64);
     flow.assert_kept(64);
     let mut forwarded = tcp.try_connect(IPV4).expect("a connection");
 
     tcp.policy = json!({"tcpKeepalive": {"probes": 3}});
-    tcp.apply(&site);
-    wait_for_mode(&site, &tcp, Mode::Proxy, "tcpKeepalive");
+    tcp.apply(site);
+    wait_for_mode(site, &tcp, Mode::Proxy, "tcpKeepalive");
     let status = site.wait_for_status("survive the loss of a node: 1 of 2.", true);
     for part in [
         format!("needs the proxy; remove it\n    TCPRoute default/{}\n", tcp.name),
@@ -122,19 +99,19 @@ fn auto_falls_back_to_the_proxy_and_says_why() {
     assert!(routes.contains("tcpKeepalive"), "{routes}");
     // Each session has the answer of its own mode, whatever the route's is by now.
     for (client, answer) in [(proxied.client, " no:Proxy"), (forwarded.client, " yes")] {
-        tcp.session(&site, client);
+        tcp.session(site, client);
         let sessions = site.lab.guideway(1, "sessions list -o wide").expect("sessions");
         let line = sessions.lines().find(|line| line.contains(&format!("{client} ")));
         assert!(line.is_some_and(|line| line.ends_with(answer)), "{sessions}");
     }
     forwarded.assert_echoes(64);
     tcp.policy = json!({});
-    tcp.apply(&site);
-    wait_for_mode(&site, &tcp, Mode::Nat, "");
+    tcp.apply(site);
+    wait_for_mode(site, &tcp, Mode::Nat, "");
 
     // An explicit Proxy overrides the pool, and so does an ExposurePolicy without NAT.
     tcp.inherits_mode = false;
-    tcp.serve(&site);
+    tcp.serve(site);
     site.lab.api(1).apply(&json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "ExposurePolicy", "metadata": {"name": "proxy", "namespace": "default"},
         "spec": {"forwardingModes": ["Proxy"]},
@@ -142,11 +119,9 @@ fn auto_falls_back_to_the_proxy_and_says_why() {
     udp.wait_for_all(IPV4, "Proxy", |greeting| Mode::of(greeting.peer.ip()) == Mode::Proxy);
 }
 
-#[test]
-fn expose_prints_the_mode_in_force() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
-    let route = Route::new(&site, "TCP", Mode::Nat);
-    let _local = route.start_server(&site, 2, route.port + 1);
+pub(crate) fn expose_prints_the_mode_in_force(site: &mut Site) {
+    let route = Route::new(site, "TCP", Mode::Nat);
+    let _local = route.start_server(site, 2, route.port + 1);
     let expose = |host: u8, port: u16, flags: &str| {
         let (address, to) = (site.addresses[IPV4], site.lab.v4(host));
         let line = format!(

@@ -5,17 +5,15 @@
 use std::io::ErrorKind;
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::SMALL;
-use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::scenario::Case;
+use guideway_chaos_tests::workload::servers::SMALL;
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 
-#[test]
-fn bans_apply_to_forwarded_routes() {
-    let site = Site::start(Topology::Layer2);
-    site.check_both_modes(&[connections, flows]);
-    everyone(&site);
+pub(crate) fn cases() -> impl Iterator<Item = Case<Site>> {
+    Mode::in_both(connections).into_iter().chain(Mode::in_both(flows))
 }
 
 pub(crate) fn wait_for_refusal(route: &Route, family: usize) {
@@ -68,7 +66,7 @@ fn flows(site: &Site, mode: Mode) {
 }
 
 /// The Ban covers the addresses of the nodes, the endpoints and the API's client.
-fn everyone(site: &Site) {
+pub(crate) fn a_ban_of_everyone_locks_out_no_node(site: &mut Site) {
     let route = Route::served(site, "TCP", Mode::Nat);
     let mut kept = route.connect(IPV4);
     let ban = manifest::ban("everyone", &json!({"cidrs": ["0.0.0.0/0", "::/0"]}));

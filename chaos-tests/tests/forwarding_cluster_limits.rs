@@ -3,16 +3,15 @@
 //!
 //! Needs root, which makes network namespaces, and BIRD, and the tools: ip, nft.
 
-use guideway_chaos_tests::lab::clients::Connection;
-use guideway_chaos_tests::lab::preamble::Preamble;
+use crate::cluster_limits::{LIMIT, offer};
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::SMALL;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::preamble::Preamble;
+use guideway_chaos_tests::workload::servers::SMALL;
 use serde_json::{Value, json};
-
-use crate::cluster_limits::{LIMIT, offer};
 
 const SYNCHRONIZED: &str = "guideway_forwarding_peers_synchronized";
 
@@ -44,34 +43,27 @@ fn assert_full(route: &Route, open: &[Connection]) {
     );
 }
 
-fn start() -> Site {
-    let site = Site::start(Topology::Ecmp);
-    let first = Route::new(&site, "TCP", Mode::Nat);
-    first.apply(&site);
+fn wait_until_synchronized(site: &Site) {
+    let first = Route::new(site, "TCP", Mode::Nat);
+    first.apply(site);
     site.wait_for_members();
-    first.serve(&site);
+    first.serve(site);
     site.wait_sample(&NODES, SYNCHRONIZED, &[], 6.0);
-    site
 }
 
-#[test]
-fn forwarded_limits_hold_with_ecmp_and_failover() {
-    let mut site = start();
-    each_kind_of_limit(&site);
-    least_connections(&site);
-    one_node_takes_all(&site);
-    in_place_upgrade(&mut site);
+pub(crate) fn forwarded_limits_hold_with_ecmp_and_failover(site: &mut Site) {
+    wait_until_synchronized(site);
+    each_kind_of_limit(site);
+    least_connections(site);
+    one_node_takes_all(site);
+    in_place_upgrade(site);
 
-    let nat = limited(&site, Route::new(&site, "TCP", Mode::Nat), connections("value"));
-    let passthrough = Route::with_preamble(&site, Preamble::ClientHello).with_servers(&site);
-    let passthrough = limited(&site, passthrough, connections("value"));
-    let unused = limited(
-        &site,
-        Route::new(&site, "TCP", Mode::DirectReturn),
-        connections("value"),
-    );
+    let nat = limited(site, Route::new(site, "TCP", Mode::Nat), connections("value"));
+    let passthrough = Route::with_preamble(site, Preamble::ClientHello).with_servers(site);
+    let passthrough = limited(site, passthrough, connections("value"));
+    let unused = limited(site, Route::new(site, "TCP", Mode::DirectReturn), connections("value"));
     let mut full = [&nat, &passthrough].map(|route| (route, saturate(route, &FAMILIES)));
-    site.wait_for_handovers();
+    site.wait_for_handovers([&nat, &passthrough]);
 
     // Its connections survive, and go on counting.
     site.lab.cut_power(3);

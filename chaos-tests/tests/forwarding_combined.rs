@@ -5,34 +5,28 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use guideway_chaos_tests::in_place::Current;
-use guideway_chaos_tests::lab::clients::Connection;
-use guideway_chaos_tests::lab::profile::{Feature, Profile};
+use crate::cables::{drop_on_switch, let_heartbeats_pass};
+use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::SMALL;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{OUTSIDE, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
+use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::servers::SMALL;
 use guideway_chaos_tests::{manifest, wait};
 use rustix::process::Signal;
 
-use crate::cables::{drop_on_switch, let_heartbeats_pass};
-
-fn served_by_node_1(mode: Mode) -> (Site, Route) {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", mode);
+fn served_by_node_1(site: &Site, mode: Mode) -> Route {
+    let route = Route::served(site, "TCP", mode);
     site.gather_on(1);
-    (site, route)
+    route
 }
 
-#[test]
-fn upgrade_of_a_drained_node_keeps_second_chances() {
-    let (site, route) = served_by_node_1(Mode::Proxy);
+pub(crate) fn upgrade_of_a_drained_node_keeps_second_chances(site: &mut Site) {
+    let route = served_by_node_1(site, Mode::Proxy);
     let mut connections = FAMILIES.map(|family| route.connect(family));
     site.lab.api(2).apply(&manifest::node_drain("box-1"));
     site.wait_for_takeover(&[2, 3]);
-    let mut process = Current::default();
-    process.follow(&site.lab.guideway(1, "upgrade --timeout 60").expect("an upgrade"));
-    let_heartbeats_pass(&site);
+    site.lab.upgrade(1);
+    let_heartbeats_pass(site);
     assert_all_echo(&mut connections);
 }
 
@@ -49,29 +43,23 @@ fn assert_all_echo(connections: &mut [Connection]) {
         .for_each(|connection| connection.assert_echoes(SMALL.bytes));
 }
 
-#[test]
-fn drained_node_is_upgraded_while_a_peer_port_is_blocked() {
-    let mut site = Site::start(Topology::Ecmp);
-    let route = Route::served(&site, "TCP", Mode::Proxy);
+pub(crate) fn drained_node_is_upgraded_while_a_peer_port_is_blocked(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Proxy);
     let mut connections = proxied_by(&route, 3);
     site.lab.api(1).apply(&manifest::node_drain("box-3"));
     site.wait_for_takeover(&[1, 2]);
     for side in ["saddr", "daddr"] {
         let address = site.lab.boxes().second_host(2);
-        drop_on_switch(&site, &format!("ip {side} {address} tcp dport 7444"));
+        drop_on_switch(site, &format!("ip {side} {address} tcp dport 7444"));
     }
-    let_heartbeats_pass(&site);
+    let_heartbeats_pass(site);
     site.lab.upgrade(3);
-    let_heartbeats_pass(&site);
+    let_heartbeats_pass(site);
     assert_all_echo(&mut connections);
 }
 
-#[test]
-fn second_chances_avoid_a_node_without_its_client_link() {
-    let mut layout = Site::layout();
-    layout.profile = Profile::of([Feature::Vpn, Feature::TwoNics]);
-    let site = Site::start_with(Topology::Ecmp, &Setup::Plain, &layout);
-    let route = Route::served(&site, "TCP", Mode::Proxy);
+pub(crate) fn second_chances_avoid_a_node_without_its_client_link(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Proxy);
     let mut connections = proxied_by(&route, 3);
     site.lab.api(1).apply(&manifest::node_drain("box-3"));
     site.wait_for_takeover(&[1, 2]);
@@ -79,14 +67,13 @@ fn second_chances_avoid_a_node_without_its_client_link() {
     // As a network manager does with a link that has no carrier.
     site.lab.must(2, "ip addr flush dev eth0");
     site.wait_for_takeover(&[1]);
-    let_heartbeats_pass(&site);
+    let_heartbeats_pass(site);
     assert_all_echo(&mut connections);
 }
 
 /// Node 3 passes the packets of node 2's connections through node 1.
-#[test]
-fn node_that_stalls_after_an_upgrade_resets_no_second_chance() {
-    let (mut site, route) = served_by_node_1(Mode::Proxy);
+pub(crate) fn node_that_stalls_after_an_upgrade_resets_no_second_chance(site: &mut Site) {
+    let route = served_by_node_1(site, Mode::Proxy);
     let _keeps_node_1_in_the_ring = FAMILIES.map(|family| route.connect(family));
     site.gather_on(2);
     let mut connections = FAMILIES.map(|family| route.connect(family));
@@ -110,9 +97,8 @@ fn node_that_stalls_after_an_upgrade_resets_no_second_chance() {
 }
 
 /// firewalld drops packets while it reloads, and the other nodes take the owner for lost.
-#[test]
-fn owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive() {
-    let (site, route) = served_by_node_1(Mode::Proxy);
+pub(crate) fn owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive(site: &mut Site) {
+    let route = served_by_node_1(site, Mode::Proxy);
     let mut alive = FAMILIES.map(|family| route.connect(family));
     let gone = route.connect(IPV4);
     site.lab.must(
@@ -130,7 +116,7 @@ fn owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive() 
     );
     site.wait_for_takeover(&[2, 3]);
     site.lab.must(1, "nft delete table inet reload");
-    let_heartbeats_pass(&site);
+    let_heartbeats_pass(site);
     assert_all_echo(&mut alive);
 
     drop(alive);
@@ -139,25 +125,23 @@ fn owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive() 
     api.wait_condition(&drain, "Drained", "True");
 }
 
-#[test]
-fn records_are_sent_while_the_peer_port_is_blocked() {
-    let (mut site, route) = served_by_node_1(Mode::Nat);
+pub(crate) fn records_are_sent_while_the_peer_port_is_blocked(site: &mut Site) {
+    let route = served_by_node_1(site, Mode::Nat);
     for side in ["saddr", "daddr"] {
         drop_on_switch(
-            &site,
+            site,
             &format!("ip {side} {} tcp dport 7444", site.lab.boxes().second_host(1)),
         );
     }
-    let_heartbeats_pass(&site);
+    let_heartbeats_pass(site);
     let mut connections = FAMILIES.map(|family| route.connect(family));
     site.lab.cut_power(1);
     site.wait_for_takeover(&[2, 3]);
     assert_all_echo(&mut connections);
 }
 
-#[test]
-fn drain_waits_for_the_connections_of_a_lost_node() {
-    let (mut site, route) = served_by_node_1(Mode::Nat);
+pub(crate) fn drain_waits_for_the_connections_of_a_lost_node(site: &mut Site) {
+    let route = served_by_node_1(site, Mode::Nat);
     let mut connection = route.connect_to(IPV4, ENDPOINTS[0]);
     let (api, drain) = (
         site.lab.api(2),

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::lab::load::Load;
-use guideway_chaos_tests::lab::route::{Mode, Route, TLS_NAME};
-use guideway_chaos_tests::lab::servers::SMALL;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology, UNCONFIGURED};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, UNCONFIGURED};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::workload::preamble::TLS_NAME;
+use guideway_chaos_tests::workload::servers::SMALL;
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 use socket2::{Domain, Socket, Type};
@@ -34,10 +35,8 @@ pub(crate) fn assert_diagnosed(site: &Site, route: &Route, reason: &str, detail:
     found.message
 }
 
-#[test]
-fn what_the_kernel_cannot_forward_is_explained() {
-    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &Site::layout());
-    missing_source_pool(&site);
+pub(crate) fn what_the_kernel_cannot_forward_is_explained(site: &mut Site) {
+    missing_source_pool(site);
     let checks: [fn(&Site); 4] = [
         settings_that_need_the_proxy,
         unreachable_endpoint,
@@ -46,7 +45,7 @@ fn what_the_kernel_cannot_forward_is_explained() {
     ];
     std::thread::scope(|scope| {
         for check in checks {
-            let site = &site;
+            let site = &*site;
             scope.spawn(move || check(site));
         }
     });
@@ -189,19 +188,15 @@ fn port_exhaustion(site: &Site) {
     older.assert_kept(SMALL.bytes);
 }
 
-#[test]
-fn a_flood_that_fills_the_flow_table_evicts_no_established_session() {
-    let mut layout = Site::layout();
-    layout.settings.insert("forwarding.max_flows", "4096");
-    let mut site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
+pub(crate) fn a_flood_that_fills_the_flow_table_evicts_no_established_session(site: &mut Site) {
     let routes: Vec<Route> = (["TCP", "UDP"].into_iter())
-        .flat_map(|protocol| Mode::FORWARDED.map(|mode| Route::served(&site, protocol, mode)))
+        .flat_map(|protocol| Mode::FORWARDED.map(|mode| Route::served(site, protocol, mode)))
         .collect();
     site.gather_on(1);
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&routes, 200);
 
-    let spoofed = add_silent_client(&site);
+    let spoofed = add_silent_client(site);
     let flood = |reason: &str, send: &dyn Fn()| {
         let dropped = || site.sample(&[1], DROPPED, &[("reason", reason)]);
         let before = dropped();
@@ -220,7 +215,7 @@ fn a_flood_that_fills_the_flow_table_evicts_no_established_session() {
     };
     send_syns();
     for route in tcp {
-        assert_diagnosed(&site, route, "Flooded", "forwarding.max_flows");
+        assert_diagnosed(site, route, "Flooded", "forwarding.max_flows");
     }
     load.assert_progress("after the SYN flood");
 
@@ -230,7 +225,7 @@ fn a_flood_that_fills_the_flow_table_evicts_no_established_session() {
             .for_each(|route| send_datagrams(spoofed, route.target(IPV4), 5000))
     });
     // The shortage is named for longer than the flood.
-    assert_diagnosed(&site, &udp[0], "FlowTableFull", "forwarding.max_flows");
+    assert_diagnosed(site, &udp[0], "FlowTableFull", "forwarding.max_flows");
     send_syns();
     load.assert_progress("with a full table");
 

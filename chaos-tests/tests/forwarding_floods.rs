@@ -5,26 +5,19 @@
 
 use std::time::Duration;
 
-use guideway_chaos_tests::lab::clients::Connection;
+use crate::forwarding_diagnosis::{add_silent_client, assert_diagnosed, send_syn};
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::BULK;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::wait;
-
-use crate::forwarding_diagnosis::{add_silent_client, assert_diagnosed, send_syn};
+use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::servers::BULK;
 
 const FLOODED: &str = "guideway_forwarding_flooded_listeners";
 pub(crate) const COOKIES: &str = "guideway_forwarding_syn_cookies_total";
 pub(crate) const STATELESS: &str = "guideway_forwarding_stateless_packets_total";
 const RECORDS: &str = "guideway_forwarding_records_total";
-
-pub(crate) fn start(topology: Topology) -> Site {
-    let mut layout = Site::layout();
-    layout.settings.insert("forwarding.max_flows", "4096");
-    Site::start_with(topology, &Setup::Plain, &layout)
-}
 
 /// Floods the routes until so many listeners are under pressure, summed over the nodes. Returns a function that renews the pressure.
 pub(crate) fn flood<'a>(site: &Site, routes: &'a [Route], listeners: f64) -> impl Fn() + use<'a> {
@@ -51,19 +44,17 @@ pub(crate) fn assert_has_options(site: &Site, connection: &Connection) {
     assert!(found.contains(" ts sack ") && found.contains("wscale:7,"), "{found}");
 }
 
-#[test]
-fn real_clients_connect_during_a_syn_flood_and_survive_their_node() {
-    let mut site = start(Topology::Layer2);
-    let routes = Mode::FORWARDED.map(|mode| Route::served(&site, "TCP", mode));
-    let other = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn real_clients_connect_during_a_syn_flood_and_survive_their_node(site: &mut Site) {
+    let routes = Mode::FORWARDED.map(|mode| Route::served(site, "TCP", mode));
+    let other = Route::served(site, "TCP", Mode::Nat);
     site.gather_on(1);
     // One endpoint keeps its checksum offload, so both kinds of packet are rewritten.
     site.disable_offload([OUTSIDE, ENDPOINTS[0]]);
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&routes, 8);
-    let renew = flood(&site, &routes, 2.0);
+    let renew = flood(site, &routes, 2.0);
     for route in &routes {
-        assert_diagnosed(&site, route, "Flooded", "top source prefixes: ");
+        assert_diagnosed(site, route, "Flooded", "top source prefixes: ");
     }
     renew();
     // The command prints the problems of TrafficStats, as the dashboard does.
@@ -83,7 +74,7 @@ fn real_clients_connect_during_a_syn_flood_and_survive_their_node() {
         other.connect(family).assert_echoes(BULK.bytes);
         let mut connection = routes[0].connect(family);
         connection.assert_echoes(BULK.bytes);
-        assert_has_options(&site, &connection);
+        assert_has_options(site, &connection);
     }
     site.wait_sample(&[1], COOKIES, &accepted, 14.0);
     load.assert_progress("during the flood");
@@ -94,11 +85,9 @@ fn real_clients_connect_during_a_syn_flood_and_survive_their_node() {
     load.finish();
 }
 
-#[test]
-fn cookies_work_when_replies_pass_other_nodes() {
-    let site = start(Topology::EcmpBothWays);
-    let routes = [Route::served(&site, "TCP", Mode::Nat)];
-    let renew = flood(&site, &routes, 3.0);
+pub(crate) fn cookies_work_when_replies_pass_other_nodes(site: &mut Site) {
+    let routes = [Route::served(site, "TCP", Mode::Nat)];
+    let renew = flood(site, &routes, 3.0);
     renew();
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&routes, 24);

@@ -6,17 +6,17 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use guideway_chaos_tests::lab::clients::Connection;
-use guideway_chaos_tests::lab::load::Load;
-use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::{BULK, Server};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, REMOTE, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
-
 use crate::forwarding_auto::wait_for_mode;
 use crate::forwarding_diagnosis::assert_diagnosed;
 use crate::forwarding_floods::{self, COOKIES};
 use crate::forwarding_packets::{add_router, remote};
+use guideway_chaos_tests::lab::load::Load;
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, REMOTE, Site, VICTIM};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::scenario::Fault;
+use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::servers::{BULK, Server};
 
 /// Far longer than a failover and the retransmission backoff that follows it.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,50 +62,27 @@ fn assert_fragments_pass(routes: &[Route]) {
     }
 }
 
-fn survives(mut site: Site) {
-    let routes = serve(&site);
+pub(crate) fn connections_survive_moves_and_a_power_cut(site: &mut Site, fault: Fault<'_, Site>) {
+    let routes = serve(site);
     let mut load = Load::new(TIMEOUT);
-    for holder in [3, 1, 2, 3] {
+    for holder in [VICTIM, 1, 2, VICTIM] {
         site.gather_on(holder);
         load.assert_progress(&format!("after the move to node {holder}"));
-        routes.iter().for_each(|route| route.serve(&site));
+        routes.iter().for_each(|route| route.serve(site));
         load.add(&routes, 16);
         assert_fragments_pass(&routes);
     }
     site.disable_offload([OUTSIDE, 2]);
-    site.lab.cut_power(3);
-    site.wait_for_takeover(&[1, 2]);
+    fault.inject(site);
     load.assert_progress("after the power cut");
     assert_fragments_pass(&routes);
     load.finish();
 }
 
-#[test]
-fn with_layer_2_and_the_listener_s_address() {
-    survives(Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout()));
-}
-
-#[test]
-fn with_ecmp_and_the_listener_s_address() {
-    survives(Site::start_auto(Topology::Ecmp, &Setup::Plain, &Site::layout()));
-}
-
-#[test]
-fn with_layer_2_and_a_source_pool() {
-    survives(Site::start(Topology::Layer2));
-}
-
-#[test]
-fn with_ecmp_and_a_source_pool() {
-    survives(Site::start(Topology::EcmpBothWays));
-}
-
-#[test]
-fn resets_cookies_and_refusals() {
-    let site = forwarding_floods::start(Topology::Layer2);
-    let routes = [route_to_nodes(&site, "TCP", Mode::Nat, &[1])];
+pub(crate) fn resets_cookies_and_refusals(site: &mut Site) {
+    let routes = [route_to_nodes(site, "TCP", Mode::Nat, &[1])];
     let [route] = &routes;
-    route.serve(&site);
+    route.serve(site);
     site.gather_on(1);
     for family in FAMILIES {
         // A client on the node is proxied, through loopback.
@@ -115,24 +92,24 @@ fn resets_cookies_and_refusals() {
         assert_eq!(Mode::of(proxied.greeting.peer.ip()), Mode::Proxy);
     }
 
-    let mut closed = route_to_nodes(&site, "TCP", Mode::Nat, &[1]);
-    closed.serve(&site);
+    let mut closed = route_to_nodes(site, "TCP", Mode::Nat, &[1]);
+    closed.serve(site);
     closed.servers.clear();
     for family in FAMILIES {
         let error = closed.try_connect(family).expect_err("the port is closed");
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
     }
 
-    let mut direct = Route::new(&site, "TCP", Mode::DirectReturn);
-    direct.set_weights(&site, &[(1, 1), (ENDPOINTS[0], 1)]);
-    direct.apply(&site);
-    assert_diagnosed(&site, &direct, "EndpointNotForwardable", "on a node itself");
-    let mut looped = route_to_nodes(&site, "TCP", Mode::Nat, &NODES);
+    let mut direct = Route::new(site, "TCP", Mode::DirectReturn);
+    direct.set_weights(site, &[(1, 1), (ENDPOINTS[0], 1)]);
+    direct.apply(site);
+    assert_diagnosed(site, &direct, "EndpointNotForwardable", "on a node itself");
+    let mut looped = route_to_nodes(site, "TCP", Mode::Nat, &NODES);
     looped.endpoints = vec![(IpAddr::from([127, 0, 0, 1]), 1), (Ipv6Addr::LOCALHOST.into(), 1)];
-    looped.apply(&site);
-    assert_diagnosed(&site, &looped, "EndpointNotForwardable", "a loopback address");
+    looped.apply(site);
+    assert_diagnosed(site, &looped, "EndpointNotForwardable", "a loopback address");
 
-    let renew = forwarding_floods::flood(&site, &routes, 1.0);
+    let renew = forwarding_floods::flood(site, &routes, 1.0);
     renew();
     for family in FAMILIES {
         route.connect(family).assert_echoes(BULK.bytes);
@@ -140,14 +117,12 @@ fn resets_cookies_and_refusals() {
     site.wait_sample(&[1], COOKIES, &[("result", "accepted")], 2.0);
 }
 
-#[test]
-fn replies_fit_the_path_mtu() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
-    add_router(&site);
-    let route = route_to_nodes(&site, "TCP", Mode::Nat, &[1]);
-    route.serve(&site);
+pub(crate) fn replies_fit_the_path_mtu(site: &mut Site) {
+    add_router(site);
+    let route = route_to_nodes(site, "TCP", Mode::Nat, &[1]);
+    route.serve(site);
     site.gather_on(1);
-    route.serve(&site);
+    route.serve(site);
     site.disable_offload([OUTSIDE]);
     for family in FAMILIES {
         // The MSS of a client with jumbo frames.
@@ -164,10 +139,8 @@ fn replies_fit_the_path_mtu() {
 }
 
 /// The host routes a packet again after DNAT, and then refuses a source address of its own.
-#[test]
-fn auto_proxies_a_published_port_on_every_node() {
-    let site = Site::start_auto(Topology::Ecmp, &Setup::Plain, &Site::layout());
-    let route = route_to_nodes(&site, "TCP", Mode::Nat, &[1]);
+pub(crate) fn auto_proxies_a_published_port_on_every_node(site: &mut Site) {
+    let route = route_to_nodes(site, "TCP", Mode::Nat, &[1]);
     let published = route.port + 1;
     let container = SocketAddr::from(([172, 17, 0, 1], published));
     site.lab.must(
@@ -178,9 +151,9 @@ fn auto_proxies_a_published_port_on_every_node() {
              add rule ip docker published tcp dport {published} dnat to {container}'"
         ),
     );
-    route.apply(&site);
-    wait_for_mode(&site, &route, Mode::Proxy, "instead of publishing its port");
+    route.apply(site);
+    wait_for_mode(site, &route, Mode::Proxy, "instead of publishing its port");
     site.lab.must(1, "nft flush chain ip docker published");
-    wait_for_mode(&site, &route, Mode::Nat, "");
+    wait_for_mode(site, &route, Mode::Nat, "");
     route.connect(IPV4).assert_echoes(BULK.bytes);
 }

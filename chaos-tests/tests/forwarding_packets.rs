@@ -6,42 +6,42 @@
 use std::io::Write;
 use std::net::{IpAddr, Ipv6Addr};
 
-use guideway_chaos_tests::lab::clients::{self, Connection};
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::{BULK, SMALL};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, REMOTE, Site, Topology, UNCONFIGURED};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, REMOTE, Site, UNCONFIGURED};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::{self, Connection};
+use guideway_chaos_tests::workload::servers::{BULK, SMALL};
 
 const ROUTER: u8 = UNCONFIGURED;
 const SMALL_MTU: u16 = 1300;
 
-#[test]
-fn checksums_fragments_and_path_mtu_discovery_work() {
-    let site = Site::start(Topology::Layer2);
-    add_router(&site);
-    site.check_both_modes(&[bulk_and_fragments]);
+pub(crate) fn checksums_fragments_and_path_mtu_discovery_work(site: &mut Site) {
+    add_router(site);
+    bulk_and_fragments(site);
     // The nodes now complete the partial checksums that they receive.
     site.disable_offload(NODES);
-    site.check_both_modes(&[bulk_and_fragments]);
+    bulk_and_fragments(site);
     // They now update complete checksums.
     site.disable_offload(OUTSIDE..=REMOTE);
-    site.check_both_modes(&[bulk_and_fragments]);
+    bulk_and_fragments(site);
     for number in 1..=REMOTE {
         site.lab.must(number, "ethtool -K eth0 tx on; ethtool -K eth1 tx on");
     }
-    path_mtu_discovery(&site);
+    path_mtu_discovery(site);
 }
 
-fn bulk_and_fragments(site: &Site, mode: Mode) {
-    let [tcp, udp] = ["TCP", "UDP"].map(|protocol| Route::served(site, protocol, mode));
-    for family in FAMILIES {
-        let (mut connection, mut flow) = (tcp.connect(family), udp.flow(family));
-        for bytes in [1, SMALL.bytes, 1401, 4001, BULK.bytes] {
-            connection.assert_echoes(bytes);
-            flow.assert_kept(bytes);
+fn bulk_and_fragments(site: &Site) {
+    for mode in Mode::FORWARDED {
+        let [tcp, udp] = ["TCP", "UDP"].map(|protocol| Route::served(site, protocol, mode));
+        for family in FAMILIES {
+            let (mut connection, mut flow) = (tcp.connect(family), udp.flow(family));
+            for bytes in [1, SMALL.bytes, 1401, 4001, BULK.bytes] {
+                connection.assert_echoes(bytes);
+                flow.assert_kept(bytes);
+            }
+            connection.close().expect("an orderly close");
         }
-        connection.close().expect("an orderly close");
     }
 }
 

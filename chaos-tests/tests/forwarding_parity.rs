@@ -3,7 +3,7 @@
 //! Needs root, which makes network namespaces, and the tools: ip.
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
 use serde_json::{Value, json};
 
 struct Scenario {
@@ -75,12 +75,10 @@ fn run(site: &Site, scenario: &Scenario, mode: Mode) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-#[test]
-fn all_modes_select_and_admit_alike() {
-    let site = Site::start(Topology::Layer2);
-    let _keeps_the_addresses = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn all_modes_select_and_admit_alike(site: &Site) {
+    let _keeps_the_addresses = Route::served(site, "TCP", Mode::Nat);
     for scenario in scenarios() {
-        let found = [Mode::Proxy, Mode::Nat, Mode::DirectReturn].map(|mode| run(&site, &scenario, mode));
+        let found = [Mode::Proxy, Mode::Nat, Mode::DirectReturn].map(|mode| run(site, &scenario, mode));
         assert_eq!(
             found, [scenario.expected; 3],
             "{} {:?}",

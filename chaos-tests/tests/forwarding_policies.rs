@@ -6,29 +6,31 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::{SMALL, Server};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::scenario::Case;
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::servers::{SMALL, Server};
 use serde_json::json;
 
 const FIRST: u8 = ENDPOINTS[0];
 const SECOND: u8 = ENDPOINTS[1];
 const THIRD: u8 = ENDPOINTS[2];
 
-#[test]
-fn policies_apply_to_forwarded_routes() {
-    Site::start(Topology::Layer2).check_both_modes(&[
-        weights,
-        affinity,
-        health_checks,
-        passive_health_checks,
-        redispatch,
-        idle_timeouts,
-        acl_and_limits,
-        circuit_breaker,
-        port_ranges,
-    ]);
+pub(crate) fn cases() -> impl Iterator<Item = Case<Site>> {
+    [
+        Mode::in_both(weights),
+        Mode::in_both(affinity),
+        Mode::in_both(health_checks),
+        Mode::in_both(passive_health_checks),
+        Mode::in_both(redispatch),
+        Mode::in_both(idle_timeouts),
+        Mode::in_both(acl_and_limits),
+        Mode::in_both(circuit_breaker),
+        Mode::in_both(port_ranges),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn weights(site: &Site, mode: Mode) {

@@ -3,6 +3,6 @@
 //!
 //! Needs root, BIRD, Python, ngtcp2 and the tools: ip, nft, openssl, and access to PyPI once. See docs/quic.md.
 
-mod downloads;
+pub(crate) mod downloads;
 mod fixture;
-mod handover;
+pub(crate) mod handover;

@@ -3,12 +3,12 @@
 //!
 //! Needs root, BIRD and the tools: ip.
 
-use guideway_chaos_tests::lab::clients::Connection;
-use guideway_chaos_tests::lab::preamble::Preamble;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, Site, Topology};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE, others};
-use guideway_chaos_tests::reconnecting::{Busy, Reconnecting};
+use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::preamble::Preamble;
+use guideway_chaos_tests::workload::reconnecting::{Busy, Reconnecting};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::Value;
 
@@ -21,24 +21,22 @@ const BUSY: Busy = Busy {
     ping: &[0x80],
 };
 
-#[test]
-fn forwarded_connections_spread_through_a_leader_loss() {
-    let mut site = Site::start(Topology::Ecmp);
-    let forwarded = Mode::FORWARDED.map(|mode| Route::new(&site, "TCP", mode));
-    let handed_over = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(&site, preamble).with_servers(&site));
+pub(crate) fn forwarded_connections_spread_through_a_leader_loss(site: &mut Site) {
+    let forwarded = Mode::FORWARDED.map(|mode| Route::new(site, "TCP", mode));
+    let handed_over = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(site, preamble).with_servers(site));
     let mut routes: Vec<Route> = forwarded.into_iter().chain(handed_over).collect();
-    let clients: Vec<Reconnecting> = routes.iter_mut().map(|route| skew(&site, route)).collect();
-    site.wait_for_handovers();
+    let clients: Vec<Reconnecting> = routes.iter_mut().map(|route| skew(site, route)).collect();
+    site.wait_for_handovers(&routes);
     for node in NODES {
         site.wait_sample(&[node], "guideway_forwarding_flows", &[("state", "carried")], 10.0);
     }
     for (route, clients) in routes.iter().zip(&clients) {
         clients.hold(true);
-        rebalance(&site, 1, route);
+        rebalance(site, 1, route);
     }
     routes
         .iter()
-        .for_each(|route| drop(wait_for(&site, 1, route, "Reconnecting")));
+        .for_each(|route| drop(wait_for(site, 1, route, "Reconnecting")));
 
     let leader = site.lab.leader();
     let survivors = others(leader);
@@ -46,7 +44,7 @@ fn forwarded_connections_spread_through_a_leader_loss() {
     site.wait_for_takeover(&survivors);
     clients.iter().for_each(|clients| clients.hold(false));
     for (route, clients) in routes.iter().zip(&clients) {
-        let status = wait_for(&site, survivors[0], route, "Balanced");
+        let status = wait_for(site, survivors[0], route, "Balanced");
         let (seen, closed) = (clients.connected(), clients.losses());
         assert_eq!(
             (&status["minimum"], &status["closed"]),
@@ -76,14 +74,12 @@ fn forwarded_connections_spread_through_a_leader_loss() {
 }
 
 /// The proxy connects across address families, so all six endpoints share all connections.
-#[test]
-fn proxied_tls_connections_spread() {
-    let site = Site::start(Topology::Ecmp);
-    let mut route = Route::with_preamble(&site, Preamble::ClientHello).with_servers(&site);
+pub(crate) fn proxied_tls_connections_spread(site: &mut Site) {
+    let mut route = Route::with_preamble(site, Preamble::ClientHello).with_servers(site);
     route.mode = Mode::Proxy;
-    let clients = skew(&site, &mut route);
-    rebalance(&site, 1, &route);
-    let status = wait_for(&site, 1, &route, "Balanced");
+    let clients = skew(site, &mut route);
+    rebalance(site, 1, &route);
+    let status = wait_for(site, 1, &route, "Balanced");
     assert!((MINIMUM..=MINIMUM * 12 / 10).contains(&clients.losses()), "{status}");
     for endpoint in ENDPOINTS {
         let count: usize = FAMILIES

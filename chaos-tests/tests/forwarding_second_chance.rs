@@ -9,14 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::lab::clients::{self, Connection};
 use guideway_chaos_tests::lab::load::Load;
-use guideway_chaos_tests::lab::route::{Mode, Route, TLS_NAME};
-use guideway_chaos_tests::lab::servers::{BULK, Greeting, SMALL};
-use guideway_chaos_tests::lab::site::{FAMILIES, Site, Topology};
-use guideway_chaos_tests::lab::{Layout, NODES, OUTSIDE, Setup, name, others};
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::site::{FAMILIES, Site};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE, name, others};
+use guideway_chaos_tests::scenario::Fault;
 use guideway_chaos_tests::wait::{self, StopOnDrop};
-use guideway_chaos_tests::{manifest, process, traffic};
+use guideway_chaos_tests::workload::clients::{self, Connection};
+use guideway_chaos_tests::workload::preamble::TLS_NAME;
+use guideway_chaos_tests::workload::servers::{BULK, Greeting, SMALL};
+use guideway_chaos_tests::workload::traffic;
+use guideway_chaos_tests::{manifest, process};
 use rustix::process::Signal;
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -123,18 +126,15 @@ fn drain(site: &Site, node: u8, routes: &Routes, mut connections: Connections) {
     api.delete(&drain);
 }
 
-#[test]
-fn a_move_a_drain_and_a_stop_reset_no_proxied_connection() {
-    let mut layout = Site::layout();
-    layout.settings.insert("shutdown.deadline", "\"2m\"");
-    let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
-    let routes = Routes::serve(&site);
-    let forwarded = Mode::FORWARDED.map(|mode| Route::served(&site, "TCP", mode));
+/// Needs a `shutdown.deadline` that outlasts it.
+pub(crate) fn a_move_a_drain_and_a_stop_reset_no_proxied_connection(site: &mut Site) {
+    let routes = Routes::serve(site);
+    let forwarded = Mode::FORWARDED.map(|mode| Route::served(site, "TCP", mode));
     site.gather_on(1);
     // These hold up neither the drain nor the stop.
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&forwarded, 28);
-    let mut connections = routes.open(&site);
+    let mut connections = routes.open(site);
 
     wait::until("dry runs count no reset", || {
         let moved = site
@@ -152,10 +152,10 @@ fn a_move_a_drain_and_a_stop_reset_no_proxied_connection() {
         connections.assert_survive(&format!("the move to node {node}"), || site.gather_on(node));
     }
     site.wait_sample(&[2, 3], SECOND_CHANCES, &[], 1.0);
-    drain(&site, 1, &routes, connections);
+    drain(site, 1, &routes, connections);
 
     site.gather_on(3);
-    let mut connections = routes.open(&site);
+    let mut connections = routes.open(site);
     connections.assert_survive("SIGTERM", || {
         site.lab.process(3).signal(Signal::TERM);
         site.wait_for_takeover(&[1, 2]);
@@ -170,16 +170,11 @@ fn a_move_a_drain_and_a_stop_reset_no_proxied_connection() {
     load.finish();
 }
 
-#[test]
-fn an_ecmp_rehash_resets_no_proxied_connection() {
-    let layout = Layout {
-        members: 2,
-        ..Site::layout()
-    };
-    let mut site = Site::start_with(Topology::Ecmp, &Setup::Plain, &layout);
-    let routes = Routes::serve(&site);
-    let mut connections = routes.open(&site);
-    connections.assert_survive("the join of node 3", || site.join());
+pub(crate) fn an_ecmp_rehash_resets_no_proxied_connection(site: &mut Site, fault: Fault<'_, Site>) {
+    let routes = Routes::serve(site);
+    let mut connections = routes.open(site);
+    connections.assert_survive("the join of node 3", || fault.inject(site));
     site.wait_sample(&NODES[2..], SECOND_CHANCES, &[], 1.0);
-    drain(&site, 1, &routes, connections);
+    drain(site, 1, &routes, connections);
+    site.wait_for_members();
 }

@@ -7,30 +7,29 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 use guideway_chaos_tests::http::Watch;
-use guideway_chaos_tests::lab::clients::{Connection, Flow};
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::{GREETING_BYTES, SMALL, Server};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::scenario::Case;
+use guideway_chaos_tests::workload::clients::{Connection, Flow};
+use guideway_chaos_tests::workload::record::{self, Side};
+use guideway_chaos_tests::workload::servers::{GREETING_BYTES, SMALL, Server};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::{Value, json};
 
 const OWN: &str = "/apis/guideway.dev/v1alpha1";
 
-#[test]
-fn forwarded_sessions_are_ordinary_sessions() {
-    // On a busy machine, a stall of three heartbeat intervals causes a failover. That ends proxied connections, and
-    // changes the source address of proxied flows.
-    let mut layout = Site::layout();
-    layout.settings.insert("failover.heartbeat_interval", "\"300ms\"");
-    Site::start_with(Topology::Layer2, &Setup::Plain, &layout).check_both_modes(&[
-        listed_logged_and_counted,
-        udp_flows_are_listed,
-        watched_and_closed,
-        drained,
-        kept_when_the_mode_changes,
-        load_balancer_service,
-    ]);
+pub(crate) fn cases() -> impl Iterator<Item = Case<Site>> {
+    [
+        Mode::in_both(listed_logged_and_counted),
+        Mode::in_both(udp_flows_are_listed),
+        Mode::in_both(watched_and_closed),
+        Mode::in_both(drained),
+        Mode::in_both(kept_when_the_mode_changes),
+        Mode::in_both(load_balancer_service),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// What is reported for reply bytes.
@@ -84,8 +83,22 @@ fn listed_logged_and_counted(site: &Site, mode: Mode) {
             ]),
             "{line}"
         );
+        assert_recorded(&route, connection);
     }
     assert_counted(site, &route);
+}
+
+/// The client and the server have seen the bytes that the log reports.
+fn assert_recorded(route: &Route, connection: &Connection) {
+    let seen = record::select(|record| match record.side {
+        Side::Client => record.local == connection.client && record.peer.port() == route.port,
+        Side::Server => record.peer == connection.greeting.peer && record.local.port() == route.port,
+    });
+    // An earlier connection may have had the same port.
+    let last = |side| seen.iter().rfind(|record| record.side == side);
+    let bytes = [Side::Client, Side::Server].map(|side| last(side).map(|one| (one.sent_bytes, one.received_bytes)));
+    let replies = GREETING_BYTES + 5000;
+    assert_eq!(bytes, [Some((5000, replies)), Some((replies, 5000))], "{seen:?}");
 }
 
 /// Two connections have sent 5 000 bytes each and closed.

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::GREETING_BYTES;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{Layout, NODES, Setup, others};
-use guideway_chaos_tests::{manifest, unit, wait};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, VICTIM};
+use guideway_chaos_tests::lab::{NODES, others};
+use guideway_chaos_tests::scenario::Fault;
+use guideway_chaos_tests::workload::servers::GREETING_BYTES;
+use guideway_chaos_tests::{manifest, wait};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -26,27 +27,27 @@ const CONNECTIONS: usize = 1000;
 /// Far longer than a failover and the retransmission backoff that follows it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn is_soak() -> bool {
+pub(crate) fn is_soak() -> bool {
     std::env::var_os("GUIDEWAY_SOAK").is_some()
 }
 
 /// A TCP and a UDP route in each mode, and sessions on them.
-struct Scene {
+struct Scene<'a> {
     load: Load,
     routes: Vec<Route>,
-    site: Site,
+    site: &'a mut Site,
 }
 
-impl Scene {
+impl Scene<'_> {
     /// With Layer 2, node 1 has the addresses.
-    fn start(site: Site, timeout: Duration) -> Scene {
+    fn start(site: &mut Site, timeout: Duration) -> Scene<'_> {
         let routes: Vec<Route> = (["TCP", "UDP"].into_iter())
-            .flat_map(|protocol| Mode::FORWARDED.map(|mode| Route::new(&site, protocol, mode)))
+            .flat_map(|protocol| Mode::FORWARDED.map(|mode| Route::new(site, protocol, mode)))
             .collect();
-        routes.iter().for_each(|route| route.apply(&site));
+        routes.iter().for_each(|route| route.apply(site));
         site.wait_for_members();
         site.gather_on(1);
-        routes.iter().for_each(|route| route.serve(&site));
+        routes.iter().for_each(|route| route.serve(site));
         Scene {
             load: Load::new(timeout),
             routes,
@@ -59,10 +60,13 @@ impl Scene {
         self.load.assert_progress("after opening");
     }
 
+    fn wait_until_carried(&self, node: u8) {
+        (self.site).wait_sample(&[node], "guideway_forwarding_flows", &[("state", "carried")], 20.0);
+    }
+
     /// Cuts the power of a node that carries flows, and waits until the others have its traffic.
     fn cut(&mut self, victim: u8) {
-        self.site
-            .wait_sample(&[victim], "guideway_forwarding_flows", &[("state", "carried")], 20.0);
+        self.wait_until_carried(victim);
         self.site.lab.cut_power(victim);
         self.site.wait_for_takeover(&self.site.lab.running());
     }
@@ -80,7 +84,7 @@ impl Scene {
 
     /// In turn adds an endpoint, changes the weights, and drains one endpoint while it removes another.
     fn change_endpoints(&mut self, round: usize) {
-        let (site, api) = (&self.site, self.site.lab.api(1));
+        let (site, api) = (&*self.site, self.site.lab.api(1));
         let [first, second, third] = ENDPOINTS;
         for route in &mut self.routes {
             let (name, port) = (route.name.clone(), route.port);
@@ -113,21 +117,10 @@ impl Scene {
     }
 }
 
-#[test]
-fn no_connection_is_lost_in_power_cuts_with_layer_2() {
-    power_cuts(Topology::Layer2);
-}
-
-#[test]
-fn no_connection_is_lost_in_power_cuts_with_ecmp() {
-    power_cuts(Topology::Ecmp);
-}
-
-#[test]
-fn with_bgp_source_addresses_replies_may_pass_any_node() {
-    let mut scene = Scene::start(Site::start(Topology::EcmpBothWays), TIMEOUT);
+pub(crate) fn replies_may_pass_any_node(site: &mut Site, fault: Fault<'_, Site>) {
+    let mut scene = Scene::start(site, TIMEOUT);
     // No node sees both FINs of most of these.
-    let (site, nat) = (&scene.site, &scene.routes[0]);
+    let (site, nat) = (&*scene.site, &scene.routes[0]);
     let mut connections: Vec<_> = FAMILIES
         .repeat(5)
         .into_iter()
@@ -146,18 +139,19 @@ fn with_bgp_source_addresses_replies_may_pass_any_node() {
         );
     }
     scene.open(200);
-    scene.survive_cut(1);
+    scene.wait_until_carried(VICTIM);
+    fault.inject(scene.site);
+    scene.load.assert_progress("after the power cut");
     scene.load.finish();
 }
 
-fn power_cuts(topology: Topology) {
-    let mut site = Site::start(topology);
+pub(crate) fn no_connection_is_lost_in_power_cuts(site: &mut Site) {
     let clients = site.add_routed_clients();
-    let databases = Mode::FORWARDED.map(|mode| Database::start(&site, mode));
+    let databases = Mode::FORWARDED.map(|mode| Database::start(site, mode));
     let mut scene = Scene::start(site, TIMEOUT);
     let workloads = databases.map(Database::begin_work);
     scene.open(CONNECTIONS);
-    let mut routed = Routed::open(&scene.site, &clients, &scene.routes);
+    let mut routed = Routed::open(scene.site, &clients, &scene.routes);
     for (round, victim) in (0..if is_soak() { 20 } else { 3 }).zip(NODES.into_iter().cycle()) {
         scene.change_endpoints(round);
         scene.site.gather_on(victim);
@@ -172,42 +166,22 @@ fn power_cuts(topology: Topology) {
     }
 }
 
-#[test]
-fn connections_older_than_a_second_survive_packet_loss_between_nodes() {
-    let topologies = [Some(Topology::Layer2), is_soak().then_some(Topology::Ecmp)];
-    for topology in topologies.into_iter().flatten() {
-        let mut scene = Scene::start(Site::start(topology), TIMEOUT);
-        let repairs = scene.site.sample(&[2, 3], "guideway_forwarding_repairs_total", &[]);
-        scene.site.lab.lose_frames(5);
-        // Each of the two checks takes at least half a second.
-        scene.open(CONNECTIONS);
-        scene.load.assert_progress("under packet loss");
-        scene.survive_cut(1);
-        scene
-            .site
-            .wait_sample(&[2, 3], "guideway_forwarding_repairs_total", &[], repairs + 1.0);
-        scene.load.finish();
-    }
-}
-
-#[test]
-fn a_node_that_has_just_joined_outlives_both_others_with_layer_2() {
-    join_and_lose_two(Topology::Layer2);
-}
-
-#[test]
-fn a_node_that_has_just_joined_outlives_both_others_with_ecmp() {
-    join_and_lose_two(Topology::Ecmp);
-}
-
-fn join_and_lose_two(topology: Topology) {
-    let layout = Layout {
-        members: 2,
-        ..Site::layout()
-    };
-    let mut scene = Scene::start(Site::start_with(topology, &Setup::Plain, &layout), TIMEOUT);
+pub(crate) fn connections_older_than_a_second_survive_packet_loss_between_nodes(site: &mut Site) {
+    let mut scene = Scene::start(site, TIMEOUT);
+    let repairs = scene.site.sample(&[2, 3], "guideway_forwarding_repairs_total", &[]);
+    scene.site.lab.lose_frames(5);
+    // Each of the two checks takes at least half a second.
     scene.open(CONNECTIONS);
-    scene.site.join();
+    scene.load.assert_progress("under packet loss");
+    scene.survive_cut(1);
+    (scene.site).wait_sample(&[2, 3], "guideway_forwarding_repairs_total", &[], repairs + 1.0);
+    scene.load.finish();
+}
+
+pub(crate) fn a_node_that_has_just_joined_outlives_both_others(site: &mut Site, fault: Fault<'_, Site>) {
+    let mut scene = Scene::start(site, TIMEOUT);
+    scene.open(CONNECTIONS);
+    fault.inject(scene.site);
     scene.survive_cut(1);
     // With Layer 2, node 3 may have taken both addresses, so node 2 need not carry a flow.
     scene.site.lab.cut_power(2);
@@ -217,9 +191,7 @@ fn join_and_lose_two(topology: Topology) {
 }
 
 /// The negative control.
-#[test]
-fn without_replication_a_power_cut_loses_connections() {
-    let site = Site::start_with(Topology::Layer2, &Setup::Mutant("replication-off"), &Site::layout());
+pub(crate) fn without_replication_a_power_cut_loses_connections(site: &mut Site) {
     let mut scene = Scene::start(site, Duration::from_secs(10));
     scene.open(40);
     scene.cut(1);
@@ -244,15 +216,8 @@ fn without_replication_a_power_cut_loses_connections() {
 }
 
 /// Checksum offload is off.
-#[test]
-fn under_the_unit_s_sandbox_connections_survive_sigkill_a_power_cut_and_upgrades() {
-    let setup = Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" "));
-    let site = Site::start_with(Topology::Layer2, &setup, &Site::layout());
-    let status = std::fs::read_to_string(format!("/proc/{}/status", site.lab.process(1).pid())).expect("it runs");
-    assert!(
-        status.contains("Uid:\t65534") && status.contains("Seccomp:\t2"),
-        "{status}"
-    );
+pub(crate) fn connections_survive_sigkill_a_power_cut_and_upgrades(site: &mut Site) {
+    site.lab.assert_sandboxed(1);
     site.disable_offload(NODES.into_iter().chain(ENDPOINTS));
     let mut scene = Scene::start(site, TIMEOUT);
     scene.open(200);
@@ -269,9 +234,7 @@ fn under_the_unit_s_sandbox_connections_survive_sigkill_a_power_cut_and_upgrades
 
     scene.site.gather_on(2);
     for node in NODES {
-        // The new processes end with their boxes.
-        let output = scene.site.lab.guideway(node, "upgrade");
-        assert!(output.is_ok(), "node {node}: {output:?}");
+        scene.site.lab.upgrade(node);
         scene.load.assert_progress(&format!("after the upgrade of node {node}"));
     }
     // The new processes replicate too.

@@ -7,7 +7,7 @@ use guideway_chaos_tests::api::condition_of;
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::tls_client::is_greeted;
 use guideway_chaos_tests::tls_server::{self, TlsServer};
-use guideway_chaos_tests::traffic::Answer;
+use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 
@@ -122,9 +122,7 @@ fn frontend_validation_admits_valid_clients_and_fails_closed() {
     assert!(!greets(strict, Some(&stranger)) && !greets(strict, None));
 }
 
-#[test]
-fn upstream_tls_presents_the_gateway_certificate() {
-    let cluster = Cluster::start();
+pub(crate) fn upstream_tls_presents_the_gateway_certificate(cluster: &Cluster) {
     let api = cluster.api(0);
     let [served, own] = ["db.test", "gateway"].map(|name| Certificate::make(cluster.directory(), name));
     let ca = own.certificate.display().to_string();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::kubectl::Kubectl;
-use guideway_chaos_tests::traffic::Session;
+use guideway_chaos_tests::workload::traffic::Session;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 
@@ -131,9 +131,7 @@ fn only_the_selected_objects_are_deleted() {
     assert_eq!(cli.names("cm -A"), ["configmap/c"]);
 }
 
-#[test]
-fn a_session_is_shown_and_closed() {
-    let cluster = Cluster::start();
+pub(crate) fn a_session_is_shown_and_closed(cluster: &Cluster) {
     let cli = CommandLine::new(cluster.kubeconfig());
     let endpoint = Endpoint::start("red", cluster.addresses().endpoint(0));
     let (port, to) = (cluster.free_port(), endpoint.address());

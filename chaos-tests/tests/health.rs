@@ -11,8 +11,8 @@ use std::time::Instant;
 
 use guideway_chaos_tests::closings::Closings;
 use guideway_chaos_tests::mesh::wait_settled;
-use guideway_chaos_tests::traffic::{self, Answer, Session};
-use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, wait};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
+use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
@@ -137,18 +137,21 @@ fn labels(numbers: &[usize]) -> BTreeSet<String> {
     numbers.iter().map(|number| format!("e{number}")).collect()
 }
 
+/// The route as the log names it.
+fn route() -> String {
+    format!("TCPRoute {}", namespace::qualified("site"))
+}
+
 fn quick() -> Value {
     json!({"active": {"interval": "100ms", "timeout": "2s"}})
 }
 
-#[test]
-fn down_endpoint_is_skipped_until_it_recovers() {
-    let cluster = Cluster::start();
-    let mut site = Site::start(&cluster, 3, quick());
-    let mut held = site.session_to(&cluster, 1, 1);
+pub(crate) fn down_endpoint_is_skipped_until_it_recovers(cluster: &Cluster) {
+    let mut site = Site::start(cluster, 3, quick());
+    let mut held = site.session_to(cluster, 1, 1);
     let (stop, closings) = (AtomicBool::new(false), Closings::default());
     let port = site.port;
-    let endpoint = format!("endpoint {} of TCPRoute default/site", site.places[1]);
+    let endpoint = format!("endpoint {} of {}", site.places[1], route());
     let (down, up) = (format!("{endpoint} is DOWN: "), format!("{endpoint} is UP: "));
     std::thread::scope(|scope| {
         let guard = wait::StopOnDrop(&stop);
@@ -170,7 +173,7 @@ fn down_endpoint_is_skipped_until_it_recovers() {
             asked
         });
         closings.close(|| site.stop(1));
-        let health = site.wait_health(&cluster, 1, "Down");
+        let health = site.wait_health(cluster, 1, "Down");
         let status = &health["status"];
         assert_eq!(status["takesSessions"], false, "{status}");
         assert!(
@@ -185,29 +188,29 @@ fn down_endpoint_is_skipped_until_it_recovers() {
             "{status}"
         );
         for index in NODES {
-            assert_eq!(site.answering(&cluster, index), labels(&[0, 2]));
+            assert_eq!(site.answering(cluster, index), labels(&[0, 2]));
         }
         held.echo("it was there before").expect("its session stays");
         let events = cluster
             .api(0)
-            .list("/api/v1/namespaces/default/events", 100)
+            .list(&format!("/api/v1/namespaces/{}/events", namespace::current()), 100)
             .expect("events");
         assert!(
             events.iter().any(|event| event["reason"] == "EndpointDown"),
             "{events:?}"
         );
         // Before the recovery, because a node logs only the net change between two comparisons.
-        wait_logged(&cluster, &[&down, "refused", "(2 of 3 endpoints up)"]);
+        wait_logged(cluster, &[&down, "refused", "(2 of 3 endpoints up)"]);
         site.start_again(1);
-        site.wait_health(&cluster, 1, "Up");
+        site.wait_health(cluster, 1, "Up");
         for index in NODES {
-            drop(site.session_to(&cluster, index, 1));
+            drop(site.session_to(cluster, index, 1));
         }
         drop(guard);
         assert!(load.join().expect("every client was answered") > 0);
     });
-    wait_logged(&cluster, &["configuration changed: TCPRoute default/site created"]);
-    wait_logged(&cluster, &[&up]);
+    wait_logged(cluster, &[&format!("configuration changed: {} created", route())]);
+    wait_logged(cluster, &[&up]);
 }
 
 /// Waits until every node has logged an info line that contains all of `parts`.
@@ -221,28 +224,26 @@ fn wait_logged(cluster: &Cluster, parts: &[&str]) {
     }
 }
 
-#[test]
-fn close_on_down_and_fail_open() {
-    let cluster = Cluster::start();
+pub(crate) fn close_on_down_and_fail_open(cluster: &Cluster) {
     let mut check = quick();
     check["sessionsOnDown"] = json!("Close");
-    let mut site = Site::start(&cluster, 3, check);
-    let mut closing = site.session_to(&cluster, 2, 0);
-    let mut staying = site.session_to(&cluster, 2, 1);
+    let mut site = Site::start(cluster, 3, check);
+    let mut closing = site.session_to(cluster, 2, 0);
+    let mut staying = site.session_to(cluster, 2, 1);
     site.stop(0);
-    site.wait_health(&cluster, 0, "Down");
+    site.wait_health(cluster, 0, "Down");
     wait::until("the session is closed", || match closing.echo("still") {
         Ok(()) => Err("it is open".to_owned()),
         Err(_) => Ok(()),
     });
     staying.echo("elsewhere").expect("the other's session stays");
     site.stop(2);
-    site.wait_health(&cluster, 2, "Down");
+    site.wait_health(cluster, 2, "Down");
     // With all endpoints down, all are tried, so sessions succeed as soon as one is back.
     site.stop(1);
-    site.wait_health(&cluster, 1, "Down");
-    site.wait_taking(&cluster, [true, true, true]);
-    wait_logged(&cluster, &["TCPRoute default/site has no endpoint available (0 of 3"]);
+    site.wait_health(cluster, 1, "Down");
+    site.wait_taking(cluster, [true, true, true]);
+    wait_logged(cluster, &[&format!("{} has no endpoint available (0 of 3", route())]);
     staying
         .echo("there is no other")
         .expect("sessions stay open when no endpoint is up");
@@ -259,48 +260,44 @@ fn close_on_down_and_fail_open() {
         if back != 2 {
             site.start_again(back);
         }
-        site.wait_health(&cluster, back, "Up");
-        site.wait_taking(&cluster, taking);
+        site.wait_health(cluster, back, "Up");
+        site.wait_taking(cluster, taking);
         let up: Vec<usize> = (0..3).filter(|number| taking[*number]).collect();
         for index in NODES {
-            site.wait_answering(&cluster, index, &up);
+            site.wait_answering(cluster, index, &up);
         }
     }
 }
 
-#[test]
-fn panic_threshold_overrides_local_health() {
-    let cluster = Cluster::start();
+pub(crate) fn panic_threshold_overrides_local_health(cluster: &Cluster) {
     // The checks go to a port at which only the first endpoint's address answers.
     let port = cluster.free_port();
     let _well = TcpListener::bind((cluster.addresses().endpoint(0), port)).expect("a port");
     let active = json!({"interval": "100ms", "timeout": "5s", "overrides": {"port": port}});
-    let site = Site::start(&cluster, 3, json!({"active": active, "panicThreshold": 50}));
+    let site = Site::start(cluster, 3, json!({"active": active, "panicThreshold": 50}));
     for number in [1, 2] {
-        site.wait_health(&cluster, number, "Down");
+        site.wait_health(cluster, number, "Down");
     }
     for index in NODES {
-        site.wait_answering(&cluster, index, &[0, 1, 2]);
+        site.wait_answering(cluster, index, &[0, 1, 2]);
     }
 }
 
-#[test]
-fn first_recovered_endpoint_bypasses_damping() {
-    let cluster = Cluster::start();
+pub(crate) fn first_recovered_endpoint_bypasses_damping(cluster: &Cluster) {
     // More failures than damping allows table changes per minute.
-    let mut site = Site::start(&cluster, 8, quick());
+    let mut site = Site::start(cluster, 8, quick());
     for number in 0..8 {
         site.stop(number);
-        site.wait_health(&cluster, number, "Down");
+        site.wait_health(cluster, number, "Down");
     }
     for back in [0, 7] {
         site.start_again(back);
-        site.wait_health(&cluster, back, "Up");
+        site.wait_health(cluster, back, "Up");
         for index in NODES {
-            site.wait_answering(&cluster, index, &[back]);
+            site.wait_answering(cluster, index, &[back]);
         }
         site.stop(back);
-        site.wait_health(&cluster, back, "Down");
+        site.wait_health(cluster, back, "Down");
     }
 }
 
@@ -313,12 +310,10 @@ fn flips() -> usize {
     }
 }
 
-#[test]
-fn flapping_endpoint_is_damped() {
-    let cluster = Cluster::start();
+pub(crate) fn flapping_endpoint_is_damped(cluster: &Cluster) {
     let check = json!({"active": {"interval": "100ms", "unhealthyThreshold": 2, "healthyThreshold": 1}});
-    let mut site = Site::start(&cluster, 3, check);
-    let mut held = site.session_to(&cluster, 1, 2);
+    let mut site = Site::start(cluster, 3, check);
+    let mut held = site.session_to(cluster, 1, 2);
     let generation = || {
         let nodes = cluster
             .api(0)
@@ -329,7 +324,7 @@ fn flapping_endpoint_is_damped() {
             .filter_map(|node| node["status"]["activeGeneration"].as_u64());
         generations.max().expect("every node has one")
     };
-    wait_settled(&cluster, &NODES);
+    wait_settled(cluster, &NODES);
     let (before, begun) = (generation(), Instant::now());
     for flip in 0..flips() {
         if flip % 2 == 0 {
@@ -348,31 +343,29 @@ fn flapping_endpoint_is_damped() {
         }
         held.echo("it has nothing to do with it").expect("its session stays");
     }
-    let health = site.health(&cluster, 0, 1).expect("it is checked");
+    let health = site.health(cluster, 0, 1).expect("it is checked");
     assert!(
         health["status"]["relapses"]
             .as_u64()
             .is_some_and(|relapses| relapses > 0),
         "{health}"
     );
-    wait_settled(&cluster, &NODES);
+    wait_settled(cluster, &NODES);
     let changes = generation() - before;
     // Damping allows six table changes per minute.
     let minutes = begun.elapsed().as_secs() / 60 + 1;
     assert!((1..=6 * minutes).contains(&changes), "{changes} changes of tables");
 }
 
-#[test]
-fn passive_check_ejects_on_one_node() {
-    let cluster = Cluster::start();
+pub(crate) fn passive_check_ejects_on_one_node(cluster: &Cluster) {
     let passive = json!({"consecutiveLocalOriginFailures": 2, "baseEjectionTime": "1h"});
-    let mut site = Site::start(&cluster, 3, json!({"passive": passive}));
-    wait_settled(&cluster, &NODES);
+    let mut site = Site::start(cluster, 3, json!({"passive": passive}));
+    wait_settled(cluster, &NODES);
     site.stop(0);
     // Redispatch hides the failures from these sessions.
     let ejected = wait::until("the second node ejects the endpoint", || {
-        assert_eq!(site.answering(&cluster, 1), labels(&[1, 2]));
-        let health = site.health(&cluster, 0, 0)?;
+        assert_eq!(site.answering(cluster, 1), labels(&[1, 2]));
+        let health = site.health(cluster, 0, 0)?;
         let one = cluster.api(0).read(&health);
         if one["status"]["nodes"][1]["ejected"]["reason"] == "NotAccepting" {
             Ok(one)
@@ -391,11 +384,11 @@ fn passive_check_ejects_on_one_node() {
     }
     site.start_again(0);
     assert_eq!(
-        site.answering(&cluster, 1),
+        site.answering(cluster, 1),
         labels(&[1, 2]),
         "the ejection has not expired"
     );
-    assert_eq!(site.answering(&cluster, 2), labels(&[0, 1, 2]));
+    assert_eq!(site.answering(cluster, 2), labels(&[0, 1, 2]));
 }
 
 /// Waits until a node's `/readyz` has this status and contains `line`.

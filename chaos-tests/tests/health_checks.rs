@@ -7,7 +7,7 @@
 
 mod agent;
 mod discovery;
-mod protocols;
+pub(crate) mod protocols;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -15,7 +15,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, healths, manifest, wait};
 use serde_json::{Value, json};
 

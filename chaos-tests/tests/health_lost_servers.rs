@@ -15,7 +15,7 @@ use guideway_chaos_tests::named::{self, Named, ZONE};
 use guideway_chaos_tests::nginx::Nginx;
 use guideway_chaos_tests::postgres::Postgres;
 use guideway_chaos_tests::redis::{self, Redis};
-use guideway_chaos_tests::{Cluster, manifest, program, wait};
+use guideway_chaos_tests::{Cluster, manifest, namespace, program, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -65,7 +65,7 @@ impl Service {
 
     /// Waits until every node reports a server as `Up` or `Down`.
     fn wait(&self, cluster: &Cluster, server: SocketAddr, wanted: &str) {
-        let (route, place) = (format!("default/{}", self.name), server.to_string());
+        let (route, place) = (namespace::qualified(self.name), server.to_string());
         for index in NODES {
             wait::until(
                 &format!("{} at {place} is {wanted} for node {index}", self.name),
@@ -122,9 +122,7 @@ fn look_up(server: SocketAddr) -> Result<String, String> {
     named::dig(server, &["who.example.test", "TXT", "+notcp", "+time=10", "+tries=1"])
 }
 
-#[test]
-fn stopped_servers_fail_no_new_session() {
-    let cluster = Cluster::start();
+pub(crate) fn stopped_servers_fail_no_new_session(cluster: &Cluster) {
     let place = |number| SocketAddr::from((cluster.addresses().endpoint(number), cluster.free_port()));
     let mut caches = [0, 1, 2].map(|number| Redis::start(cluster.addresses().endpoint(number), cluster.free_port()));
     let mut pages = [0, 1, 2].map(|number| Nginx::labelled("page", place(number)));
@@ -134,53 +132,51 @@ fn stopped_servers_fail_no_new_session() {
         pages.each_ref().map(Nginx::address),
         names.each_ref().map(Named::address),
     );
-    let cache = Service::apply(&cluster, "redis", &cached, json!({"type": "Redis"}));
-    let page = Service::apply(&cluster, "nginx", &paged, json!({"type": "HTTP"}));
+    let cache = Service::apply(cluster, "redis", &cached, json!({"type": "Redis"}));
+    let page = Service::apply(cluster, "nginx", &paged, json!({"type": "HTTP"}));
     let by_name = json!({"type": "DNS", "dns": {"name": ZONE}});
-    let name = Service::apply_by(&cluster, ("UDP", "UDPRoute"), "dns", &named, by_name);
-    cache.wait_serving(&cluster, ping);
-    page.wait_serving(&cluster, visit);
-    name.wait_serving(&cluster, look_up);
+    let name = Service::apply_by(cluster, ("UDP", "UDPRoute"), "dns", &named, by_name);
+    cache.wait_serving(cluster, ping);
+    page.wait_serving(cluster, visit);
+    name.wait_serving(cluster, look_up);
     for (lost, signal) in [(0, Signal::TERM), (1, Signal::KILL)] {
         caches[lost].end(signal);
-        cache.serves(&cluster, 10, ping);
+        cache.serves(cluster, 10, ping);
         pages[lost].end(signal);
-        page.serves(&cluster, 10, visit);
+        page.serves(cluster, 10, visit);
         names[lost].end(signal);
-        name.serves(&cluster, 10, look_up);
-        cache.wait(&cluster, cached[lost], "Down");
-        page.wait(&cluster, paged[lost], "Down");
-        name.wait(&cluster, named[lost], "Down");
+        name.serves(cluster, 10, look_up);
+        cache.wait(cluster, cached[lost], "Down");
+        page.wait(cluster, paged[lost], "Down");
+        name.wait(cluster, named[lost], "Down");
     }
-    cache.wait(&cluster, cached[2], "Up");
-    page.wait(&cluster, paged[2], "Up");
-    name.wait(&cluster, named[2], "Up");
-    cache.serves(&cluster, 1, ping);
-    page.serves(&cluster, 1, visit);
-    name.serves(&cluster, 1, look_up);
+    cache.wait(cluster, cached[2], "Up");
+    page.wait(cluster, paged[2], "Up");
+    name.wait(cluster, named[2], "Up");
+    cache.serves(cluster, 1, ping);
+    page.serves(cluster, 1, visit);
+    name.serves(cluster, 1, look_up);
 }
 
-#[test]
-fn writes_follow_the_postgres_primary() {
-    let cluster = Cluster::start();
+pub(crate) fn writes_follow_the_postgres_primary(cluster: &Cluster) {
     let mut primary = Postgres::start(cluster.addresses().endpoint(0));
     // The unprivileged check user from docs/protocols/postgresql.md.
     let user = primary.psql(primary.address(), "create role guideway login");
     assert_eq!(user.as_deref(), Ok(""));
     let standby = primary.start_standby(cluster.addresses().endpoint(1));
     let [first, second] = [primary.address(), standby.address()];
-    let apply = |name, active| Service::apply(&cluster, name, &[first, second], active);
+    let apply = |name, active| Service::apply(cluster, name, &[first, second], active);
     let of_role = |told| {
         let [send, receive] = [SIGN_IN, told].map(|bytes| json!({"type": "Binary", "binary": bytes}));
         json!({"type": "TCP", "tcp": {"send": send, "receive": receive}})
     };
     let mut spare = primary.start_standby(cluster.addresses().endpoint(2));
     let all = [first, second, spare.address()];
-    let readers = Service::apply(&cluster, "readers", &all, json!({"type": "PostgreSQL"}));
+    let readers = Service::apply(cluster, "readers", &all, json!({"type": "PostgreSQL"}));
     let writers = apply("writers", of_role(IS_PRIMARY));
     let followers = apply("followers", of_role(IS_STANDBY));
-    writers.wait(&cluster, second, "Down");
-    followers.wait(&cluster, first, "Down");
+    writers.wait(cluster, second, "Down");
+    followers.wait(cluster, first, "Down");
     let is_standby = |wanted: &'static str| {
         let standby = &standby;
         move |server| match standby.psql(server, "select pg_is_in_recovery()") {
@@ -188,11 +184,11 @@ fn writes_follow_the_postgres_primary() {
             other => Err(format!("{other:?}")),
         }
     };
-    readers.wait_serving(&cluster, |server| standby.psql(server, "select 1"));
-    writers.wait_serving(&cluster, is_standby("f"));
-    writers.serves(&cluster, 3, is_standby("f"));
-    followers.wait_serving(&cluster, is_standby("t"));
-    followers.serves(&cluster, 3, is_standby("t"));
+    readers.wait_serving(cluster, |server| standby.psql(server, "select 1"));
+    writers.wait_serving(cluster, is_standby("f"));
+    writers.serves(cluster, 3, is_standby("f"));
+    followers.wait_serving(cluster, is_standby("t"));
+    followers.serves(cluster, 3, is_standby("t"));
 
     // A smart shutdown keeps open sessions and refuses new ones.
     let mut client = standby.psql_session(spare.address());
@@ -203,20 +199,20 @@ fn writes_follow_the_postgres_primary() {
         other => Err(format!("{other:?}")),
     });
     spare.signal(Signal::TERM);
-    readers.wait(&cluster, all[2], "Down");
-    readers.serves(&cluster, 3, |server| standby.psql(server, "select 1"));
+    readers.wait(cluster, all[2], "Down");
+    readers.serves(cluster, 3, |server| standby.psql(server, "select 1"));
     client.send("select 'to the end';");
     assert_eq!(client.finish().as_deref(), Ok("to the end"));
     spare.end(Signal::TERM);
     primary.end(Signal::KILL);
-    readers.serves(&cluster, 3, is_standby("t"));
-    writers.wait(&cluster, first, "Down");
+    readers.serves(cluster, 3, is_standby("t"));
+    writers.wait(cluster, first, "Down");
     standby.promote();
-    writers.wait(&cluster, second, "Up");
-    writers.wait_serving(&cluster, is_standby("f"));
-    writers.serves(&cluster, 3, is_standby("f"));
-    followers.wait(&cluster, second, "Down");
-    readers.wait(&cluster, second, "Up");
+    writers.wait(cluster, second, "Up");
+    writers.wait_serving(cluster, is_standby("f"));
+    writers.serves(cluster, 3, is_standby("f"));
+    followers.wait(cluster, second, "Down");
+    readers.wait(cluster, second, "Up");
 }
 
 #[test]
@@ -291,9 +287,7 @@ fn firewalled_servers_fail_no_new_session() {
     database.wait(&cluster, maria.address(), "Up");
 }
 
-#[test]
-fn health_checks_send_proxy_headers() {
-    let cluster = Cluster::start();
+pub(crate) fn health_checks_send_proxy_headers(cluster: &Cluster) {
     let place = SocketAddr::from((cluster.addresses().endpoint(0), cluster.free_port()));
     let behind =
         format!("frontend behind\n  bind {place} accept-proxy\n  mode http\n  http-request return status 200\n");
@@ -304,16 +298,16 @@ fn health_checks_send_proxy_headers() {
         cluster
             .api(0)
             .apply(&manifest::backend_traffic_policy(name, "TCPRoute", name, policy));
-        Service::apply(&cluster, name, &[place], json!({"type": "HTTP"}))
+        Service::apply(cluster, name, &[place], json!({"type": "HTTP"}))
     });
-    let bare = Service::apply(&cluster, "bare", &[place], json!({"type": "HTTP"}));
-    bare.wait(&cluster, place, "Down");
+    let bare = Service::apply(cluster, "bare", &[place], json!({"type": "HTTP"}));
+    bare.wait(cluster, place, "Down");
     for service in headed {
-        service.wait(&cluster, place, "Up");
+        service.wait(cluster, place, "Up");
         // `Up` is also the initial state, so check that each node's last probe passed.
         wait::until("every node's probe to pass", || {
             let all = cluster.api(0).list(HEALTHS, 100)?;
-            let route = format!("default/{}", service.name);
+            let route = namespace::qualified(service.name);
             let own = all.iter().find(|health| health["spec"]["route"] == route.as_str());
             let one = cluster.api(0).read(own.ok_or("it is not checked")?);
             let nodes = one["status"]["nodes"].as_array().cloned().unwrap_or_default();

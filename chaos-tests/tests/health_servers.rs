@@ -61,9 +61,7 @@ fn wait_health(cluster: &Cluster, route: &str, server: SocketAddr, wanted: &str)
     wait_settled(cluster, &NODES);
 }
 
-#[test]
-fn protocol_checks_detect_frozen_servers() {
-    let cluster = Cluster::start();
+pub(crate) fn protocol_checks_detect_frozen_servers(cluster: &Cluster) {
     let endpoint = |number| cluster.addresses().endpoint(number);
     let redis = Redis::start(endpoint(0), cluster.free_port());
     let mosquitto = Mosquitto::start(endpoint(1), cluster.free_port());
@@ -89,9 +87,9 @@ fn protocol_checks_detect_frozen_servers() {
     let port = cluster.free_port();
     cluster.api(0).apply(&manifest::gateway("site", &[("main", port)]));
     for check in &checks {
-        check.apply(&cluster);
+        check.apply(cluster);
     }
-    checks[6].wait(&cluster, "Down");
+    checks[6].wait(cluster, "Down");
     let signal_all = |signal| {
         redis.signal(signal);
         mosquitto.signal(signal);
@@ -101,12 +99,12 @@ fn protocol_checks_detect_frozen_servers() {
     };
     signal_all(Signal::STOP);
     for check in &checks {
-        check.wait(&cluster, check.frozen);
+        check.wait(cluster, check.frozen);
     }
     // Recovery needs successful probes, which proves that each preset fits its server.
     signal_all(Signal::CONT);
     for check in &checks[..6] {
-        check.wait(&cluster, "Up");
+        check.wait(cluster, "Up");
     }
     let answer = redis::ask(redis.address(), &["ping"]);
     assert_eq!(
@@ -116,9 +114,7 @@ fn protocol_checks_detect_frozen_servers() {
     );
 }
 
-#[test]
-fn udp_flow_leaves_a_frozen_server() {
-    let cluster = Cluster::start();
+pub(crate) fn udp_flow_leaves_a_frozen_server(cluster: &Cluster) {
     let servers = ["first", "second"].map(Named::start);
     let (api, port) = (cluster.api(0), cluster.free_port());
     let mut backend = manifest::backend("names", &servers.each_ref().map(Named::address));
@@ -147,11 +143,11 @@ fn udp_flow_leaves_a_frozen_server() {
     let first = answering();
     assert_eq!(answering(), first, "a flow stays where it is");
     servers[first].signal(Signal::STOP);
-    wait_health(&cluster, "names", servers[first].address(), "Down");
+    wait_health(cluster, "names", servers[first].address(), "Down");
     // The node may not have applied the new status yet.
     let other = wait::until("another answers", || ask("+time=2"));
     assert_eq!(other, 1 - first);
     servers[first].signal(Signal::CONT);
-    wait_health(&cluster, "names", servers[first].address(), "Up");
+    wait_health(cluster, "names", servers[first].address(), "Up");
     answering();
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use guideway_chaos_tests::member::{self, Member};
-use guideway_chaos_tests::traffic::{Answer, Session};
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, credentials, manifest, program};
 use serde_json::{Value, json};
 

@@ -5,10 +5,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{Site, Topology};
-use guideway_chaos_tests::lab::{OUTSIDE, Setup};
-use guideway_chaos_tests::{program, repository, unit};
+use guideway_chaos_tests::lab::site::Site;
+use guideway_chaos_tests::{program, repository};
 use rustix::process::Signal;
 
 use crate::kernels::host_check;
@@ -27,15 +27,12 @@ fn break_program(binary: &Path) {
     );
 }
 
-#[test]
-fn refused_program_is_reported_everywhere() {
-    let setup = Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" "));
-    let mut site = Site::start_without_sources(Topology::Layer2, &setup, &Site::layout());
+pub(crate) fn refused_program_is_reported_everywhere(site: &mut Site) {
     let binary = site.lab.boxes().folder(OUTSIDE).join("guideway");
     break_program(&binary);
     site.lab.end(3, Signal::TERM);
     site.lab.run(3);
-    let _route = Route::served(&site, "TCP", Mode::Proxy);
+    let _route = Route::served(site, "TCP", Mode::Proxy);
 
     let report = site
         .lab

@@ -14,7 +14,7 @@ use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::command_line::{CommandLine, Printed};
 use guideway_chaos_tests::haproxy::HaProxy;
 use guideway_chaos_tests::tls_server::{self, TlsServer};
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, program, tls_client, unprivileged, wait};
 
 /// Both load balancers on one configuration. They cannot share a socket, so `ADDRESS` stands for an address of each.

@@ -2,16 +2,14 @@
 //!
 //! Needs root, which makes network namespaces, and HAProxy, and keepalived, and the tools: ip.
 
-use guideway_chaos_tests::lab::traffic::{self, PORT, Servers};
-use guideway_chaos_tests::lab::{Lab, OUTSIDE, Setup};
-use guideway_chaos_tests::traffic::Session;
+use guideway_chaos_tests::lab::service::{self, PORT, Servers};
+use guideway_chaos_tests::lab::{Lab, OUTSIDE};
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::traffic::Session;
 use rustix::process::Signal;
 
-#[test]
-fn cut_over_from_haproxy_with_keepalived() {
-    let lab = Lab::start(&Setup::Plain);
-    let (servers, address, folder) = (Servers::start(&lab), lab.v4(100), lab.boxes().folder(1));
+pub(crate) fn cut_over_from_haproxy_with_keepalived(lab: &mut Lab) {
+    let (servers, address, folder) = (Servers::start(lab), lab.v4(100), lab.boxes().folder(1));
     let haproxy = format!("listen db\n bind *:{PORT}\n server a {} check\n", servers.tcp.address());
     let keepalived = format!(
         "vrrp_instance main {{\ninterface eth0\nvirtual_router_id 7\nvirtual_ipaddress {{\n{address}\n}}\n}}\n"
@@ -25,7 +23,7 @@ fn cut_over_from_haproxy_with_keepalived() {
         .start(OUTSIDE, &format!("haproxy -db -f {folder}/haproxy.cfg"));
     let command = format!("keepalived -nlP -f {folder}/keepalived.conf -p {folder}/main.pid -r {folder}/vrrp.pid");
     let mut keepalived = lab.boxes().start(OUTSIDE, &command);
-    let mut session = traffic::connect(&lab, address);
+    let mut session = service::connect(lab, address);
 
     let import = format!(
         "guideway import haproxy {folder}/haproxy.cfg --keepalived {folder}/keepalived.conf >{folder}/out.yaml"
@@ -42,9 +40,9 @@ fn cut_over_from_haproxy_with_keepalived() {
     keepalived.end(Signal::TERM);
     lab.settled(address);
     assert!(!lab.boxes().has_address(OUTSIDE, address));
-    traffic::connect(&lab, address);
+    service::connect(lab, address);
 
-    assert_wildcard_binds_share_an_address(&lab, &servers);
+    assert_wildcard_binds_share_an_address(lab, &servers);
 }
 
 /// `--address` and `--pool` in place of keepalived's file.

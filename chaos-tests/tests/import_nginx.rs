@@ -10,7 +10,7 @@ use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::process::Process;
 use guideway_chaos_tests::tls_server::{self, TlsServer};
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, program, wait};
 
 /// Both load balancers on one configuration. They cannot share a socket, so `ADDRESS` stands for an address of each.

@@ -9,7 +9,7 @@ use std::os::unix::net::UnixDatagram;
 
 use guideway_chaos_tests::in_place::Node;
 use guideway_chaos_tests::in_place::load::{Load, Size};
-use guideway_chaos_tests::traffic::{self, Session};
+use guideway_chaos_tests::workload::traffic::{self, Session};
 use guideway_chaos_tests::{Addresses, Endpoint, binary, http, manifest, process, samples, wait};
 use rustix::process::Signal;
 use serde_json::json;

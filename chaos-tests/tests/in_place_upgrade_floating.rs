@@ -5,10 +5,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 
-use guideway_chaos_tests::in_place::Current;
-use guideway_chaos_tests::lab::traffic::{self, Flows, Servers};
-use guideway_chaos_tests::lab::{Lab, NODES, Setup};
-use guideway_chaos_tests::{binary, samples, unit, wait};
+use guideway_chaos_tests::lab::service::{self, Flows, Servers};
+use guideway_chaos_tests::lab::{Lab, NODES};
+use guideway_chaos_tests::{Api, binary, samples, wait};
 use serde_json::json;
 
 /// Heartbeats of both address families, 100 ms apart, that cover two leases.
@@ -17,23 +16,14 @@ const HEARTBEATS: f64 = 80.0;
 /// The same for 1.6 s. Without the old process, peers would take over and leases might expire.
 const DELAY_HEARTBEATS: f64 = 32.0;
 
-#[test]
-fn upgrades_move_no_floating_address() {
-    let lab = Lab::start(&Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" ")));
-    assert_no_address_moves(&lab, |node| {
-        let (process, pid) = upgrade(&lab, node, "");
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-        assert!(
-            status.contains("Uid:\t65534") && status.contains("Seccomp:\t2"),
-            "{status}"
-        );
-        process
+pub(crate) fn upgrades_move_no_floating_address(lab: &mut Lab) {
+    assert_no_address_moves(lab, |lab, node| {
+        lab.upgrade(node);
+        lab.assert_sandboxed(node);
     });
 }
 
-#[test]
-fn old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats() {
-    let lab = Lab::start(&Setup::Plain);
+pub(crate) fn old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats(lab: &mut Lab) {
     let [script, socket] = ["slow", "hold.sock"].map(|name| lab.boxes().folder(1).join(name));
     let listener = UnixListener::bind(&socket).expect("a new socket");
     listener.set_nonblocking(true).expect("a socket option");
@@ -45,38 +35,31 @@ fn old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats() {
     );
     std::fs::write(&script, format!("#!/bin/sh\n{line}\n")).expect("written");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("chmod");
-    let delay = |peer| {
+    let delay = |peer: Api| {
         let _held = wait::until("the new process", || {
             listener.accept().map_err(|error| error.to_string())
         });
-        let goal = wait::until("the peer's metrics", || heartbeats(&lab, peer)) + DELAY_HEARTBEATS;
+        let goal = wait::until("the peer's metrics", || heartbeats(&peer)) + DELAY_HEARTBEATS;
         wait::until("the peer's heartbeats", || {
-            let sent = heartbeats(&lab, peer)?;
+            let sent = heartbeats(&peer)?;
             (sent >= goal).then_some(()).ok_or(format!("{sent} heartbeats"))
         });
     };
-    assert_no_address_moves(&lab, |node| {
+    assert_no_address_moves(lab, |lab, node| {
+        let peer = lab.api(node % 3 + 1);
         std::thread::scope(|scope| {
-            scope.spawn(|| delay(node % 3 + 1));
-            upgrade(&lab, node, &format!("--binary {}", script.display())).0
-        })
+            scope.spawn(|| delay(peer));
+            lab.upgrade_with(node, &format!("--binary {}", script.display()));
+        });
     });
 }
 
-/// Returns the new process and its PID.
-fn upgrade(lab: &Lab, node: u8, options: &str) -> (Current, u32) {
-    let output = lab.guideway(node, &format!("upgrade {options}"));
-    let mut process = Current::default();
-    let pid = process.follow(&output.unwrap_or_else(|failure| panic!("{failure}\n{}", lab.output())));
-    (process, pid)
+fn metrics(api: &Api) -> Result<String, String> {
+    Ok(api.get("/metrics").map_err(|error| error.to_string())?.text())
 }
 
-fn metrics(lab: &Lab, node: u8) -> Result<String, String> {
-    Ok(lab.api(node).get("/metrics").map_err(|error| error.to_string())?.text())
-}
-
-fn heartbeats(lab: &Lab, node: u8) -> Result<f64, String> {
-    let page = metrics(lab, node)?;
+fn heartbeats(api: &Api) -> Result<f64, String> {
+    let page = metrics(api)?;
     Ok(samples::sum(
         &page,
         "guideway_vip_heartbeats_total",
@@ -84,7 +67,7 @@ fn heartbeats(lab: &Lab, node: u8) -> Result<f64, String> {
     ))
 }
 
-fn assert_no_address_moves(lab: &Lab, upgrade_node: impl Fn(u8) -> Current) {
+fn assert_no_address_moves(lab: &mut Lab, upgrade_node: impl Fn(&mut Lab, u8)) {
     lab.add_pool();
     let servers = Servers::start(lab);
     let requested = json!([{"type": "IPAddress"}, {"type": "NamedAddress", "value": "public"}]);
@@ -92,18 +75,18 @@ fn assert_no_address_moves(lab: &Lab, upgrade_node: impl Fn(u8) -> Current) {
     lab.api(1).wait_condition(&gateway, "Programmed", "True");
     let addresses = [lab.v4(100), lab.v6(0x100)];
     let before = addresses.map(|address| lab.settled(address));
-    let mut sessions = addresses.map(|address| traffic::connect(lab, address));
+    let mut sessions = addresses.map(|address| service::connect(lab, address));
     let mut flows = addresses.map(|address| Flows::open(lab, address, 10));
 
-    let _processes = NODES.map(upgrade_node);
+    NODES.into_iter().for_each(|node| upgrade_node(lab, node));
     for node in NODES {
         let page = wait::until("the old leases would have expired", || {
             for (address, (owner, _)) in addresses.iter().zip(&before) {
                 assert_eq!(lab.holders(*address), [*owner], "{}", lab.output());
             }
-            let sent = heartbeats(lab, node)?;
+            let sent = heartbeats(&lab.api(node))?;
             if sent >= HEARTBEATS {
-                metrics(lab, node)
+                metrics(&lab.api(node))
             } else {
                 Err(format!("{sent} heartbeats"))
             }

@@ -9,7 +9,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::in_place::Node;
 use guideway_chaos_tests::process::{self, Process};
-use guideway_chaos_tests::{Addresses, manifest, program, traffic, wait};
+use guideway_chaos_tests::workload::traffic;
+use guideway_chaos_tests::{Addresses, manifest, program, wait};
 use serde_json::json;
 use tempfile::TempDir;
 

@@ -7,18 +7,17 @@ mod matrix;
 
 use std::time::Duration;
 
+use crate::forwarding_survival::database::Database;
 use guideway_chaos_tests::binary;
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::BULK;
 use guideway_chaos_tests::lab::site::{FAMILIES, Site, Topology};
 use guideway_chaos_tests::lab::{Layout, Setup};
+use guideway_chaos_tests::workload::servers::BULK;
 use serde_json::{Value, json};
-
-use crate::forwarding_survival::database::Database;
 
 const CHECK_HOST: &str = "guideway check-host --json 2>/dev/null || true";
 /// A filter ahead of the node's that ends the processing of every packet.

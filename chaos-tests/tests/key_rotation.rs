@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::lab::traffic::{self, Servers};
+use guideway_chaos_tests::lab::service::{self, Servers};
 use guideway_chaos_tests::lab::{Lab, Setup, others};
 use guideway_chaos_tests::member::{self, Member};
 use guideway_chaos_tests::wait::{self, StopOnDrop};
@@ -190,7 +190,7 @@ fn floating_addresses_stay_and_still_fail_over() {
     ));
     lab.settled(api);
     let (owner, before) = lab.settled(address);
-    let mut session = traffic::connect(&lab, address);
+    let mut session = service::connect(&lab, address);
 
     lab.guideway(2, "cluster rotate-keys").expect("a rotation");
     (1..=3).for_each(|node| credentials::read(&lab.kubeconfig(node)));

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use guideway_chaos_tests::api::condition_of;
 use guideway_chaos_tests::kubectl::Kubectl;
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, program, repository, wait};
 use serde_json::Value;
 

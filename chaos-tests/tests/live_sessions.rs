@@ -2,10 +2,11 @@
 //! open, and a transfer of more than 1 GiB comes back with the checksum it was sent with.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr};
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use guideway_chaos_tests::traffic::{Answer, Session};
+use guideway_chaos_tests::workload::stream::Stream;
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Api, Cluster, Endpoint, manifest, wait};
 use serde_json::Value;
 
@@ -17,9 +18,7 @@ const PIECE_BYTES: usize = 20 << 20;
 /// Bytes sent after the last change, for a total of just over 1 GiB.
 const REST_BYTES: usize = (1 << 30) - CHANGES * PIECE_BYTES + 1;
 
-#[test]
-fn sessions_survive_fifty_plan_changes() {
-    let cluster = Cluster::start();
+pub(crate) fn sessions_survive_fifty_plan_changes(cluster: &Cluster) {
     let addresses = cluster.addresses();
     let endpoints: Vec<Endpoint> = ["kept", "left", "right", "right"]
         .into_iter()
@@ -127,7 +126,7 @@ struct Sum {
 }
 
 /// Sends a chunk of each size in `pieces` through the echo server, then closes. Returns the sent and received sums.
-fn transfer(stream: &TcpStream, pieces: &Receiver<usize>) -> (Sum, Sum) {
+fn transfer(stream: &Stream, pieces: &Receiver<usize>) -> (Sum, Sum) {
     // The change between two chunks may take a whole deadline.
     stream
         .set_read_timeout(Some(wait::DEADLINE * 2))
@@ -140,7 +139,7 @@ fn transfer(stream: &TcpStream, pieces: &Receiver<usize>) -> (Sum, Sum) {
     })
 }
 
-fn write_pieces(mut stream: &TcpStream, pieces: &Receiver<usize>) -> Sum {
+fn write_pieces(mut stream: &Stream, pieces: &Receiver<usize>) -> Sum {
     let mut hasher = crc32fast::Hasher::new();
     let mut bytes = 0;
     let mut random: u64 = 0x9E37_79B9_7F4A_7C15;
@@ -171,7 +170,7 @@ fn write_pieces(mut stream: &TcpStream, pieces: &Receiver<usize>) -> Sum {
     }
 }
 
-fn read_to_end(mut stream: &TcpStream) -> Sum {
+fn read_to_end(mut stream: &Stream) -> Sum {
     let mut hasher = crc32fast::Hasher::new();
     let mut bytes = 0;
     let mut buffer = vec![0; 1 << 18];

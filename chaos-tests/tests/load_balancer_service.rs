@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_chaos_tests::kubectl::Kubectl;
-use guideway_chaos_tests::lab::traffic::{self, Flows, PORT, Servers};
-use guideway_chaos_tests::lab::{Lab, OUTSIDE, Setup};
-use guideway_chaos_tests::traffic::Session;
+use guideway_chaos_tests::lab::service::{self, Flows, PORT, Servers};
+use guideway_chaos_tests::lab::{Lab, OUTSIDE};
+use guideway_chaos_tests::workload::traffic::Session;
 use guideway_chaos_tests::{Endpoint, manifest, wait};
 use serde_json::{Value, json};
 
@@ -20,11 +20,9 @@ fn slice(name: &str, protocol: &str, endpoint: SocketAddr) -> Value {
     slice
 }
 
-#[test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
-fn load_balancer_service_fields_take_effect() {
-    let lab = Lab::start(&Setup::Plain);
-    let (api, kubectl, servers) = (lab.api(1), Kubectl::new(&lab.kubeconfig(1)), Servers::start(&lab));
+pub(crate) fn load_balancer_service_fields_take_effect(lab: &mut Lab) {
+    let (api, kubectl, servers) = (lab.api(1), Kubectl::new(&lab.kubeconfig(1)), Servers::start(lab));
     let other = Endpoint::start("other", lab.v4(OUTSIDE));
     let mut service = manifest::service("db", PORT);
     service["spec"] = json!({
@@ -55,8 +53,8 @@ fn load_balancer_service_fields_take_effect() {
             .collect();
         assert_eq!(json!(found), json!(addresses));
         for address in addresses {
-            traffic::connect(&lab, *address);
-            Flows::open(&lab, *address, 1);
+            service::connect(lab, *address);
+            Flows::open(lab, *address, 1);
         }
     };
     lab.add_pool();
@@ -76,7 +74,7 @@ fn load_balancer_service_fields_take_effect() {
     let wait_endpoints = |count: usize| {
         wait::until(&format!("one client meets {count} endpoints"), || {
             let labels: BTreeSet<String> = (0..40)
-                .map(|_| traffic::connect(&lab, listener.ip()).label().to_owned())
+                .map(|_| service::connect(lab, listener.ip()).label().to_owned())
                 .collect();
             (labels.len() == count).then_some(()).ok_or(format!("{labels:?}"))
         });
@@ -109,7 +107,7 @@ fn load_balancer_service_fields_take_effect() {
     ));
     wait_refused(denied);
     Session::open(listener, outside).expect_err("the policy does not widen the ranges");
-    traffic::connect(&lab, listener.ip());
+    service::connect(lab, listener.ip());
 
     api.delete(&service);
     assert_eq!(

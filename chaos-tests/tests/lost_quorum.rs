@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use guideway_chaos_tests::member::{Member, guideway};
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Api, Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 

@@ -116,6 +116,7 @@ mod route_review;
 mod safe_changes;
 mod same_endpoint;
 mod sandboxed_operations;
+mod scenarios;
 mod sealed_secrets;
 mod servers;
 mod session_tickets;

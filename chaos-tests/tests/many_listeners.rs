@@ -3,7 +3,7 @@
 //!
 //! Needs root, which makes network namespaces, and the tools: ip. The namespaces provide over a thousand free ports.
 
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Api, Cluster, Endpoint, descriptors, manifest, wait};
 use serde_json::{Value, json};
 

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::{Cluster, Endpoint, binary, http, manifest, program, repository, traffic, wait};
+use guideway_chaos_tests::workload::traffic;
+use guideway_chaos_tests::{Cluster, Endpoint, binary, http, manifest, program, repository, wait};
 use serde_json::{Value, json};
 
 const RULES: &str = "deploy/prometheus/guideway-rules.yml";

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use guideway_chaos_tests::member::Member;
 use guideway_chaos_tests::named::Named;
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
 use serde_json::json;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use guideway_chaos_tests::named::Named;
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};

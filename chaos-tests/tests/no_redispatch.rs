@@ -1,7 +1,7 @@
 //! Promise: with `data.max_tries = 1` a refused connection is not redispatched, and a passive check protects the
 //! following ones.
 
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::json;
 

@@ -9,8 +9,8 @@
 use std::ops::RangeInclusive;
 
 use guideway_chaos_tests::cluster::FaultyPart;
-use guideway_chaos_tests::crowd::Round;
 use guideway_chaos_tests::mesh::{Mesh, wait_pinned, wait_settled};
+use guideway_chaos_tests::workload::crowd::Round;
 use guideway_chaos_tests::{Cluster, descriptors};
 
 const NODES: [usize; 3] = [0, 1, 2];

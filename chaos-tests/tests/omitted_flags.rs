@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::member::Member;
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -5,12 +5,12 @@
 
 use std::net::SocketAddr;
 
-use guideway_chaos_tests::lab::preamble::Preamble;
-use guideway_chaos_tests::lab::route::{Mode, Route, TLS_NAME};
-use guideway_chaos_tests::lab::servers::SMALL;
-use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::process::Process;
+use guideway_chaos_tests::workload::preamble::{Preamble, TLS_NAME};
+use guideway_chaos_tests::workload::servers::SMALL;
 use guideway_chaos_tests::{manifest, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -82,15 +82,13 @@ fn contains(value: &Value, part: &Value) -> bool {
     }
 }
 
-#[test]
-fn a_trace_follows_sessions_in_every_mode() {
-    let site = Site::start(Topology::Layer2);
+pub(crate) fn a_trace_follows_sessions_in_every_mode(site: &mut Site) {
     for mode in [Mode::Proxy, Mode::Nat, Mode::DirectReturn] {
-        let [tcp, udp] = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, mode));
+        let [tcp, udp] = ["TCP", "UDP"].map(|protocol| Route::served(site, protocol, mode));
         for family in FAMILIES {
-            let [mut of_tcp, mut of_udp] = [&tcp, &udp].map(|route| Trace::start(&site, route, family, ""));
-            connection(&site, &tcp, family, &of_tcp);
-            flow(&site, &udp, family, &of_udp);
+            let [mut of_tcp, mut of_udp] = [&tcp, &udp].map(|route| Trace::start(site, route, family, ""));
+            connection(site, &tcp, family, &of_tcp);
+            flow(site, &udp, family, &of_udp);
             for (trace, protocol) in [(&mut of_tcp, "TCP"), (&mut of_udp, "UDP")] {
                 assert!(trace.stop().contains(" 0 lost"), "{}", trace.0.tail());
                 assert!(trace.events().iter().all(|event| event["protocol"] == protocol));
@@ -162,14 +160,12 @@ fn flow(site: &Site, route: &Route, family: usize, trace: &Trace) {
     }
 }
 
-#[test]
-fn a_trace_explains_refusals_and_handovers() {
-    let site = Site::start(Topology::Layer2);
-    refusals(&site, Mode::Proxy, "Refused");
-    refusals(&site, Mode::Nat, "Dropped");
-    banned_datagram(&site);
-    handover(&site);
-    tenants(&site);
+pub(crate) fn a_trace_explains_refusals_and_handovers(site: &mut Site) {
+    refusals(site, Mode::Proxy, "Refused");
+    refusals(site, Mode::Nat, "Dropped");
+    banned_datagram(site);
+    handover(site);
+    tenants(site);
 }
 
 fn refusals(site: &Site, mode: Mode, action: &str) {
@@ -276,17 +272,15 @@ fn tenants(site: &Site) {
     }
 }
 
-#[test]
-fn a_trace_is_bounded_and_outlasts_changes_of_the_nodes() {
-    let mut site = Site::start(Topology::Layer2);
-    let [proxied, forwarded] = [Mode::Proxy, Mode::Nat].map(|mode| Route::served(&site, "TCP", mode));
+pub(crate) fn a_trace_is_bounded_and_outlasts_changes_of_the_nodes(site: &mut Site) {
+    let [proxied, forwarded] = [Mode::Proxy, Mode::Nat].map(|mode| Route::served(site, "TCP", mode));
     site.wait_for_members();
     site.gather_on(2);
-    ends_by_itself(&site, &forwarded);
+    ends_by_itself(site, &forwarded);
 
     // A user has two traces at most, and a killed one lasts until its lease expires.
-    let [mut trace, mut killed] = [(); 2].map(|()| Trace::start(&site, &proxied, IPV4, ""));
-    let mut third = Trace::spawn(&site, &proxied, IPV4, "");
+    let [mut trace, mut killed] = [(); 2].map(|()| Trace::start(site, &proxied, IPV4, ""));
+    let mut third = Trace::spawn(site, &proxied, IPV4, "");
     assert_eq!(third.0.wait().code(), Some(6));
     third.line("already has 2 traces");
     killed.0.end(Signal::KILL);

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
 
-use guideway_chaos_tests::traffic::{Answer, Session, ask};
+use guideway_chaos_tests::workload::traffic::{Answer, Session, ask};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 
-/// The addresses are this test's own, and these ports are below those that the kernel hands out.
+/// Below the ports that the kernel and the cluster hand out. The cases that use them run one at a time.
 const FIRST: u16 = 12_000;
 const LAST: u16 = FIRST + 999;
 const SERVED: [u16; 3] = [FIRST, FIRST + 500, LAST];
@@ -39,7 +39,12 @@ fn serve(ip: Ipv4Addr) -> [Endpoint; 3] {
 
 fn wait_served(cluster: &Cluster, port: u16) {
     let is_same_port = |answer: &Answer| matches!(answer, Answer::Label(label) if label.ends_with(&format!(":{port}")));
-    cluster.wait_traffic(&[0, 1, 2], port, "the endpoint's same port", is_same_port);
+    cluster.wait_traffic(
+        &Vec::from_iter(0..cluster.size()),
+        port,
+        "the endpoint's same port",
+        is_same_port,
+    );
 }
 
 fn wait_status(cluster: &Cluster, object: &Value, wanted: &str) {
@@ -49,22 +54,20 @@ fn wait_status(cluster: &Cluster, object: &Value, wanted: &str) {
     });
 }
 
-#[test]
-fn a_thousand_tcp_ports_are_served_and_shrink_without_loss() {
-    let cluster = Cluster::start();
+pub(crate) fn a_thousand_tcp_ports_are_served_and_shrink_without_loss(cluster: &Cluster) {
     let ip = cluster.addresses().endpoint(0);
     let _servers = serve(ip);
-    let gateway = expose(&cluster, "TCP", (FIRST, LAST), &[ip]);
+    let gateway = expose(cluster, "TCP", (FIRST, LAST), &[ip]);
     cluster.api(0).wait_condition(&gateway, "Programmed", "True");
     for port in SERVED {
-        wait_served(&cluster, port);
+        wait_served(cluster, port);
     }
     let client = cluster.addresses().client(0);
     let mut session = Session::open(cluster.listener(0, SERVED[1]), client).expect("a session");
 
     let late = manifest::gateway("late", &[("main", LAST)]);
     cluster.api(0).apply(&late);
-    wait_status(&cluster, &late, "is already served by listener");
+    wait_status(cluster, &late, "is already served by listener");
     cluster.api(0).apply(&range(FIRST, LAST - 2));
     cluster.api(0).wait_condition(&late, "Programmed", "True");
     cluster.wait_traffic(&[0, 1, 2], LAST - 1, "a closed port", |answer| {
@@ -73,9 +76,7 @@ fn a_thousand_tcp_ports_are_served_and_shrink_without_loss() {
     session.echo("still here").expect("the session goes on");
 }
 
-#[test]
-fn a_client_has_one_endpoint_on_every_port_and_node() {
-    let cluster = Cluster::start();
+pub(crate) fn a_client_has_one_endpoint_on_every_port_and_node(cluster: &Cluster) {
     let ips = [0, 1, 2].map(|number| cluster.addresses().endpoint(number));
     let _servers = ips.map(serve);
     // Only one endpoint has this port open. Clients of the others must not be moved there.
@@ -83,8 +84,8 @@ fn a_client_has_one_endpoint_on_every_port_and_node() {
     let sticky = json!({"affinity": {"type": "ClientIP"}});
     let sticky = manifest::backend_traffic_policy("sticky", "TCPRoute", "range", sticky);
     cluster.api(0).apply(&sticky);
-    expose(&cluster, "TCP", (FIRST, LAST), &ips);
-    wait_served(&cluster, LAST);
+    expose(cluster, "TCP", (FIRST, LAST), &ips);
+    wait_served(cluster, LAST);
     let mut used = BTreeSet::new();
     for client in (1..30).map(|number| cluster.addresses().client(number)) {
         let mut reached = BTreeSet::new();
@@ -102,9 +103,7 @@ fn a_client_has_one_endpoint_on_every_port_and_node() {
     assert!(used.len() > 1, "all clients reached {used:?}");
 }
 
-#[test]
-fn datagrams_reach_the_same_port_and_come_back_from_it() {
-    let cluster = Cluster::start();
+pub(crate) fn datagrams_reach_the_same_port_and_come_back_from_it(cluster: &Cluster) {
     let ip = cluster.addresses().endpoint(0);
     let bind = |ip: Ipv4Addr, port: u16| {
         let socket = UdpSocket::bind((ip, port)).expect("a free port");
@@ -114,7 +113,7 @@ fn datagrams_reach_the_same_port_and_come_back_from_it() {
         socket
     };
     let servers = SERVED.map(|port| (port, bind(ip, port)));
-    expose(&cluster, "UDP", (FIRST, LAST), &[ip]);
+    expose(cluster, "UDP", (FIRST, LAST), &[ip]);
     let client = bind(cluster.addresses().client(0), 0);
     for (port, server) in &servers {
         let listener = cluster.listener(1, *port);

@@ -42,9 +42,7 @@ fn route(name: &str, listener: &str, servers: &[SocketAddr]) -> [Value; 2] {
     [manifest::backend(name, servers), route]
 }
 
-#[test]
-fn passthrough_routes_by_name_after_the_ssl_request() {
-    let cluster = Cluster::start();
+pub(crate) fn passthrough_routes_by_name_after_the_ssl_request(cluster: &Cluster) {
     let (api, port) = (cluster.api(0), cluster.free_port());
     let [one, two] = [0, 1].map(|number| Postgres::start_with_tls(cluster.addresses().endpoint(number)));
     let without_tls = Postgres::start(cluster.addresses().endpoint(2));
@@ -59,15 +57,9 @@ fn passthrough_routes_by_name_after_the_ssl_request() {
 
     // Channel binding proves that TLS ends at the server.
     let options = "sslmode=require channel_binding=require";
-    assert_reaches(
-        &cluster,
-        port,
-        "one.test",
-        options,
-        &format!("{}|t", one.address().ip()),
-    );
+    assert_reaches(cluster, port, "one.test", options, &format!("{}|t", one.address().ip()));
     let second = format!("{}|t", two.address().ip());
-    assert_reaches(&cluster, port, "two.test", options, &second);
+    assert_reaches(cluster, port, "two.test", options, &second);
     let listener = cluster.listener(0, port);
     for _ in 0..10 {
         let found = query(listener, "two.test", options);
@@ -79,9 +71,7 @@ fn passthrough_routes_by_name_after_the_ssl_request() {
     assert!(refusal.contains("sslmode=require"), "{refusal}");
 }
 
-#[test]
-fn termination_sends_plaintext_or_a_new_ssl_request() {
-    let cluster = Cluster::start();
+pub(crate) fn termination_sends_plaintext_or_a_new_ssl_request(cluster: &Cluster) {
     let (api, port) = (cluster.api(0), cluster.free_port());
     let plain = Postgres::start(cluster.addresses().endpoint(0));
     let secure = Postgres::start_with_tls(cluster.addresses().endpoint(1));
@@ -101,7 +91,7 @@ fn termination_sends_plaintext_or_a_new_ssl_request() {
 
     let verified = format!("sslmode=verify-full sslrootcert={}", certificate.certificate.display());
     assert_reaches(
-        &cluster,
+        cluster,
         port,
         "plain.test",
         &verified,
@@ -109,7 +99,7 @@ fn termination_sends_plaintext_or_a_new_ssl_request() {
     );
     let options = "sslmode=require channel_binding=disable";
     assert_reaches(
-        &cluster,
+        cluster,
         port,
         "secure.test",
         options,

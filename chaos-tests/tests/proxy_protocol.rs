@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use guideway_chaos_tests::haproxy::HaProxy;
 use guideway_chaos_tests::nginx::Nginx;
-use guideway_chaos_tests::traffic::connect_from;
-use guideway_chaos_tests::{Cluster, manifest, wait};
+use guideway_chaos_tests::workload::traffic::connect_from;
+use guideway_chaos_tests::{Cluster, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 /// HAProxy's server options for v1 and v2.
@@ -25,9 +25,7 @@ struct Route {
     endpoint: SocketAddr,
 }
 
-#[test]
-fn client_address_survives_two_proxies() {
-    let cluster = Cluster::start();
+pub(crate) fn client_address_survives_two_proxies(cluster: &Cluster) {
     let place = |number| {
         let address = cluster.addresses().endpoint(number);
         let port = cluster.addresses().free_port(&[address.into()]);
@@ -46,7 +44,7 @@ fn client_address_survives_two_proxies() {
     );
     let _behind = HaProxy::start(&behind, to_haproxy.endpoint);
     let source = cluster.addresses().endpoint(10);
-    configure(&cluster, &[&to_nginx, &to_haproxy], source);
+    configure(cluster, &[&to_nginx, &to_haproxy], source);
 
     for index in 0..cluster.size() {
         let mut sections = String::new();
@@ -73,7 +71,7 @@ fn client_address_survives_two_proxies() {
                 Some(own.as_str()),
                 "{name} through node {index}: {answer:?}"
             );
-            let session = session_of(&cluster, &own);
+            let session = session_of(cluster, &own);
             let peer = session["spec"]["peer"].as_str().unwrap_or_default();
             assert!(peer.starts_with(&format!("{source}:")), "{session}");
             if name == "to-haproxy" {
@@ -85,7 +83,7 @@ fn client_address_survives_two_proxies() {
             }
         }
     }
-    refusals(&cluster, &to_nginx);
+    refusals(cluster, &to_nginx);
 }
 
 /// Invalid and slow headers are rejected with their reasons, while other clients are served.
@@ -153,7 +151,7 @@ fn configure(cluster: &Cluster, lines: &[&Route], source: Ipv4Addr) {
     let trusted = cluster.addresses().client(5);
     api.apply(&json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "ClientTrafficPolicy",
-        "metadata": {"name": "behind-haproxy", "namespace": manifest::NAMESPACE},
+        "metadata": {"name": "behind-haproxy", "namespace": namespace::current()},
         "spec": {
             "targetRefs": [{"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "edge"}],
             "proxyProtocol": {"trustedCIDRs": [source.to_string(), format!("{trusted}/32")], "timeout": "1s"},

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixDatagram;
 
 use guideway_chaos_tests::member::Launch;
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, wait};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::json;
 
 /// Binding this many ports takes longer than a request to `/readyz`, and the last one is bound last.

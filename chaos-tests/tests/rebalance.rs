@@ -9,25 +9,25 @@ use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::mosquitto::{self, Mosquitto};
-use guideway_chaos_tests::reconnecting::{Busy, Reconnecting};
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, descriptors, manifest, wait};
+use guideway_chaos_tests::workload::reconnecting::{Busy, Reconnecting};
+use guideway_chaos_tests::workload::stream::Stream;
+use guideway_chaos_tests::workload::traffic::Answer;
+use guideway_chaos_tests::{Cluster, Endpoint, descriptors, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
 const LABELS: [&str; 3] = ["red", "green", "blue"];
 
 /// The route `app`, without health checks.
-struct Service {
-    cluster: Cluster,
+struct Service<'a> {
+    cluster: &'a Cluster,
     cli: CommandLine,
     port: u16,
 }
 
-impl Service {
-    fn start() -> Service {
+impl Service<'_> {
+    fn start(cluster: &Cluster) -> Service<'_> {
         descriptors::allow_all();
-        let cluster = Cluster::start();
         let (cli, port) = (CommandLine::new(cluster.kubeconfig()), cluster.free_port());
         Service { cluster, cli, port }
     }
@@ -53,7 +53,7 @@ impl Service {
         let sources: Vec<_> = (0..20).map(|number| self.cluster.addresses().client(number)).collect();
         Reconnecting::start(count, busy, move |index| {
             let source = SocketAddr::from((sources[index % sources.len()], 0));
-            let stream = traffic::connect_from(listeners.next().expect("a cycle"), source)?;
+            let stream = Stream::connect(listeners.next().expect("a cycle"), source)?;
             let label = greet(&stream, index)?;
             Ok((stream, label))
         })
@@ -91,7 +91,7 @@ impl Service {
     /// Waits until the Rebalance has this reason, and returns its status.
     fn wait_for(&self, node: usize, reason: &str) -> Value {
         wait::until(&format!("the Rebalance has the reason {reason}"), || {
-            let path = "/apis/guideway.dev/v1alpha1/namespaces/default/rebalances/tcproute-app";
+            let path = &namespace::path("rebalances/tcproute-app");
             let status = self
                 .cluster
                 .api(node)
@@ -132,10 +132,9 @@ impl Service {
     }
 }
 
-#[test]
-fn mqtt_clients_spread_with_few_closes() {
+pub(crate) fn mqtt_clients_spread_with_few_closes(cluster: &Cluster) {
     const MINIMUM: usize = 3000 - 1100;
-    let service = Service::start();
+    let service = Service::start(cluster);
     let (cli, brokers) = (&service.cli, [0, 1, 2].map(|number| service.broker(number, "")));
     let busy = Busy {
         clients: 100,
@@ -169,7 +168,6 @@ fn mqtt_clients_spread_with_few_closes() {
         "{printed}"
     );
     let (seen, closed) = (clients.connected(), clients.losses());
-    println!("closed {closed} connections; the minimum is {MINIMUM}");
     assert!((MINIMUM..=MINIMUM * 12 / 10).contains(&closed), "{closed}");
     assert!(seen[..busy.clients].iter().all(|client| client.losses == 0));
     wait::until("the brokers have their shares", || {
@@ -195,9 +193,8 @@ fn mqtt_clients_spread_with_few_closes() {
     assert_eq!(clients.losses(), closed);
 }
 
-#[test]
-fn a_full_broker_stops_it() {
-    let service = Service::start();
+pub(crate) fn a_full_broker_stops_it(cluster: &Cluster) {
+    let service = Service::start(cluster);
     let brokers = [service.broker(0, ""), service.broker(1, "max_connections 5")];
     let clients = service.skewed_mqtt(200, Busy::default(), &brokers);
     service.cli.fails(1, "rebalance tcproute/app --yes", "errors rose");
@@ -205,18 +202,21 @@ fn a_full_broker_stops_it() {
     assert!(clients.losses() < 90, "it went on to {}", clients.losses());
 }
 
-#[test]
-fn errors_affinity_and_cancellation_stop_it() {
-    let service = Service::start();
+pub(crate) fn errors_affinity_and_cancellation_stop_it(cluster: &Cluster) {
+    let service = Service::start(cluster);
     let (cli, [red, green, _]) = (&service.cli, service.endpoints());
     let dead = SocketAddr::new(green.address().ip(), service.port);
     let clients = service.skewed(200, &[red.address(), dead]);
-    cli.fails(6, "rebalance tcproute/typo --yes", "there is no TCPRoute default/typo");
+    cli.fails(
+        6,
+        "rebalance tcproute/typo --yes",
+        &format!("there is no TCPRoute {}", namespace::qualified("typo")),
+    );
     cli.fails(2, "rebalance udproute/app", "a UDPRoute has no connections");
     cli.fails(
         6,
         "rebalance tcproute/app --cancel",
-        "no rebalance of TCPRoute default/app is running",
+        &format!("no rebalance of TCPRoute {} is running", namespace::qualified("app")),
     );
 
     cli.fails(1, "rebalance tcproute/app --yes --rate 10", "errors rose");
@@ -253,9 +253,8 @@ fn errors_affinity_and_cancellation_stop_it() {
     assert_eq!(service.wait_for(0, "NotReconnecting")["closed"], 18);
 }
 
-#[test]
-fn it_waits_for_slow_start() {
-    let service = Service::start();
+pub(crate) fn it_waits_for_slow_start(cluster: &Cluster) {
+    let service = Service::start(cluster);
     let (api, [red, green, _]) = (service.cluster.api(0), service.endpoints());
     let clients = service.skewed(20, &[red.address()]);
     let mut backend = manifest::backend("app", &[red.address(), green.address()]);
@@ -271,7 +270,8 @@ fn it_waits_for_slow_start() {
 
 #[test]
 fn a_new_leader_resumes_it() {
-    let mut service = Service::start();
+    let mut cluster = Cluster::start();
+    let service = Service::start(&cluster);
     let endpoints = service.endpoints();
     let clients = service.skewed(150, &endpoints.each_ref().map(Endpoint::address));
     clients.hold(true);
@@ -279,8 +279,13 @@ fn a_new_leader_resumes_it() {
         .cli
         .must("rebalance tcproute/app --yes --no-wait --reconnect-timeout 5m");
     service.wait_for(0, "Reconnecting");
-    let leader = service.cluster.leader(&NODES);
-    service.cluster.kill(leader);
+    let (leader, Service { cli, port, .. }) = (cluster.leader(&NODES), service);
+    cluster.kill(leader);
+    let service = Service {
+        cluster: &cluster,
+        cli,
+        port,
+    };
     clients.hold(false);
     let survivor = (leader + 1) % 3;
     let status = service.wait_for(survivor, "Balanced");
@@ -302,9 +307,8 @@ fn a_new_leader_resumes_it() {
         .wait_traffic(&[survivor], service.port, "the first endpoint", is_red);
 }
 
-#[test]
-fn least_connections_and_round_robin_are_steered() {
-    let service = Service::start();
+pub(crate) fn least_connections_and_round_robin_are_steered(cluster: &Cluster) {
+    let service = Service::start(cluster);
     let endpoints = service.endpoints();
     for algorithm in ["RoundRobin", "LeastConnections"] {
         // The connections predate the policy, so least connections has not counted them.

@@ -7,10 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use guideway_chaos_tests::api::path_of;
-use guideway_chaos_tests::program;
-use guideway_chaos_tests::traffic::{self, Answer};
 use guideway_chaos_tests::wait::{self, StopOnDrop};
-use guideway_chaos_tests::{Cluster, Endpoint, binary, http, manifest};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, Endpoint, binary, http, manifest, program};
 use serde_json::json;
 
 const NODES: [usize; 3] = [0, 1, 2];

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::page::{self, Block};
-use guideway_chaos_tests::traffic::Answer;
+use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, binary, wait};
 
 #[test]

@@ -8,10 +8,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use guideway_chaos_tests::closings::Closings;
-use guideway_chaos_tests::fleet::Fleet;
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::wait::StopOnDrop;
-use guideway_chaos_tests::{Cluster, descriptors, manifest, wait};
+use guideway_chaos_tests::wait::{self, StopOnDrop};
+use guideway_chaos_tests::workload::fleet::Fleet;
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, descriptors, manifest};
 use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
@@ -22,12 +22,11 @@ const PARTS: usize = 5;
 /// Connections per node while a batch is down. About a dozen in total then hit three stopped endpoints in a row.
 const MEANWHILE: u64 = 100;
 
-#[test]
-fn rolling_endpoint_restart_fails_no_connection() {
+pub(crate) fn rolling_endpoint_restart_fails_no_connection(cluster: &Cluster) {
     // Keeps the probe rate equal in the short and the long version.
     let interval = format!("{}s", count() / 200);
     let checked = json!({"active": {"interval": interval, "timeout": "5s"}});
-    Fixture::start(Some(checked)).with_load(|fleet, places, load| {
+    Fixture::start(cluster, Some(checked)).with_load(|fleet, places, load| {
         for part in places.chunks(places.len() / PARTS) {
             load.closings.close(|| fleet.stop(part));
             load.wait_progress(MEANWHILE);
@@ -37,9 +36,8 @@ fn rolling_endpoint_restart_fails_no_connection() {
     });
 }
 
-#[test]
-fn unchecked_dead_endpoints_fail_no_connection() {
-    Fixture::start(None).with_load(|fleet, places, load| {
+pub(crate) fn unchecked_dead_endpoints_fail_no_connection(cluster: &Cluster) {
+    Fixture::start(cluster, None).with_load(|fleet, places, load| {
         load.closings.close(|| fleet.stop(&places[..places.len() / PARTS]));
         load.wait_progress(MEANWHILE * 5);
     });
@@ -55,18 +53,17 @@ fn count() -> usize {
 }
 
 /// Many endpoints behind one port of three nodes.
-struct Fixture {
-    cluster: Cluster,
+struct Fixture<'a> {
+    cluster: &'a Cluster,
     places: Vec<SocketAddr>,
     fleet: Fleet,
     port: u16,
 }
 
-impl Fixture {
-    fn start(health_check: Option<Value>) -> Fixture {
+impl Fixture<'_> {
+    fn start(cluster: &Cluster, health_check: Option<Value>) -> Fixture<'_> {
         descriptors::allow_all();
-        let cluster = Cluster::start();
-        let places = places(&cluster, count());
+        let places = places(cluster, count());
         let fleet = Fleet::start(&places);
         let port = cluster.free_port();
         let api = cluster.api(0);
@@ -93,7 +90,7 @@ impl Fixture {
         let load = Load::default();
         std::thread::scope(|scope| {
             for index in NODES {
-                let (load, cluster, port) = (&load, &self.cluster, self.port);
+                let (load, cluster, port) = (&load, self.cluster, self.port);
                 scope.spawn(move || load.run(index, cluster, port));
             }
             // Also stops the load on a panic, or the scope would never end.

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use guideway_chaos_tests::postgres::{Postgres, PsqlSession};
 use guideway_chaos_tests::{Api, Cluster, manifest, wait};
@@ -22,10 +22,8 @@ const LONG: usize = 8 * NODES;
 /// Sessions closed in a second, by the whole cluster.
 const PACE: usize = 3;
 
-#[test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
-fn drain_keeps_transactions_until_its_deadline() {
-    let cluster = Cluster::start();
+pub(crate) fn drain_keeps_transactions_until_its_deadline(cluster: &Cluster) {
     let servers = [0, 1].map(|number| Postgres::start(cluster.addresses().endpoint(number)));
     let port = cluster.free_port();
     let api = cluster.api(0);
@@ -45,13 +43,12 @@ fn drain_keeps_transactions_until_its_deadline() {
         server.psql(server.address(), &own).expect("a table is made");
     }
 
-    let begun = Instant::now();
     let mut short: Vec<PsqlSession> = (0..SHORT)
-        .map(|number| transaction(&cluster, &servers[0], port, number))
+        .map(|number| transaction(cluster, &servers[0], port, number))
         .collect();
     let long: Vec<PsqlSession> = (0..LONG)
         .map(|number| {
-            let mut session = transaction(&cluster, &servers[0], port, SHORT + number);
+            let mut session = transaction(cluster, &servers[0], port, SHORT + number);
             // A running query makes psql notice the close immediately.
             session.send("select pg_sleep(600);");
             session
@@ -69,12 +66,12 @@ fn drain_keeps_transactions_until_its_deadline() {
     for index in 0..NODES {
         wait::until(
             &format!("new sessions through node {index} go to the new endpoint"),
-            || check_server(&cluster, &servers[1], index, port, servers[1].address()),
+            || check_server(cluster, &servers[1], index, port, servers[1].address()),
         );
     }
     for index in 0..NODES {
         for _ in 0..5 {
-            check_server(&cluster, &servers[1], index, port, servers[1].address())
+            check_server(cluster, &servers[1], index, port, servers[1].address())
                 .expect("no new session goes to an endpoint that is drained");
         }
     }
@@ -93,7 +90,7 @@ fn drain_keeps_transactions_until_its_deadline() {
     // The rest are closed after the deadline, and reconnect immediately.
     let ends = drain("old", servers[0].address(), "1s");
     api.apply(&ends);
-    let back = reconnect(&cluster, &servers[1], port, long);
+    let back = reconnect(cluster, &servers[1], port, long);
     let span = back[LONG - 1] - back[0];
     // The margin covers both ends of the interval, where each node may close several sessions at once.
     assert!(
@@ -106,7 +103,7 @@ fn drain_keeps_transactions_until_its_deadline() {
         count == LONG as f64
     });
     // Uses the nodes' timestamps. A late close lengthens one gap and shortens the next, so the median shows the rate.
-    let pauses = wait::until("every close is in a log", || pauses(&cluster));
+    let pauses = wait::until("every close is in a log", || pauses(cluster));
     let (median, asked) = (pauses[pauses.len() / 2], 1000 * NODES as u64 / PACE as u64);
     assert!(
         2 * median > asked,
@@ -133,15 +130,7 @@ fn drain_keeps_transactions_until_its_deadline() {
         }
     });
     assert_eq!(seen.len(), 2);
-    let within = |begin: &Instant| back.iter().filter(|at| (*begin..*begin + SECOND).contains(at)).count();
-    println!(
-        "the rollout took {:?}; {LONG} clients came back within {span:?}, at most {} in a second, at a pace of {PACE}",
-        begun.elapsed(),
-        back.iter().map(within).max().unwrap_or_default()
-    );
 }
-
-const SECOND: Duration = Duration::from_secs(1);
 
 /// Waits until each session is closed and its client reaches the new server. Returns the sorted reconnect times.
 fn reconnect(cluster: &Cluster, server: &Postgres, port: u16, sessions: Vec<PsqlSession>) -> Vec<Instant> {

@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 
 use guideway_chaos_tests::mesh::wait_settled;
-use guideway_chaos_tests::traffic::{self, Answer, Session};
-use guideway_chaos_tests::{Api, Cluster, Endpoint, manifest, wait};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
+use guideway_chaos_tests::{Api, Cluster, Endpoint, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 const CLIENTS: usize = 1000;
 
-#[test]
-fn review_predicts_the_endpoint() {
-    let cluster = Cluster::start();
+pub(crate) fn review_predicts_the_endpoint(cluster: &Cluster) {
     let endpoints: Vec<Endpoint> = (0..5)
         .map(|number| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
         .collect();
@@ -35,7 +33,7 @@ fn review_predicts_the_endpoint() {
         matches!(answer, Answer::Label(_))
     });
 
-    let clients = clients(&cluster);
+    let clients = clients(cluster);
     for (number, client) in clients.iter().enumerate() {
         let review = review(&cluster.api(number % 3), *client, json!({}));
         let endpoint = review["endpoint"]
@@ -61,7 +59,7 @@ fn review_predicts_the_endpoint() {
         })
         .collect();
     api.apply(&rest);
-    wait_settled(&cluster, &[0, 1, 2]);
+    wait_settled(cluster, &[0, 1, 2]);
     for (place, (client, predicted)) in clients.iter().zip(&predicted).enumerate() {
         let answer = traffic::ask_from(cluster.listener(place % 3, port), *client).expect("an answer");
         for (predicted, question) in predicted.iter().zip(&questions) {
@@ -73,7 +71,7 @@ fn review_predicts_the_endpoint() {
         }
     }
 
-    sessions_show_endpoint_and_reason(&cluster, &api, port, &labels);
+    sessions_show_endpoint_and_reason(cluster, &api, port, &labels);
 }
 
 /// Live sessions of all nodes are listed by any of them; deleting one closes it.
@@ -82,7 +80,7 @@ fn sessions_show_endpoint_and_reason(cluster: &Cluster, api: &Api, port: u16, la
     let mut open: Vec<Session> = (0..9)
         .map(|number| Session::open(cluster.listener(number % 3, port), from).expect("a session"))
         .collect();
-    let path = "/apis/guideway.dev/v1alpha1/namespaces/default/sessions";
+    let path = namespace::path("sessions");
     let listed = wait::until("nine sessions are listed", || {
         let answer = api
             .get(&format!("{path}?clientCIDR={from}/32"))
@@ -104,7 +102,7 @@ fn sessions_show_endpoint_and_reason(cluster: &Cluster, api: &Api, port: u16, la
     found.sort_unstable();
     assert_eq!(found, wanted);
     for item in &listed {
-        assert_eq!(item["spec"]["route"], "default/reviewed", "{item}");
+        assert_eq!(item["spec"]["route"], namespace::qualified("reviewed"), "{item}");
         assert!(item["status"]["choice"]["reason"].is_string(), "{item}");
         let name = item["metadata"]["name"].as_str().expect("a name");
         let one = api.get(&format!("{path}/{name}")).expect("an answer").json();
@@ -149,7 +147,7 @@ fn review(api: &Api, client: SocketAddr, more: Value) -> Value {
     }
     let review = json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "RouteReview",
-        "metadata": {"name": "asked", "namespace": manifest::NAMESPACE}, "spec": spec,
+        "metadata": {"name": "asked", "namespace": namespace::current()}, "spec": spec,
     });
     let answer = api.create(&review).expect("an answer");
     assert!(answer.is_success(), "{}: {}", answer.status, answer.text());

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use guideway_chaos_tests::command_line::CommandLine;
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 

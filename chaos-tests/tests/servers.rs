@@ -13,9 +13,7 @@ use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-#[test]
-fn real_servers_with_their_own_clients() {
-    let cluster = Cluster::start();
+pub(crate) fn real_servers_with_their_own_clients(cluster: &Cluster) {
     let free = |number| {
         let address = cluster.addresses().endpoint(number);
         (address, cluster.addresses().free_port(&[address.into()]))
@@ -33,14 +31,14 @@ fn real_servers_with_their_own_clients() {
         ("impatient", mosquitto.address(), json!({"idleTimeout": "1s"})),
     ];
     let ports = listeners.each_ref().map(|_| cluster.free_port());
-    configure(&cluster, &listeners, &ports);
+    configure(cluster, &listeners, &ports);
     let [postgresql, redis, mqtt, patient, impatient] = ports;
     for index in NODES {
         with_postgres(&postgres, cluster.listener(index, postgresql));
         with_redis(cluster.listener(index, redis), index);
         with_mqtt(cluster.listener(index, mqtt), index);
     }
-    silence(&cluster, mqtt, patient, impatient);
+    silence(cluster, mqtt, patient, impatient);
 }
 
 fn configure(cluster: &Cluster, listeners: &[(&str, SocketAddr, Value)], ports: &[u16]) {

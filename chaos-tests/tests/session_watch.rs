@@ -2,7 +2,7 @@
 //! When a node is lost, it ends with 410 instead of omitting that node's sessions.
 
 use guideway_chaos_tests::http::Watch;
-use guideway_chaos_tests::traffic::{Answer, Session};
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::Value;
 

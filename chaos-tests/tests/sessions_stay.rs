@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::mesh::{Mesh, wait_settled};
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Api, Cluster, Endpoint, descriptors, manifest, wait};
 use serde_json::Value;
 

@@ -4,11 +4,12 @@
 
 use std::io::ErrorKind;
 
+use guideway_chaos_tests::lab::NODES;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::{BULK, SMALL};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, clients};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients;
+use guideway_chaos_tests::workload::servers::{BULK, SMALL};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -33,10 +34,8 @@ fn assert_second_chance(site: &Site, route: &Route, (from, to): (u8, u8), meanwh
         .for_each(|connection| connection.assert_echoes(SMALL.bytes));
 }
 
-#[test]
-fn reverse_path_filters_that_use_the_mark_drop_nothing() {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Proxy);
+pub(crate) fn reverse_path_filters_that_use_the_mark_drop_nothing(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Proxy);
     for node in NODES {
         // What wg-quick sets, and the rule of firewalld's IPv6_rpfilter.
         site.lab.must(
@@ -46,16 +45,14 @@ fn reverse_path_filters_that_use_the_mark_drop_nothing() {
              add rule ip6 host early meta l4proto tcp fib saddr . mark . iif oif missing drop'",
         );
     }
-    assert_second_chance(&site, &route, (1, 2), || {});
+    assert_second_chance(site, &route, (1, 2), || {});
 }
 
-#[test]
-fn removed_filters_rules_and_routes_are_restored() {
-    let site = Site::start(Topology::Layer2);
-    let [proxied, forwarded] = [Mode::Proxy, Mode::Nat].map(|mode| Route::served(&site, "TCP", mode));
+pub(crate) fn removed_filters_rules_and_routes_are_restored(site: &mut Site) {
+    let [proxied, forwarded] = [Mode::Proxy, Mode::Nat].map(|mode| Route::served(site, "TCP", mode));
     site.gather_on(1);
     assert_eq!(site.sample(&NODES, REPAIRS, &[]), 0.0, "nothing has been removed yet");
-    assert_second_chance(&site, &proxied, (1, 2), || {
+    assert_second_chance(site, &proxied, (1, 2), || {
         site.lab.must(
             1,
             "tc qdisc del dev lo clsact; tc qdisc del dev eth0 clsact; ip -4 rule del pref 25; ip -6 rule del pref 25",
@@ -70,10 +67,8 @@ fn removed_filters_rules_and_routes_are_restored() {
     });
 }
 
-#[test]
-fn foreign_tcx_program_is_overtaken() {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn foreign_tcx_program_is_overtaken(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Nat);
     site.gather_on(1);
     let mut connection = route.connect(IPV4);
     // Without TCX the same takes a filter, which cannot be overtaken.
@@ -88,10 +83,8 @@ fn foreign_tcx_program_is_overtaken() {
     route.connect(IPV4);
 }
 
-#[test]
-fn killed_node_resets_nothing_beside_a_tcx_program() {
-    let mut site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn killed_node_resets_nothing_beside_a_tcx_program(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Nat);
     site.gather_on(1);
     let mut connection = route.connect(IPV4);
     site.lab.end(1, Signal::KILL);
@@ -102,25 +95,22 @@ fn killed_node_resets_nothing_beside_a_tcx_program() {
     connection.assert_echoes(SMALL.bytes);
 }
 
-#[test]
-fn vpn_that_starts_later_captures_no_second_chance() {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Proxy);
-    assert_second_chance(&site, &route, (1, 2), || site.lab.restart_vpn(1));
+pub(crate) fn vpn_that_starts_later_captures_no_second_chance(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Proxy);
+    assert_second_chance(site, &route, (1, 2), || site.lab.restart_vpn(1));
 
     site.lab.must(1, "ip rule add pref 1 table main");
     let status = site.wait_for_status("box-1 has a host problem (SecondChanceUnavailable)", true);
     assert!(status.contains("another routing rule captures"), "{status}");
+    site.lab.must(1, "ip rule del pref 1");
 }
 
-#[test]
-fn host_service_keeps_its_port_and_its_firewall() {
-    let mut site = Site::start(Topology::Layer2);
-    let _keeps_the_addresses = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn host_service_keeps_its_port_and_its_firewall(site: &mut Site) {
+    let _keeps_the_addresses = Route::served(site, "TCP", Mode::Nat);
     site.gather_on(1);
-    let route = Route::new(&site, "TCP", Mode::Nat);
-    let service = route.start_server(&site, 1, route.port);
-    route.apply(&site);
+    let route = Route::new(site, "TCP", Mode::Nat);
+    let service = route.start_server(site, 1, route.port);
+    route.apply(site);
     let assert_reaches_host =
         |route: &Route| assert_eq!(route.probe(IPV4, route.port).map(|greeting| greeting.endpoint), Ok(1));
     wait::until("the bind has failed", || {
@@ -135,7 +125,7 @@ fn host_service_keeps_its_port_and_its_firewall() {
     assert_reaches_host(&route);
     drop(service);
     site.lab.upgrade(1);
-    let service = route.start_server(&site, 1, route.port);
+    let service = route.start_server(site, 1, route.port);
     site.gather_on(1);
     assert_reaches_host(&route);
     drop(service);
@@ -143,21 +133,21 @@ fn host_service_keeps_its_port_and_its_firewall() {
     objects[1]["metadata"]["annotations"] = json!({"guideway.dev/retry-bind": "1"});
     site.lab.api(1).apply_together(&objects);
     site.lab.api(1).wait_condition(&route.gateway(), "Programmed", "True");
-    route.serve(&site);
+    route.serve(site);
     let later = site
         .lab
         .inside(1, || std::net::TcpListener::bind(("0.0.0.0", route.port)));
     assert_eq!(later.err().map(|error| error.kind()), Some(ErrorKind::AddrInUse));
-    assert_tenants_cannot_reach_the_host(&site);
+    assert_tenants_cannot_reach_the_host(site);
 
     // The proxy binds only the first port of so long a range.
-    let range = Route::new(&site, "TCP", Mode::Nat);
+    let range = Route::new(site, "TCP", Mode::Nat);
     let port = range.port + 1500;
-    let _servers = ENDPOINTS.map(|number| range.start_server(&site, number, port));
-    range.serve(&site);
-    range.apply_client_policy(&site, json!({"portRange": {"start": range.port, "end": port}}));
+    let _servers = ENDPOINTS.map(|number| range.start_server(site, number, port));
+    range.serve(site);
+    range.apply_client_policy(site, json!({"portRange": {"start": range.port, "end": port}}));
     wait::until("the range is forwarded", || range.probe(IPV4, port));
-    let _service = range.start_server(&site, 1, port);
+    let _service = range.start_server(site, 1, port);
     for family in FAMILIES {
         assert_eq!(range.probe(family, port).map(|greeting| greeting.endpoint), Ok(1));
     }

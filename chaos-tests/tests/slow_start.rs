@@ -3,15 +3,11 @@
 //!
 //! See docs/health.md.
 
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, namespace, wait};
 use serde_json::{Value, json};
 
-const POOLS: &str = "/apis/guideway.dev/v1alpha1/pools";
-
-#[test]
-fn added_endpoint_ramps_up_in_steps() {
-    let cluster = Cluster::start();
+pub(crate) fn added_endpoint_ramps_up_in_steps(cluster: &Cluster) {
     let endpoints: Vec<Endpoint> = (0..4)
         .map(|number| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
         .collect();
@@ -32,7 +28,7 @@ fn added_endpoint_ramps_up_in_steps() {
     let added = places[3].to_string();
     let mut seen: Vec<u64> = Vec::new();
     wait::until("the endpoint has its whole share", || {
-        let pools = cluster.api(1).list(POOLS, 10)?;
+        let pools = cluster.api(1).list(&namespace::path("pools"), 10)?;
         let pool = pools.first().ok_or("there is no pool yet")?;
         let endpoints = pool["status"]["endpoints"].as_array().cloned().unwrap_or_default();
         let rows = |endpoint: &Value| endpoint["rows"].as_u64().unwrap_or_default();
@@ -57,9 +53,7 @@ fn added_endpoint_ramps_up_in_steps() {
     );
 }
 
-#[test]
-fn recovered_endpoint_starts_slowly() {
-    let cluster = Cluster::start();
+pub(crate) fn recovered_endpoint_starts_slowly(cluster: &Cluster) {
     let start = |number: u8| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number));
     let mut endpoints: Vec<Option<Endpoint>> = (0..4).map(|number| Some(start(number))).collect();
     let places: Vec<_> = endpoints.iter().flatten().map(Endpoint::address).collect();
@@ -89,7 +83,7 @@ fn recovered_endpoint_starts_slowly() {
     });
     let health = |wanted: &str| {
         wait::until(&format!("it is {wanted}"), || {
-            let all = api.list("/apis/guideway.dev/v1alpha1/endpointhealths", 10)?;
+            let all = api.list(&namespace::path("endpointhealths"), 10)?;
             let place = places[3].to_string();
             let own = all.iter().find(|health| health["spec"]["endpoint"] == place.as_str());
             match own.map(|own| &own["status"]) {
@@ -108,6 +102,5 @@ fn recovered_endpoint_starts_slowly() {
     });
     // 1/13 of 600 is 46. Without slow start it would be 150, and hardly ever below 100.
     let own = share(600);
-    eprintln!("{own} of 600 new sessions in the first step");
     assert!((1..100).contains(&own), "{own} of 600");
 }

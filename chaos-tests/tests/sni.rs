@@ -18,9 +18,7 @@ use serde_json::json;
 
 const NAMES: [&str; 2] = ["a.example.test", "b.example.test"];
 
-#[test]
-fn services_share_a_port_by_sni() {
-    let cluster = Cluster::start();
+pub(crate) fn services_share_a_port_by_sni(cluster: &Cluster) {
     let [named, open] = [cluster.free_port(), cluster.free_port()];
     let certificates = NAMES.map(|name| Certificate::make(cluster.directory(), name));
     let servers = [0, 1].map(|number| {
@@ -28,7 +26,7 @@ fn services_share_a_port_by_sni() {
         let port = cluster.addresses().free_port(&[address.into()]);
         TlsServer::start(address, port, &certificates[usize::from(number)])
     });
-    configure(&cluster, named, open, &servers);
+    configure(cluster, named, open, &servers);
 
     for index in 0..cluster.size() {
         let listener = cluster.listener(index, named);

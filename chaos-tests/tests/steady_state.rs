@@ -5,10 +5,11 @@
 
 use std::net::UdpSocket;
 
-use guideway_chaos_tests::crowd::LabelledEndpoint;
 use guideway_chaos_tests::mesh::wait_settled;
-use guideway_chaos_tests::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, datagrams, manifest};
+use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
+use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::traffic::{self, Answer};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::json;
 
 const CONNECTIONS: usize = 10_000;

@@ -11,7 +11,7 @@ use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::in_place::Node;
 use guideway_chaos_tests::member::Member;
 use guideway_chaos_tests::rsyslog::{Input, Message, Rsyslog};
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Endpoint, manifest, samples, wait};
 use rustix::process::Signal;
 use tempfile::TempDir;

@@ -11,7 +11,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::traffic::{Answer, Session};
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, program, wait};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -9,10 +9,10 @@ mod greedy;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use guideway_chaos_tests::command_line::CommandLine;
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::member::Member;
 use guideway_chaos_tests::named::Named;
-use guideway_chaos_tests::traffic::{self, Answer, Session};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
 use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -5,14 +5,13 @@
 
 use std::net::SocketAddr;
 
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::kubectl::Kubectl;
-use guideway_chaos_tests::traffic::{self, Answer, Session};
-use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, program, wait};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
+use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, namespace, program, wait};
 use serde_json::{Value, json};
 
 const GROUP: &str = "/apis/guideway.dev/v1alpha1";
-const OWN: &str = "/apis/guideway.dev/v1alpha1/namespaces/default";
 
 /// Applies a Gateway `edge` with a listener, route and Backend `app`, and waits until every node listens.
 fn expose(cluster: &Cluster, protocol: &str, endpoints: &[SocketAddr], more: &[Value]) -> u16 {
@@ -24,7 +23,7 @@ fn expose(cluster: &Cluster, protocol: &str, endpoints: &[SocketAddr], more: &[V
     api.wait_condition(&gateway, "Programmed", "True");
     wait::until("every node has activated the route", || {
         (0..cluster.size()).try_for_each(|node| {
-            let path = format!("{OWN}/trafficstats?fieldSelector=spec.scope=Route");
+            let path = namespace::path("trafficstats?fieldSelector=spec.scope=Route");
             let list = cluster.api(node).get(&path).map_err(|error| error.to_string())?.json();
             let is_active = list["items"][0]["status"]["endpoints"]["up"] == endpoints.len();
             is_active.then_some(()).ok_or(list.to_string())
@@ -48,7 +47,7 @@ fn get(cluster: &Cluster, path: &str) -> Value {
 /// Waits until the `status.total` of a TrafficStats has these counts; returns its `status`.
 fn wait_counts(cluster: &Cluster, name: &str, counts: &[(&str, u64)]) -> Value {
     wait::until(&format!("{name} has {counts:?}"), || {
-        let status = get(cluster, &format!("{OWN}/trafficstats/{name}"))["status"].take();
+        let status = get(cluster, &namespace::path(&format!("trafficstats/{name}")))["status"].take();
         let is_reached = counts.iter().all(|(field, count)| status["total"][*field] == *count);
         if is_reached {
             Ok(status)
@@ -61,7 +60,10 @@ fn wait_counts(cluster: &Cluster, name: &str, counts: &[(&str, u64)]) -> Value {
 /// Waits until a selector finds so many closed sessions.
 fn wait_closed(cluster: &Cluster, selector: &str, count: usize) -> Vec<Value> {
     wait::until(&format!("{count} closed sessions with {selector}"), || {
-        let list = get(cluster, &format!("{OWN}/closedsessions?fieldSelector={selector}"));
+        let list = get(
+            cluster,
+            &namespace::path(&format!("closedsessions?fieldSelector={selector}")),
+        );
         let items = list["items"].as_array().filter(|items| items.len() == count);
         items.cloned().ok_or(list.to_string())
     })
@@ -76,11 +78,9 @@ fn guideway(cluster: &Cluster, arguments: &[&str]) -> String {
     program::must(command.args(arguments).arg("--kubeconfig").arg(cluster.kubeconfig()))
 }
 
-#[test]
-fn failures_are_summed_over_nodes_and_lead_to_their_sessions() {
-    let cluster = Cluster::start();
-    let dead = dead_endpoint(&cluster);
-    let port = expose(&cluster, "TCP", &[dead], &[]);
+pub(crate) fn failures_are_summed_over_nodes_and_lead_to_their_sessions(cluster: &Cluster) {
+    let dead = dead_endpoint(cluster);
+    let port = expose(cluster, "TCP", &[dead], &[]);
     let client = |node: u8| cluster.addresses().client(node);
     for node in [0, 1, 2, 2] {
         let answer = traffic::ask(cluster.listener(usize::from(node), port), client(node));
@@ -94,9 +94,9 @@ fn failures_are_summed_over_nodes_and_lead_to_their_sessions() {
         ("activeSessions", 0),
     ];
     for name in ["namespace", "listener:edge:app", &endpoint_name("tcp", dead)] {
-        wait_counts(&cluster, name, &counts);
+        wait_counts(cluster, name, &counts);
     }
-    let route = wait_counts(&cluster, "route:app:tcp", &counts);
+    let route = wait_counts(cluster, "route:app:tcp", &counts);
     assert_eq!(
         route["total"]["closeReasons"],
         json!([{"reason": "connect_failed", "count": 4}])
@@ -106,26 +106,29 @@ fn failures_are_summed_over_nodes_and_lead_to_their_sessions() {
     shares.sort_unstable();
     assert_eq!(shares, [1, 1, 2], "{route}");
 
-    wait_closed(&cluster, "status.error=true,spec.route=app", 4);
+    wait_closed(cluster, "status.error=true,spec.route=app", 4);
     wait_closed(
-        &cluster,
+        cluster,
         &format!("spec.endpoint={dead},status.closeReason=connect_failed"),
         4,
     );
-    wait_closed(&cluster, "status.closeReason=client_fin", 0);
-    let found = wait_closed(&cluster, &format!("spec.client={}", client(2)), 2);
+    wait_closed(cluster, "status.closeReason=client_fin", 0);
+    let found = wait_closed(cluster, &format!("spec.client={}", client(2)), 2);
     assert_eq!(found[0]["spec"]["node"], cluster.node(2).name);
     assert_eq!(found[0]["status"]["connectErrno"], 111);
     let name = found[0]["metadata"]["name"].as_str().expect("a name");
-    assert_eq!(get(&cluster, &format!("{OWN}/closedsessions/{name}")), found[0]);
+    assert_eq!(
+        get(cluster, &namespace::path(&format!("closedsessions/{name}"))),
+        found[0]
+    );
     for (kind, count) in [("closedsessions", 4), ("trafficstats", 4)] {
-        let paged = cluster.api(0).list(&format!("{OWN}/{kind}"), 1).expect("pages");
+        let paged = cluster.api(0).list(&namespace::path(kind), 1).expect("pages");
         assert_eq!(paged.len(), count, "{paged:?}");
     }
 
-    let table = guideway(&cluster, &["stats"]);
+    let table = guideway(cluster, &["stats"]);
     let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[1][..2], ["TCPRoute", "default/app"], "{table}");
+    assert_eq!(rows[1][..2], ["TCPRoute", &namespace::qualified("app")], "{table}");
     let errors = rows[0].iter().position(|title| *title == "ERRORS").expect("a column");
     assert_eq!(
         [rows[2][0], rows[2][errors]],
@@ -135,7 +138,7 @@ fn failures_are_summed_over_nodes_and_lead_to_their_sessions() {
 
     wait::until("the cluster's history has the errors", || {
         let list = get(
-            &cluster,
+            cluster,
             &format!("{GROUP}/trafficstats?fieldSelector=spec.scope=Cluster&history=1h"),
         );
         let steps = list["items"][0]["status"]["history"]["errors"]
@@ -147,14 +150,12 @@ fn failures_are_summed_over_nodes_and_lead_to_their_sessions() {
     });
 }
 
-#[test]
-fn retry_counts_against_the_endpoint_only() {
-    let cluster = Cluster::start();
+pub(crate) fn retry_counts_against_the_endpoint_only(cluster: &Cluster) {
     let (live, dead) = (
         Endpoint::start("live", cluster.addresses().endpoint(0)),
-        dead_endpoint(&cluster),
+        dead_endpoint(cluster),
     );
-    let port = expose(&cluster, "TCP", &[live.address(), dead], &[]);
+    let port = expose(cluster, "TCP", &[live.address(), dead], &[]);
     // Each tries the dead endpoint first with a chance of a half.
     let open = |_| Session::open(cluster.listener(0, port), cluster.addresses().client(0)).expect("opens");
     let mut sessions: Vec<Session> = (0..40).map(open).collect();
@@ -166,31 +167,29 @@ fn retry_counts_against_the_endpoint_only() {
         ("errors", 0),
         ("bytesFromClient", 5),
     ];
-    let served = wait_counts(&cluster, &endpoint_name("tcp", live.address()), &counts);
+    let served = wait_counts(cluster, &endpoint_name("tcp", live.address()), &counts);
     assert!(served["total"]["connectTime"]["p99Microseconds"].is_u64(), "{served}");
-    let route = wait_counts(&cluster, "route:app:tcp", &counts);
+    let route = wait_counts(cluster, "route:app:tcp", &counts);
     let failures = route["total"]["connectFailures"].as_u64().expect("a count");
     assert!(failures > 0, "{route}");
     let counts = [("errors", failures), ("retries", failures), ("activeSessions", 0)];
-    wait_counts(&cluster, &endpoint_name("tcp", dead), &counts);
+    wait_counts(cluster, &endpoint_name("tcp", dead), &counts);
 
     for session in sessions {
         session.end().expect("ends");
     }
-    wait_closed(&cluster, "status.outcome=Normal", 40);
+    wait_closed(cluster, "status.outcome=Normal", 40);
     let selector = format!("status.failedEndpoints={dead},spec.endpoint={}", live.address());
-    wait_closed(&cluster, &selector, usize::try_from(failures).expect("at most 40"));
+    wait_closed(cluster, &selector, usize::try_from(failures).expect("at most 40"));
 }
 
-#[test]
-fn udp_flows_and_denied_datagrams_are_counted() {
-    let cluster = Cluster::start();
+pub(crate) fn udp_flows_and_denied_datagrams_are_counted(cluster: &Cluster) {
     let endpoint = DatagramEndpoint::start(cluster.addresses().endpoint(0), false);
     let [allowed, denied] = [0, 1].map(|number| cluster.addresses().client(number));
     let rule = json!({"name": "one", "action": "Allow", "principal": {"clientCIDRs": [format!("{allowed}/32")]}});
     let acl = json!({"authorization": {"defaultAction": "Deny", "rules": [rule]}});
     let policy = manifest::client_traffic_policy("edge", "app", acl);
-    let listener = cluster.listener(0, expose(&cluster, "UDP", &[endpoint.address()], &[policy]));
+    let listener = cluster.listener(0, expose(cluster, "UDP", &[endpoint.address()], &[policy]));
 
     let socket = datagrams::client(listener, allowed).expect("a socket");
     datagrams::ask(&socket, b"ping", |answer| answer == b"ping").expect("an echo");
@@ -198,11 +197,11 @@ fn udp_flows_and_denied_datagrams_are_counted() {
     denied_client.send(b"ping").expect("sent");
 
     let counts = [("sessions", 2), ("activeSessions", 1), ("denials", 1), ("errors", 0)];
-    wait_counts(&cluster, "route:app:udp", &counts);
-    wait_closed(&cluster, &format!("status.outcome=Denied,spec.client={denied}"), 1);
+    wait_counts(cluster, "route:app:udp", &counts);
+    wait_closed(cluster, &format!("status.outcome=Denied,spec.client={denied}"), 1);
     wait::until("the endpoint has the flow's bytes", || {
         let status = wait_counts(
-            &cluster,
+            cluster,
             &endpoint_name("udp", endpoint.address()),
             &[("activeSessions", 1)],
         );
@@ -213,13 +212,11 @@ fn udp_flows_and_denied_datagrams_are_counted() {
     });
 }
 
-#[test]
-fn a_tenant_sees_only_its_namespace_and_bad_queries_are_explained() {
-    let cluster = Cluster::start();
-    let port = expose(&cluster, "TCP", &[dead_endpoint(&cluster)], &[]);
+pub(crate) fn a_tenant_sees_only_its_namespace_and_bad_queries_are_explained(cluster: &Cluster) {
+    let port = expose(cluster, "TCP", &[dead_endpoint(cluster)], &[]);
     cluster.api(0).apply(&manifest::namespace("shop"));
     traffic::ask(cluster.listener(0, port), cluster.addresses().client(0)).expect("an end");
-    wait_closed(&cluster, "status.error=true", 1);
+    wait_closed(cluster, "status.error=true", 1);
     let kubectl = Kubectl::new(cluster.kubeconfig());
     kubectl.must(&[
         "create",
@@ -242,13 +239,18 @@ fn a_tenant_sees_only_its_namespace_and_bad_queries_are_explained() {
     let status = &stats["items"][0]["status"];
     assert_eq!(status["total"]["sessions"], 0);
     assert_eq!(status["history"]["sessions"], json!(vec![0; 288]));
-    for selector in ["", "metadata.namespace=default", "spec.route=default/app"] {
+    let other = namespace::current();
+    for selector in [
+        "",
+        &format!("metadata.namespace={other}"),
+        &format!("spec.route={other}/app"),
+    ] {
         assert_eq!(
             own(&format!("closedsessions?fieldSelector={selector}"))["items"],
             json!([])
         );
     }
-    for place in [GROUP, OWN] {
+    for place in [GROUP, &format!("{GROUP}/namespaces/{other}")] {
         for kind in ["trafficstats", "closedsessions"] {
             let refusal = as_jane(format!("{place}/{kind}")).expect_err("not her namespace");
             assert!(refusal.contains("forbidden"), "{refusal}");
@@ -262,7 +264,7 @@ fn a_tenant_sees_only_its_namespace_and_bad_queries_are_explained() {
         ("closedsessions?fieldSelector=spec.client=x", "a CIDR"),
         ("closedsessions?fieldSelector=spec.colour=x", "spec.client"),
     ] {
-        let response = cluster.api(0).get(&format!("{OWN}/{query}")).expect("the API responds");
+        let response = cluster.api(0).get(&namespace::path(query)).expect("the API responds");
         assert_eq!(response.status, 400, "{query}: {}", response.text());
         assert!(response.text().contains(complaint), "{query}: {}", response.text());
     }

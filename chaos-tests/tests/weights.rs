@@ -5,16 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 
 /// The requirement is ±5 points over 500 connections, where random source ports give a standard deviation of 2 points.
 /// Over 4 500 it is 0.7, so ±5 is safe.
 const CONNECTIONS: u32 = 4_500;
 
-#[test]
-fn shares_follow_weights_and_invalid_refs_keep_theirs() {
-    let cluster = Cluster::start();
+pub(crate) fn shares_follow_weights_and_invalid_refs_keep_theirs(cluster: &Cluster) {
     let addresses = cluster.addresses();
     let endpoints = ["major", "minor", "none"].map(|label| Endpoint::start(label, addresses.endpoint(0)));
     let (weighted, broken) = (cluster.free_port(), cluster.free_port());
@@ -39,13 +37,13 @@ fn shares_follow_weights_and_invalid_refs_keep_theirs() {
         matches!(answer, Answer::Label(_))
     });
 
-    let split = split_of(&cluster, weighted);
+    let split = split_of(cluster, weighted);
     assert_share(&split, &Answer::Label("major".into()), 70.0);
     assert_share(&split, &Answer::Label("minor".into()), 30.0);
     assert_eq!(endpoints[2].accepted(), 0, "weight 0 gets no connection: {split:?}");
     assert_eq!(split.len(), 2, "nothing else happened: {split:?}");
 
-    let split = split_of(&cluster, broken);
+    let split = split_of(cluster, broken);
     assert_share(&split, &Answer::Rejected, 80.0);
     assert_share(&split, &Answer::Label("major".into()), 20.0);
     assert_eq!(split.len(), 2, "nothing else happened: {split:?}");

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{Site, Topology};
+use guideway_chaos_tests::lab::site::Site;
 use guideway_chaos_tests::random::Random;
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
@@ -24,11 +24,9 @@ use self::service::{Service, Shape, run};
 /// Each edit has a service in a namespace of its own, so several run at once.
 const WORKERS: u8 = 6;
 
-#[test]
-fn no_wrong_edit_is_silent() {
+pub(crate) fn no_wrong_edit_is_silent(site: &mut Site) {
     let seed = std::env::var("GUIDEWAY_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let site = Site::start(Topology::Layer2);
-    let mut cases = edits::shuffled(&site, &mut Random::new(seed));
+    let mut cases = edits::shuffled(site, &mut Random::new(seed));
     match std::env::var_os("GUIDEWAY_SOAK") {
         Some(_) => {
             cases.retain(|case| format!("{case:?}").contains(&std::env::var("GUIDEWAY_EDIT").unwrap_or_default()))
@@ -42,7 +40,7 @@ fn no_wrong_edit_is_silent() {
     let next = || cases.lock().expect("a lock").pop();
     let work = |slot| {
         while let Some((shape, edit)) = next() {
-            let result = try_edit(&site, slot, shape, &edit);
+            let result = try_edit(site, slot, shape, &edit);
             results
                 .lock()
                 .expect("a lock")
@@ -96,10 +94,8 @@ fn try_edit(site: &Site, slot: u8, shape: Shape, edit: &Edit) -> Result<bool, St
     result
 }
 
-#[test]
-fn changes_of_nat_sources_warn() {
-    let site = Site::start(Topology::Layer2);
-    let route = Route::served(&site, "TCP", Mode::Nat);
+pub(crate) fn changes_of_nat_sources_warn(site: &mut Site) {
+    let route = Route::served(site, "TCP", Mode::Nat);
     let addresses = Vec::from_iter(
         (210..213)
             .flat_map(|last| site.host(last))
@@ -111,7 +107,7 @@ fn changes_of_nat_sources_warn() {
         json!({"purpose": "Source"}),
     )];
     for command in ["apply --force-conflicts --dry-run", "apply --force-conflicts"] {
-        let output = run(&site, command, &pool).expect("accepted");
+        let output = run(site, command, &pool).expect("accepted");
         assert!(
             output.contains("open NAT sessions break") && output.contains(&route.name),
             "{output}"
@@ -122,9 +118,9 @@ fn changes_of_nat_sources_warn() {
         &addresses[..2],
         json!({"purpose": "Source"}),
     )];
-    let output = run(&site, "apply", &too_few).expect("accepted");
+    let output = run(site, "apply", &too_few).expect("accepted");
     assert!(output.contains("needs a source address"), "{output}");
-    assert_eq!(signals::wait_until_shown(&site, &route.name, || true), Ok(true));
+    assert_eq!(signals::wait_until_shown(site, &route.name, || true), Ok(true));
     wait::until("the route is degraded", || {
         let stats = site.lab.guideway(1, "stats")?;
         stats.contains("Degraded 4/4").then_some(()).ok_or(stats)

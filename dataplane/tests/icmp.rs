@@ -9,12 +9,13 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use bed::datagrams::{answers, client, exactly, listener};
-use bed::network::{Family, Namespace, Network};
+use bed::datagrams::{answers, client, client_on, exactly, listener};
+use bed::network::{Family, Network};
 use bed::recorder::recorded;
 use bed::{DRIVERS, TestBed, dial, eventually, plans, read_to_end};
 use guideway_dataplane::{Config, Driver};
 use guideway_maglev::Target;
+use guideway_netns::Namespace;
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::plan::{ClientSettings, UdpSettings};
 
@@ -150,7 +151,7 @@ fn disabled_ipv6_is_diagnosed_as_unreachable_and_not_as_port_exhaustion() {
     let namespace = Namespace::new();
     namespace.run("echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
     for driver in DRIVERS {
-        namespace.enter(|| {
+        namespace.within(|| {
             let shares = [plans::endpoint((Ipv6Addr::LOCALHOST, next_port()).into())];
             let [tcp, udp] = [(); 2].map(|()| SocketAddr::from((Ipv4Addr::LOCALHOST, next_port())));
             let listeners = [plans::exactly(tcp), exactly(udp)].map(|key| plans::listener(key, Some(&shares)));
@@ -220,7 +221,7 @@ impl Setup {
             threads: NonZeroUsize::MIN,
             ..bed::config(self.driver)
         };
-        let bed = self.network.node.enter(|| TestBed::start(config));
+        let bed = self.network.node.within(|| TestBed::start(config));
         let listener = listener(exactly(address), Some(&shares), &ClientSettings::default(), &udp);
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
@@ -244,19 +245,19 @@ impl Setup {
     }
 
     fn node_socket(&self) -> UdpSocket {
-        self.network.node.socket(self.family.address(1, 1))
+        self.network.node.within(|| client_on(self.family.address(1, 1)))
     }
 
     fn host_socket(&self) -> UdpSocket {
-        self.network.host.socket(self.family.address(2, 2))
+        self.network.host.within(|| client_on(self.family.address(2, 2)))
     }
 
     /// On the node's link, with an address of its own.
     fn neighbor_socket(&self, host: u8) -> UdpSocket {
         let (address, router) = (self.family.address(1, host), &self.network.router);
         router.run(&format!("ip address add {address} dev net1"));
-        router.enter(|| eventually("the address to be usable", || UdpSocket::bind((address, 0)).map(drop)));
-        router.socket(address)
+        router.within(|| eventually("the address to be usable", || UdpSocket::bind((address, 0)).map(drop)));
+        router.within(|| client_on(address))
     }
 
     fn switch_off(&self, neighbor: &UdpSocket) {

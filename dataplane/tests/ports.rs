@@ -1,7 +1,6 @@
 //! What happens when the local ports toward an endpoint run out.
 //!
-//! Needs root, `unshare` and `ip`: it narrows the range of local ports, in a network namespace of its own that goes
-//! with the process.
+//! Needs root and `ip`: it narrows the range of local ports, in a network namespace of its own.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -21,7 +20,9 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 const PORTS: u32 = 10;
 
 fn main() {
-    bed::namespace::within(inside);
+    let namespace = guideway_netns::Namespace::new();
+    namespace.enter();
+    inside();
 }
 
 fn inside() {

@@ -1,7 +1,7 @@
 //! UDP flows when ephemeral ports run out, and when GSO is rejected.
 //!
-//! Needs root, `unshare` and `ip`: it narrows the range of local ports and the loopback, in a network namespace of its
-//! own that goes with the process.
+//! Needs root and `ip`: it narrows the range of local ports and the loopback, in a network namespace of its
+//! own.
 
 #[path = "bed/bed.rs"]
 mod bed;
@@ -24,7 +24,9 @@ const FIRST: u16 = 20_000;
 const LAST: u16 = 20_009;
 
 fn main() {
-    bed::namespace::within(inside);
+    let namespace = guideway_netns::Namespace::new();
+    namespace.enter();
+    inside();
 }
 
 fn inside() {

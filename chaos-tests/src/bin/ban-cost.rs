@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
-use guideway_chaos_tests::{manifest, traffic, wait};
+use guideway_chaos_tests::workload::traffic;
+use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 
 /// The odd addresses are banned, and the even ones are clients.

@@ -7,7 +7,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use guideway_chaos_tests::endpoint;
+use guideway_chaos_tests::workload::endpoint;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

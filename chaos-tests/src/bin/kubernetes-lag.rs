@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::api::path_of;
 use guideway_chaos_tests::kubernetes::{Site, unused_port};
-use guideway_chaos_tests::traffic::{Answer, ask};
+use guideway_chaos_tests::workload::traffic::{Answer, ask};
 use guideway_chaos_tests::{Endpoint, manifest, wait};
 use serde_json::json;
 

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::ip;
+use guideway_netns::Namespace;
+
 use crate::process::Process;
 use crate::{program, wait};
 
@@ -20,7 +21,7 @@ pub(super) struct Cable {
 
 impl Cable {
     /// Puts it between `port` and `bridge` in the namespace `switch`; connections live on. `folder` is for the program.
-    pub(super) fn lay(switch: &str, (bridge, port): (&'static str, &str), folder: &Path, delay_ms: u32) -> Cable {
+    pub(super) fn lay(switch: &Namespace, (bridge, port): (&'static str, &str), folder: &Path, delay_ms: u32) -> Cable {
         let (source, carrier) = (folder.join("cable.c"), folder.join("cable"));
         if !carrier.exists() {
             std::fs::write(&source, SOURCE).expect("a file can be written");
@@ -30,18 +31,17 @@ impl Cable {
         // The two taps, and the bridge that joins the port to the near one.
         let names = ["near", "far", "join"].map(|name| format!("{name}-{port}"));
         let [near, far, joint] = names.each_ref().map(String::as_str);
-        let carrier = Process::start("ip", ["netns", "exec", switch, &carrier, near, far, &delay]);
+        let carrier = Process::start("ip", ["netns", "exec", switch.name(), &carrier, near, far, &delay]);
         wait::until("the cable is there", || {
             let is_ready = carrier.output().iter().any(|line| line == "ready");
             is_ready.then_some(()).ok_or_else(|| carrier.tail())
         });
-        ip(&["-n", switch, "link", "add", joint, "type", "bridge"]);
-        ip(&["-n", switch, "link", "set", joint, "up"]);
-        ip(&["-n", switch, "link", "set", near, "master", joint, "up"]);
-        ip(&["-n", switch, "link", "set", far, "master", bridge, "up"]);
-        ip(&["-n", switch, "link", "set", port, "master", joint]);
+        switch.run(&format!(
+            "ip link add {joint} up type bridge; ip link set {near} master {joint} up
+             ip link set {far} master {bridge} up; ip link set {port} master {joint}"
+        ));
         Cable {
-            switch: switch.to_owned(),
+            switch: switch.name().to_owned(),
             bridge,
             port: port.to_owned(),
             carrier: Some(carrier),

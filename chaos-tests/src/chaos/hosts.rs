@@ -25,12 +25,13 @@ pub use self::schedule::{Cable, Change, Fault, Installed, Schedule, Step};
 use self::sessions::Sessions;
 use super::run::note;
 use super::{Length, Report, Verdict};
-use crate::lab::preamble::Preamble;
 use crate::lab::profile::{Feature, Profile};
 use crate::lab::route::{Mode, Route};
 use crate::lab::site::{Site, Topology};
 use crate::lab::{NODES, Setup};
+use crate::scenario::Fixture;
 use crate::wait;
+use crate::workload::preamble::Preamble;
 
 /// How the listeners' addresses attract traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

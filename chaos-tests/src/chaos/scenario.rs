@@ -26,7 +26,7 @@ use super::writers::Workload;
 use super::{Control, Length, RunConfig};
 use crate::cluster::FaultyPart;
 use crate::mesh::{Mesh, wait_pinned, wait_settled};
-use crate::traffic::Origin;
+use crate::workload::traffic::Origin;
 use crate::{Cluster, manifest, wait};
 
 /// The client number of long-lived TCP sessions; UDP flows use the lowest numbers.

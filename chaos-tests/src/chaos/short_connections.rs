@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::trace::Observation;
-use crate::traffic::Origin;
+use crate::workload::traffic::Origin;
 
 /// Concurrent connections per node; enough that a slow one delays no other.
 const THREADS_PER_NODE: usize = 32;

@@ -15,7 +15,7 @@ use serde_json::json;
 use socket2::{Domain, Socket, Type};
 
 use super::Node;
-use crate::traffic::Session;
+use crate::workload::traffic::Session;
 use crate::{Addresses, Endpoint, descriptors, manifest, wait};
 
 /// Only a lost byte or datagram takes this long.

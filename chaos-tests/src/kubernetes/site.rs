@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Kubernetes, service};
 use crate::boxes::Boxes;
-use crate::traffic::Answer;
+use crate::workload::traffic::Answer;
 use crate::{Cluster, Endpoint, binary, manifest, program, wait};
 
 /// Both clusters. The thread that starts a site stays in its network namespace.
@@ -101,7 +101,10 @@ impl Site {
         wait::until(&format!("every connection reaches {label}"), || {
             for &node in nodes {
                 for _ in 0..20 {
-                    match crate::traffic::ask(self.cluster.listener(node, port), self.cluster.addresses().client(1)) {
+                    match crate::workload::traffic::ask(
+                        self.cluster.listener(node, port),
+                        self.cluster.addresses().client(1),
+                    ) {
                         Ok(Answer::Label(found)) if found == label => {}
                         other => return Err(format!("node {node}: {other:?}; {}", self.describe(node))),
                     }

@@ -70,6 +70,14 @@ pub fn wait_next_hops(lab: &Lab, address: IpAddr, nodes: &[u8]) {
     });
 }
 
+/// Waits until the router has a session with every member in both families.
+pub(super) fn wait_for_sessions(lab: &Lab) {
+    wait::until_equal("the router's established sessions", &(2 * lab.members().len()), || {
+        let protocols = lab.must(OUTSIDE, "birdc -s /etc/guideway/bird.ctl show protocols");
+        protocols.matches("Established").count()
+    });
+}
+
 fn router(lab: &Lab) -> String {
     let mut text = format!(
         "router id {};\nprotocol device {{}}\nprotocol bfd {{ interface \"*\" {{ interval 100 ms; multiplier 3; }}; }}\n",

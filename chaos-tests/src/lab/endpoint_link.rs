@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::clients::Connection;
 use super::profile::{Feature, Profile};
 use super::route::{Mode, Route};
 use super::site::{ENDPOINTS, IPV4, Site, Topology};
 use super::stopwatch::{print, shift_phase};
 use super::{OUTSIDE, Setup};
 use crate::wait;
+use crate::workload::clients::Connection;
 
 const ATTEMPT: Duration = Duration::from_millis(50);
 

@@ -4,17 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::Shutdown;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
-use super::clients::{self, Connection, Flow};
 use super::route::Route;
-use super::servers::{BULK, Pace, SMALL};
 use super::site::FAMILIES;
 use crate::wait;
+use crate::workload::clients::{self, Connection, Flow};
+use crate::workload::servers::{BULK, Pace, SMALL};
+use crate::workload::stream::Stream;
 
 /// UDP flows that [`Load::add`] opens for each route and family.
 const FLOWS: usize = 5;
@@ -158,7 +159,7 @@ impl Drop for Load {
 fn run(mut connection: Connection, kind: Kind, progress: &Progress) -> io::Result<()> {
     let goes_on = || !progress.stop.load(Ordering::Relaxed);
     let stream = &mut connection.stream;
-    let transfer = |stream: &mut TcpStream| -> io::Result<()> {
+    let transfer = |stream: &mut Stream| -> io::Result<()> {
         let number = progress.blocks.load(Ordering::Relaxed);
         match kind {
             Kind::Echo(pace) => clients::echo(stream, number, pace.bytes)?,

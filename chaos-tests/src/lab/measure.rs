@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use super::service::Servers;
 use super::stopwatch::{longest_gap, outage, print, shift_phase};
-use super::traffic::Servers;
 use super::{Lab, NODES, Setup, bgp, name, others};
 use crate::process::Process;
 use crate::{manifest, samples, wait};

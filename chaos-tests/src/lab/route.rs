@@ -6,15 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::{Value, json};
 
-use super::clients::{Connection, Flow};
-use super::preamble::{ORIGINAL_CLIENT, Preamble};
-use super::servers::{Greeting, Server};
 use super::site::{ENDPOINTS, FAMILIES, FIRST_SOURCE, Site};
 use super::{NODES, OUTSIDE};
+use crate::scenario::{self, Case};
+use crate::workload::clients::{Connection, Flow};
+use crate::workload::preamble::{ORIGINAL_CLIENT, Preamble, TLS_NAME};
+use crate::workload::servers::{Greeting, Server};
 use crate::{manifest, wait};
-
-/// The server name of TLS routes, and the name of their Secret.
-pub const TLS_NAME: &str = "site.test";
 
 /// So many sessions in a row meet every endpoint, and with ECMP every node.
 const STREAK: usize = 30;
@@ -33,6 +31,12 @@ pub enum Mode {
 impl Mode {
     /// The modes of kernel forwarding.
     pub const FORWARDED: [Mode; 2] = [Mode::Nat, Mode::DirectReturn];
+
+    /// A case for each of them.
+    pub fn in_both<C: Fn(&Site, Mode) + Copy + Send + Sync + 'static>(case: C) -> [Case<Site>; 2] {
+        let name = |mode: Mode| format!("{} with {}", scenario::name_of::<C>(), mode.name());
+        Mode::FORWARDED.map(|mode| Case::named(name(mode), move |site| case(site, mode)))
+    }
 
     /// As the API spells it.
     pub fn name(self) -> &'static str {

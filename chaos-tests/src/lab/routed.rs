@@ -10,10 +10,10 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::clients::Connection;
 use super::route::Route;
 use super::site::{ENDPOINTS, Site};
 use super::{NODES, OUTSIDE};
+use crate::workload::clients::Connection;
 
 /// The round-trip time of [`Link::Far`].
 pub const FAR: Duration = Duration::from_millis(2 * DELAY_MS as u64);

@@ -2,54 +2,40 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::{Lab, OUTSIDE};
-use crate::traffic::Session;
+use crate::workload::crowd::LabelledEndpoint;
+use crate::workload::traffic::Session;
 use crate::{Endpoint, manifest, wait};
 
 /// The port of the service, for TCP and for UDP.
 pub const PORT: u16 = 5000;
 
-const UDP_ENDPOINTS: usize = 4;
+/// Their labels.
+const UDP_ENDPOINTS: [&str; 4] = ["a", "b", "c", "d"];
 const TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Endpoints in the outside box. The UDP ones answer a datagram with itself and their number.
+/// Endpoints in the outside box.
 #[derive(Debug)]
 pub struct Servers {
     /// The TCP endpoint.
     pub tcp: Endpoint,
     /// The UDP endpoints.
     pub udp: Vec<SocketAddr>,
-    stop: Arc<AtomicBool>,
+    _udp: [LabelledEndpoint; UDP_ENDPOINTS.len()],
 }
 
 impl Servers {
     /// Starts the endpoints; no object names them yet.
     pub fn start(lab: &Lab) -> Servers {
-        let stop = Arc::new(AtomicBool::new(false));
-        let udp = (0..).take(UDP_ENDPOINTS).map(|number: u8| {
-            let socket = UdpSocket::bind((lab.v4(OUTSIDE), 0)).expect("a free port");
-            socket.set_read_timeout(Some(TIMEOUT)).expect("it is not zero");
-            let (address, stop) = (socket.local_addr().expect("it is bound"), Arc::clone(&stop));
-            std::thread::spawn(move || {
-                let mut buffer = [0; 64];
-                while !stop.load(Ordering::Relaxed) {
-                    if let Ok((length, from)) = socket.recv_from(&mut buffer) {
-                        socket.send_to(&[&buffer[..length], &[number]].concat(), from).ok();
-                    }
-                }
-            });
-            address
-        });
+        let udp = UDP_ENDPOINTS.map(|label| LabelledEndpoint::start(label, lab.v4(OUTSIDE)));
         Servers {
             tcp: Endpoint::start("tcp", lab.v4(OUTSIDE)),
-            udp: udp.collect(),
-            stop,
+            udp: udp.iter().map(LabelledEndpoint::address).collect(),
+            _udp: udp,
         }
     }
 
@@ -67,12 +53,6 @@ impl Servers {
             manifest::route_to_backend("UDPRoute", name, name, "udp", "udp"),
         ]);
         gateway
-    }
-}
-
-impl Drop for Servers {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
     }
 }
 
@@ -137,7 +117,7 @@ impl Flows {
 
 fn ask(socket: &UdpSocket, number: u32) -> io::Result<u8> {
     socket.send(&number.to_be_bytes())?;
-    let mut answer = [0; 5];
-    while socket.recv(&mut answer)? != answer.len() || answer[..4] != number.to_be_bytes() {}
-    Ok(answer[4])
+    let mut answer = [0; 6];
+    while socket.recv(&mut answer)? != answer.len() || answer[2..] != number.to_be_bytes() {}
+    Ok(answer[0])
 }

@@ -1,21 +1,25 @@
 //! A lab for kernel forwarding. Endpoints have boxes of their own, so traffic between them and the clients must pass a node.
 
+use std::borrow::{Borrow, BorrowMut};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::bgp::{self, Speakers};
 use super::profile::Feature;
-use super::route::Mode;
+use super::restore;
 use super::{Lab, Layout, NODES, OUTSIDE, Setup, name};
 use crate::api::path_of;
-use crate::guest::Guest;
-use crate::{descriptors, manifest, samples, wait};
+use crate::scenario::Fixture;
+use crate::{descriptors, manifest, wait};
 
 /// The boxes that are configured for DirectReturn.
 pub const ENDPOINTS: [u8; 3] = [5, 6, 7];
+/// The node that [`Site::lose_victim`] cuts off.
+pub const VICTIM: u8 = 3;
 /// A box that knows nothing of Guideway.
 pub const UNCONFIGURED: u8 = 8;
 /// A box that a test may put behind a router.
@@ -46,6 +50,8 @@ pub struct Site {
     /// The addresses that all routes share.
     pub addresses: [IpAddr; 2],
     next_port: AtomicU16,
+    /// The metrics of each node before the current case.
+    pub(super) baselines: BTreeMap<u8, String>,
     topology: Topology,
     /// Whether the pool's default is Auto, and the endpoints are not set up for DirectReturn.
     pub(super) is_auto: bool,
@@ -105,6 +111,7 @@ impl Site {
             is_auto: false,
             addresses,
             next_port: AtomicU16::new(6000),
+            baselines: BTreeMap::new(),
             topology: Topology::Layer2,
             speakers: None,
             lab,
@@ -159,6 +166,7 @@ impl Site {
             is_auto,
             addresses,
             next_port: AtomicU16::new(6000),
+            baselines: BTreeMap::new(),
             topology,
             speakers,
             lab,
@@ -283,6 +291,12 @@ impl Site {
         }
     }
 
+    /// Cuts the power of [`VICTIM`], and waits until the others take the traffic.
+    pub fn lose_victim(&mut self) {
+        self.lab.cut_power(VICTIM);
+        self.wait_for_takeover(&self.lab.running());
+    }
+
     /// Moves Layer 2 addresses to a node. With ECMP it has a share of the traffic anyway.
     pub fn gather_on(&self, node: u8) {
         if self.speakers.is_none() {
@@ -308,108 +322,6 @@ impl Site {
             );
         }
     }
-
-    /// Runs each check in both modes, all at once, so that a failure hides no other.
-    pub fn check_both_modes(&self, checks: &[fn(&Site, Mode)]) {
-        std::thread::scope(|scope| {
-            for check in checks {
-                for mode in Mode::FORWARDED {
-                    let thread = std::thread::Builder::new().name(mode.name().to_owned());
-                    thread.spawn_scoped(scope, move || check(self, mode)).expect("a thread");
-                }
-            }
-        });
-    }
-
-    /// The sum of a metric over nodes; one that does not answer counts as 0.
-    pub fn sample(&self, nodes: &[u8], metric: &str, labels: &[(&str, &str)]) -> f64 {
-        nodes
-            .iter()
-            .map(|node| samples::sum(&self.metrics(*node), metric, labels))
-            .sum()
-    }
-
-    /// Waits until the sum of a metric over nodes is at least `minimum`.
-    pub fn wait_sample(&self, nodes: &[u8], metric: &str, labels: &[(&str, &str)], minimum: f64) {
-        wait::until(&format!("{metric}{labels:?} on {nodes:?} reaches {minimum}"), || {
-            let sum = self.sample(nodes, metric, labels);
-            (sum >= minimum).then_some(()).ok_or_else(|| sum.to_string())
-        });
-    }
-
-    /// Waits until no node proxies a connection, and all that run have the flows of all sessions.
-    pub fn wait_for_handovers(&self) {
-        let running = self.lab.running();
-        wait::until("every connection is handed over and replicated", || {
-            // The gauges lag, so by themselves they may all describe the time before the latest connections.
-            let answer = self.lab.api(running[0]).get("/apis/guideway.dev/v1alpha1/sessions");
-            let list = answer.map_err(|error| error.to_string())?.json();
-            let sessions = list["items"].as_array().ok_or_else(|| list.to_string())?;
-            let is_proxied = |session: &Value| {
-                !Mode::FORWARDED
-                    .iter()
-                    .any(|mode| session["spec"]["forwarding"] == mode.name())
-            };
-            if let Some(proxied) = sessions.iter().find(|session| is_proxied(session)) {
-                return Err(format!("{proxied} is proxied"));
-            }
-            let flows = |node, state| self.sample(&[node], "guideway_forwarding_flows", &[("state", state)]);
-            let carried: f64 = running.iter().map(|node| flows(*node, "carried")).sum();
-            let known: Vec<f64> = running
-                .iter()
-                .map(|node| flows(*node, "carried") + flows(*node, "replica"))
-                .collect();
-            let count = sessions.len() as f64;
-            let is_done = count > 0.0 && carried == count && known.iter().all(|known| *known == count);
-            (is_done.then_some(())).ok_or_else(|| format!("{count} sessions, {carried} flows carried, {known:?} known"))
-        });
-    }
-
-    /// Waits until `guideway status` on node 1 has, or lacks, a text. Returns its output.
-    pub fn wait_for_status(&self, text: &str, is_expected: bool) -> String {
-        wait::until(&format!("{text:?} in the status: {is_expected}"), || {
-            let status = self.lab.guideway(1, "status")?;
-            if status.contains(text) == is_expected {
-                Ok(status)
-            } else {
-                Err(status)
-            }
-        })
-    }
-
-    fn metrics(&self, node: u8) -> String {
-        self.lab
-            .api(node)
-            .get("/metrics")
-            .map(|page| page.text())
-            .unwrap_or_default()
-    }
-
-    /// The nodes' last log lines and their forwarding metrics.
-    pub fn diagnostics(&self) -> String {
-        let mut report = self.lab.output();
-        report.extend(self.lab.guest.as_ref().map(Guest::log));
-        for &node in self.lab.members() {
-            let page = self.metrics(node);
-            let lines = page
-                .lines()
-                .filter(|line| line.starts_with("guideway_forwarding_") && !line.ends_with(" 0"));
-            report.extend(lines.map(|line| format!("box {node}: {line}\n")));
-        }
-        report
-    }
-
-    /// The lines of all nodes' access logs.
-    pub fn access_log(&self) -> Vec<Value> {
-        let paths = NODES.map(|node| self.lab.boxes().folder(node).join("access.log"));
-        let text: String = paths
-            .iter()
-            .filter_map(|path| std::fs::read_to_string(path).ok())
-            .collect();
-        text.lines()
-            .filter_map(|line| serde_json::from_str(line).ok())
-            .collect()
-    }
 }
 
 /// The NAT source addresses of [`Topology::EcmpBothWays`].
@@ -420,6 +332,47 @@ fn routed_sources() -> impl Iterator<Item = IpAddr> {
             IpAddr::from([0x2001, 0xdb8, 0xff, 0, 0, 0, 0, u16::from(last)]),
         ]
     })
+}
+
+impl Fixture for Site {
+    type Snapshot = (restore::Snapshot, [IpAddr; 2]);
+
+    fn snapshot(&self) -> Self::Snapshot {
+        (self.lab.snapshot(), self.addresses)
+    }
+
+    fn restore(&mut self, (lab, addresses): &Self::Snapshot) {
+        self.addresses = *addresses;
+        self.lab.restore(lab);
+        if self.speakers.is_some() {
+            bgp::wait_for_sessions(&self.lab);
+        }
+        if lab.pools.contains_key("sources") {
+            self.wait_for_sources();
+        }
+        self.baselines = self
+            .lab
+            .members()
+            .iter()
+            .map(|node| (*node, self.metrics(*node)))
+            .collect();
+    }
+
+    fn diagnostics(&self) -> String {
+        self.logs_and_metrics()
+    }
+}
+
+impl Borrow<Lab> for Site {
+    fn borrow(&self) -> &Lab {
+        &self.lab
+    }
+}
+
+impl BorrowMut<Lab> for Site {
+    fn borrow_mut(&mut self) -> &mut Lab {
+        &mut self.lab
+    }
 }
 
 impl Drop for Site {

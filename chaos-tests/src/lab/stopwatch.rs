@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::Lab;
-use super::traffic::{PORT, client_address};
+use super::service::{PORT, client_address};
 use crate::wait::{self, StopOnDrop};
 
 const RESOLUTION: Duration = Duration::from_millis(1);

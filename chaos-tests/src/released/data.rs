@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::interfaces::{items, text};
-use crate::crowd::LabelledEndpoint;
 use crate::member::Member;
-use crate::traffic::Session;
-use crate::{Addresses, Api, Endpoint, datagrams, manifest, program, repository, wait};
+use crate::workload::crowd::LabelledEndpoint;
+use crate::workload::datagrams;
+use crate::workload::traffic::Session;
+use crate::{Addresses, Api, Endpoint, manifest, program, repository, wait};
 
 /// The data directory of the only node, as `kill -9` left it.
 pub const ARCHIVE: &str = "data.tar.gz";

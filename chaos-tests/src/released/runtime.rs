@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::interfaces::{Inventory, add_shape, items, text};
 use crate::certificate::Certificate;
-use crate::datagrams::{self, DatagramEndpoint};
 use crate::member::Member;
-use crate::traffic::Session;
+use crate::workload::datagrams::{self, DatagramEndpoint};
+use crate::workload::traffic::Session;
 use crate::{Addresses, Endpoint, binary, http, manifest, program, wait};
 
 /// Paths that are in no OpenAPI document.

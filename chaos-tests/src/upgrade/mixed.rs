@@ -15,10 +15,11 @@ use super::{check_equal_states, check_writes, write};
 use crate::lab::load::Load;
 use crate::lab::profile::Profile;
 use crate::lab::route::{Mode, Route};
-use crate::lab::servers::SMALL;
 use crate::lab::site::{FAMILIES, Site, Topology};
-use crate::lab::{NODES, Setup, clients, others};
+use crate::lab::{NODES, Setup, others};
 use crate::wait::{self, StopOnDrop};
+use crate::workload::clients;
+use crate::workload::servers::SMALL;
 use crate::{binary, in_place, process, program};
 
 /// Far longer than a failover and the retransmission backoff that follows it.

@@ -1,13 +1,15 @@
 //! Clients of [`servers`](super::servers).
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream, UdpSocket};
+use std::net::{IpAddr, Shutdown, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use super::preamble::Preamble;
+use super::record::{Recorder, Side, Transport};
 use super::servers::{GREETING_BYTES, Greeting, SMALL, block};
-use crate::{traffic, wait};
+use super::stream::Stream;
+use crate::wait;
 
 /// Sends a block and verifies its echo.
 pub fn echo(stream: &mut (impl Read + Write), number: usize, bytes: usize) -> io::Result<()> {
@@ -30,7 +32,7 @@ pub fn receive(stream: &mut impl Read, number: usize, bytes: usize) -> io::Resul
 #[derive(Debug)]
 pub struct Connection {
     /// The socket, after the greeting.
-    pub stream: TcpStream,
+    pub stream: Stream,
     /// Its local address.
     pub client: SocketAddr,
     /// What the server said.
@@ -40,12 +42,12 @@ pub struct Connection {
 impl Connection {
     /// Connects and reads the greeting.
     pub fn open(server: SocketAddr, from: IpAddr) -> io::Result<Connection> {
-        Connection::greeted(traffic::connect_from(server, SocketAddr::new(from, 0))?)
+        Connection::greeted(Stream::connect(server, SocketAddr::new(from, 0))?)
     }
 
     /// [`Connection::open`], which sends a preamble first.
     pub fn open_with(preamble: Preamble, server: SocketAddr, from: IpAddr) -> io::Result<Connection> {
-        let mut stream = traffic::connect_from(server, SocketAddr::new(from, 0))?;
+        let mut stream = Stream::connect(server, SocketAddr::new(from, 0))?;
         stream.write_all(&preamble.encode(stream.local_addr()?))?;
         stream.read_exact(&mut preamble.response().to_vec())?;
         Connection::greeted(stream)
@@ -53,10 +55,10 @@ impl Connection {
 
     /// [`Connection::open`] with a timeout for the handshake, and for each read.
     pub fn open_within(server: SocketAddr, from: IpAddr, timeout: Duration) -> io::Result<Connection> {
-        Connection::greeted(traffic::connect_within(server, SocketAddr::new(from, 0), timeout)?)
+        Connection::greeted(Stream::connect_within(server, SocketAddr::new(from, 0), timeout)?)
     }
 
-    fn greeted(mut stream: TcpStream) -> io::Result<Connection> {
+    fn greeted(mut stream: Stream) -> io::Result<Connection> {
         Ok(Connection {
             client: stream.local_addr()?,
             greeting: Greeting::read(&mut stream)?,
@@ -97,6 +99,7 @@ pub struct Flow {
     /// The greeting in the first reply.
     pub greeting: Greeting,
     socket: UdpSocket,
+    recorder: Recorder,
     sent: usize,
 }
 
@@ -108,10 +111,13 @@ impl Flow {
         let socket = UdpSocket::bind((from, 20_000 + OPENED.fetch_add(1, Ordering::Relaxed) % 12_000))?;
         socket.connect(server)?;
         socket.set_read_timeout(Some(Duration::from_secs(1)))?;
+        let client = socket.local_addr()?;
+        let recorder = Recorder::open(Side::Client, Transport::Udp, client, server);
         Ok(Flow {
-            client: socket.local_addr()?,
-            greeting: exchange(&socket, block(0, SMALL.bytes))?,
+            client,
+            greeting: exchange(&socket, &recorder, block(0, SMALL.bytes))?,
             socket,
+            recorder,
             sent: 0,
         })
     }
@@ -121,7 +127,7 @@ impl Flow {
     pub fn assert_kept(&mut self, bytes: usize) {
         self.sent += 1;
         let greeting = wait::until(&format!("the echo of {bytes} bytes on {self:?}"), || {
-            exchange(&self.socket, block(self.sent, bytes)).map_err(|error| error.to_string())
+            exchange(&self.socket, &self.recorder, block(self.sent, bytes)).map_err(|error| error.to_string())
         });
         assert_eq!(greeting, self.greeting, "{self:?}");
     }
@@ -129,16 +135,16 @@ impl Flow {
     /// Sends one datagram, and waits a second for the reply.
     pub fn probe(&mut self) -> io::Result<Greeting> {
         self.sent += 1;
-        exchange(&self.socket, block(self.sent, SMALL.bytes))
+        exchange(&self.socket, &self.recorder, block(self.sent, SMALL.bytes))
     }
 }
 
 /// Skips late replies to earlier datagrams.
-fn exchange(socket: &UdpSocket, payload: &[u8]) -> io::Result<Greeting> {
-    socket.send(payload)?;
+fn exchange(socket: &UdpSocket, recorder: &Recorder, payload: &[u8]) -> io::Result<Greeting> {
+    recorder.sent(socket.send(payload))?;
     let mut buffer = vec![0; GREETING_BYTES + payload.len() + 1];
     loop {
-        let length = socket.recv(&mut buffer)?;
+        let length = recorder.received(socket.recv(&mut buffer))?;
         let mut reply = &buffer[..length];
         let greeting = Greeting::read(&mut reply)?;
         if reply == payload {

@@ -3,16 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-/// How often the server thread checks its stop flag.
-const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+use super::listen;
 
 /// The idle time after which the next probes are sent. Late replies still count.
 const TIMEOUT: Duration = Duration::from_millis(200);
@@ -28,57 +25,31 @@ const UNSERVED_TIMEOUT: Duration = Duration::from_millis(10);
 const TRIES_UNSERVED: usize = 2;
 
 /// A UDP server that answers every datagram with its label and the datagram.
-///
-/// One thread serves; it ends when the endpoint is dropped.
 #[derive(Debug)]
 pub struct LabelledEndpoint {
     label: String,
-    address: SocketAddr,
-    stop: Arc<AtomicBool>,
+    server: listen::Udp,
 }
 
 impl LabelledEndpoint {
     /// Serves on a free port of `address`.
     pub fn start(label: &str, address: impl Into<IpAddr>) -> LabelledEndpoint {
         let socket = UdpSocket::bind((address.into(), 0)).expect("the block's addresses have free ports");
-        socket
-            .set_read_timeout(Some(STOP_CHECK_INTERVAL))
-            .expect("the timeout is not zero");
-        let endpoint = LabelledEndpoint {
+        let prefix = format!("{label} ");
+        LabelledEndpoint {
             label: label.to_owned(),
-            address: socket.local_addr().expect("a bound socket has an address"),
-            stop: Arc::default(),
-        };
-        let (stop, prefix) = (Arc::clone(&endpoint.stop), format!("{label} "));
-        std::thread::spawn(move || {
-            let mut buffer = vec![0; 2048];
-            while !stop.load(Ordering::Relaxed) {
-                let Ok((length, from)) = socket.recv_from(&mut buffer) else {
-                    continue;
-                };
-                // The client may have gone.
-                socket
-                    .send_to(&[prefix.as_bytes(), &buffer[..length]].concat(), from)
-                    .ok();
-            }
-        });
-        endpoint
+            server: listen::Udp::start(socket, move |datagram, _| Some([prefix.as_bytes(), datagram].concat())),
+        }
     }
 
     /// The listening address.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.server.address
     }
 
     /// The prefix of its replies.
     pub fn label(&self) -> &str {
         &self.label
-    }
-}
-
-impl Drop for LabelledEndpoint {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
     }
 }
 

@@ -2,25 +2,23 @@
 
 mod standalone;
 
-use std::io::{Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr};
 
 pub use standalone::{EndpointProcess, serve_all};
 
+use super::listen;
+use super::stream::Stream;
 use crate::backlog;
 
 /// A server that greets each connection with its label and a line feed, then echoes until end of stream.
 ///
-/// One thread accepts and one thread serves each connection; both end when their sockets do. Dropping it stops the
-/// accepting thread, and leaves connections to their clients.
+/// Dropping it closes its port, and leaves connections to their clients.
 #[derive(Debug)]
 pub struct Endpoint {
     label: String,
     address: SocketAddr,
-    accepted: Arc<AtomicU64>,
-    stop: Arc<AtomicBool>,
+    server: listen::Tcp,
 }
 
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -34,25 +32,12 @@ impl Endpoint {
     /// Listens on this address, which an earlier endpoint may have used.
     pub fn start_at(label: &str, place: SocketAddr) -> Endpoint {
         let listener = backlog::bind(place).expect("the block's addresses have free ports");
-        let endpoint = Endpoint {
+        let greeting = format!("{label}\n");
+        Endpoint {
             label: label.to_owned(),
             address: listener.local_addr().expect("a bound socket has an address"),
-            accepted: Arc::default(),
-            stop: Arc::default(),
-        };
-        let greeting = format!("{label}\n");
-        let (accepted, stop) = (Arc::clone(&endpoint.accepted), Arc::clone(&endpoint.stop));
-        std::thread::spawn(move || {
-            while let Ok((stream, _)) = listener.accept() {
-                if stop.load(Ordering::Relaxed) {
-                    return;
-                }
-                accepted.fetch_add(1, Ordering::Relaxed);
-                let greeting = greeting.clone();
-                std::thread::spawn(move || serve(stream, &greeting));
-            }
-        });
-        endpoint
+            server: listen::Tcp::start(listener, move |stream, _| serve(stream, &greeting)),
+        }
     }
 
     /// The listening address.
@@ -67,32 +52,19 @@ impl Endpoint {
 
     /// Connections accepted so far.
     pub fn accepted(&self) -> u64 {
-        self.accepted.load(Ordering::Relaxed)
+        self.server.accepted()
     }
 }
 
-impl Drop for Endpoint {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        // Wakes the accepting thread; if even this fails the process is ending anyway.
-        TcpStream::connect(self.address).ok();
-    }
-}
-
-/// Ignores I/O errors; the client reports them.
-fn serve(mut stream: TcpStream, greeting: &str) {
-    stream.set_nodelay(true).ok();
-    if stream.write_all(greeting.as_bytes()).is_err() {
-        return;
-    }
+fn serve(mut stream: Stream, greeting: &str) -> io::Result<()> {
+    stream.write_all(greeting.as_bytes())?;
     // Most connections carry one line, so the buffer grows only for bulk transfers.
     let mut buffer = vec![0; 4096];
-    while let Ok(read) = stream.read(&mut buffer) {
-        if read == 0 || stream.write_all(&buffer[..read]).is_err() {
-            return;
-        }
+    while let read @ 1.. = stream.read(&mut buffer)? {
+        stream.write_all(&buffer[..read])?;
         if read == buffer.len() {
             buffer.resize(BUFFER_BYTES, 0);
         }
     }
+    Ok(())
 }

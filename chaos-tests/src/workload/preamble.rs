@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
-use super::route::TLS_NAME;
+/// The server name of TLS routes, and the name of their Secret.
+pub const TLS_NAME: &str = "site.test";
 
 /// The client that [`Preamble::ProxyHeader`] names.
 pub const ORIGINAL_CLIENT: &str = "203.0.113.7";

@@ -1,7 +1,6 @@
 //! Clients that hold one connection each, and reconnect when it ends.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
@@ -9,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::stream::Stream;
 use crate::wait;
 
 const POLL_TIMEOUT: Timespec = Timespec {
@@ -55,7 +55,7 @@ impl Reconnecting {
     pub fn start(
         count: usize,
         busy: Busy,
-        connect: impl FnMut(usize) -> io::Result<(TcpStream, String)> + Send + 'static,
+        connect: impl FnMut(usize) -> io::Result<(Stream, String)> + Send + 'static,
     ) -> Reconnecting {
         let shared = Arc::new(Shared::default());
         shared.clients().resize(count, Client::default());
@@ -109,8 +109,8 @@ impl Shared {
         self.clients.lock().expect("no thread panics with the lock")
     }
 
-    fn run(&self, count: usize, busy: Busy, mut connect: impl FnMut(usize) -> io::Result<(TcpStream, String)>) {
-        let mut streams: Vec<Option<TcpStream>> = (0..count).map(|_| None).collect();
+    fn run(&self, count: usize, busy: Busy, mut connect: impl FnMut(usize) -> io::Result<(Stream, String)>) {
+        let mut streams: Vec<Option<Stream>> = (0..count).map(|_| None).collect();
         let mut next_ping = Instant::now();
         while !self.is_stopped.load(Ordering::Relaxed) {
             for (index, stream) in streams.iter_mut().enumerate().filter(|(_, stream)| stream.is_none()) {
@@ -137,9 +137,9 @@ impl Shared {
 }
 
 /// Waits briefly for input, discards it, and returns the connections that have ended.
-fn ended(streams: &[Option<TcpStream>]) -> Vec<usize> {
+fn ended(streams: &[Option<Stream>]) -> Vec<usize> {
     let open = streams.iter().enumerate();
-    let open: Vec<(usize, &TcpStream)> = open
+    let open: Vec<(usize, &Stream)> = open
         .filter_map(|(index, stream)| Some((index, stream.as_ref()?)))
         .collect();
     let mut polled: Vec<PollFd<'_>> = open

@@ -1,17 +1,15 @@
 //! TCP and UDP servers that tell each client which endpoint it has reached, and what source address arrived there.
-//!
-//! A TCP server has a thread that accepts until the server is dropped, and one for each connection, which ends with it. A UDP server has
-//! a thread for each address, until it is dropped.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{Domain, Socket, Type};
 
+use super::listen;
 use super::preamble::Preamble;
+use super::stream::Stream;
 
 /// The length of a [`Greeting`].
 pub const GREETING_BYTES: usize = 64;
@@ -94,8 +92,8 @@ pub const BULK: Pace = Pace {
 /// A server in the calling thread's box. Dropping it closes its port, and leaves its connections open.
 #[derive(Debug)]
 pub struct Server {
-    listener: Option<Arc<TcpListener>>,
-    stop: Arc<AtomicBool>,
+    _tcp: Option<listen::Tcp>,
+    _udp: Vec<listen::Udp>,
 }
 
 impl Server {
@@ -106,52 +104,25 @@ impl Server {
 
     /// [`Server::tcp`] for connections that begin with a preamble.
     pub fn tcp_after(preamble: Preamble, endpoint: u8, port: u16) -> Server {
-        let listener = Arc::new(TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).expect("the port is free"));
-        let accepting = Arc::clone(&listener);
-        std::thread::spawn(move || {
-            while let Ok((stream, peer)) = accepting.accept() {
-                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                std::thread::spawn(move || serve(stream, preamble, Greeting { endpoint, peer, port }));
-            }
-        });
+        let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).expect("the port is free");
+        let serve = move |stream, peer| serve(stream, preamble, Greeting { endpoint, peer, port });
         Server {
-            listener: Some(listener),
-            stop: Arc::default(),
+            _tcp: Some(listen::Tcp::start(listener, serve)),
+            _udp: Vec::new(),
         }
     }
 
     /// Serves UDP with a socket for each address, so that a reply comes from the address that was asked.
     pub fn udp(endpoint: u8, port: u16, addresses: &[IpAddr]) -> Server {
-        let stop = Arc::new(AtomicBool::new(false));
-        for address in addresses {
+        let start = |address: &IpAddr| {
             let socket = bind_udp(SocketAddr::new(*address, port)).expect("the port is free");
-            let stop = Arc::clone(&stop);
-            std::thread::spawn(move || {
-                let mut buffer = vec![0; 65_536];
-                while !stop.load(Ordering::Relaxed) {
-                    if let Ok((length, peer)) = socket.recv_from(&mut buffer) {
-                        let canonical = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                        let mut reply = Greeting {
-                            endpoint,
-                            peer: canonical,
-                            port,
-                        }
-                        .encode();
-                        reply.extend_from_slice(&buffer[..length]);
-                        socket.send_to(&reply, peer).ok();
-                    }
-                }
-            });
-        }
-        Server { listener: None, stop }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        if let Some(listener) = &self.listener {
-            SockRef::from(&**listener).shutdown(Shutdown::Both).ok();
+            listen::Udp::start(socket, move |datagram, peer| {
+                Some([&Greeting { endpoint, peer, port }.encode(), datagram].concat())
+            })
+        };
+        Server {
+            _tcp: None,
+            _udp: addresses.iter().map(start).collect(),
         }
     }
 }
@@ -160,14 +131,12 @@ fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
     // A new IPv6 address is tentative for a moment. The option applies to both families.
     socket.set_freebind_v4(true)?;
-    socket.set_read_timeout(Some(Duration::from_millis(500)))?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
-fn serve(mut stream: TcpStream, preamble: Preamble, greeting: Greeting) -> io::Result<()> {
+fn serve(mut stream: Stream, preamble: Preamble, greeting: Greeting) -> io::Result<()> {
     preamble.skip(&mut stream)?;
-    stream.set_nodelay(true)?;
     stream.write_all(&[preamble.response(), &greeting.encode()].concat())?;
     let mut buffer = vec![0; 16_384];
     let mut length = stream.read(&mut buffer)?;
@@ -182,7 +151,7 @@ fn serve(mut stream: TcpStream, preamble: Preamble, greeting: Greeting) -> io::R
 }
 
 /// Sends blocks until the client's FIN arrives.
-fn push(mut stream: TcpStream, pace: Pace) -> io::Result<()> {
+fn push(mut stream: Stream, pace: Pace) -> io::Result<()> {
     stream.set_read_timeout(Some(pace.interval))?;
     let mut number = 0;
     loop {

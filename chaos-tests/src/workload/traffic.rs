@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
+use super::stream::Stream;
+
 /// Longer than connect time-outs and redispatch take together.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Longer than any line.
 const BUFFER_BYTES: usize = 256;
@@ -32,7 +34,7 @@ pub fn ask(listener: SocketAddr, from: impl Into<IpAddr>) -> io::Result<Answer> 
 
 /// [`ask`] from exactly this address and port, which is free again when the function returns.
 pub fn ask_from(listener: SocketAddr, client: SocketAddr) -> io::Result<Answer> {
-    let mut stream = match connect_from(listener, client) {
+    let mut stream = match Stream::connect(listener, client) {
         Ok(stream) => buffered(stream),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(Answer::Refused),
         // The reset of a rejected session can arrive before connect() has returned.
@@ -74,7 +76,7 @@ impl Origin {
         for _ in 0..ports {
             let port = self.given.fetch_add(1, Ordering::Relaxed) % ports;
             let port = Origin::FIRST + u16::try_from(port).expect("a port");
-            last = connect_from(listener, SocketAddr::new(self.address, port));
+            last = Stream::connect(listener, SocketAddr::new(self.address, port));
             let is_taken =
                 |error: &io::Error| matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::AddrNotAvailable);
             if !last.as_ref().is_err_and(is_taken) {
@@ -88,17 +90,17 @@ impl Origin {
 /// One open session with an [`Endpoint`](crate::Endpoint).
 #[derive(Debug)]
 pub struct Session {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Stream>,
     label: String,
 }
 
 impl Session {
     /// Connects and reads the greeting.
     pub fn open(listener: SocketAddr, from: impl Into<IpAddr>) -> io::Result<Session> {
-        Session::greeted(connect_from(listener, SocketAddr::new(from.into(), 0))?)
+        Session::greeted(Stream::connect(listener, SocketAddr::new(from.into(), 0))?)
     }
 
-    fn greeted(stream: TcpStream) -> io::Result<Session> {
+    fn greeted(stream: Stream) -> io::Result<Session> {
         let mut stream = buffered(stream);
         match read_line(&mut stream)? {
             Some(label) => Ok(Session { stream, label }),
@@ -149,7 +151,7 @@ impl Session {
     ///
     /// # Panics
     /// If unread data is buffered.
-    pub fn into_stream(self) -> TcpStream {
+    pub fn into_stream(self) -> Stream {
         assert!(self.stream.buffer().is_empty(), "no unread data is buffered");
         self.stream.into_inner()
     }
@@ -157,7 +159,7 @@ impl Session {
 
 /// Sends `first` from an address, and returns the first line of the answer.
 pub fn greeting_after(listener: SocketAddr, from: impl Into<IpAddr>, first: &str) -> io::Result<String> {
-    let mut stream = connect_from(listener, SocketAddr::new(from.into(), 0))?;
+    let mut stream = Stream::connect(listener, SocketAddr::new(from.into(), 0))?;
     stream.set_read_timeout(Some(crate::wait::DEADLINE))?;
     stream.write_all(first.as_bytes())?;
     let mut line = String::new();
@@ -175,7 +177,7 @@ pub fn connect_from(listener: SocketAddr, client: SocketAddr) -> io::Result<TcpS
 }
 
 /// [`connect_from`] with another timeout for the handshake, reads and writes.
-pub(crate) fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+pub(super) fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(listener), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_linger(Some(Duration::ZERO))?;
@@ -188,12 +190,12 @@ pub(crate) fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: 
     Ok(stream)
 }
 
-fn buffered(stream: TcpStream) -> BufReader<TcpStream> {
+fn buffered(stream: Stream) -> BufReader<Stream> {
     BufReader::with_capacity(BUFFER_BYTES, stream)
 }
 
 /// `None` at end of stream before any byte.
-fn read_line(stream: &mut BufReader<TcpStream>) -> io::Result<Option<String>> {
+fn read_line(stream: &mut BufReader<Stream>) -> io::Result<Option<String>> {
     let mut line = String::new();
     if stream.read_line(&mut line)? == 0 {
         return Ok(None);

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use guideway_chaos_tests::in_place::Node;
 use guideway_chaos_tests::pebble::Pebble;
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
 use rustix::process::Signal;
 use serde_json::json;

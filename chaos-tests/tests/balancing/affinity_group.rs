@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
-use guideway_chaos_tests::crowd::LabelledEndpoint;
 use guideway_chaos_tests::mesh::{wait_pinned, wait_settled};
-use guideway_chaos_tests::{Cluster, Endpoint, datagrams, manifest};
+use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
+use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::{Value, json};
 
 use super::{greeter, responder, serve};
@@ -56,16 +57,14 @@ fn by_udp(cluster: &Cluster, node: usize, port: u16, client: u8) -> String {
     responder(&socket, listener)
 }
 
-#[test]
-fn affinity_spans_ports_and_nodes() {
-    let cluster = Cluster::start();
-    let servers = servers(&cluster);
-    let [auth, accounting, login] = serve_group(&cluster, &servers[..3]);
+pub(crate) fn affinity_spans_ports_and_nodes(cluster: &Cluster) {
+    let servers = servers(cluster);
+    let [auth, accounting, login] = serve_group(cluster, &servers[..3]);
     let mut homes = Vec::new();
     for client in 0..CLIENTS {
-        let home = by_udp(&cluster, 0, auth, client);
-        assert_eq!(by_udp(&cluster, 1, accounting, client), home, "client {client}");
-        assert_eq!(greeter(&cluster, 2, login, client), home, "client {client}");
+        let home = by_udp(cluster, 0, auth, client);
+        assert_eq!(by_udp(cluster, 1, accounting, client), home, "client {client}");
+        assert_eq!(greeter(cluster, 2, login, client), home, "client {client}");
         homes.push(home);
     }
     assert!(homes.iter().any(|home| *home != homes[0]), "{homes:?}");

@@ -2,9 +2,10 @@
 
 use std::net::UdpSocket;
 
-use guideway_chaos_tests::crowd::LabelledEndpoint;
-use guideway_chaos_tests::traffic::Session;
-use guideway_chaos_tests::{Cluster, Endpoint, datagrams, manifest, wait};
+use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
+use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::traffic::Session;
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, namespace, wait};
 use serde_json::json;
 
 use super::{greeter, responder, serve, wait_pins, wait_reason};
@@ -18,27 +19,23 @@ fn serve_weighted(cluster: &Cluster, algorithm: &str) -> (u16, [Endpoint; 2]) {
     (port, endpoints)
 }
 
-#[test]
-fn round_robin_follows_the_weights_exactly() {
-    let cluster = Cluster::start();
-    let (port, _endpoints) = serve_weighted(&cluster, "RoundRobin");
-    let order: Vec<String> = (0..40).map(|_| greeter(&cluster, 0, port, 0)).collect();
+pub(crate) fn round_robin_follows_the_weights_exactly(cluster: &Cluster) {
+    let (port, _endpoints) = serve_weighted(cluster, "RoundRobin");
+    let order: Vec<String> = (0..40).map(|_| greeter(cluster, 0, port, 0)).collect();
     for turn in order.chunks(4) {
         assert_eq!(turn.iter().filter(|label| *label == "light").count(), 1, "{order:?}");
     }
 }
 
-#[test]
-fn least_connections_prefers_the_idle_endpoint() {
-    let cluster = Cluster::start();
-    let (port, _endpoints) = serve_weighted(&cluster, "LeastConnections");
+pub(crate) fn least_connections_prefers_the_idle_endpoint(cluster: &Cluster) {
+    let (port, _endpoints) = serve_weighted(cluster, "LeastConnections");
     let open = || Session::open(cluster.listener(0, port), cluster.addresses().client(0)).expect("a session");
     let mut sessions: Vec<Session> = (0..40).map(|_| open()).collect();
-    wait_reason(&cluster, "weighted", "leastconnections");
+    wait_reason(cluster, "weighted", "leastconnections");
     sessions.retain(|session| session.label() == "heavy");
     assert_eq!(sessions.len(), 30);
     wait::until("the other sessions have ended", || {
-        match cluster.api(0).list("/apis/guideway.dev/v1alpha1/sessions", 500)?.len() {
+        match cluster.api(0).list(&namespace::path("sessions"), 500)?.len() {
             30 => Ok(()),
             count => Err(format!("{count} sessions")),
         }

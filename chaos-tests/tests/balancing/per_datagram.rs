@@ -1,6 +1,6 @@
 //! One sender and three collectors.
 
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::{Cluster, manifest, wait};
 use serde_json::json;
 

@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_chaos_tests::crowd::LabelledEndpoint;
 use guideway_chaos_tests::mesh::wait_settled;
-use guideway_chaos_tests::traffic::{Answer, Session};
-use guideway_chaos_tests::{Cluster, Endpoint, datagrams, healths, manifest, wait};
+use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
+use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
+use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, wait};
 use serde_json::{Value, json};
 
 use super::{greeter, responder, serve, wait_reason};
@@ -28,35 +29,33 @@ fn places<const COUNT: usize>(cluster: &Cluster) -> [SocketAddr; COUNT] {
     ips.map(|ip| SocketAddr::new(ip, port))
 }
 
-#[test]
-fn a_standby_endpoint_takes_over_without_a_health_check() {
-    let cluster = Cluster::start();
-    let places = places::<4>(&cluster);
+pub(crate) fn a_standby_endpoint_takes_over_without_a_health_check(cluster: &Cluster) {
+    let places = places::<4>(cluster);
     // Nothing listens at the primary endpoint and at the first standby endpoint.
     let _standby = [2, 3].map(|index| Endpoint::start_at(&format!("s{index}"), places[index]));
     let tcp = serve(
-        &cluster,
+        cluster,
         "TCP",
         backend("tcp", &places, json!({"mode": "First"})),
         json!({}),
     );
     for client in 0..12 {
-        assert_eq!(greeter(&cluster, usize::from(client % 3), tcp, client), "s2");
+        assert_eq!(greeter(cluster, usize::from(client % 3), tcp, client), "s2");
     }
     let from = cluster.addresses().client(0);
     let mut session = Session::open(cluster.listener(0, tcp), from).expect("a session");
-    wait_reason(&cluster, "tcp", "standby");
+    wait_reason(cluster, "tcp", "standby");
 
     let _primary = Endpoint::start_at("primary", places[0]);
     for client in 0..12 {
-        assert_eq!(greeter(&cluster, usize::from(client % 3), tcp, client), "primary");
+        assert_eq!(greeter(cluster, usize::from(client % 3), tcp, client), "primary");
     }
     session.echo("still there").expect("the session stays");
 
     let standby = LabelledEndpoint::start("standby", places[1].ip());
     let dead = SocketAddr::new(places[0].ip(), standby.address().port());
     let udp = serve(
-        &cluster,
+        cluster,
         "UDP",
         backend("udp", &[dead, standby.address()], json!({})),
         json!({}),
@@ -66,10 +65,8 @@ fn a_standby_endpoint_takes_over_without_a_health_check() {
     assert_eq!(responder(&socket, listener), "standby");
 }
 
-#[test]
-fn failback_keeps_or_closes_the_sessions_of_a_standby_endpoint() {
-    let cluster = Cluster::start();
-    let places = places::<2>(&cluster);
+pub(crate) fn failback_keeps_or_closes_the_sessions_of_a_standby_endpoint(cluster: &Cluster) {
+    let places = places::<2>(cluster);
     let _standby = Endpoint::start_at("standby", places[1]);
     let servers = [("primary", places[0]), ("standby", places[1])];
     let servers = servers.map(|(label, place)| LabelledEndpoint::start(label, place.ip()));
@@ -84,12 +81,12 @@ fn failback_keeps_or_closes_the_sessions_of_a_standby_endpoint() {
         [("TCP", places), ("UDP", udp_places)].map(|(protocol, endpoints)| {
             let name = format!("{failback}-{protocol}").to_lowercase();
             let backend = backend(&name, &endpoints, json!({"failback": failback}));
-            let port = serve(&cluster, protocol, backend, policy.clone());
-            healths::wait(&cluster, &[0], &name, endpoints[0], "Down");
+            let port = serve(cluster, protocol, backend, policy.clone());
+            healths::wait(cluster, &[0], &name, endpoints[0], "Down");
             port
         })
     });
-    wait_settled(&cluster, &[0, 1, 2]);
+    wait_settled(cluster, &[0, 1, 2]);
     let [mut kept, mut closed] = ports.map(|[tcp, udp]| {
         let session = Session::open(cluster.listener(0, tcp), from).expect("a session");
         let listener = cluster.listener(0, udp);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::member::Member;
-use guideway_chaos_tests::traffic::Session;
+use guideway_chaos_tests::workload::traffic::Session;
 use guideway_chaos_tests::{Endpoint, manifest, program};
 use serde_json::json;
 

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use guideway_chaos_tests::{Cluster, datagrams, program, traffic};
+use guideway_chaos_tests::workload::{datagrams, traffic};
+use guideway_chaos_tests::{Cluster, program};
 use socket2::{SockRef, TcpKeepalive};
 
 use super::case::NAME;

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use guideway_chaos_tests::datagrams::{self, DatagramEndpoint};
-use guideway_chaos_tests::traffic::{self, Answer};
+use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::{Value, json};
 
@@ -11,19 +11,17 @@ use super::case::HEALTHY;
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-#[test]
-fn forwarding_loops_are_broken_and_named() {
-    let cluster = Cluster::start();
+pub(crate) fn forwarding_loops_are_broken_and_named(cluster: &Cluster) {
     let (api, from) = (cluster.api(0), cluster.addresses().client(0));
     let server = Endpoint::start("server", cluster.addresses().endpoint(0));
     let echo = DatagramEndpoint::start(cluster.addresses().endpoint(1), false);
     let [own, ping, pong, mixed] = [(); 4].map(|()| cluster.free_port());
     let at = |node, port| cluster.listener(node, port);
     let routes = [
-        route(&cluster, "own", ("UDP", own), &[at(0, own)]),
-        route(&cluster, "ping", ("TCP", ping), &[at(1, pong)]),
-        route(&cluster, "pong", ("TCP", pong), &[at(2, ping)]),
-        route(&cluster, "mixed", ("UDP", mixed), &[at(1, mixed), echo.address()]),
+        route(cluster, "own", ("UDP", own), &[at(0, own)]),
+        route(cluster, "ping", ("TCP", ping), &[at(1, pong)]),
+        route(cluster, "pong", ("TCP", pong), &[at(2, ping)]),
+        route(cluster, "mixed", ("UDP", mixed), &[at(1, mixed), echo.address()]),
     ];
     for (route, endpoint) in routes.iter().zip([at(0, own), at(1, pong), at(2, ping), at(1, mixed)]) {
         let found = api.wait_parent_condition(route, HEALTHY, "False", "ForwardingLoop");

@@ -1,11 +1,11 @@
 //! The sessions that survive a planned move and the loss of the owner, as the manual lists them.
 
-use guideway_chaos_tests::lab::clients::{Connection, Flow};
 use guideway_chaos_tests::lab::profile::{Feature, Profile};
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
 use guideway_chaos_tests::lab::{OUTSIDE, Setup, others};
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::{Connection, Flow};
 use serde_json::json;
 
 use super::Scene;

@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::lab::OUTSIDE;
-use guideway_chaos_tests::lab::preamble::{Preamble, tls_config};
-use guideway_chaos_tests::lab::route::{Route, TLS_NAME};
-use guideway_chaos_tests::lab::servers::block;
+use guideway_chaos_tests::lab::route::Route;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
 use guideway_chaos_tests::nginx::Nginx;
 use guideway_chaos_tests::postgres::{Postgres, PsqlSession};
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::{manifest, traffic, unprivileged, wait};
+use guideway_chaos_tests::workload::preamble::{Preamble, TLS_NAME, tls_config};
+use guideway_chaos_tests::workload::servers::block;
+use guideway_chaos_tests::workload::traffic;
+use guideway_chaos_tests::{manifest, unprivileged, wait};
 use rustls::{ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -40,7 +41,7 @@ pub(super) struct Applications {
     http: Vec<(Box<dyn Stream>, String)>,
     clients: Option<Clients>,
     /// To nginx by SNI, nginx with PROXY headers, the gRPC server and PostgreSQL.
-    routes: [Route; 4],
+    pub(super) routes: [Route; 4],
     postgres: Postgres,
     certificate: Certificate,
     _servers: ([Nginx; 2], Process),

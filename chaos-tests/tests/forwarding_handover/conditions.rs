@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use guideway_chaos_tests::lab::clients::{self, Connection};
 use guideway_chaos_tests::lab::route::Route;
-use guideway_chaos_tests::lab::servers::{BULK, block};
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::{self, Connection};
+use guideway_chaos_tests::workload::servers::{BULK, block};
 
 use super::{TIMEOUT, routes};
 
@@ -115,23 +115,21 @@ fn start_stalled(site: &Site, route: &Route) -> (Stream, Arc<AtomicBool>) {
     })
 }
 
-#[test]
-fn streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade() {
-    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
-    let routes = routes(&site);
+pub(crate) fn streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade(site: &mut Site) {
+    let routes = routes(site, 1);
     let [by_name, by_header] = &routes;
-    hand_over_a_stream(&site, by_name, IPV4, "without a pause");
+    hand_over_a_stream(site, by_name, IPV4, "without a pause");
 
-    let (stalled, is_reading) = start_stalled(&site, by_header);
+    let (stalled, is_reading) = start_stalled(site, by_header);
     site.wait_sample(&[1], FAILURES, &[("reason", "not_drained")], 1.0);
     // The next process has to find out that the connection still waits, and to ask both sides for their timestamps.
     site.lab.upgrade(1);
     is_reading.store(true, Ordering::Relaxed);
-    by_header.handed_over(&site, stalled.client);
+    by_header.handed_over(site, stalled.client);
     stalled.finish("after a zero window");
 
-    half_close(&site, by_name);
-    reset_during_a_pause(&site, by_name);
+    half_close(site, by_name);
+    reset_during_a_pause(site, by_name);
 
     for number in [OUTSIDE].into_iter().chain(ENDPOINTS) {
         let rules = routes.iter().flat_map(|route| {
@@ -148,7 +146,7 @@ fn streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade() {
     }
     site.disable_offload([OUTSIDE].into_iter().chain(NODES).chain(ENDPOINTS));
     for (route, family) in routes.iter().zip(FAMILIES) {
-        hand_over_a_stream(&site, route, family, "with 2 % loss");
+        hand_over_a_stream(site, route, family, "with 2 % loss");
     }
 }
 
@@ -163,7 +161,8 @@ fn connect_to_own_server(site: &Site, route: &Route, is_half_closed: bool) -> (R
     late.apply(site);
     site.lab.api(1).wait_condition(&late.gateway(), "Programmed", "True");
     let from = (site.host(OUTSIDE)[IPV4], 0).into();
-    let mut client = guideway_chaos_tests::traffic::connect_from(late.target(IPV4), from).expect("a connection");
+    let mut client =
+        guideway_chaos_tests::workload::traffic::connect_from(late.target(IPV4), from).expect("a connection");
     let address = client.local_addr().expect("an address");
     client.write_all(&late.preamble.encode(address)).expect("room");
     if is_half_closed {
@@ -215,10 +214,8 @@ fn half_close(site: &Site, route: &Route) {
     late.logged(site, address, "client_fin");
 }
 
-#[test]
-fn peers_may_differ_in_their_options() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
-    let [route, _] = &routes(&site);
+pub(crate) fn peers_may_differ_in_their_options(site: &mut Site) {
+    let [route, _] = &routes(site, 1);
     // Checksums are verified only without offload.
     site.disable_offload([OUTSIDE].into_iter().chain(NODES).chain(ENDPOINTS));
     let sysctl = |name: &str, value| format!("echo {value} >/proc/sys/net/ipv4/tcp_{name}");
@@ -247,7 +244,7 @@ fn peers_may_differ_in_their_options() {
         let what = format!("{change} in {boxes:?}");
         boxes.iter().for_each(|number| drop(site.lab.must(*number, &change)));
         match failure {
-            None => hand_over_a_stream(&site, route, family, &what),
+            None => hand_over_a_stream(site, route, family, &what),
             Some(reason) => {
                 let before = site.sample(&[1], FAILURES, &[("reason", reason)]);
                 let stream = Stream::start(route.connect(family), || true);

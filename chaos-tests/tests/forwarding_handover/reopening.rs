@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use guideway_chaos_tests::lab::OUTSIDE;
-use guideway_chaos_tests::lab::preamble::Preamble;
 use guideway_chaos_tests::lab::route::Route;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
-use guideway_chaos_tests::traffic::connect_from;
+use guideway_chaos_tests::workload::preamble::Preamble;
+use guideway_chaos_tests::workload::traffic::connect_from;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::TIMEOUT;

@@ -1,28 +1,25 @@
 //! A connection that is handed over stays one session.
 
-use guideway_chaos_tests::lab::preamble::Preamble;
-use guideway_chaos_tests::lab::route::{Route, TLS_NAME};
-use guideway_chaos_tests::lab::servers::GREETING_BYTES;
-use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, Setup};
-use guideway_chaos_tests::{manifest, unit, wait};
+use guideway_chaos_tests::lab::NODES;
+use guideway_chaos_tests::lab::route::Route;
+use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, Site};
+use guideway_chaos_tests::workload::preamble::{Preamble, TLS_NAME};
+use guideway_chaos_tests::workload::servers::GREETING_BYTES;
+use guideway_chaos_tests::{manifest, wait};
 use serde_json::{Value, json};
 
 use super::routes;
 
-#[test]
-fn a_session_keeps_its_name_counters_limits_and_log_line() {
-    let setup = Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" "));
-    let mut site = Site::start_with(Topology::Layer2, &setup, &Site::layout());
+pub(crate) fn a_session_keeps_its_name_counters_limits_and_log_line(site: &mut Site) {
     site.disable_offload(NODES);
-    let routes = routes(&site);
+    let routes = routes(site, 1);
     for (route, family) in routes.iter().zip(FAMILIES) {
-        one_session(&site, route, family);
+        one_session(site, route, family);
     }
-    wait_for_no_trace(&site, &routes);
+    wait_for_no_trace(site, &routes);
 
     let [by_name, by_header] = &routes;
-    by_name.apply_client_policy(&site, json!({"connection": {"connectionLimit": {"value": 1}}}));
+    by_name.apply_client_policy(site, json!({"connection": {"connectionLimit": {"value": 1}}}));
     let wait_until_full = || {
         wait::until("the limit refuses a second connection", || {
             match by_name.try_connect(IPV4) {
@@ -41,17 +38,16 @@ fn a_session_keeps_its_name_counters_limits_and_log_line() {
         pair.1.err().ok_or_else(|| "two connections".to_owned())
     });
     let (mut limited, mut relayed) = (connect(), by_header.connect(IPV4));
-    let name = by_name.handed_over(&site, limited.client)["metadata"]["name"].take();
+    let name = by_name.handed_over(site, limited.client)["metadata"]["name"].take();
     assert!(by_name.try_connect(IPV4).is_err(), "it no longer counts");
 
-    // The new process ends with its box.
-    site.lab.guideway(1, "upgrade").expect("an upgrade");
+    site.lab.upgrade(1);
     limited.assert_echoes(5000);
-    assert_eq!(by_name.handed_over(&site, limited.client)["metadata"]["name"], name);
+    assert_eq!(by_name.handed_over(site, limited.client)["metadata"]["name"], name);
     wait_until_full();
 
     // A drained node closes its proxied connections at the deadline, but not these.
-    site.wait_for_handovers();
+    site.wait_for_handovers(&routes);
     let mut drain = manifest::node_drain("box-1");
     (drain["spec"]["deadline"], drain["spec"]["atDeadline"]) = (json!("1s"), json!("Close"));
     site.lab.api(1).apply(&drain);
@@ -59,7 +55,7 @@ fn a_session_keeps_its_name_counters_limits_and_log_line() {
     for (route, connection) in [(by_name, &mut limited), (by_header, &mut relayed)] {
         connection.assert_echoes(5000);
         let session = wait::until("another node lists it", || {
-            let session = route.handed_over(&site, connection.client);
+            let session = route.handed_over(site, connection.client);
             (session["spec"]["node"] != "box-1")
                 .then(|| session.clone())
                 .ok_or_else(|| session.to_string())
@@ -68,7 +64,7 @@ fn a_session_keeps_its_name_counters_limits_and_log_line() {
     }
     wait_until_full();
     limited.close().expect("an orderly close");
-    assert_eq!(by_name.logged(&site, limited.client, "client_fin")["sni"], TLS_NAME);
+    assert_eq!(by_name.logged(site, limited.client, "client_fin")["sni"], TLS_NAME);
     connect();
     site.lab.cut_power(1);
     relayed.assert_echoes(5000);

@@ -5,14 +5,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{OUTSIDE, Setup};
+use guideway_chaos_tests::lab::OUTSIDE;
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
 use guideway_chaos_tests::process::Process;
 use serde_json::json;
 
-use super::fixture::{
-    QUIC, connect, expose, layout, peers, record_peers, settled_session, single_stack, wait_replicated,
-};
+use super::fixture::{QUIC, connect, expose, peers, record_peers, settled_session, single_stack, wait_replicated};
 use crate::quic::fixture::{Client, Server, python};
 use crate::quic::http3::{self, Nat};
 
@@ -110,16 +108,15 @@ fn endpoint(site: &Site, number: u8, port: u16) -> SocketAddr {
     SocketAddr::new(site.backend_host(number)[IPV4], port)
 }
 
-#[test]
-fn http3_survives_rebinding_and_power_cut() {
-    let mut site = single_stack(Site::start_auto(Topology::Layer2, &Setup::Plain, &layout()), IPV4);
+pub(crate) fn http3_survives_rebinding_and_power_cut(site: &mut Site) {
+    single_stack(site, IPV4);
     let folder = tempfile::tempdir().expect("a directory");
     let (directory, certificate) = (folder.path(), Certificate::make(folder.path(), "example.test"));
     let content: Vec<u8> = (0u32..).flat_map(u32::to_be_bytes).take(FILE_BYTES).collect();
     std::fs::write(directory.join("file"), &content).expect("written");
-    record_peers(&site);
+    record_peers(site);
     let variants = [(true, true), (true, false), (false, true), (false, false)];
-    let services = variants.map(|variant| Service::start(&site, variant, &certificate, directory));
+    let services = variants.map(|variant| Service::start(site, variant, &certificate, directory));
 
     // A connection in mode Auto shows when a node is ready.
     let (number, listener) = (ENDPOINTS[0], SocketAddr::new(site.addresses[IPV4], site.ports()));
@@ -127,7 +124,7 @@ fn http3_survives_rebinding_and_power_cut() {
         Server::start(site.backend_host(number)[IPV4], &certificate, "s")
     });
     let route = expose(
-        &site,
+        site,
         (QUIC, listener.port()),
         &[("auto.test", &[server.address])],
         &json!({}),
@@ -136,11 +133,11 @@ fn http3_survives_rebinding_and_power_cut() {
     site.gather_on(1);
     (site.lab.api(1)).wait_parent_condition(&route, "guideway.dev/SurvivesNodeLoss", "True", "NAT");
     let mut client = Client::start();
-    connect(&site, &mut client, "auto", listener, Some("auto.test"));
+    connect(site, &mut client, "auto", listener, Some("auto.test"));
 
-    let downloads = services.map(|service| Download::start(&site, service, directory));
-    wait_replicated(&site);
-    let before = downloads.each_ref().map(|download| download.service.peers(&site));
+    let downloads = services.map(|service| Download::start(site, service, directory));
+    wait_replicated(site);
+    let before = downloads.each_ref().map(|download| download.service.peers(site));
     site.lab.cut_power(1);
     site.wait_for_takeover(&[2, 3]);
     assert_eq!(client.run("ask auto"), "s");
@@ -149,7 +146,7 @@ fn http3_survives_rebinding_and_power_cut() {
         download.nat.relay(|_, _| download.client.exited().is_some());
         let is_intact = std::fs::read(&download.file).is_ok_and(|file| file == content);
         assert!(is_intact, "{}", download.client.tail());
-        let after = download.service.peers(&site);
+        let after = download.service.peers(site);
         if download.service.is_nat {
             assert_eq!(after, before, "the failover has changed the source");
             assert!(

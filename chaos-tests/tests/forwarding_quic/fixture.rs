@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, Site};
-use guideway_chaos_tests::lab::{Layout, OUTSIDE};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::{Value, json};
 
@@ -12,17 +12,9 @@ use crate::quic::fixture::{Client, list};
 
 pub(super) const QUIC: &str = "guideway.dev/QUIC";
 
-/// No flow times out during a test.
-pub(super) fn layout() -> Layout {
-    let mut layout = Site::layout();
-    layout.settings.insert("data.udp_idle_timeout", "\"1h\"");
-    layout
-}
-
 /// Leaves the site only its listener address of one family, since the endpoints have no other.
-pub(super) fn single_stack(mut site: Site, family: usize) -> Site {
+pub(super) fn single_stack(site: &mut Site, family: usize) {
     site.addresses = [site.addresses[family]; 2];
-    site
 }
 
 /// Applies a listener with a route for each hostname and its endpoints, all with these policy fields. Returns the first route.

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, Topology};
-use guideway_chaos_tests::lab::{NODES, OUTSIDE, Setup, name};
-use guideway_chaos_tests::{unit, wait};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
+use guideway_chaos_tests::lab::{NODES, OUTSIDE, name};
+use guideway_chaos_tests::wait;
 use serde_json::{Value, json};
 
 use super::fixture::{
-    QUIC, connect, expose, layout, peers, record_peers, sessions, settled_session, single_stack, wait_replicated,
+    QUIC, connect, expose, peers, record_peers, sessions, settled_session, single_stack, wait_replicated,
 };
 use crate::quic::fixture::{Client, Server};
 
@@ -18,8 +18,8 @@ const A: Option<&str> = Some("a.test");
 const B: Option<&str> = Some("b.test");
 
 /// Two routes by name and a UDPRoute, in front of servers with QUIC-LB server IDs.
-struct Scenario {
-    site: Site,
+struct Connections<'a> {
+    site: &'a mut Site,
     servers: [Server; 3],
     by_name: SocketAddr,
     by_id: SocketAddr,
@@ -28,9 +28,9 @@ struct Scenario {
     connections: Vec<(&'static str, String)>,
 }
 
-impl Scenario {
-    fn start(site: Site, family: usize, forwarding: &Value) -> Scenario {
-        let site = single_stack(site, family);
+impl<'a> Connections<'a> {
+    fn start(site: &'a mut Site, family: usize, forwarding: &Value) -> Connections<'a> {
+        single_stack(site, family);
         let folder = tempfile::tempdir().expect("a directory");
         let certificate = Certificate::make(folder.path(), "example.test");
         let servers = ENDPOINTS.map(|number| {
@@ -40,15 +40,15 @@ impl Scenario {
             );
             site.lab.inside(number, || Server::start(ip, &certificate, &arguments))
         });
-        record_peers(&site);
+        record_peers(site);
         let endpoints = servers.each_ref().map(|server| server.address);
         let [by_name, by_id] = [(); 2].map(|()| SocketAddr::new(site.addresses[family], site.ports()));
         let routes = [("a.test", &endpoints[..2]), ("b.test", &endpoints[2..])];
         let policy = json!({"forwarding": forwarding});
         let with_ids = json!({"forwarding": forwarding, "affinity": {"type": "QUIC", "quic": {"serverIDLength": 2}}});
         let routes = [
-            expose(&site, (QUIC, by_name.port()), &routes, &policy),
-            expose(&site, ("UDP", by_id.port()), &[("", &endpoints)], &with_ids),
+            expose(site, (QUIC, by_name.port()), &routes, &policy),
+            expose(site, ("UDP", by_id.port()), &[("", &endpoints)], &with_ids),
         ];
         site.wait_for_members();
         if forwarding["preserveClientAddress"] == true {
@@ -58,7 +58,7 @@ impl Scenario {
         for route in &routes {
             (site.lab.api(1)).wait_parent_condition(route, "guideway.dev/SurvivesNodeLoss", "True", "NAT");
         }
-        Scenario {
+        Connections {
             site,
             servers,
             by_name,
@@ -70,7 +70,7 @@ impl Scenario {
 
     /// Returns the address of its socket.
     fn connect(&mut self, key: &'static str, listener: SocketAddr, name: Option<&str>) -> String {
-        let (socket, label) = connect(&self.site, &mut self.client, key, listener, name);
+        let (socket, label) = connect(self.site, &mut self.client, key, listener, name);
         self.connections.push((key, label));
         socket
     }
@@ -89,7 +89,7 @@ impl Scenario {
     }
 
     fn handed_over(&self, socket: &str, name: Option<&str>) -> Value {
-        let session = settled_session(&self.site, socket, name);
+        let session = settled_session(self.site, socket, name);
         assert_eq!(session["spec"]["forwarding"], "NAT", "{session}");
         session
     }
@@ -103,7 +103,7 @@ impl Scenario {
     fn peers(&self) -> Vec<BTreeSet<SocketAddr>> {
         let servers = ENDPOINTS.into_iter().zip(&self.servers);
         servers
-            .map(|(number, server)| peers(&self.site, number, server.address))
+            .map(|(number, server)| peers(self.site, number, server.address))
             .collect()
     }
 
@@ -129,7 +129,7 @@ impl Scenario {
             (before == after).then_some(()).ok_or_else(|| format!("{after:?}"))
         });
         let counted = || {
-            let status = settled_session(&self.site, socket, A)["status"].take();
+            let status = settled_session(self.site, socket, A)["status"].take();
             ["packetsFromClient", "packetsFromEndpoint"].map(|field| status[field].as_u64().expect("a count"))
         };
         let before = counted();
@@ -169,7 +169,7 @@ impl Scenario {
     fn assert_survives_power_cut(&mut self, socket: &str) {
         let node = self.handed_over(socket, A)["spec"]["node"].take();
         let victim = NODES.into_iter().find(|number| node == name(*number)).expect("a node");
-        wait_replicated(&self.site);
+        wait_replicated(self.site);
         let before = self.peers();
         self.site.lab.cut_power(victim);
         self.site.wait_for_takeover(&self.site.lab.running());
@@ -182,57 +182,47 @@ impl Scenario {
     }
 }
 
-#[test]
-fn one_session_through_upgrade_and_power_cut() {
-    let setup = Setup::Sandboxed(unit::setting("AmbientCapabilities").join(" "));
-    let site = Site::start_with(Topology::Layer2, &setup, &layout());
-    let mut scenario = Scenario::start(site, IPV4, &json!({"mode": "NAT"}));
-    let shared = scenario.open_all();
+pub(crate) fn one_session_through_upgrade_and_power_cut(site: &mut Site) {
+    let mut quic = Connections::start(site, IPV4, &json!({"mode": "NAT"}));
+    let shared = quic.open_all();
 
-    let socket = scenario.connect("logged", scenario.by_name, A);
-    let (name, before) = (
-        scenario.handed_over(&socket, A)["metadata"]["name"].take(),
-        scenario.peers(),
-    );
-    scenario.site.lab.upgrade(1);
-    scenario.assert_answers();
-    scenario.assert_forwarded("logged", &socket);
-    let session = scenario.handed_over(&socket, A);
-    assert_eq!((&session["metadata"]["name"], scenario.peers()), (&name, before));
+    let socket = quic.connect("logged", quic.by_name, A);
+    let (name, before) = (quic.handed_over(&socket, A)["metadata"]["name"].take(), quic.peers());
+    quic.site.lab.upgrade(1);
+    quic.assert_answers();
+    quic.assert_forwarded("logged", &socket);
+    let session = quic.handed_over(&socket, A);
+    assert_eq!((&session["metadata"]["name"], quic.peers()), (&name, before));
 
-    scenario.connections.pop();
-    scenario.site.lab.api(1).delete(&session);
+    quic.connections.pop();
+    quic.site.lab.api(1).delete(&session);
     let lines = wait::until("the session is logged", || {
-        let mut lines = scenario.site.access_log();
+        let mut lines = quic.site.access_log();
         lines.retain(|line| line["client"] == socket);
         Some(lines)
             .filter(|lines| !lines.is_empty())
-            .ok_or_else(|| format!("{:?}", sessions(&scenario.site)))
+            .ok_or_else(|| format!("{:?}", sessions(quic.site)))
     });
     assert_eq!((lines.len(), lines[0]["sni"].as_str()), (1, A), "{lines:?}");
     let datagrams = |object: &Value, field: &str| object[field].as_u64().expect("a count");
     assert!(datagrams(&lines[0], "datagrams_to_endpoint") >= datagrams(&session["status"], "packetsFromClient"));
 
     // Its wait for replication also shows that the closed flow has left every node's kernel.
-    scenario.assert_survives_power_cut(&shared);
-    scenario.move_clients();
+    quic.assert_survives_power_cut(&shared);
+    quic.move_clients();
 }
 
-#[test]
-fn ipv6_replies_may_pass_any_node() {
-    let site = Site::start_with(Topology::EcmpBothWays, &Setup::Plain, &layout());
-    let mut scenario = Scenario::start(site, FAMILIES[1], &json!({"mode": "NAT"}));
-    let shared = scenario.open_all();
-    scenario.assert_survives_power_cut(&shared);
-    scenario.move_clients();
+pub(crate) fn ipv6_replies_may_pass_any_node(site: &mut Site) {
+    let mut quic = Connections::start(site, FAMILIES[1], &json!({"mode": "NAT"}));
+    let shared = quic.open_all();
+    quic.assert_survives_power_cut(&shared);
+    quic.move_clients();
 }
 
-#[test]
-fn preserved_client_address_is_handed_over() {
-    let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &layout());
+pub(crate) fn preserved_client_address_is_handed_over(site: &mut Site) {
     let client = site.host(OUTSIDE)[IPV4];
-    let mut scenario = Scenario::start(site, IPV4, &json!({"mode": "Auto", "preserveClientAddress": true}));
-    let shared = scenario.open_all();
-    scenario.assert_survives_power_cut(&shared);
-    assert!(scenario.peers().iter().flatten().all(|peer| peer.ip() == client));
+    let mut quic = Connections::start(site, IPV4, &json!({"mode": "Auto", "preserveClientAddress": true}));
+    let shared = quic.open_all();
+    quic.assert_survives_power_cut(&shared);
+    assert!(quic.peers().iter().flatten().all(|peer| peer.ip() == client));
 }

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use guideway_chaos_tests::lab::clients::{self, Connection};
 use guideway_chaos_tests::lab::route::Route;
 use guideway_chaos_tests::lab::routed::{Client, FAR, Link, NARROW_MTU};
 use guideway_chaos_tests::lab::site::{FAMILIES, Site};
 use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::{self, Connection};
 
 /// Many full segments.
 const BYTES: usize = 20_000;

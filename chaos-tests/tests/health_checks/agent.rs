@@ -1,6 +1,6 @@
 //! HAProxy's agent check.
 
-use guideway_chaos_tests::traffic::Session;
+use guideway_chaos_tests::workload::traffic::Session;
 use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, wait};
 use serde_json::json;
 

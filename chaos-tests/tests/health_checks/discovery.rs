@@ -1,7 +1,7 @@
 //! Endpoints from SRV records and ExternalName Services.
 
 use guideway_chaos_tests::named::Named;
-use guideway_chaos_tests::traffic::Session;
+use guideway_chaos_tests::workload::traffic::Session;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use guideway_chaos_tests::etcd::Etcd;
 use guideway_chaos_tests::nginx::Nginx;
 use guideway_chaos_tests::postfix::Postfix;
 use guideway_chaos_tests::redis::{self, Redis};
-use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, wait};
+use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 use super::{NODES, Script, checked, serve, wait_answering, wait_down};
@@ -19,25 +19,23 @@ fn place(cluster: &Cluster, number: u8) -> SocketAddr {
 
 fn secret(name: &str, secret_type: &str, value: &str) -> Value {
     json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": "default"},
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": namespace::current()},
         "type": secret_type, "stringData": {"value": value},
     })
 }
 
-#[test]
 #[expect(clippy::too_many_lines, reason = "a table of cases")]
-fn https_and_grpc_checks() {
-    let cluster = Cluster::start();
+pub(crate) fn https_and_grpc_checks(cluster: &Cluster) {
     let [server, client] = ["db.test", "probe.test"].map(|name| Certificate::make(cluster.directory(), name));
     let ca = std::fs::read_to_string(&server.certificate).expect("PEM");
-    let [web, grpc, grpcs] = [0, 1, 2].map(|number| place(&cluster, number));
+    let [web, grpc, grpcs] = [0, 1, 2].map(|number| place(cluster, number));
     let location = r#"location = /primary {
         if ($http_authorization != "Bearer sesame") { return 401; }
         return 201 "role=primary host=$host sni=$ssl_server_name length=$content_length";
     }"#;
     let _nginx = Nginx::with_mutual_tls(web, &server, &client, location);
-    let _etcd = Etcd::start(grpc, place(&cluster, 3), None);
-    let _etcd_over_tls = Etcd::start(grpcs, place(&cluster, 4), Some(&server));
+    let _etcd = Etcd::start(grpc, place(cluster, 3), None);
+    let _etcd_over_tls = Etcd::start(grpcs, place(cluster, 4), Some(&server));
     let token = secret("token", "guideway.dev/health-check", "Bearer sesame\n");
     cluster.api(0).apply_all(&[client.secret("client"), token]);
     let https = json!({
@@ -92,12 +90,12 @@ fn https_and_grpc_checks() {
         ),
     ];
     for (name, endpoint, active, _) in &cases {
-        serve(&cluster, &checked(name, &[*endpoint], active.clone()));
+        serve(cluster, &checked(name, &[*endpoint], active.clone()));
     }
     for (name, endpoint, _, failure) in cases {
         match failure {
-            None => drop(healths::wait(&cluster, &[0], name, endpoint, "Up")),
-            Some(reason) => wait_down(&cluster, name, endpoint, reason),
+            None => drop(healths::wait(cluster, &[0], name, endpoint, "Up")),
+            Some(reason) => wait_down(cluster, name, endpoint, reason),
         }
     }
 
@@ -114,9 +112,7 @@ fn https_and_grpc_checks() {
     );
 }
 
-#[test]
-fn steps_find_the_redis_primary_with_a_password_from_a_secret() {
-    let cluster = Cluster::start();
+pub(crate) fn steps_find_the_redis_primary_with_a_password_from_a_secret(cluster: &Cluster) {
     let servers = [0, 1].map(|number| Redis::start(cluster.addresses().endpoint(number), cluster.free_port()));
     let [first, second] = servers.each_ref().map(Redis::address);
     let follow = |replica: SocketAddr, primary: SocketAddr| {
@@ -131,26 +127,21 @@ fn steps_find_the_redis_primary_with_a_password_from_a_secret() {
         {"connect": {}}, {"send": {"text": "PING\r\n"}}, {"expect": {"text": "-NOAUTH"}},
     ]);
     let port = serve(
-        &cluster,
+        cluster,
         &checked("redis", &[first, second], json!({"tcp": {"steps": steps}})),
     );
-    wait_down(&cluster, "redis", first, "Secret redis does not exist");
+    wait_down(cluster, "redis", first, "Secret redis does not exist");
     let api = cluster.api(0);
     api.apply(&secret("redis", "guideway.dev/health-check", "outdated"));
     api.apply(&secret("other", "Opaque", "guideway"));
     let send = json!([{"send": {"secretKeyRef": {"name": "other", "key": "value"}}}]);
-    serve(&cluster, &checked("opaque", &[first], json!({"tcp": {"steps": send}})));
-    wait_down(
-        &cluster,
-        "opaque",
-        first,
-        "must have the type guideway.dev/health-check",
-    );
+    serve(cluster, &checked("opaque", &[first], json!({"tcp": {"steps": send}})));
+    wait_down(cluster, "opaque", first, "must have the type guideway.dev/health-check");
 
     api.apply(&secret("redis", "guideway.dev/health-check", "guideway"));
     let wait_primary = |primary: SocketAddr, replica: SocketAddr| {
-        healths::wait(&cluster, &NODES, "redis", primary, "Up");
-        healths::wait(&cluster, &NODES, "redis", replica, "Down");
+        healths::wait(cluster, &NODES, "redis", primary, "Up");
+        healths::wait(cluster, &NODES, "redis", replica, "Down");
         for node in NODES {
             wait::until("writes succeed", || {
                 (0..5).try_for_each(|_| redis::ask(cluster.listener(node, port), &["set", "a", "b"]).map(drop))
@@ -161,12 +152,10 @@ fn steps_find_the_redis_primary_with_a_password_from_a_secret() {
     redis::ask(second, &["replicaof", "no", "one"]).expect("it is promoted");
     follow(first, second);
     wait_primary(second, first);
-    wait_down(&cluster, "redis", first, "expect step 4");
+    wait_down(cluster, "redis", first, "expect step 4");
 }
 
-#[test]
-fn scripts_on_a_port_per_endpoint_and_a_new_replica() {
-    let cluster = Cluster::start();
+pub(crate) fn scripts_on_a_port_per_endpoint_and_a_new_replica(cluster: &Cluster) {
     let labels = [("primary", 0), ("replica", 1), ("unchecked", 2)];
     let servers = labels.map(|(label, number)| Endpoint::start(label, cluster.addresses().endpoint(number)));
     let addresses = servers.each_ref().map(Endpoint::address);
@@ -186,20 +175,18 @@ fn scripts_on_a_port_per_endpoint_and_a_new_replica() {
         }
         backend
     };
-    let port = serve(&cluster, &backend(1));
-    wait_answering(&cluster, &NODES, port, &["primary"]);
+    let port = serve(cluster, &backend(1));
+    wait_answering(cluster, &NODES, port, &["primary"]);
     cluster.api(0).apply(&backend(3));
-    let health = healths::of(&cluster, 0, "db", addresses[1]).expect("it is checked");
+    let health = healths::of(cluster, 0, "db", addresses[1]).expect("it is checked");
     assert_eq!(health["status"]["takesSessions"], false, "{health}");
-    wait_answering(&cluster, &NODES, port, &["primary", "unchecked"]);
+    wait_answering(cluster, &NODES, port, &["primary", "unchecked"]);
     replica.set("HTTP/1.0 200 OK\n\n");
-    wait_answering(&cluster, &NODES, port, &["primary", "replica", "unchecked"]);
+    wait_answering(cluster, &NODES, port, &["primary", "replica", "unchecked"]);
 }
 
-#[test]
-fn postfix_accepts_the_proxy_header_of_probes() {
-    let cluster = Cluster::start();
-    let address = place(&cluster, 0);
+pub(crate) fn postfix_accepts_the_proxy_header_of_probes(cluster: &Cluster) {
+    let address = place(cluster, 0);
     let postfix = Postfix::start(address);
     for version in ["V1", "V2"] {
         let name = version.to_lowercase();
@@ -207,8 +194,8 @@ fn postfix_accepts_the_proxy_header_of_probes() {
         cluster
             .api(0)
             .apply(&manifest::backend_traffic_policy(&name, "TCPRoute", &name, policy));
-        serve(&cluster, &checked(&name, &[address], json!({"type": "SMTP"})));
-        healths::wait(&cluster, &[0], &name, address, "Up");
+        serve(cluster, &checked(&name, &[address], json!({"type": "SMTP"})));
+        healths::wait(cluster, &[0], &name, address, "Up");
     }
     wait::until("Postfix logs a probe's address", || {
         let log = postfix.log();

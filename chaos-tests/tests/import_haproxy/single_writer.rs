@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use guideway_chaos_tests::redis::{self, Redis};
-use guideway_chaos_tests::traffic::{Answer, Session};
+use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, healths, mesh};
 
 use super::{Pair, backend_for, count_by_label, endpoints};

@@ -4,22 +4,22 @@
 
 mod ipvs;
 
+use crate::forwarding_bans::wait_for_refusal;
+use crate::forwarding_diagnosis::assert_diagnosed;
+use crate::forwarding_floods::{COOKIES, STATELESS, assert_has_options, flood};
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
 use guideway_chaos_tests::lab::load::Load;
-use guideway_chaos_tests::lab::preamble::Preamble;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::servers::BULK;
 use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site, Topology};
 use guideway_chaos_tests::lab::{OUTSIDE, Setup};
+use guideway_chaos_tests::workload::preamble::Preamble;
+use guideway_chaos_tests::workload::servers::BULK;
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
 
 use super::{CHECK_HOST, FOREIGN_FILTER, GuestSite, STALL_TIMEOUT, host_check};
-use crate::forwarding_bans::wait_for_refusal;
-use crate::forwarding_diagnosis::assert_diagnosed;
-use crate::forwarding_floods::{COOKIES, STATELESS, assert_has_options, flood};
 
 /// With one CPU, and the proxy on this driver.
 fn start(kernel: &'static str, nic: &'static str, wiring: Wiring, proxy: &'static str) -> GuestSite {

@@ -2,7 +2,7 @@
 
 use guideway_chaos_tests::api::path_of;
 use guideway_chaos_tests::kubernetes::{Kubernetes, Site, connect, service, source, unused_port};
-use guideway_chaos_tests::traffic::Answer;
+use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::{Value, json};
 
@@ -63,14 +63,12 @@ fn conflicts_restrictions_and_policies() {
             .ok_or(status.to_string())
     });
     remote.apply(&acl("10.0.0.0/8"));
-    wait::until(
-        "the ACL refuses the client",
-        || match guideway_chaos_tests::traffic::ask(site.cluster.listener(0, port), site.cluster.addresses().client(0))
-        {
+    wait::until("the ACL refuses the client", || {
+        match traffic::ask(site.cluster.listener(0, port), site.cluster.addresses().client(0)) {
             Ok(Answer::Label(_)) => Err(site.describe(0)),
             _ => Ok(()),
-        },
-    );
+        }
+    });
 
     let theirs = json!({
         "parentRef": {"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "theirs"},

@@ -1,7 +1,7 @@
 //! A mirrored ExternalName Service carries traffic, and its health check reads a mirrored Secret.
 
 use guideway_chaos_tests::kubernetes::{Site, unused_port};
-use guideway_chaos_tests::traffic::Answer;
+use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Endpoint, healths, manifest};
 use serde_json::json;
 

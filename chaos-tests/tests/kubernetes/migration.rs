@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use guideway_chaos_tests::kubernetes::{Site, connect, service, source};
-use guideway_chaos_tests::traffic::{Answer, ask};
+use guideway_chaos_tests::workload::traffic::{Answer, ask};
 use guideway_chaos_tests::{Endpoint, manifest, wait};
 use serde_json::{Value, json};
 

@@ -12,9 +12,9 @@ use guideway_chaos_tests::kubernetes::{Site, connect, service, source, unused_po
 use guideway_chaos_tests::named::{Named, dig};
 use guideway_chaos_tests::postgres::Postgres;
 use guideway_chaos_tests::tls_server::{TlsServer, page, subject};
-use guideway_chaos_tests::traffic::{Answer, Session, ask};
-use guideway_chaos_tests::wait::StopOnDrop;
-use guideway_chaos_tests::{Endpoint, manifest, wait};
+use guideway_chaos_tests::wait::{self, StopOnDrop};
+use guideway_chaos_tests::workload::traffic::{Answer, Session, ask};
+use guideway_chaos_tests::{Endpoint, manifest};
 use serde_json::{Value, json};
 
 use super::{NODES, wait_reason, wait_status};

@@ -2,7 +2,7 @@
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-use guideway_chaos_tests::traffic::Answer;
+use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Endpoint, manifest, samples, wait};
 use serde_json::{Value, json};
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use guideway_chaos_tests::certificate::Certificate;
-use guideway_chaos_tests::lab::route::{Mode, TLS_NAME};
+use guideway_chaos_tests::lab::route::Mode;
 use guideway_chaos_tests::lab::site::Site;
 use guideway_chaos_tests::random::Random;
+use guideway_chaos_tests::workload::preamble::TLS_NAME;
 use serde_json::{Value, json};
 
 use super::service::{Service, Shape};

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::lab::OUTSIDE;
-use guideway_chaos_tests::lab::clients::{self, Connection};
-use guideway_chaos_tests::lab::route::{Mode, Route, TLS_NAME};
+use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
-use guideway_chaos_tests::{datagrams, manifest, program, wait};
+use guideway_chaos_tests::workload::clients::{self, Connection};
+use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::preamble::TLS_NAME;
+use guideway_chaos_tests::{manifest, program, wait};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

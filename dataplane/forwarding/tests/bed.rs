@@ -3,10 +3,8 @@
 pub(crate) mod frames;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd};
-use std::process::Command;
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -14,6 +12,7 @@ use aya::maps::MapData;
 use aya::programs::{SchedClassifier, loaded_programs};
 use guideway_forwarding::{Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, Report, TestRun};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
+use guideway_netns::Namespace;
 use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{
@@ -24,7 +23,6 @@ use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{SessionRow, SessionState};
 use guideway_plan::{NodeId, Plan};
 use rustix::net::{AddressFamily, RecvFlags, SocketType, eth};
-use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
 pub(crate) const SEED: Seed = Seed(*b"sixteen byte key");
 pub(crate) const PASS: i32 = -1;
@@ -200,7 +198,7 @@ pub(crate) struct Node {
     pub(crate) forwarder: Forwarder,
     pub(crate) id: NodeId,
     events: Arc<Events>,
-    namespace: File,
+    namespace: Namespace,
     /// Sees every frame that the node sends.
     wire: OwnedFd,
 }
@@ -208,22 +206,16 @@ pub(crate) struct Node {
 impl Node {
     /// Node `number` of two, which holds the floating addresses. Moves the calling thread into its namespace.
     pub(crate) fn start(number: u8, max_flows: u32) -> Node {
-        // SAFETY: only the network namespace is unshared, not the file descriptor table.
-        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.expect("this test makes a network namespace: run it as root");
+        let namespace = Namespace::new();
+        namespace.enter();
         let other = 3 - number;
         let script = format!(
-            "ip link set lo up; ip link add eth0 type veth peer name wire; ip link set wire addrgenmode none up; ip link set eth0 up
+            "ip link add eth0 type veth peer name wire; ip link set wire addrgenmode none up; ip link set eth0 up
              ip addr add 198.18.0.{number}/24 dev eth0; ip addr add 2001:db8::{number}/64 dev eth0 nodad
              ip route add default via 198.18.0.254; ip route add default via 2001:db8::254
              for n in {other} 11 12 13 254; do for a in 198.18.0.$n 2001:db8::$n; do ip neigh add $a lladdr 02:00:00:00:00:01 dev eth0; done; done"
         );
-        assert!(
-            Command::new("sh")
-                .args(["-ec", &script])
-                .status()
-                .expect("a shell")
-                .success()
-        );
+        namespace.run(&script);
         let wire =
             rustix::net::socket(AddressFamily::PACKET, SocketType::RAW, Some(eth::ALL)).expect("a packet socket");
         let (id, events) = (NodeId(number.into()), Arc::new(Events::default()));
@@ -240,7 +232,6 @@ impl Node {
         };
         let forwarder = Forwarder::start(config, events.clone()).expect("threads");
         forwarder.set_cluster(cluster(number));
-        let namespace = File::open("/proc/thread-self/ns/net").expect("the namespace");
         Node {
             forwarder,
             id,
@@ -258,7 +249,7 @@ impl Node {
     }
 
     pub(crate) fn enter(&self) {
-        move_into_link_name_space(self.namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("root");
+        self.namespace.enter();
     }
 
     pub(crate) fn apply(&self, plan: &Plan) {

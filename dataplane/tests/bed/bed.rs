@@ -3,7 +3,6 @@
 
 pub(crate) mod datagrams;
 pub(crate) mod endpoint;
-pub(crate) mod namespace;
 pub(crate) mod network;
 pub(crate) mod plans;
 pub(crate) mod recorder;

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use super::causes;
 use crate::api::Api;
-use crate::lab::clients::{Connection, Flow};
 use crate::lab::route::Route;
 use crate::lab::site::{FAMILIES, Site};
 use crate::lab::{NODES, OUTSIDE};
 use crate::wait;
+use crate::workload::clients::{Connection, Flow};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Allows one retransmission of a SYN.

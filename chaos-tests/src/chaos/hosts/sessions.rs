@@ -8,11 +8,11 @@ use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use crate::lab::clients::{self, Connection, Flow};
-use crate::lab::preamble::Preamble;
 use crate::lab::route::{Mode, Route};
-use crate::lab::servers::{Greeting, SMALL};
 use crate::lab::site::{FAMILIES, Site};
+use crate::workload::clients::{self, Connection, Flow};
+use crate::workload::preamble::Preamble;
+use crate::workload::servers::{Greeting, SMALL};
 
 /// Steps for which a session stays open.
 const LIFETIME: usize = 4;

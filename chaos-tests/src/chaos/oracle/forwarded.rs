@@ -4,14 +4,15 @@
 //! stops all nodes at once or closes a TCP connection, so no loss is excused.
 
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::owners;
 use crate::chaos::service;
-use crate::traffic::Session;
+use crate::workload::stream::Stream;
+use crate::workload::traffic::Session;
 use crate::{Cluster, api, manifest, wait};
 
 /// Name of the Gateway, the TCPRoute, its policy and the source pool.
@@ -42,7 +43,7 @@ pub(in crate::chaos) struct Forwarded {
 struct Connection {
     /// Listener, client and endpoint, for the journal.
     name: String,
-    stream: TcpStream,
+    stream: Stream,
 }
 
 /// The source address of the forwarded connections.
@@ -130,7 +131,7 @@ impl Forwarded {
     }
 }
 
-fn receive(stream: &mut TcpStream, line: &str, deadline: Instant) -> io::Result<()> {
+fn receive(stream: &mut Stream, line: &str, deadline: Instant) -> io::Result<()> {
     stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now()).max(LAST_TRY)))?;
     let mut reply = vec![0; line.len()];
     match stream.read_exact(&mut reply) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
-use crate::traffic::{Origin, Session};
+use crate::workload::traffic::{Origin, Session};
 
 /// Sessions that are opened or probed concurrently.
 const BATCH: usize = 64;

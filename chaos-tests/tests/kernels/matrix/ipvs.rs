@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use guideway_chaos_tests::guest::{Guest, Machine, Nic};
-use guideway_chaos_tests::lab::clients::{Connection, Flow};
-use guideway_chaos_tests::lab::servers::{Greeting, Server};
 use guideway_chaos_tests::lab::{Lab, Layout, OUTSIDE, Setup};
+use guideway_chaos_tests::workload::clients::{Connection, Flow};
+use guideway_chaos_tests::workload::servers::{Greeting, Server};
 use guideway_chaos_tests::{program, wait};
 
 /// Real servers on the inner network, whose gateway is the inner virtual address. The last is the sorry server.

@@ -1,0 +1,20 @@
+//! The tests' own clients and servers. [`record`] keeps what they saw, for comparison with what the product reports.
+//!
+//! | servers | their clients | a server sends first |
+//! |---|---|---|
+//! | [`endpoint`], [`fleet`] | [`traffic`] | its label, as a line that real clients can show too |
+//! | [`datagrams`], [`crowd`] | the same modules | nothing, or its label |
+//! | [`servers`] | [`clients`] | its box, and the addresses that it sees |
+
+pub mod clients;
+pub mod crowd;
+pub mod datagrams;
+pub mod endpoint;
+pub mod fleet;
+mod listen;
+pub mod preamble;
+pub mod reconnecting;
+pub mod record;
+pub mod servers;
+pub mod stream;
+pub mod traffic;

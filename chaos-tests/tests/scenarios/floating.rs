@@ -1,0 +1,66 @@
+//! Floating addresses with proxied routes. The endpoints share a box with the clients.
+//!
+//! Needs root, BIRD, FRR, HAProxy, keepalived, kubectl, systemd and the tools: ethtool, ip, nft.
+
+use guideway_chaos_tests::lab::{Lab, Layout, Setup};
+use guideway_chaos_tests::scenario::Scenario;
+use guideway_chaos_tests::unit;
+
+use crate::{
+    floating_addresses, floating_bgp, floating_failover, floating_placement, import_keepalived,
+    in_place_upgrade_floating, load_balancer_service,
+};
+
+#[test]
+fn failover() {
+    Scenario::on(Lab::start(&Setup::Plain))
+        .run(floating_failover::addresses_survive_a_power_cut_of_the_leader_and_of_a_follower)
+        .run(floating_failover::a_cut_or_one_way_link_leaves_one_owner)
+        .run(floating_failover::an_owner_that_is_cut_from_raft_serves_until_it_hands_over)
+        .run(floating_failover::blocked_heartbeats_are_reported_and_failover_still_works)
+        .run(floating_failover::one_survivor_serves_everything_also_after_a_cold_start)
+        .run(in_place_upgrade_floating::old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats)
+        .finish();
+}
+
+#[test]
+fn pools() {
+    Scenario::on(Lab::start_with(&Setup::Plain, &Layout::default().patient()))
+        .run(floating_addresses::bad_pools_are_refused_and_the_working_address_stays)
+        .run(floating_addresses::an_address_that_is_taken_or_fits_no_interface_is_named)
+        .run(load_balancer_service::load_balancer_service_fields_take_effect)
+        .run(import_keepalived::cut_over_from_haproxy_with_keepalived)
+        .run(floating_placement::addresses_spread_again_after_a_rolling_reboot)
+        .run(floating_addresses::the_api_is_reached_at_a_floating_address_through_a_power_cut)
+        .finish();
+}
+
+#[test]
+fn bgp() {
+    Scenario::on(Lab::start(&Setup::Plain))
+        .run(floating_bgp::bird_announces_the_nodes_that_can_serve)
+        .run(floating_bgp::frr_announces_the_nodes_that_can_serve)
+        .finish();
+}
+
+#[test]
+fn without_cap_bpf() {
+    let capabilities = unit::setting("AmbientCapabilities").join(" ").replace("CAP_BPF", "");
+    Scenario::on(Lab::start(&Setup::Sandboxed(capabilities)))
+        .run(floating_failover::without_cap_bpf_a_drain_or_stop_moves_addresses_first_and_resets_connections)
+        .finish();
+}
+
+#[test]
+fn without_network_capabilities() {
+    let layout = Layout {
+        members: 1,
+        ..Layout::default()
+    };
+    Scenario::on(Lab::start_with(
+        &Setup::Sandboxed("CAP_NET_BIND_SERVICE".to_owned()),
+        &layout,
+    ))
+    .run(floating_addresses::missing_capabilities_are_named)
+    .finish();
+}

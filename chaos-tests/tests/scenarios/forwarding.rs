@@ -1,0 +1,185 @@
+//! The features of forwarded routes, and their hosts and networks. Cases that change routes or sysctls for good come last.
+//!
+//! Needs root, BIRD, Chromium, kubectl, ngtcp2, Prometheus, Python, systemd and the tools: ethtool, ip, nft, openssl, ss.
+
+use guideway_chaos_tests::lab::profile::{Feature, Profile};
+use guideway_chaos_tests::lab::site::{Site, Topology};
+use guideway_chaos_tests::lab::{Layout, Setup};
+use guideway_chaos_tests::scenario::{Case, Scenario};
+
+use crate::{
+    cables, client_address, floating_failover, floating_placement, forwarding_affinity, forwarding_auto,
+    forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis, forwarding_floods,
+    forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity, forwarding_policies,
+    forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions, forwarding_survival,
+    host_problems, in_place_upgrade_floating, packet_trace, shared_host, wrong_edits,
+};
+
+#[test]
+fn features() {
+    Scenario::on(Site::start_with(
+        Topology::Layer2,
+        &Setup::Plain,
+        &Site::layout().patient(),
+    ))
+    .together(18, forwarding_policies::cases())
+    .together(
+        17,
+        (forwarding_sessions::cases().chain(forwarding_bans::cases()))
+            .chain([Case::new(forwarding_parity::all_modes_select_and_admit_alike)]),
+    )
+    .run(forwarding_bans::a_ban_of_everyone_locks_out_no_node)
+    .run(packet_trace::a_trace_follows_sessions_in_every_mode)
+    .run(packet_trace::a_trace_explains_refusals_and_handovers)
+    .run(floating_placement::failback_keeps_connections_and_waits_for_a_flapping_node)
+    .run(forwarding_packets::checksums_fragments_and_path_mtu_discovery_work)
+    .finish();
+}
+
+#[test]
+fn mode_auto() {
+    Scenario::on(Site::start_auto(
+        Topology::Layer2,
+        &Setup::Plain,
+        &Site::layout().keeping_flows(),
+    ))
+    .run(forwarding_quic::handover::preserved_client_address_is_handed_over)
+    .run(forwarding_auto::auto_falls_back_to_the_proxy_and_says_why)
+    .run(forwarding_auto::expose_prints_the_mode_in_force)
+    .run(forwarding_affinity::auto_keeps_affinity_through_changes_of_mode)
+    .run(forwarding_handover::conditions::peers_may_differ_in_their_options)
+    .run(forwarding_handover::conditions::streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade)
+    .run(client_address::bad_combinations_are_named)
+    .run(forwarding_local_endpoints::replies_fit_the_path_mtu)
+    .finish();
+}
+
+#[test]
+fn drains_upgrades_and_faults_combined() {
+    let layout = Site::layout().with("shutdown.deadline", "\"2m\"");
+    Scenario::on(Site::start_with(Topology::Layer2, &Setup::Plain, &layout))
+        .run(forwarding_second_chance::a_move_a_drain_and_a_stop_reset_no_proxied_connection)
+        .run(forwarding_combined::upgrade_of_a_drained_node_keeps_second_chances)
+        .run(forwarding_combined::node_that_stalls_after_an_upgrade_resets_no_second_chance)
+        .run(forwarding_combined::owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive)
+        .run(forwarding_combined::records_are_sent_while_the_peer_port_is_blocked)
+        .run(forwarding_combined::drain_waits_for_the_connections_of_a_lost_node)
+        .run(packet_trace::a_trace_is_bounded_and_outlasts_changes_of_the_nodes)
+        .run(forwarding_affinity::affinity_outlasts_a_stop_of_all_nodes)
+        .finish();
+}
+
+#[test]
+fn switches_and_shared_hosts() {
+    Scenario::on(Site::start(Topology::Layer2))
+        .run(cables::dry_run_counts_resets_when_probes_do_not_arrive)
+        .run(cables::addresses_stay_when_the_switch_suppresses_broadcast)
+        .run(cables::lost_records_are_reported_without_traffic)
+        .run(shared_host::removed_filters_rules_and_routes_are_restored)
+        .run(shared_host::reverse_path_filters_that_use_the_mark_drop_nothing)
+        .run(shared_host::killed_node_resets_nothing_beside_a_tcx_program)
+        .run(shared_host::foreign_tcx_program_is_overtaken)
+        .run(shared_host::host_service_keeps_its_port_and_its_firewall)
+        .run(shared_host::vpn_that_starts_later_captures_no_second_chance)
+        .run(cables::nat_replies_follow_the_routing_table)
+        .finish();
+}
+
+#[test]
+fn source_pools_and_cables() {
+    Scenario::on(Site::start_without_sources(
+        Topology::Layer2,
+        &Setup::Plain,
+        &Site::layout(),
+    ))
+    // A node remembers which endpoints have answered its pings.
+    .run(cables::endpoints_that_filter_pings_are_probed_by_syn)
+    .run(cables::owner_that_reaches_no_endpoint_gives_up_the_address)
+    .run(cables::blocked_source_address_is_named_before_a_client_connects)
+    .run(cables::nat_connection_survives_the_loss_of_either_cable)
+    .run(cables::routed_neighbour_advertisement_claims_no_address)
+    .run(forwarding_diagnosis::what_the_kernel_cannot_forward_is_explained)
+    .run(cables::broadcast_address_and_rp_filter_are_named)
+    .finish();
+}
+
+#[test]
+fn sandbox() {
+    Scenario::on(Site::start_with(
+        Topology::Layer2,
+        &Setup::unit(),
+        &Site::layout().keeping_flows(),
+    ))
+    .run(forwarding_handover::sessions::a_session_keeps_its_name_counters_limits_and_log_line)
+    .run(forwarding_quic::handover::one_session_through_upgrade_and_power_cut)
+    .run(forwarding_survival::connections_survive_sigkill_a_power_cut_and_upgrades)
+    .run(floating_failover::a_killed_or_frozen_process_loses_its_addresses)
+    .run(in_place_upgrade_floating::upgrades_move_no_floating_address)
+    .run(host_problems::refused_program_is_reported_everywhere)
+    .finish();
+}
+
+#[test]
+fn floods() {
+    Scenario::on(Site::start_with(Topology::Layer2, &Setup::Plain, &small_table()))
+        .run(forwarding_floods::real_clients_connect_during_a_syn_flood_and_survive_their_node)
+        .run(forwarding_local_endpoints::resets_cookies_and_refusals)
+        .run(forwarding_diagnosis::a_flood_that_fills_the_flow_table_evicts_no_established_session)
+        .finish();
+}
+
+#[test]
+fn quic() {
+    Scenario::on(Site::start_auto(
+        Topology::Layer2,
+        &Setup::Plain,
+        &Site::layout().keeping_flows(),
+    ))
+    .run(forwarding_quic::downloads::http3_survives_rebinding_and_power_cut)
+    .finish();
+}
+
+#[test]
+fn quic_and_floods_with_ecmp_both_ways() {
+    Scenario::on(Site::start_with(
+        Topology::EcmpBothWays,
+        &Setup::Plain,
+        &small_table().keeping_flows(),
+    ))
+    .run(forwarding_quic::handover::ipv6_replies_may_pass_any_node)
+    .run(forwarding_floods::cookies_work_when_replies_pass_other_nodes)
+    .finish();
+}
+
+#[test]
+fn rebalances_and_limits_with_ecmp() {
+    Scenario::on(Site::start(Topology::Ecmp))
+        .run(forwarding_rebalance::forwarded_connections_spread_through_a_leader_loss)
+        .run(forwarding_rebalance::proxied_tls_connections_spread)
+        .run(forwarding_combined::drained_node_is_upgraded_while_a_peer_port_is_blocked)
+        .run(forwarding_cluster_limits::forwarded_limits_hold_with_ecmp_and_failover)
+        .finish();
+}
+
+#[test]
+fn ecmp_with_two_nics() {
+    let layout = Layout {
+        profile: Profile::of([Feature::Vpn, Feature::TwoNics]),
+        ..Site::layout()
+    };
+    Scenario::on(Site::start_with(Topology::Ecmp, &Setup::Plain, &layout))
+        .run(forwarding_combined::second_chances_avoid_a_node_without_its_client_link)
+        .finish();
+}
+
+#[test]
+fn edits() {
+    Scenario::on(Site::start(Topology::Layer2))
+        .run(wrong_edits::no_wrong_edit_is_silent)
+        .run(wrong_edits::changes_of_nat_sources_warn)
+        .finish();
+}
+
+fn small_table() -> Layout {
+    Site::layout().with("forwarding.max_flows", "4096")
+}

@@ -1,0 +1,148 @@
+//! Forwarded routes of every kind through a power cut, in each topology.
+//!
+//! Needs root, BIND, BIRD, gRPC, nginx, PostgreSQL and the tools: curl, ethtool, ip, nft, openssl.
+
+use guideway_chaos_tests::lab::site::{Site, Topology};
+use guideway_chaos_tests::lab::{Layout, Setup};
+use guideway_chaos_tests::scenario::Scenario;
+
+use crate::{
+    client_address, forwarding_auto, forwarding_handover, forwarding_local_endpoints, forwarding_second_chance,
+    forwarding_survival,
+};
+
+#[test]
+fn layer_2_with_a_source_pool() {
+    Scenario::on(Site::start(Topology::Layer2))
+        .around(
+            Site::lose_victim,
+            &[
+                &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
+                &forwarding_handover::without_handover_a_power_cut_loses_connections,
+            ],
+        )
+        .run(forwarding_survival::connections_older_than_a_second_survive_packet_loss_between_nodes)
+        .run(forwarding_survival::no_connection_is_lost_in_power_cuts)
+        .finish();
+}
+
+#[test]
+fn ecmp_with_a_source_pool() {
+    let mut scenario = Scenario::on(Site::start(Topology::Ecmp));
+    if forwarding_survival::is_soak() {
+        scenario = scenario.run(forwarding_survival::connections_older_than_a_second_survive_packet_loss_between_nodes);
+    }
+    scenario
+        .run(forwarding_survival::no_connection_is_lost_in_power_cuts)
+        .around(Site::lose_victim, &[&client_address::endpoints_see_clients_with_ecmp])
+        .finish();
+}
+
+#[test]
+fn ecmp_both_ways() {
+    Scenario::on(Site::start_with(
+        Topology::EcmpBothWays,
+        &Setup::Plain,
+        &Site::layout().keeping_flows(),
+    ))
+    .around(
+        Site::lose_victim,
+        &[
+            &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
+            &forwarding_handover::replies_may_pass_any_node,
+            &forwarding_survival::replies_may_pass_any_node,
+        ],
+    )
+    .finish();
+}
+
+#[test]
+fn layer_2_with_one_address() {
+    let scenario = Scenario::on(auto(Topology::Layer2)).around(
+        Site::lose_victim,
+        &[
+            &client_address::endpoints_see_clients_with_layer_2,
+            &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
+            &client_address::real_servers_see_clients,
+            &forwarding_handover::a_preserved_client_address_is_handed_over,
+            &forwarding_handover::applications_survive_a_power_cut,
+            &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,
+        ],
+    );
+    soak(scenario).finish();
+}
+
+#[test]
+fn ecmp_with_one_address() {
+    let scenario = Scenario::on(auto(Topology::Ecmp)).around(
+        Site::lose_victim,
+        &[
+            &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
+            &forwarding_handover::applications_survive_a_power_cut,
+            &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,
+        ],
+    );
+    soak(scenario)
+        .run(forwarding_local_endpoints::auto_proxies_a_published_port_on_every_node)
+        .finish();
+}
+
+#[test]
+fn layer_2_after_a_join() {
+    Scenario::on(two_nodes(Topology::Layer2))
+        .around(
+            Site::join,
+            &[&forwarding_survival::a_node_that_has_just_joined_outlives_both_others],
+        )
+        .finish();
+}
+
+#[test]
+fn ecmp_after_a_join() {
+    Scenario::on(two_nodes(Topology::Ecmp))
+        .around(
+            Site::join,
+            &[
+                &forwarding_survival::a_node_that_has_just_joined_outlives_both_others,
+                &forwarding_second_chance::an_ecmp_rehash_resets_no_proxied_connection,
+            ],
+        )
+        .finish();
+}
+
+#[test]
+fn without_replication() {
+    Scenario::on(Site::start_with(
+        Topology::Layer2,
+        &Setup::Mutant("replication-off"),
+        &Site::layout(),
+    ))
+    .run(forwarding_survival::without_replication_a_power_cut_loses_connections)
+    .finish();
+}
+
+fn auto(topology: Topology) -> Site {
+    Site::start_auto(topology, &Setup::Plain, &Site::layout().keeping_flows())
+}
+
+fn two_nodes(topology: Topology) -> Site {
+    let layout = Layout {
+        members: 2,
+        ..Site::layout()
+    };
+    Site::start_with(topology, &Setup::Plain, &layout)
+}
+
+/// `GUIDEWAY_SOAK` asks for 19 more power cuts.
+fn soak(scenario: Scenario<Site>) -> Scenario<Site> {
+    let cuts = if forwarding_survival::is_soak() { 19 } else { 0 };
+    (0..cuts).fold(scenario, |scenario, _| {
+        scenario.around(
+            Site::lose_victim,
+            &[
+                &forwarding_handover::applications_survive_a_power_cut,
+                &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,
+            ],
+        )
+    })
+}
