@@ -1,0 +1,163 @@
+//! The two threads of a forwarder, which end when it is dropped.
+//!
+//! One renews the program's lease, answers its events and sweeps the flow table. The other rereads interfaces and routes, which can block
+//! on the kernel's rtnl lock, and repairs the host. They and all callers share one lock, which is held for a slice of the table at most.
+//! Packets never wait for it.
+
+use std::os::fd::AsFd;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use guideway_netlink::Monitor;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::Shared;
+use crate::engine::{Engine, Sweep};
+use crate::session::Observer;
+
+const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
+/// The minimum number of sweeps between two full scans. A large table waits one sweep for every `CENSUS_SLOTS` slots.
+const CENSUS_SWEEPS: u32 = 25;
+const CENSUS_SLOTS: u32 = 16_384;
+/// The shortest time between two rounds of events.
+const EVENT_INTERVAL: Duration = Duration::from_millis(10);
+/// Without a program, host problems and expired traces are looked at this often.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+
+impl Shared {
+    /// Waits for so long, and returns whether to go on.
+    fn pause(&self, time: Duration) -> bool {
+        let is_stopping = self.is_stopping.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self
+            .stopped
+            .wait_timeout_while(is_stopping, time, |is_stopping| !*is_stopping);
+        !*waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
+    /// Waits until the program is loaded, at most for [`IDLE_INTERVAL`].
+    fn wait_for_program(&self) {
+        let engine = self.engine();
+        if engine.running.is_none() {
+            let loaded = Arc::clone(&engine.loaded);
+            drop(loaded.wait_timeout(engine, IDLE_INTERVAL));
+        }
+    }
+
+    pub(super) fn run(&self, observer: &dyn Observer) {
+        let (mut next_sweep, mut until_census) = (Instant::now(), CENSUS_SWEEPS);
+        let mut pause = Duration::ZERO;
+        while self.pause(pause) {
+            self.with_reports(observer, Engine::handle_events);
+            if Instant::now() >= next_sweep {
+                (next_sweep, until_census) = (Instant::now() + SWEEP_INTERVAL, until_census - 1);
+                self.tick();
+                let slots = self.sweep(observer, Sweep::new(until_census == 0));
+                if until_census == 0 {
+                    until_census = CENSUS_SWEEPS.max(slots / CENSUS_SLOTS);
+                }
+            }
+            let events = (self.engine().running.as_ref())
+                .and_then(|running| running.program.kernel.events.as_fd().try_clone_to_owned().ok());
+            if events.is_none() {
+                self.wait_for_program();
+            }
+            let time = next_sweep.saturating_duration_since(Instant::now());
+            pause = events.map_or(time, |events| {
+                let timeout = Timespec::try_from(time).ok();
+                let has_timed_out = poll(&mut [PollFd::new(&events, PollFlags::IN)], timeout.as_ref()) == Ok(0);
+                // After a wait the pause would only cost a second wake-up. Without one it lets callers have the lock.
+                if has_timed_out && time >= EVENT_INTERVAL {
+                    Duration::ZERO
+                } else {
+                    EVENT_INTERVAL
+                }
+            });
+        }
+    }
+
+    /// With millions of flows a sweep outlasts the program's lease, so the periodic work goes on between its slices. Returns the
+    /// number of slots.
+    fn sweep(&self, observer: &dyn Observer, mut sweep: Sweep) -> u32 {
+        let mut next_tick = Instant::now() + SWEEP_INTERVAL;
+        while self.with_reports(observer, |engine| engine.sweep(&mut sweep)) {
+            // The lock is not fair, and callers wait for it.
+            thread::yield_now();
+            if Instant::now() >= next_tick {
+                self.with_reports(observer, Engine::handle_events);
+                self.tick();
+                next_tick = Instant::now() + SWEEP_INTERVAL;
+            }
+        }
+        sweep.slots()
+    }
+
+    fn tick(&self) {
+        let mut engine = self.engine();
+        engine.tick();
+        (self.problems.lock().unwrap_or_else(PoisonError::into_inner)).clone_from(&engine.problems);
+        let stale =
+            (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.handovers.stale_conntrack));
+        drop(engine);
+        // They would stay established for five days, and fill the table.
+        if let Err(error) = guideway_netlink::forget_connections(&stale.unwrap_or_default()) {
+            tracing::debug!(%error, "failed to delete conntrack entries");
+        }
+    }
+
+    /// Does some work under the lock, then hands its reports to the observer.
+    fn with_reports<T>(&self, observer: &dyn Observer, work: impl FnOnce(&mut Engine) -> T) -> T {
+        let mut engine = self.engine();
+        let result = work(&mut engine);
+        let reports = engine
+            .running
+            .as_mut()
+            .map(|running| std::mem::take(&mut running.flows.reports));
+        let pin_moves = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.affinity_pins.moves));
+        self.sessions.store(
+            engine.running.as_ref().map_or(0, |running| running.flows.carried()),
+            Ordering::Relaxed,
+        );
+        drop(engine);
+        if let Some(reports) = reports.filter(|reports| !reports.is_empty()) {
+            observer.report(&reports);
+        }
+        observer.move_pins(&pin_moves.unwrap_or_default());
+        result
+    }
+
+    /// Surveys the host after each change that the kernel announces, and on a timer. Also retries what failed to be written.
+    pub(super) fn follow_routes(&self) {
+        let (mut monitor, mut pause) = (None, Duration::ZERO);
+        while self.pause(pause) {
+            let Some(survey) = self
+                .engine()
+                .running
+                .as_ref()
+                .map(|running| running.program.routes.survey())
+            else {
+                self.wait_for_program();
+                pause = Duration::ZERO;
+                continue;
+            };
+            monitor = monitor.or_else(|| Monitor::open().ok());
+            monitor.iter().for_each(Monitor::clear);
+            let started = thread_cpu_time();
+            let found = survey().inspect_err(|error| tracing::debug!(%error, "failed to read the routes"));
+            self.engine().repair_host(found.ok());
+            // With thousands of endpoints or a stream of changes, this takes at most a twentieth of a core.
+            let next = Instant::now() + (20 * (thread_cpu_time() - started)).min(15 * SURVEY_INTERVAL);
+            let mut sources = vec![PollFd::new(&self.stop_event, PollFlags::IN)];
+            sources.extend(monitor.iter().map(|monitor| PollFd::new(monitor, PollFlags::IN)));
+            let _interrupted = poll(&mut sources, Timespec::try_from(SURVEY_INTERVAL).ok().as_ref()).is_err();
+            pause = next.saturating_duration_since(Instant::now());
+        }
+    }
+}
+
+fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
