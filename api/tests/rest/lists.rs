@@ -136,7 +136,8 @@ async fn expired_token_returns_replacement() {
     let first = client.get(&format!("{SERVICES}?limit=1")).await.expect(200);
     let token = first["metadata"]["continue"].as_str().expect("a continue token");
     let mut touched = service("b", "b");
-    for round in 0..=State::CHANGES_KEPT {
+    // Also beyond the changes that are kept for each namespace.
+    for round in 0..=State::CHANGES_KEPT + 256 {
         touched["metadata"]["annotations"]["round"] = round.to_string().into();
         let object = guideway_model::Object::decode(
             guideway_model::Kind::Service,

@@ -161,8 +161,13 @@ async fn expired_version_returns_410() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     client.post(NAMESPACES, &namespace("busy")).await.expect(201);
-    let mut behind = client.watch(&format!("{SERVICES}?watch=true&resourceVersion=1")).await;
+    let everywhere = "/api/v1/services?watch=true&resourceVersion=1";
+    let mut behind = client.watch(everywhere).await;
+    let mut elsewhere = client.watch(&format!("{SERVICES}?watch=true&resourceVersion=1")).await;
     overflow(&server);
+    client.post(SERVICES, &service("late", "late")).await.expect(201);
+    let event = elsewhere.event().await.expect("a watch of a quiet namespace goes on");
+    assert_eq!(event["object"]["metadata"]["name"], "late", "{event}");
     let event = loop {
         // Skip events sent before the watch fell behind.
         let event = behind.event().await.expect("an error at the end");
@@ -174,10 +179,7 @@ async fn expired_version_returns_410() {
     assert_eq!(event["object"]["reason"], "Expired");
     assert_eq!(behind.event().await, None);
 
-    let status = client
-        .get(&format!("{SERVICES}?watch=true&resourceVersion=1"))
-        .await
-        .expect(410);
+    let status = client.get(everywhere).await.expect(410);
     assert_eq!(status["reason"], "Expired");
     assert_eq!(status["kind"], "Status");
 }
