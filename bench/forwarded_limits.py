@@ -16,12 +16,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
+from forwarding import MachineClock
 from harness.balancers import GUIDEWAY, VIP, Cluster, resource
 from harness.processes import BUILD, load, load_argv, wait_tcp
 from harness.topology import ADDRESS, ECHO_PORT, NODES, Topology
 from turns import with_confidence
-
-from forwarding import MachineClock
 
 SCOPES = ("Node", "Cluster")
 # Never reached, so that every connection is counted and admitted.

@@ -378,7 +378,7 @@ fn pure_crates_never_name_clock_disk_or_threads() {
         let mut sources = rust_files_below(folder);
         // A crate with rules of its own follows only those.
         let has_own_rules = |path: &PathBuf| {
-            let mut others = NEVER_SAYS.iter().filter(|(other, ..)| *other != folder);
+            let mut others = NEVER_SAYS.iter().filter(|(other, ..)| other.len() > folder.len());
             others.any(|(other, ..)| path.starts_with(other))
         };
         sources.retain(|path| path.iter().any(|part| part == "src") && !has_own_rules(path));

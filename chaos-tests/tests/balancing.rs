@@ -29,7 +29,7 @@ fn serve(cluster: &Cluster, protocol: &str, backend: Value, policy: Value) -> u1
         manifest::backend_traffic_policy(&name, &kind, &name, policy),
     ]);
     api.wait_condition(&gateway, "Programmed", "True");
-    cluster.wait_caught_up(&[0, 1, 2]);
+    cluster.wait_caught_up(&Vec::from_iter(0..cluster.size()));
     port
 }
 

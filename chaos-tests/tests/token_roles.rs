@@ -37,7 +37,7 @@ fn a_token_has_its_own_role_until_it_is_revoked() {
     let endpoint = Endpoint::start("red", cluster.addresses().endpoint(0));
     let expose = format!("expose db --port {} --to {}", cluster.free_port(), endpoint.address());
 
-    assert_eq!(viewer.names("nodes").len(), 3);
+    assert_eq!(viewer.names("nodes").len(), cluster.size());
     viewer.fails(6, &format!("{expose} -n shop"), "forbidden");
     editor.fails(6, &expose, "forbidden");
     editor.must(&format!("{expose} -n shop"));
