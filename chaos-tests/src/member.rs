@@ -22,7 +22,7 @@ pub struct Member {
     config: PathBuf,
     data_dir: PathBuf,
     binary: PathBuf,
-    /// What stands before a program to run it in the node's network namespace; empty on loopback.
+    /// The command prefix that enters the node's network namespace; empty on loopback.
     namespace: Vec<String>,
     /// Additional configuration lines. They replace the defaults of their keys.
     settings: String,

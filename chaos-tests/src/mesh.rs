@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::{Value, json};
 
-use crate::workload::crowd::{Crowd, LabelledEndpoint, Round, Shortage};
+use crate::workload::flow_group::{FlowGroup, LabelledEndpoint, Round, Shortage};
 use crate::{Api, Cluster, manifest, wait};
 
 /// Name of its Gateway, UDPRoute and Backend.
@@ -20,7 +20,7 @@ pub struct Mesh {
     pub endpoints: Vec<LabelledEndpoint>,
     ports: Vec<u16>,
     /// One for each node, in the order of the nodes.
-    crowds: Vec<Crowd>,
+    groups: Vec<FlowGroup>,
     /// The node with too few ephemeral ports for its flows, if any.
     short: Option<usize>,
     /// The Backend's current endpoints and weights.
@@ -40,7 +40,7 @@ impl Mesh {
         let mut mesh = Mesh {
             endpoints,
             ports: ports.into_iter().collect(),
-            crowds: Vec::new(),
+            groups: Vec::new(),
             short: None,
             set: Vec::new(),
         };
@@ -97,8 +97,8 @@ impl Mesh {
         self.short = short;
         for index in 0..cluster.size() {
             let from = cluster.addresses().client(u8::try_from(index).expect("few nodes"));
-            let crowd = Crowd::new(clients, from, &self.ports).expect("sockets for the clients");
-            self.crowds.push(crowd);
+            let group = FlowGroup::new(clients, from, &self.ports).expect("sockets for the clients");
+            self.groups.push(group);
         }
         let opened = self.ask(cluster, None);
         assert_eq!(opened.moves(), 0, "a first probe cannot move a flow");
@@ -106,22 +106,22 @@ impl Mesh {
 
     /// The number of flows, including dropped ones.
     pub fn flows(&self) -> usize {
-        self.crowds.iter().map(Crowd::flows).sum()
+        self.groups.iter().map(FlowGroup::flows).sum()
     }
 
     /// How many flows have an endpoint.
     pub fn served(&self) -> usize {
-        self.crowds.iter().map(Crowd::served).sum()
+        self.groups.iter().map(FlowGroup::served).sum()
     }
 
     /// Stops probing the dropped flows.
     pub fn give_up_unserved(&mut self) {
-        self.crowds.iter_mut().for_each(Crowd::give_up_unserved);
+        self.groups.iter_mut().for_each(FlowGroup::give_up_unserved);
     }
 
     /// Probes every flow through its original node. `gone` is the label of a removed endpoint.
     pub fn ask(&mut self, cluster: &Cluster, gone: Option<&str>) -> Round {
-        let ways: Vec<usize> = (0..self.crowds.len()).collect();
+        let ways: Vec<usize> = (0..self.groups.len()).collect();
         self.ask_through(cluster, &ways, gone)
     }
 
@@ -142,8 +142,8 @@ impl Mesh {
             .map(|way| (cluster.node(*way).address, shortage(short, *way, gone)));
         let ways: Vec<(IpAddr, Shortage<'_>)> = ways.collect();
         let rounds: Vec<Result<Round, String>> = std::thread::scope(|scope| {
-            let crowds = self.crowds.iter_mut().zip(&ways);
-            let asking = crowds.map(|(crowd, (node, shortage))| scope.spawn(|| crowd.ask(*node, *shortage)));
+            let groups = self.groups.iter_mut().zip(&ways);
+            let asking = groups.map(|(group, (node, shortage))| scope.spawn(|| group.ask(*node, *shortage)));
             let asking: Vec<_> = asking.collect();
             asking
                 .into_iter()
@@ -157,31 +157,31 @@ impl Mesh {
         Ok(all)
     }
 
-    /// Probes the flows of node `crowd` through the node `way`.
-    pub fn ask_crowd_through(&mut self, cluster: &Cluster, crowd: usize, way: usize) -> Round {
+    /// Probes the flows of node `group` through the node `way`.
+    pub fn ask_group_through(&mut self, cluster: &Cluster, group: usize, way: usize) -> Round {
         let shortage = shortage(self.short, way, None);
-        let asked = self.crowds[crowd].ask(cluster.node(way).address, shortage);
+        let asked = self.groups[group].ask(cluster.node(way).address, shortage);
         asked.unwrap_or_else(|problem| panic!("{problem}\n{}", cluster.output()))
     }
 
     /// Forgets the endpoints that one node's flows selected on the node of their last probe.
-    pub fn forget_last_selections(&mut self, crowd: usize) {
-        self.crowds[crowd].forget_last_selections();
+    pub fn forget_last_selections(&mut self, group: usize) {
+        self.groups[group].forget_last_selections();
     }
 
     /// Forgets the endpoints of one node's flows.
-    pub fn forget_all(&mut self, crowd: usize) {
-        self.crowds[crowd].forget_all();
+    pub fn forget_all(&mut self, group: usize) {
+        self.groups[group].forget_all();
     }
 
     /// The source address of one node's clients.
-    pub fn client(&self, crowd: usize) -> IpAddr {
-        self.crowds[crowd].client(0).ip()
+    pub fn client(&self, group: usize) -> IpAddr {
+        self.groups[group].client(0).ip()
     }
 
     /// Each flow's client address, listener port and endpoint label.
     pub fn homes(&self) -> impl Iterator<Item = (SocketAddr, u16, &str)> {
-        self.crowds.iter().flat_map(Crowd::homes)
+        self.groups.iter().flat_map(FlowGroup::homes)
     }
 }
 

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::time::Instant;
 
-/// What the cases of a scenario share.
+/// The lab or cluster that the cases of a scenario share.
 pub trait Fixture {
     /// Its state before the first case.
     type Snapshot;
@@ -20,7 +20,7 @@ pub trait Fixture {
     /// Undoes what cases have done since, also if they failed.
     fn restore(&mut self, snapshot: &Self::Snapshot);
 
-    /// What to print after a failure.
+    /// Logs and metrics, printed after a failure.
     fn diagnostics(&self) -> String;
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::member::Member;
 use crate::wait::{self, StopOnDrop};
-use crate::workload::crowd::{Crowd, LabelledEndpoint, Shortage};
+use crate::workload::flow_group::{FlowGroup, LabelledEndpoint, Shortage};
 use crate::workload::traffic::Session;
 use crate::{Addresses, Api, Endpoint, manifest};
 
@@ -21,7 +21,7 @@ pub struct Workload {
     echoes: Vec<LabelledEndpoint>,
     port: u16,
     from: IpAddr,
-    flows: Crowd,
+    flows: FlowGroup,
     /// Steps so far; each adds a UDP endpoint, so that only pins keep the flows where they are.
     steps: usize,
     acknowledged: BTreeSet<String>,
@@ -42,7 +42,7 @@ impl Workload {
             echoes: (0..ENDPOINTS).map(echo).collect(),
             port,
             from,
-            flows: Crowd::new(FLOWS, from, &[port]).expect("sockets"),
+            flows: FlowGroup::new(FLOWS, from, &[port]).expect("sockets"),
             steps: 0,
             acknowledged: BTreeSet::new(),
             connections: 0,
@@ -179,7 +179,7 @@ fn check_equal_states(apis: &[Api]) {
 }
 
 /// Sends on every flow through a node; each must reach the endpoint that it reached first.
-fn ask(flows: &mut Crowd, node: IpAddr) {
+fn ask(flows: &mut FlowGroup, node: IpAddr) {
     let round = flows.ask(node, Shortage::Nowhere).expect("every flow is answered");
     assert_eq!(round.moves(), 0, "through {node}: {round:?}");
 }

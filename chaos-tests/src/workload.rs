@@ -3,14 +3,14 @@
 //! | servers | their clients | a server sends first |
 //! |---|---|---|
 //! | [`endpoint`], [`fleet`] | [`traffic`] | its label, as a line that real clients can show too |
-//! | [`datagrams`], [`crowd`] | the same modules | nothing, or its label |
+//! | [`datagrams`], [`flow_group`] | the same modules | nothing, or its label |
 //! | [`servers`] | [`clients`] | its box, and the addresses that it sees |
 
 pub mod clients;
-pub mod crowd;
 pub mod datagrams;
 pub mod endpoint;
 pub mod fleet;
+pub mod flow_group;
 mod listen;
 pub mod preamble;
 pub mod reconnecting;

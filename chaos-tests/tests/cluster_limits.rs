@@ -7,8 +7,8 @@ use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
 use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::flow_group::LabelledEndpoint;
 use guideway_chaos_tests::workload::traffic::Session;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, namespace, wait};
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use guideway_chaos_tests::mesh::wait_settled;
-use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
+use guideway_chaos_tests::workload::flow_group::LabelledEndpoint;
 use guideway_chaos_tests::{Cluster, manifest, wait};
 use serde_json::json;
 

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use guideway_chaos_tests::cluster::FaultyPart;
 use guideway_chaos_tests::mesh::{Mesh, wait_pinned, wait_settled};
-use guideway_chaos_tests::workload::crowd::Round;
+use guideway_chaos_tests::workload::flow_group::Round;
 use guideway_chaos_tests::{Cluster, descriptors};
 
 const NODES: [usize; 3] = [0, 1, 2];
@@ -108,7 +108,7 @@ fn lose_each_node(order: Order, part: Option<FaultyPart>) -> Round {
         }
         let mut ways = NODES.to_vec();
         ways[lost] = others[0];
-        let only_lost = mesh.ask_crowd_through(&cluster, lost, others[0]);
+        let only_lost = mesh.ask_group_through(&cluster, lost, others[0]);
         // The surviving nodes' flows do not move, even with an injected bug.
         let rest = mesh.ask_through(&cluster, &ways, None);
         assert_eq!(rest.moves(), 0, "{order:?} {part:?}: {:?}", rest.moved);

@@ -19,7 +19,7 @@ fn returning_flow_ignores_its_stale_entry() {
     assert_eq!(away.moved.keys().collect::<Vec<_>>(), [&drained]);
     wait_pinned(&cluster, &[0, 1, 2]);
     cluster.kill(1);
-    let back = mesh.ask_crowd_through(&cluster, 0, 0);
+    let back = mesh.ask_group_through(&cluster, 0, 0);
     assert!(
         back.kept > 0 && back.moved.keys().all(|home| *home == drained),
         "{back:?}"

@@ -6,8 +6,8 @@
 use std::net::UdpSocket;
 
 use guideway_chaos_tests::mesh::wait_settled;
-use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
 use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::flow_group::LabelledEndpoint;
 use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::json;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::mesh::{Mesh, wait_pinned, wait_settled};
-use crate::workload::crowd::Round;
+use crate::workload::flow_group::Round;
 use crate::{Cluster, manifest, wait};
 
 /// The approximate number and rate of flows that a detour closes. Nodes close in random order, so most of these flows

@@ -12,7 +12,7 @@ use super::oracle::objects::{self, Segment};
 use super::oracle::owners::Owners;
 use super::scenario::Results;
 use crate::cluster::FaultyPart;
-use crate::workload::crowd::Round;
+use crate::workload::flow_group::Round;
 
 /// A probe's result, before an oracle has checked it.
 #[derive(Debug, Serialize, Deserialize)]

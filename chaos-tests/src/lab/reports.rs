@@ -1,4 +1,4 @@
-//! What the nodes of a [`Site`] report: metrics, sessions, status and access logs.
+//! The metrics, sessions, status and access logs of a [`Site`].
 
 use serde_json::Value;
 

@@ -22,7 +22,7 @@ const DELAY_MS: u32 = 20;
 /// The path MTU of [`Link::Narrow`].
 pub const NARROW_MTU: u32 = 1400;
 
-/// What lies between a client and the nodes.
+/// The network path between a client and the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     /// Distance.

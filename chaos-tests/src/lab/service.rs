@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Lab, OUTSIDE};
-use crate::workload::crowd::LabelledEndpoint;
+use crate::workload::flow_group::LabelledEndpoint;
 use crate::workload::traffic::Session;
 use crate::{Endpoint, manifest, wait};
 

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::interfaces::{items, text};
 use crate::member::Member;
-use crate::workload::crowd::LabelledEndpoint;
 use crate::workload::datagrams;
+use crate::workload::flow_group::LabelledEndpoint;
 use crate::workload::traffic::Session;
 use crate::{Addresses, Api, Endpoint, manifest, program, repository, wait};
 

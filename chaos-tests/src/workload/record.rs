@@ -1,4 +1,4 @@
-//! What each client and server of this process saw of each of its sessions.
+//! Session records of this process's clients and servers.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -32,7 +32,7 @@ pub enum Transport {
 /// One session as one end saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Who saw it.
+    /// The end that recorded it.
     pub side: Side,
     /// Its transport.
     pub transport: Transport,

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use guideway_chaos_tests::mesh::{wait_pinned, wait_settled};
-use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
 use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::flow_group::LabelledEndpoint;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use std::net::UdpSocket;
 
-use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
 use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::flow_group::LabelledEndpoint;
 use guideway_chaos_tests::workload::traffic::Session;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, namespace, wait};
 use serde_json::json;

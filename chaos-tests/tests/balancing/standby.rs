@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_chaos_tests::mesh::wait_settled;
-use guideway_chaos_tests::workload::crowd::LabelledEndpoint;
 use guideway_chaos_tests::workload::datagrams;
+use guideway_chaos_tests::workload::flow_group::LabelledEndpoint;
 use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, wait};
 use serde_json::{Value, json};

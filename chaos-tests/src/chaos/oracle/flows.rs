@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::workload::crowd::Round;
+use crate::workload::flow_group::Round;
 
 /// Flow probe results of a whole run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use crate::cluster_limits::{ClusterShare, counts_replicas, listener_kinds};
 use crate::lifetime::nanoseconds;
 use crate::tables::{self, LocalView};
 
-/// What the mirrors of the maps do not hold.
+/// The listeners' user-space state, beside the copies of their BPF maps.
 #[derive(Default)]
 pub(super) struct Listeners {
     /// Each with its index in the array of tables. By pool and whether the family is IPv4.

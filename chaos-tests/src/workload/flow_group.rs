@@ -55,7 +55,7 @@ impl LabelledEndpoint {
 
 /// UDP clients that one thread probes through one node. Each client has one socket, and a flow to every port.
 #[derive(Debug)]
-pub struct Crowd {
+pub struct FlowGroup {
     clients: Vec<UdpSocket>,
     ports: Vec<u16>,
     /// Each flow's endpoint label, by client and then by port; empty if unknown.
@@ -94,9 +94,9 @@ pub enum Shortage<'a> {
     },
 }
 
-impl Crowd {
+impl FlowGroup {
     /// Binds `count` clients to `from`, with flows to these ports. Sends nothing yet.
-    pub fn new(count: usize, from: impl Into<IpAddr>, ports: &[u16]) -> io::Result<Crowd> {
+    pub fn new(count: usize, from: impl Into<IpAddr>, ports: &[u16]) -> io::Result<FlowGroup> {
         let from = from.into();
         let clients: Vec<UdpSocket> = (0..count)
             .map(|_| {
@@ -105,7 +105,7 @@ impl Crowd {
                 Ok(socket)
             })
             .collect::<io::Result<_>>()?;
-        Ok(Crowd {
+        Ok(FlowGroup {
             homes: vec![String::new(); clients.len() * ports.len()],
             clients,
             ports: ports.to_vec(),
@@ -344,17 +344,17 @@ mod tests {
         const FLOWS: usize = 3;
         let endpoint = LabelledEndpoint::start("only", Ipv4Addr::LOCALHOST);
         let port = endpoint.address().port();
-        let mut crowd = Crowd::new(FLOWS, Ipv4Addr::LOCALHOST, &[port]).expect("sockets for the clients");
-        let ask = |crowd: &mut Crowd| {
-            let round = crowd.ask(Ipv4Addr::LOCALHOST.into(), Shortage::Nowhere);
+        let mut group = FlowGroup::new(FLOWS, Ipv4Addr::LOCALHOST, &[port]).expect("sockets for the clients");
+        let ask = |group: &mut FlowGroup| {
+            let round = group.ask(Ipv4Addr::LOCALHOST.into(), Shortage::Nowhere);
             let round = round.expect("the endpoint answers");
             (round.begun, round.kept, round.moves())
         };
-        assert_eq!(ask(&mut crowd), (FLOWS, 0, 0));
-        assert_eq!(ask(&mut crowd), (0, FLOWS, 0));
-        crowd.forget_last_selections();
-        assert_eq!(ask(&mut crowd), (FLOWS, 0, 0), "all flows selected on this node");
-        crowd.forget_all();
-        assert_eq!(ask(&mut crowd), (FLOWS, 0, 0));
+        assert_eq!(ask(&mut group), (FLOWS, 0, 0));
+        assert_eq!(ask(&mut group), (0, FLOWS, 0));
+        group.forget_last_selections();
+        assert_eq!(ask(&mut group), (FLOWS, 0, 0), "all flows selected on this node");
+        group.forget_all();
+        assert_eq!(ask(&mut group), (FLOWS, 0, 0));
     }
 }
