@@ -177,7 +177,7 @@ pub fn connect_from(listener: SocketAddr, client: SocketAddr) -> io::Result<TcpS
 }
 
 /// [`connect_from`] with another timeout for the handshake, reads and writes.
-pub(super) fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+pub fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(listener), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_linger(Some(Duration::ZERO))?;

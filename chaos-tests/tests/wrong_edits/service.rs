@@ -1,6 +1,8 @@
 //! A serving route with its own namespace, GatewayClass and address pool, and a client.
 
+use std::io::Read;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
@@ -8,9 +10,13 @@ use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
 use guideway_chaos_tests::workload::clients::{self, Connection};
-use guideway_chaos_tests::workload::datagrams;
-use guideway_chaos_tests::workload::preamble::TLS_NAME;
-use guideway_chaos_tests::{manifest, program, wait};
+use guideway_chaos_tests::workload::preamble::{TLS_NAME, tls_config};
+use guideway_chaos_tests::workload::{datagrams, traffic};
+use guideway_chaos_tests::{manifest, wait};
+use rustls::client::Resumption;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -36,6 +42,7 @@ pub(super) struct Service {
     route: Route,
     listener: SocketAddr,
     client: IpAddr,
+    tls: Option<Arc<ClientConfig>>,
 }
 
 /// Runs a command of the CLI with these objects as its file.
@@ -74,6 +81,7 @@ impl Service {
             directory: tempfile::tempdir().expect("a directory"),
             listener: SocketAddr::new(address, route.port),
             client: site.host(OUTSIDE)[IPV4],
+            tls: None,
             endpoint,
             route,
         };
@@ -99,6 +107,13 @@ impl Service {
         self.objects.push(manifest::client_traffic_policy(&name, &name, acl));
         if shape == Shape::Tls {
             let certificate = Certificate::make(self.directory.path(), TLS_NAME);
+            let mut roots = RootCertStore::empty();
+            let root = CertificateDer::from_pem_file(&certificate.certificate).expect("PEM");
+            roots.add(root).expect("a trust anchor");
+            let mut config = tls_config(roots);
+            // A resumed session would pass a wrong certificate.
+            config.resumption = Resumption::disabled();
+            self.tls = Some(Arc::new(config));
             self.objects
                 .extend([certificate.secret(TLS_NAME), certificate.ca_config_map("ca")]);
         }
@@ -171,20 +186,19 @@ impl Service {
                 socket.set_read_timeout(Some(CLIENT_TIMEOUT)).expect("a timeout");
                 socket.send(&[0; 64]).and_then(|_| socket.recv(&mut [0; 256])).is_ok()
             }),
-            _ => {
-                let script = format!(
-                    "timeout 0.5 openssl s_client -quiet -verify_return_error -verify_hostname {TLS_NAME} -CAfile {TLS_NAME}.crt \
-                     -servername {TLS_NAME} -connect {} | grep -q .",
-                    self.listener
-                );
-                program::run(
-                    program::command("sh")
-                        .args(["-c", &script])
-                        .current_dir(&self.directory),
-                )
-                .is_ok()
-            }
+            _ => self.is_greeted_over_tls(),
         }
+    }
+
+    /// In this process: on a busy machine, a program for each attempt starts too slowly to give `--wait` three sessions.
+    fn is_greeted_over_tls(&self) -> bool {
+        let (config, name) = (
+            self.tls.clone().expect("a certificate"),
+            TLS_NAME.try_into().expect("a name"),
+        );
+        let client = ClientConnection::new(config, name).expect("a client");
+        traffic::connect_within(self.listener, SocketAddr::new(self.client, 0), CLIENT_TIMEOUT)
+            .is_ok_and(|socket| StreamOwned::new(client, socket).read_exact(&mut [0]).is_ok())
     }
 
     /// Deletes its objects and confirms that, so that it leaves no problem behind.

@@ -72,23 +72,13 @@ pub(super) async fn observe(
         };
         let subjects = serving::subjects(&state, route).into_iter();
         let (unrouted, routed): (Vec<_>, Vec<_>) = subjects.partition(|subject| subject.route.is_empty());
-        let sessions = |sample: &Sample, subject: &Subject| {
-            sample
-                .get(subject)
-                .map_or(0, |counts| counts.of[Basis::Sessions as usize])
-        };
+        let counts =
+            |subject: &Subject| (samples.each_ref()).map(|sample| sample.get(subject).copied().unwrap_or_default());
         // A TLS listener counts the sessions that it routes too, which would halve the share of every later failure.
-        let has_sessions = routed
-            .iter()
-            .any(|subject| sessions(&samples[2], subject) > sessions(&samples[0], subject));
+        let has_sessions = routed.iter().any(|subject| new_sessions(&counts(subject)) > 0);
         for subject in routed.iter().chain(unrouted.iter().filter(|_| !has_sessions)) {
             observation.failures.extend(unconfigured.get(subject).cloned());
-            add_counts(
-                &mut observation,
-                &samples
-                    .each_ref()
-                    .map(|sample| sample.get(subject).copied().unwrap_or_default()),
-            );
+            add_counts(&mut observation, &counts(subject));
         }
         observation
     });
@@ -144,11 +134,16 @@ async fn samples(data_path: &DataPath) -> Option<[Sample; 3]> {
     samples.try_into().ok()
 }
 
-fn add_counts(observation: &mut RouteObservation, [first, middle, last]: &[Counts; 3]) {
+/// The sessions that were served or failed in the window. An older session that ends in it says nothing about the change.
+fn new_sessions([first, _, last]: &[Counts; 3]) -> u64 {
+    let ended_or_open = |counts: &Counts| counts.of[Basis::Sessions as usize] + counts.served;
+    ended_or_open(last).saturating_sub(ended_or_open(first))
+}
+
+fn add_counts(observation: &mut RouteObservation, samples @ [first, middle, last]: &[Counts; 3]) {
     let until = |end: &Counts, basis: usize| end.of[basis].saturating_sub(first.of[basis]);
     let mut totals: [u64; Basis::COUNT] = std::array::from_fn(|basis| until(last, basis));
-    // Sessions are counted when they end, so add those that were served and are still open.
-    totals[Basis::Sessions as usize] += last.served.saturating_sub(first.served);
+    totals[Basis::Sessions as usize] = new_sessions(samples);
     let is_unanswered = totals[Basis::Replies as usize] == 0 && until(middle, Basis::FirstRequests as usize) > 0;
     for cause in Cause::ALL {
         let seen = match cause {
@@ -169,4 +164,37 @@ fn add_counts(observation: &mut RouteObservation, [first, middle, last]: &[Count
         .iter_mut()
         .zip(totals)
         .for_each(|(sum, total)| *sum += total);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counts(ended: u64, open: u64) -> Counts {
+        let mut counts = Counts {
+            served: open,
+            ..Counts::default()
+        };
+        counts.of[Basis::Sessions as usize] = ended;
+        counts
+    }
+
+    #[test]
+    fn sessions_from_before_the_change_do_not_dilute_its_failures() {
+        let total = |last| {
+            let mut observation = RouteObservation {
+                probe: None,
+                failures: Vec::new(),
+                totals: vec![0; Basis::COUNT],
+            };
+            add_counts(&mut observation, &[counts(100, 50), last, last]);
+            observation.totals[Basis::Sessions as usize]
+        };
+        assert_eq!(
+            total(counts(125, 30)),
+            5,
+            "20 older sessions ended, and 5 new ones failed"
+        );
+        assert_eq!(total(counts(105, 57)), 12, "5 new sessions failed, and 7 are open");
+    }
 }
