@@ -252,5 +252,5 @@ metric!(
     Counter,
     Count,
     &["resource", "namespace"],
-    "Times that a namespace was refused more of a shared resource; resource is access_log, acme_peeks, cluster_limit_report, diagnosis, idle_warnings, metric_labels, pipes, statistics, suspects or traces."
+    "Times that a namespace was refused more of a shared resource; resource is access_log, acme_peeks, client_rates, cluster_limit_report, diagnosis, fragments, idle_warnings, metric_labels, pipes, statistics, suspects or traces."
 );

@@ -31,8 +31,13 @@ impl Shares {
 
     /// Counts something that a namespace was refused because it has used up its share of `resource`.
     pub fn count_exceeded(resource: &'static str, namespace: &str) {
+        Shares::add_exceeded(resource, namespace, 1);
+    }
+
+    /// [`Shares::count_exceeded`] for several refusals.
+    pub fn add_exceeded(resource: &'static str, namespace: &str, refusals: u64) {
         metrics::counter!(SHARE_EXCEEDED.name, "resource" => resource, "namespace" => namespace.to_owned())
-            .increment(1);
+            .increment(refusals);
     }
 
     /// As [`Shares::take`], as if the table were smaller by `reserve`.

@@ -25,15 +25,14 @@ GLOBAL int is_at_limit(u32 kind, u32 limit)
 
 static const u64 RESERVE_PERIOD_NS = 60000000000;
 
-/* Adds a full token bucket for `scratch.key`. A race between CPUs lets a listener exceed its share by one. */
+/* Adds a full token bucket for `scratch.key`. */
 GLOBAL int add_bucket(void)
 {
 	SCRATCH(PACKET, 0);
-	u64 long_ago = 0, now = now_ns();
+	u64 long_ago = 0;
 	struct usage *usage = map_lookup(&usages, &s->listener.id);
-	if (!usage || !s->listener.reserve_interval_ns || usage->reserve_free_at > now + RESERVE_PERIOD_NS)
+	if (!usage || !s->listener.reserve_interval_ns || !keeps_pace(&usage->rates, s->listener.reserve_interval_ns, RESERVE_PERIOD_NS))
 		return map_update(&rates, &s->key, &long_ago, BPF_NOEXIST);
-	usage->reserve_free_at = (usage->reserve_free_at > now ? usage->reserve_free_at : now) + s->listener.reserve_interval_ns;
 	return map_update(&reserved_rates, &s->key, &long_ago, BPF_NOEXIST);
 }
 

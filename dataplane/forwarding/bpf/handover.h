@@ -10,7 +10,7 @@ GLOBAL int note_segment(struct __sk_buff *skb)
 	SCRATCH(PACKET, 0);
 	if (!(s->packet.tcp_flags & TCP_ACK) || read_options(skb))
 		return 0;
-	struct last_segment *last = map_lookup(&last_segments, &s->packet.tuple);
+	struct last_segment *last = map_lookup(&last_segments, &s->packet.tuple) ?: map_lookup(&watched_sockets, &s->packet.tuple);
 	if (!last) {
 		__builtin_memset(s->buffer.words, 0, sizeof(*last));
 		map_update(&last_segments, &s->packet.tuple, s->buffer.words, BPF_NOEXIST);

@@ -96,12 +96,17 @@ enum { SPARE = 0 };
 
 struct allowance {
 	s64 own[2], most[2];
-	u64 flags;
+	u64 flags, fragment_interval_ns;
+};
+
+struct pace {
+	u64 free_at, exceeded;
 };
 
 struct usage {
 	s64 taken[2];
-	u64 attempts, successes, sampled, last_stray, reserve_free_at;
+	u64 attempts, successes, sampled, last_stray;
+	struct pace rates, fragments;
 };
 
 struct cookie_key {
@@ -326,8 +331,12 @@ MAP(rates, MAP_LRU_HASH, struct key, u64, 1, 0);
 MAP(reserved_rates, MAP_LRU_HASH, struct key, u64, 1, 0);
 /* Of proxied connections that may be handed over. */
 MAP(last_segments, MAP_LRU_HASH, struct tuple, struct last_segment, 1, 0);
+/* The sockets that the proxy did not find in `last_segments` or `recent_clients`. Only user space adds to it, so no packet evicts one. */
+MAP(watched_sockets, MAP_LRU_HASH, struct tuple, struct last_segment, 1, 0);
 /* From the addresses and identification of a fragmented packet to its ports. */
 MAP(fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
+/* Copies of those entries, which each listener adds only at its own pace. */
+MAP(reserved_fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
 
 struct {
 	MAP_FIELDS(MAP_RINGBUF, 1 << 19, 0);
@@ -366,6 +375,18 @@ INLINE int drop(u32 reason)
 {
 	count(reason);
 	return TC_ACT_SHOT;
+}
+
+/* Whether a listener may add an entry to a reserve, at one for each interval. A race between CPUs lets it exceed that by one. */
+INLINE int keeps_pace(struct pace *pace, u64 interval_ns, u64 period_ns)
+{
+	u64 now = now_ns(), free_at = pace->free_at;
+	if (free_at > now + period_ns) {
+		pace->exceeded++;
+		return 0;
+	}
+	pace->free_at = (free_at > now ? free_at : now) + interval_ns;
+	return 1;
 }
 
 /* Removes a priority tag (VLAN ID 0) from a packet that leaves the node, as routing it would. */

@@ -186,19 +186,24 @@ INLINE int parse(struct __sk_buff *skb, struct scratch *s)
 	return header > segment ? BAD : GOOD;
 }
 
+INLINE void fragment_key(struct scratch *s)
+{
+	s->wanted = s->packet.tuple;
+	s->wanted.source_port = s->packet.fragment_id >> 16;
+	s->wanted.destination_port = s->packet.fragment_id;
+}
+
 /* Remembers the ports of a first fragment, or gives them to a later one. Returns 0 if they are unknown. */
 GLOBAL int follow_fragments(void)
 {
 	SCRATCH(PACKET, 0);
 	struct packet *p = &s->packet;
-	s->wanted = p->tuple;
-	s->wanted.source_port = p->fragment_id >> 16;
-	s->wanted.destination_port = p->fragment_id;
+	fragment_key(s);
 	if (p->kind == FIRST_FRAGMENT) {
 		map_update(&fragments, &s->wanted, &p->tuple.source_port, BPF_ANY);
 		return 1;
 	}
-	const be16 *ports = map_lookup(&fragments, &s->wanted);
+	const be16 *ports = map_lookup(&fragments, &s->wanted) ?: map_lookup(&reserved_fragments, &s->wanted);
 	if (!ports)
 		return 0;
 	p->tuple.source_port = ports[0];

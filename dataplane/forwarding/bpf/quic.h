@@ -31,8 +31,12 @@ GLOBAL int note_client(struct __sk_buff *skb)
 	if (!entry)
 		return 0;
 	u64 value = s->index_key >> 16 << 32 | skb->ifindex;
-	if (*entry != value)
-		*entry = value;
+	if (*entry == value)
+		return 0;
+	*entry = value;
+	struct last_segment *watched = map_lookup(&watched_sockets, &s->packet.tuple);
+	if (watched)
+		watched->ifindex = skb->ifindex;
 	return 0;
 }
 

@@ -142,6 +142,14 @@ shared! {
         own: [i64; 2],
         most: [i64; 2],
         flags: u64,
+        /// The time between two of its entries in `reserved_fragments`.
+        fragment_interval_ns: u64,
+    }
+
+    /// Paces a listener's entries in a reserve, and counts those that exceeded its share.
+    struct Pace {
+        free_at: i64,
+        exceeded: u64,
     }
 
     /// The program's counts for a listener.
@@ -154,8 +162,9 @@ shared! {
         /// When an attempt was last reported, and when a packet that opens no flow was last forwarded without one.
         sampled: i64,
         last_stray: i64,
-        /// Paces its buckets in `reserved_rates`.
-        reserve_free_at: i64,
+        /// For `reserved_rates` and `reserved_fragments`.
+        rates: Pace,
+        fragments: Pace,
     }
 
     /// The key of the SYN cookies of one epoch.

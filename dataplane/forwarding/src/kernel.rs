@@ -54,8 +54,10 @@ const MAX_TCP_OPTIONS: usize = 40;
 const INNER_MAP: u32 = 1 << 12;
 /// Ports of all forwarded listeners together; a listener beyond that is refused.
 pub(crate) const MAX_PORTS: u32 = 131_072;
-/// Clients whose rate is tracked, sockets that may be handed over, and fragmented packets in flight. The least recently used is forgotten.
+/// Clients whose rate is tracked, and sockets that may be handed over. The least recently used is forgotten.
 const RECENT: u32 = 65_536;
+/// Fragmented packets in flight. As many again are divided between namespaces.
+pub(crate) const FRAGMENTS: u32 = 8192;
 /// Further clients whose rate is tracked, divided between namespaces.
 pub(crate) const RESERVED_RATES: u32 = 16_384;
 /// Endpoint addresses of all forwarded routes together. The map `hops` has that many entries.
@@ -205,7 +207,9 @@ impl Kernel {
             .map_max_entries("last_segments", scaled(RECENT))
             .map_max_entries("connection_ids", scaled(MAX_QUIC_FLOWS))
             .map_max_entries("recent_clients", scaled(abi::RECENT_CLIENTS))
-            .map_max_entries("fragments", RECENT / 8)
+            .map_max_entries("watched_sockets", scaled(RECENT / 4))
+            .map_max_entries("fragments", FRAGMENTS)
+            .map_max_entries("reserved_fragments", scaled(FRAGMENTS))
             .load(OBJECT)
             .map_err(Box::new)?;
         for name in PROGRAMS {

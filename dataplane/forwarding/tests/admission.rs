@@ -1,18 +1,16 @@
 //! ACLs, limits, and what happens when the table or the source ports run out.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_forwarding::{Event, Reason};
-use guideway_plan::Plan;
 use guideway_plan::diagnosis::Cause;
-use guideway_plan::node::{Protocol, SocketKey};
+use guideway_plan::node::Protocol;
 use guideway_plan::plan::{BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
 use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, syn, tcp};
-use crate::bed::{DROP, Node, REDIRECT, SEED, client, listener, mode, plan, pool, socket, until, vip};
+use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};
 use crate::floods::exchange_datagrams;
 use crate::packets::connect;
 
@@ -124,55 +122,6 @@ fn rate_limits_and_endpoint_limits_apply() {
     (0..4).for_each(|number| _ = connect(&node, client(true, number), vip(true)));
     assert_eq!(admitted(&node, 4..9), 0);
     node.wait_for(Event::Refused(Reason::EndpointLimit));
-}
-
-#[test]
-fn a_flood_in_one_namespace_resets_no_rate_limit_of_another() {
-    let rate = |burst| {
-        Some(Rate {
-            amount: 1,
-            period: Duration::from_secs(3600),
-            burst,
-        })
-    };
-    // The limit of the listener keeps the flood out of the flow table; that of the client is checked first.
-    let guard = GuardSettings {
-        rate: rate(5),
-        rate_per_client: rate(1),
-        ..GuardSettings::default()
-    };
-    let flooded = SocketAddr::new(vip(true).ip(), vip(true).port() + 1);
-    let listeners = [("calm", vip(true)), ("busy", flooded)].map(|(namespace, address)| {
-        let socket = SocketKey {
-            port: address.port(),
-            ..socket(true, Protocol::Tcp)
-        };
-        let settings = ClientSettings {
-            guard: guard.clone(),
-            ..ClientSettings::default()
-        };
-        listener(
-            (namespace, "main"),
-            socket,
-            pool(true, &[1], mode(ForwardingMode::Nat)),
-            settings,
-        )
-    });
-    let node = Node::start(1, 4096);
-    node.apply(&Plan::new(1, SEED, listeners.into()));
-    let from = |number: u32, port: u16| SocketAddr::from(((0x0b00_0000 + number).to_be_bytes(), port));
-    let is_admitted = |client, listener| node.run(&syn(client, listener)).action == REDIRECT;
-    assert_eq!(
-        [1000, 1001].map(|port| is_admitted(from(0, port), vip(true))),
-        [true, false]
-    );
-    assert_eq!(
-        (1..200_000)
-            .filter(|number| is_admitted(from(*number, 1000), flooded))
-            .count(),
-        5
-    );
-    assert!(!is_admitted(from(0, 1002), vip(true)));
 }
 
 #[test]

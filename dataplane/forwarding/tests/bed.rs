@@ -252,6 +252,11 @@ impl Node {
         self.namespace.enter();
     }
 
+    /// Runs a shell script in its namespace.
+    pub(crate) fn configure(&self, script: &str) {
+        self.namespace.run(script);
+    }
+
     pub(crate) fn apply(&self, plan: &Plan) {
         self.enter();
         assert_eq!(

@@ -12,6 +12,7 @@ mod fast_path;
 mod floods;
 mod handshake;
 mod model;
+mod namespaces;
 mod packets;
 mod port_reuse;
 mod races;

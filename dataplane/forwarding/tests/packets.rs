@@ -205,7 +205,7 @@ fn a_packet_above_the_outgoing_mtu_is_answered_with_icmp() {
 }
 
 /// A UDP frame as two fragments, the first with 16 bytes of payload.
-fn fragments(whole: &[u8], id: u32) -> [Vec<u8>; 2] {
+pub(crate) fn fragments(whole: &[u8], id: u32) -> [Vec<u8>; 2] {
     let is_ipv4 = whole[12] == 0x08;
     let [high, low] = [id >> 16, id & 0xffff].map(|half| u16::try_from(half).expect("16 bits"));
     let (headers, datagram) = whole.split_at(if is_ipv4 { 34 } else { 54 });

@@ -12,6 +12,7 @@ use guideway_plan::resource::ForwardingMode;
 
 use super::flow_table::tracked::{Tracked, state};
 use super::listeners::endpoints;
+use super::namespace_shares::{count_exceeded, fragment_interval};
 use super::services::Service;
 use super::{Inputs, Program, now};
 use crate::abi::{
@@ -209,6 +210,7 @@ impl Floods {
                 most: [i64::MAX, taken[FOR_HALF_OPEN] + share.most_half_open - half_open],
                 flags: u64::from(share.pressure.is_on()) * allowance_flag::UNDER_PRESSURE
                     + u64::from(now < share.flooded_until) * allowance_flag::WAS_FLOODED,
+                fragment_interval_ns: fragment_interval(share.divisor),
             };
             wanted.insert(*id, allowance);
         }
@@ -235,6 +237,9 @@ impl Share {
     /// Takes the counts of the sweep that has just ended.
     fn observe(&mut self, now: i64, capacity: i64, is_flooded_elsewhere: bool) {
         let before = std::mem::replace(&mut self.usage, self.next_usage);
+        if let Some(name) = &self.name {
+            count_exceeded(&name.namespace, &before, &self.usage);
+        }
         let attempts = self.usage.attempts - before.attempts;
         let threshold = (self.most_half_open.min(capacity) / 4).max(1);
         // Early expiry can keep a steady flood just within the budget, so that every packet finds room and is replicated. A peer

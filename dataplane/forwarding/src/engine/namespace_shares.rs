@@ -1,15 +1,36 @@
-//! Divides the program's rate limit buckets and next hops between namespaces.
+//! Divides the program's rate limit buckets, fragments and next hops between namespaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use guideway_accounting::Shares;
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{Pool, Route};
 
-use crate::kernel::{MAX_HOPS, RESERVED_RATES};
+use crate::abi::Usage;
+use crate::kernel::{FRAGMENTS, MAX_HOPS, RESERVED_RATES};
 
 /// `RESERVE_PERIOD_NS` in bpf/admission.h.
 const RESERVE_PERIOD_NS: u64 = 60_000_000_000;
+/// `FRAGMENT_PERIOD_NS` in bpf/forward.c.
+const FRAGMENT_PERIOD_NS: u64 = 100_000_000;
+
+/// The `fragment_interval_ns` of a listener whose share is one of `divisor`.
+pub(super) fn fragment_interval(divisor: u32) -> u64 {
+    2 * FRAGMENT_PERIOD_NS / u64::from(FRAGMENTS) * u64::from(divisor)
+}
+
+/// Counts the entries that a listener could not add to the reserves between two readings of its usage.
+pub(super) fn count_exceeded(namespace: &str, before: &Usage, after: &Usage) {
+    for (resource, before, after) in [
+        ("client_rates", before.rates, after.rates),
+        ("fragments", before.fragments, after.fragments),
+    ] {
+        if after.exceeded > before.exceeded {
+            Shares::add_exceeded(resource, namespace, after.exceeded - before.exceeded);
+        }
+    }
+}
 
 /// The `reserve_interval_ns` of the listeners that have a rate limit, given with their namespaces. One namespace needs no reserve.
 ///

@@ -13,7 +13,8 @@ pub(crate) struct Lookups {
     flow_index: HashMap<MapData, u64, u32>,
     last_segments: HashMap<MapData, Tuple, LastSegment>,
     recent_clients: Array<MapData, u64>,
-    /// Locked for one system call at a time.
+    /// Each is locked for one system call at a time.
+    watched_sockets: Mutex<HashMap<MapData, Tuple, LastSegment>>,
     connection_ids: Mutex<HashMap<MapData, u64, QuicIds>>,
 }
 
@@ -29,6 +30,7 @@ impl Lookups {
             flow_index: take("flow_index")?.try_into()?,
             last_segments: take("last_segments")?.try_into()?,
             recent_clients: take("recent_clients")?.try_into()?,
+            watched_sockets: Mutex::new(take("watched_sockets")?.try_into()?),
             connection_ids: Mutex::new(take("connection_ids")?.try_into()?),
         })
     }
@@ -45,16 +47,25 @@ impl Lookups {
     }
 
     pub(crate) fn last_segment(&self, tuple: &Tuple) -> Option<LastSegment> {
-        self.last_segments.get(tuple, 0).ok()
+        self.last_segments.get(tuple, 0).ok().or_else(|| self.watch(tuple))
+    }
+
+    /// Has the program note a socket's next packet where no flood can evict it. Returns the last one, if the socket was watched before.
+    fn watch(&self, tuple: &Tuple) -> Option<LastSegment> {
+        let map = || self.watched_sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = map().get(tuple, 0).ok();
+        if last.is_none() {
+            map().insert(tuple, LastSegment::default(), 0).ok();
+        }
+        last.filter(|last| last.ifindex != 0)
     }
 
     /// The interface on which the program has lately passed a datagram with this tuple to the proxy (`note_client` in `bpf/quic.h`).
     pub(crate) fn client_interface(&self, index_key: &[u64; 10], tuple: &Tuple) -> Option<u32> {
         let hash = hash(index_key, tuple);
         let entry = self.recent_clients.get(&u32::try_from(hash >> 48).ok()?, 0).ok()?;
-        u32::try_from(entry ^ (hash >> 16 << 32))
-            .ok()
-            .filter(|ifindex| *ifindex != 0)
+        let cached = u32::try_from(entry ^ (hash >> 16 << 32)).ok();
+        (cached.filter(|ifindex| *ifindex != 0)).or_else(|| Some(self.watch(tuple)?.ifindex))
     }
 
     pub(crate) fn set_connection_ids(&self, flow_id: u64, ids: Option<QuicIds>) -> Result<(), MapError> {
