@@ -111,7 +111,8 @@ impl Addresses {
         panic!("no port is free on all of {addresses:?}");
     }
 
-    fn host(&self, last: u8) -> Ipv4Addr {
+    /// The address that ends in this byte.
+    pub fn host(&self, last: u8) -> Ipv4Addr {
         let [a, b, c] = self.network;
         Ipv4Addr::new(a, b, c, last)
     }

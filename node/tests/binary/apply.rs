@@ -1,14 +1,14 @@
 //! `guideway apply`: a directory of manifests carries traffic after one command, and a broken one changes nothing.
 
+use guideway_chaos_tests::Addresses;
 use serde_json::json;
 
-use crate::addresses::Block;
 use crate::node::{TestNode, echo};
 use crate::process::{argument, expect, guideway};
 
 #[tokio::test]
 async fn directory_is_applied_atomically() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let node = TestNode::new("solo", block.host(1), "shutdown.deadline = \"0s\"");
     expect(0, ["init", "--config", &node.config()]).await;
     let _process = node.run().await;

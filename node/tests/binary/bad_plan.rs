@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use guideway_chaos_tests::Addresses;
 use guideway_model::Plan;
 use guideway_node::config::Config;
 use guideway_node::lifecycle::Node;
 use guideway_node::parts::Parts;
 
-use crate::addresses::Block;
 use crate::node::{TestNode, by_address, echo};
 use crate::process::expect;
 use crate::wait::until;
@@ -25,7 +25,7 @@ impl Parts for PanicsWithoutListeners {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn api_can_repair_an_uncompilable_configuration() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let solo = TestNode::new("solo", block.host(1), "");
     expect(0, ["init", "--config", &solo.config()]).await;
     let (config, _) = Config::load(Path::new(&solo.config())).expect("it is valid");

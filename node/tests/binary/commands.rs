@@ -4,24 +4,24 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use guideway_chaos_tests::Addresses;
 use guideway_identity::{Digest, JoinToken};
 use rustls_pki_types::UnixTime;
 use tempfile::TempDir;
 
-use crate::addresses::Block;
 use crate::process::{argument, expect};
 
 /// A configuration file in a directory of its own, on addresses of its own.
 struct Fixture {
     directory: TempDir,
-    block: Block,
+    block: Addresses,
 }
 
 impl Fixture {
     fn new() -> Fixture {
         Fixture {
             directory: tempfile::tempdir().expect("a temporary directory"),
-            block: Block::claim(),
+            block: Addresses::claim(),
         }
     }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use guideway_chaos_tests::Addresses;
 use guideway_node::client::{Access, Client};
 use rustix::process::Signal;
 use serde::Deserialize;
@@ -12,7 +13,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 
-use crate::addresses::Block;
 use crate::process::{self, GUIDEWAY, Process, argument, expect};
 use crate::wait::until;
 
@@ -28,7 +28,7 @@ struct Demo {
     ready: Ready,
     temporary: TempDir,
     ready_file: PathBuf,
-    _block: Block,
+    _block: Addresses,
 }
 
 #[derive(Deserialize)]
@@ -54,10 +54,10 @@ struct Node {
 
 impl Demo {
     async fn start(options: &[&str]) -> Demo {
-        Demo::start_on(Block::claim(), options).await
+        Demo::start_on(Addresses::claim(), options).await
     }
 
-    async fn start_on(block: Block, options: &[&str]) -> Demo {
+    async fn start_on(block: Addresses, options: &[&str]) -> Demo {
         let temporary = tempfile::tempdir().expect("a temporary directory");
         let ready_file = temporary.path().join("ready.json");
         let mut command = Command::new(GUIDEWAY);
@@ -234,7 +234,7 @@ async fn demo_resumes_from_data_directory() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let data = argument(&directory.path().join("kept"));
     let options = ["--nodes", "2", "--data-dir", &data];
-    let block = Block::claim();
+    let block = Addresses::claim();
     let base = block.host(1).to_string();
     let first = Demo::start_on(block, &options).await;
     let node = &first.ready.nodes[1];
@@ -265,7 +265,7 @@ async fn demo_resumes_from_data_directory() {
 
 #[tokio::test]
 async fn busy_addresses_are_reported_before_startup() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let taken = [(block.host(2), 7443), (block.host(3), LISTENER_PORT)];
     let mut held = Vec::new();
     for address in taken {

@@ -1,10 +1,10 @@
 //! Endpoint and node drains, through the API.
 
+use guideway_chaos_tests::Addresses;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use crate::addresses::Block;
 use crate::node::{TestNode, by_address, echo, pair, round_trip};
 use crate::process::expect;
 use crate::wait::until;
@@ -38,7 +38,7 @@ async fn endpoint_of(node: &TestNode, stream: &TcpStream) -> String {
 #[tokio::test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
 async fn deadline_closes_only_drained_sessions() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let node = TestNode::new("solo", block.host(1), "shutdown.deadline = \"0s\"");
     expect(0, ["init", "--config", &node.config()]).await;
     let mut process = node.run().await;
@@ -122,7 +122,7 @@ async fn deadline_closes_only_drained_sessions() {
 
 #[tokio::test]
 async fn draining_node_gives_up_readiness_and_leadership() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let [(one, mut first), (two, mut second)] = pair(&block).await;
     let role = async |name: &str| {
         let node = two

@@ -1,7 +1,6 @@
 //! End-to-end tests of the `guideway` binary, with real processes, files and sockets.
 #![forbid(unsafe_code)]
 
-mod addresses;
 mod apply;
 mod bad_plan;
 mod commands;

@@ -1,16 +1,17 @@
 //! Test fixtures: a node, a route, and clients of that route.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use guideway_chaos_tests::Addresses;
+use guideway_chaos_tests::member::Member;
 use guideway_node::client::{Access, Client};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::addresses::Block;
 use crate::process::{Process, argument, expect, join};
 use crate::wait::until;
 
@@ -22,36 +23,31 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A configuration and a directory; the process is started by [`TestNode::run`].
 pub(crate) struct TestNode {
     host: Ipv4Addr,
-    directory: TempDir,
+    member: Member,
+    _directory: TempDir,
 }
 
 impl TestNode {
     /// Writes the configuration of a node on `host`; `more` is added to it.
     pub(crate) fn new(name: &str, host: Ipv4Addr, more: &str) -> TestNode {
-        let node = TestNode {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut member = Member::prepare(directory.path(), name, host);
+        member.set(&format!("data.threads = 2\n{more}"));
+        TestNode {
             host,
-            directory: tempfile::tempdir().expect("a temporary directory"),
-        };
-        let text = format!(
-            "name = \"{name}\"\ndata_dir = \"{}\"\n\
-             peer.listen = \"{}\"\napi.listen = \"{host}:7443\"\nmetrics.listen = \"{host}:7445\"\n\
-             data.address = \"{host}\"\ndata.threads = 2\n{more}\n",
-            node.directory.path().join("data").display(),
-            node.peer(),
-        );
-        std::fs::write(node.directory.path().join("guideway.toml"), text).expect("the directory is writable");
-        node
+            member,
+            _directory: directory,
+        }
     }
 
     /// The configuration file, as an argument.
     pub(crate) fn config(&self) -> String {
-        let path: PathBuf = self.directory.path().join("guideway.toml");
-        argument(&path)
+        argument(self.member.config())
     }
 
     /// The kubeconfig of its administrator, as an argument.
     pub(crate) fn kubeconfig(&self) -> String {
-        argument(&self.directory.path().join("data/admin.kubeconfig"))
+        argument(&self.member.kubeconfig())
     }
 
     /// The node's peer address.
@@ -60,7 +56,7 @@ impl TestNode {
     }
 
     pub(crate) fn start(&self) -> Process {
-        Process::guideway(["run", "--config", &self.config()])
+        Process::start(self.member.command(&["run"]).into())
     }
 
     /// Starts it and waits until it is ready.
@@ -189,7 +185,7 @@ pub(crate) async fn round_trip(stream: &mut TcpStream, text: &str) -> Result<(),
 }
 
 /// A running two-node cluster with no shutdown drain. The first node created it.
-pub(crate) async fn pair(block: &Block) -> [(TestNode, Process); 2] {
+pub(crate) async fn pair(block: &Addresses) -> [(TestNode, Process); 2] {
     let more = "shutdown.deadline = \"0s\"";
     let one = TestNode::new("one", block.host(1), more);
     let two = TestNode::new("two", block.host(2), more);

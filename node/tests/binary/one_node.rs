@@ -2,19 +2,19 @@
 
 use std::net::SocketAddr;
 
+use guideway_chaos_tests::Addresses;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::addresses::Block;
 use crate::node::{TestNode, by_address, echo, round_trip};
 use crate::process::{Process, expect};
 use crate::wait::until;
 
 /// Starts a single-node cluster.
-async fn solo(deadline: &str) -> (Block, TestNode, Process) {
-    let block = Block::claim();
+async fn solo(deadline: &str) -> (Addresses, TestNode, Process) {
+    let block = Addresses::claim();
     let more = format!("shutdown.deadline = \"{deadline}\"");
     let node = TestNode::new("solo", block.host(1), &more);
     expect(0, ["init", "--config", &node.config()]).await;

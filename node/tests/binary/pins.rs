@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use guideway_chaos_tests::Addresses;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::net::UdpSocket;
 
-use crate::addresses::Block;
 use crate::node::{TestNode, by_address};
 use crate::process::expect;
 use crate::wait::until;
@@ -118,7 +118,7 @@ async fn settled(node: &TestNode, prepared: f64) -> f64 {
 
 #[tokio::test]
 async fn endpoint_change_pins_active_flows() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let node = TestNode::new("solo", block.host(1), "shutdown.deadline = \"0s\"");
     expect(0, ["init", "--config", &node.config()]).await;
     let mut process = node.run().await;

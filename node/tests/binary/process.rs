@@ -23,13 +23,6 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `guideway` with these arguments.
-    pub(crate) fn guideway<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> Process {
-        let mut command = Command::new(GUIDEWAY);
-        command.args(arguments);
-        Process::start(command)
-    }
-
     /// Starts any command; both its streams go to one file.
     pub(crate) fn start(mut command: Command) -> Process {
         let directory = tempfile::tempdir().expect("a temporary directory");

@@ -1,10 +1,10 @@
 //! `guideway sessions` across a two-node cluster.
 
+use guideway_chaos_tests::Addresses;
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use crate::addresses::Block;
 use crate::node::{TestNode, by_address, echo, pair, round_trip};
 use crate::process::{Process, expect};
 use crate::wait::until;
@@ -42,7 +42,7 @@ async fn end(mut process: Process) {
 
 #[tokio::test]
 async fn session_commands_cover_all_nodes() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let [(one, first), (two, second)] = pair(&block).await;
     one.apply_route(by_address(echo().await)).await;
     let mut quiet = one.session().await;

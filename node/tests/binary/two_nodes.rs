@@ -1,10 +1,10 @@
 //! Two nodes: joining, removal, and starting without quorum.
 
+use guideway_chaos_tests::Addresses;
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use crate::addresses::Block;
 use crate::node::{TestNode, by_address, echo, pair, round_trip};
 use crate::process::{Process, expect, join};
 use crate::wait::until;
@@ -31,7 +31,7 @@ async fn end(mut process: Process) -> String {
 
 #[tokio::test]
 async fn stale_start_serves_but_is_not_ready() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let more = "start.wait = \"300ms\"\nshutdown.deadline = \"0s\"";
     let (one, two) = (
         TestNode::new("one", block.host(1), more),
@@ -80,7 +80,7 @@ async fn stale_start_serves_but_is_not_ready() {
 
 #[tokio::test]
 async fn node_is_removed_by_name() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let [(one, first), (_two, _second)] = pair(&block).await;
     voters(&one).await;
     let (_, err) = expect(6, ["remove", "three", "--config", &one.config()]).await;
@@ -101,7 +101,7 @@ async fn node_is_removed_by_name() {
 
 #[tokio::test]
 async fn duplicate_node_name_is_rejected() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let (one, other) = (
         TestNode::new("same", block.host(1), ""),
         TestNode::new("same", block.host(2), ""),
@@ -116,7 +116,7 @@ async fn duplicate_node_name_is_rejected() {
 
 #[tokio::test]
 async fn catch_up_blocks_listeners_but_not_signals() {
-    let block = Block::claim();
+    let block = Addresses::claim();
     let (one, two) = (
         TestNode::new("one", block.host(1), "shutdown.deadline = \"0s\""),
         TestNode::new("two", block.host(2), "start.wait = \"10m\""),
