@@ -2,6 +2,7 @@
 
 mod accepted_settings;
 mod acme;
+mod agreement;
 mod alpn;
 mod architecture;
 mod backups;

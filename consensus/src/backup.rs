@@ -1,7 +1,7 @@
 //! Backups: a point-in-time copy of the replicated state in one file.
 //!
 //! ```text
-//! guideway-backup 3\n
+//! guideway-backup 4\n
 //! {"cluster":"...","index":1234,...}\n
 //! for each record of the state: length (32 bits) | CRC-32 of it | record
 //! 0 (32 bits) | CRC-32 of everything before
@@ -24,8 +24,10 @@ const MAGIC: &str = "guideway-backup ";
 const LEVEL_6_VERSION: u32 = 1;
 /// The version at cluster level 7.
 const LEVEL_7_VERSION: u32 = 2;
+/// The version at cluster level 8.
+const LEVEL_8_VERSION: u32 = 3;
 /// The version at the newest level. The layout is the same; the number stops older binaries.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 /// Maximum length of the version line and of the header line.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
@@ -141,7 +143,8 @@ pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<>
     let version = match applied.state.level() {
         ..=6 => LEVEL_6_VERSION,
         7 => LEVEL_7_VERSION,
-        8.. => VERSION,
+        8 => LEVEL_8_VERSION,
+        9.. => VERSION,
     };
     let head = format!("{MAGIC}{version}\n{header}\n").into_bytes();
     let records = applied.state.snapshot_records().map(|record| {
@@ -313,9 +316,9 @@ mod tests {
     fn foreign_and_newer_files_are_rejected() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
-        let error = read(b"guideway-backup 4\nwhatever").expect_err("newer").to_string();
+        let error = read(b"guideway-backup 5\nwhatever").expect_err("newer").to_string();
         assert!(
-            error.contains("version 4, this binary reads up to version 3"),
+            error.contains("version 5, this binary reads up to version 4"),
             "{error}"
         );
     }

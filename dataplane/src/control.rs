@@ -26,7 +26,6 @@ use crate::control::pin_scan::Scan;
 use crate::control::plane::{Observer, ShutdownReport};
 use crate::control::standby::Standby;
 use crate::control::watchdog::Watchdog;
-use crate::core::affinity::Pools;
 use crate::core::plan_change::PlanChange;
 use crate::core::time::Micros;
 use crate::io::sockets::tuning::Tuning;
@@ -55,10 +54,8 @@ pub(crate) struct Control {
     plans_sent: u64,
     /// The plan that all workers run.
     current: Option<Arc<Plan>>,
-    /// The pools of the current plan.
-    pools: Pools,
     scan: Option<Scan>,
-    /// Whether the affinity entries have been scanned against these pools.
+    /// Whether the affinity entries have been scanned against the pools of that plan.
     entries_scanned: bool,
     ticked: Micros,
     /// Counts the ticks.
@@ -87,7 +84,6 @@ impl Control {
             next: None,
             plans_sent: 0,
             current: None,
-            pools: Pools::new(),
             scan: None,
             entries_scanned: false,
             ticked: Micros(0),
@@ -346,7 +342,7 @@ impl Control {
         metrics.record_bytes.set(u32::try_from(records).unwrap_or(u32::MAX));
         let flows = self.shared.udp.flows.load(Ordering::Relaxed);
         metrics.flows_used.set(u32::try_from(flows).unwrap_or(u32::MAX));
-        affinity::tick(&self.shared, &self.pools, now);
+        affinity::tick(&self.shared, now);
         clients::tick(&self.shared, now);
         self.shared.ejections.tick(now);
         let gauge = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);

@@ -310,7 +310,7 @@ impl ListenerState {
             KeyKind::Relayed => selection::first(pool, kind, hash, None).map(Selection::new),
             KeyKind::Flow => selection::first(pool, kind, hash, pinned(&pool.pin_key(key))).map(Selection::new),
             KeyKind::Client => {
-                let taken = affinity::take(shared, pool, key, hash, now);
+                let taken = affinity::acquire(shared, pool, (key, hash), now, |choice| choice);
                 let first = taken.map(|(attempt, affinity_ref)| Selection {
                     affinity_ref,
                     ..Selection::new(attempt)

@@ -28,7 +28,7 @@ use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
 use guideway_plan::health::CheckTarget;
 use guideway_plan::node::{BindResult, SocketKey};
-use guideway_plan::pin::{Holder, PinKey, Pins};
+use guideway_plan::pin::{Holder, PinKey, Pins, Replacement};
 use guideway_plan::plan::ListenerName;
 use rustix::event::EventfdFlags;
 
@@ -85,13 +85,15 @@ pub(crate) struct Shared {
     pub(crate) is_plan_active: AtomicBool,
     /// The generation whose pin scan is complete; 0 if none.
     pub(crate) walked: AtomicU64,
-    /// The cluster's pins, for keys without a local flow or affinity entry.
+    /// The cluster's pins.
     pub(crate) pins: ArcSwap<Pins>,
     /// [`Pins::last_serial`], stored after `pins`.
     pub(crate) pin_serial: AtomicU64,
     /// The number of updates that brought a new conflict with this node's pins.
     pub(crate) pin_conflicts: AtomicU64,
     pub(crate) desired_pins: Needs,
+    /// At most one for each affinity entry.
+    pub(crate) pin_replacements: Mutex<BTreeMap<PinKey, Replacement>>,
     pub(crate) bans: ArcSwap<BanTable>,
     /// Set while ACME challenges are pending.
     pub(crate) acme: ArcSwapOption<acme::AcmeChallenges>,
@@ -222,9 +224,13 @@ impl Shared {
         self.pins.load().is_disputed(key, endpoint)
     }
 
-    /// [`Shared::is_disputed`], for affinity entries.
-    pub(crate) fn disputes(&self) -> impl Fn(&PinKey, SocketAddr) -> bool + '_ {
-        |key, endpoint| self.is_disputed(key, endpoint)
+    /// Records a request to move a pinned client.
+    pub(crate) fn replace_pin(&self, replacement: Replacement) {
+        let mut replacements = self.pin_replacements.lock().unwrap_or_else(PoisonError::into_inner);
+        if replacements.insert(replacement.key, replacement).is_none() && replacements.len() == 1 {
+            drop(replacements);
+            self.inbox.request(|requests| requests.pins_needed = true);
+        }
     }
 
     /// Records a change to the desired pins.

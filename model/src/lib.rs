@@ -79,7 +79,7 @@ pub mod node {
 
 /// Replicated assignments of flows to endpoints.
 pub mod pin {
-    pub use guideway_plan::pin::{Hold, Holder, PinBatch, PinChange, PinKey, Pins, PoolNumber};
+    pub use guideway_plan::pin::{Hold, Holder, PinBatch, PinChange, PinKey, Pins, PoolNumber, Replacement};
 }
 
 /// What a data plane serves, and the compiler that derives it from the state.

@@ -53,6 +53,7 @@ fn pin(server: &Server, namespace: &str, sequence: u64, clients: u16) {
         }
     });
     let batch = PinBatch {
+        replaces: Vec::new(),
         node: NodeId(1),
         incarnation: Incarnation(0xabc),
         sequence,

@@ -11,6 +11,7 @@
 //! | `overlapping` | another node was lost before it came back |
 //! | `divided` | it moved before a pin was committed, and a node that it had used earlier missed the move |
 
+pub mod agreement;
 mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,6 +81,8 @@ struct Member {
     process: Option<Process>,
     /// Since when it has been dead.
     ended: u64,
+    /// The state that it had when it was cut off from its peers, and when that was.
+    cut_off: Option<(Applied, u64)>,
 }
 
 /// A client's last endpoint and node.
@@ -110,6 +113,8 @@ struct World<'a> {
     term: Term,
     weights: BTreeMap<usize, u32>,
     drained: BTreeSet<usize>,
+    /// Whether the Backend has a health check.
+    is_checked: bool,
     placements: BTreeMap<usize, Placement>,
     /// Each endpoint's outages, oldest first.
     outages: BTreeMap<SocketAddr, Vec<Outage>>,
@@ -144,6 +149,7 @@ impl<'a> World<'a> {
             term: Term::new(1),
             weights: (0..INITIAL_ENDPOINTS).map(|endpoint| (endpoint, 1)).collect(),
             drained: BTreeSet::new(),
+            is_checked: true,
             placements: BTreeMap::new(),
             outages: BTreeMap::new(),
             kills: Vec::new(),
@@ -220,6 +226,12 @@ impl<'a> World<'a> {
             let member = &mut self.members[node];
             let Some(process) = &mut member.process else { continue };
             let Holder { node: id, incarnation } = process.holder;
+            if let Some((applied, _)) = &member.cut_off {
+                if process.tick(applied, now, self.hooks).is_some() {
+                    process.answer(Answer::Failed, now);
+                }
+                continue;
+            }
             let pin_command = process.tick(&self.applied, now, self.hooks);
             let record = self.applied.state.node(id);
             let is_known = record.is_some_and(|record| record.live && record.incarnation == Some(incarnation));
@@ -269,8 +281,11 @@ impl<'a> World<'a> {
 
     fn lead(&mut self) {
         let (now, state) = (self.now, Arc::clone(&self.applied.state));
-        let silent = self.members.iter().filter(|member| member.process.is_none());
-        let silent = silent.filter(|member| member.ended + FAILURE_TIMEOUT_MS <= now.millis);
+        let silent = self.members.iter().filter(|member| {
+            let since = member.cut_off.as_ref().map(|(_, since)| *since);
+            let since = since.or(member.process.is_none().then_some(member.ended));
+            since.is_some_and(|since| since + FAILURE_TIMEOUT_MS <= now.millis)
+        });
         let mut commands: Vec<Command> = silent
             .filter_map(|member| {
                 let record = state.node(member.id).filter(|record| record.live)?;
@@ -293,7 +308,11 @@ impl<'a> World<'a> {
     }
 
     fn configure(&mut self) {
-        self.commit(manifests::replace(manifests::backend(&self.weights)));
+        let mut backend = manifests::backend(&self.weights);
+        if !self.is_checked {
+            backend["spec"] = json!({"endpoints": backend["spec"]["endpoints"]});
+        }
+        self.commit(manifests::replace(backend));
     }
 
     fn drain(&mut self, endpoint: usize, begins: bool) {
@@ -324,7 +343,7 @@ impl<'a> World<'a> {
             return Ok(());
         };
         let holder = process.holder;
-        let Some(endpoint) = process.open_session(client, now.micros()) else {
+        let Some(endpoint) = process.open_session(client, now.micros(), &BTreeSet::new()) else {
             return Ok(());
         };
         self.visits.served += 1;
@@ -410,6 +429,7 @@ impl Member {
             starts: 0,
             process: None,
             ended: 0,
+            cut_off: None,
         }
     }
 

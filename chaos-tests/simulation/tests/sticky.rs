@@ -1,8 +1,9 @@
 //! A client with ClientIP affinity keeps its endpoint through any change or node loss, as long as the endpoint accepts
-//! new sessions. Missing pins or grace tables are detected.
+//! new sessions, and all nodes agree on it. Missing pins or grace tables are detected.
 
 use guideway_simulation::hooks::{Hooks, Product};
 use guideway_simulation::mutants::MUTANTS;
+use guideway_simulation::sticky::agreement::{self, Settings};
 use guideway_simulation::sticky::{AffinityStats, run};
 use guideway_simulation::{Violation, draw};
 
@@ -39,4 +40,34 @@ fn missing_pins_and_graces_are_detected() {
         let found = (0..SEEDS).any(|seed| run_seed(seed, mutant.hooks).is_err());
         assert!(found, "{name}");
     }
+}
+
+fn check_agreement(seed: u64, hooks: &dyn Hooks) -> Result<(), Violation> {
+    let settings = Settings {
+        replicates_always: seed & 1 != 0,
+        is_round_robin: seed & 2 != 0,
+        is_checked: seed & 4 != 0,
+    };
+    agreement::run(&draw(seed, LENGTH), settings, hooks)
+}
+
+#[test]
+fn nodes_agree_after_any_fault() {
+    let seeds = if std::env::var_os("GUIDEWAY_SOAK").is_some() {
+        10_000
+    } else {
+        200
+    };
+    let failed = (0..seeds).filter_map(|seed| Some((seed, check_agreement(seed, &Product).err()?)));
+    let failed = Vec::from_iter(failed.take(10));
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+fn choices_that_are_never_committed_are_detected() {
+    let mutant = MUTANTS
+        .iter()
+        .find(|mutant| mutant.name == "pins-off")
+        .expect("a mutant");
+    assert!((0..SEEDS).any(|seed| check_agreement(seed, mutant.hooks).is_err()));
 }

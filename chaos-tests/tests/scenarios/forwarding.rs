@@ -8,7 +8,7 @@ use guideway_chaos_tests::lab::{Layout, Setup};
 use guideway_chaos_tests::scenario::{Case, Scenario};
 
 use crate::{
-    cables, client_address, floating_failover, floating_placement, forwarding_affinity, forwarding_auto,
+    agreement, cables, client_address, floating_failover, floating_placement, forwarding_affinity, forwarding_auto,
     forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis, forwarding_floods,
     forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity, forwarding_policies,
     forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions, forwarding_survival,
@@ -182,4 +182,15 @@ fn edits() {
 
 fn small_table() -> Layout {
     Site::layout().with("forwarding.max_flows", "4096")
+}
+
+#[test]
+fn affinity_with_ecmp() {
+    Scenario::on(Site::start(Topology::Ecmp))
+        .run(agreement::parallel_first_sessions_end_on_one_endpoint)
+        .run(agreement::path_fault_of_one_node_moves_no_client)
+        .run(agreement::short_outage_moves_a_client_on_all_nodes_or_none)
+        .run(agreement::change_of_mode_moves_no_client_back)
+        .run(agreement::node_that_missed_a_drain_pulls_no_client_back)
+        .finish();
 }

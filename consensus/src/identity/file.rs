@@ -15,9 +15,11 @@ const LEVEL_6_VERSION: u32 = 1;
 
 /// The version at cluster level 7.
 const LEVEL_7_VERSION: u32 = 2;
+/// The version at cluster level 8.
+const LEVEL_8_VERSION: u32 = 3;
 
 /// The version at the newest level. The fields are the same; the number stops older binaries.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
@@ -49,7 +51,8 @@ impl Identity {
         let version = match level {
             ..=6 => LEVEL_6_VERSION,
             7 => LEVEL_7_VERSION,
-            8.. => VERSION,
+            8 => LEVEL_8_VERSION,
+            9.. => VERSION,
         };
         let is_outdated = self.version < version;
         if is_outdated {

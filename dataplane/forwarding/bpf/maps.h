@@ -77,6 +77,7 @@ struct port_span {
 };
 
 enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16, UNBOUND = 32, PRESERVES_CLIENT = 64 };
+enum { HAS_ACTIVE_CHECK = 128 };
 enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
 struct listener {
@@ -263,7 +264,7 @@ struct scratch {
 	struct listener listener;
 	struct mapping mapping;
 	struct entry entry;
-	struct key key;
+	struct key key, pin;
 	struct hop hop;
 	struct route_key route;
 	struct peer peer;
@@ -273,7 +274,7 @@ struct scratch {
 	struct table_header table;
 	struct port_span ports;
 	struct options options;
-	u32 cookie, cookie_flags, window, is_quiet, is_unreplicated;
+	u32 cookie, cookie_flags, window, is_quiet, is_unreplicated, is_diverted, leaves_server;
 	u64 hash, index_key, best_count, tick, now;
 	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero, difference, array_key;
 	union address failed, looped;

@@ -50,7 +50,9 @@ GLOBAL int create(struct __sk_buff *skb, int old, u32 tries)
 		set_flags(replaced, s->is_retry ? REDISPATCHED : 0);
 		unlink_flow(PACKET, old);
 	}
-	u32 sticky = s->listener.affinity_seconds && !s->full ? STICKY : 0, flags = sticky | (s->is_unreplicated ? UNREPLICATED : 0);
+	/* Where endpoints are checked, only the cluster's verdict moves a client. */
+	volatile u64 keeps_entry = s->full || (s->is_diverted && s->listener.flags & HAS_ACTIVE_CHECK);
+	u32 sticky = s->listener.affinity_seconds && !keeps_entry ? STICKY : 0, flags = sticky | (s->is_unreplicated ? UNREPLICATED : 0);
 	if (p->tuple.protocol == TCP)
 		flags |= HALF_OPEN | KNOWN | (is_ordinary_syn(skb) ? 0 : INCONCLUSIVE);
 	int slot = install(PACKET, c->node, flags);

@@ -1,4 +1,4 @@
-/* Endpoint selection: affinity entry, then pin, then the Maglev table. User space has already folded health and drains into the
+/* Endpoint selection: pin, then affinity entry, then the Maglev table. User space has already folded health and drains into the
  * table's rows (src/tables.rs). */
 #pragma once
 #include "flows.h"
@@ -199,35 +199,58 @@ GLOBAL int least_loaded(u32 first)
 	return s->best;
 }
 
-/* Follows an affinity entry or a pin. Returns 0 if there is neither, or if its endpoint cannot take the flow. With NAT it leaves the
- * entry's source address in `scratch.mapping`. */
+/* Loads the endpoint of the client's affinity entry into `scratch.key`. With NAT it leaves the entry's source address in
+ * `scratch.mapping`. Returns 0 if there is no entry. */
+GLOBAL int load_affinity_entry(void)
+{
+	SCRATCH(PACKET, 0);
+	if (!s->listener.affinity_seconds)
+		return 0;
+	selection_key(&s->wanted, &s->listener, &s->mapping.client, s->listener.scope);
+	const struct flow *entry = element(&flows, find(PACKET));
+	if (!entry)
+		return 0;
+	s->key.address = entry->mapping.reply.source;
+	s->key.port = entry->mapping.reply.source_port;
+	s->mapping.why = WHY_AFFINITY;
+	if (s->listener.mode == MODE_NAT)
+		s->mapping.reply.destination = entry->mapping.reply.destination;
+	return 1;
+}
+
+/* Uses the endpoint at `scratch.key`. Sets `scratch.is_diverted` if it keeps its clients, but cannot take this flow from this node. */
+GLOBAL int try_pinned(void)
+{
+	SCRATCH(PACKET, 0);
+	u32 flags = load_endpoint(PACKET);
+	if (!(flags & (s->listener.affinity_seconds ? READY : READY | DRAINING)))
+		return 0;
+	if (!(flags & AVOIDED) && try_entry())
+		return 1;
+	s->is_diverted = 1;
+	return 0;
+}
+
+/* Follows a pin, or else an affinity entry. Returns 0 if there is neither, or if its endpoint cannot take the flow. */
 GLOBAL int follow_affinity(void)
 {
 	SCRATCH(PACKET, 0);
-	const struct listener *listener = &s->listener;
-	if (listener->affinity_seconds) {
-		selection_key(&s->wanted, listener, &s->mapping.client, listener->scope);
-		const struct flow *entry = element(&flows, find(PACKET));
-		if (entry) {
-			s->key.address = entry->mapping.reply.source;
-			s->key.port = entry->mapping.reply.source_port;
-			s->mapping.why = WHY_AFFINITY;
-			if (listener->mode == MODE_NAT)
-				s->mapping.reply.destination = entry->mapping.reply.destination;
-			if ((load_endpoint(PACKET) & (READY | AVOIDED)) == READY && try_entry())
-				return 1;
-		}
-	}
-	if (!(listener->flags & HAS_PINS))
+	if (!(s->listener.flags & HAS_PINS))
 		return 0;
-	selection_key(&s->wanted, listener, &s->mapping.client, listener->scope);
+	selection_key(&s->wanted, &s->listener, &s->mapping.client, s->listener.scope);
 	const struct key *pin = map_lookup(&pins, &s->wanted);
-	if (!pin)
-		return 0;
-	s->key = *pin;
-	s->mapping.why = WHY_PIN;
-	u32 flags = load_endpoint(PACKET);
-	return !(flags & AVOIDED) && flags & (listener->affinity_seconds ? READY : READY | DRAINING) && try_entry();
+	if (pin) {
+		s->pin = *pin;
+		s->mapping.why = WHY_PIN;
+		load_affinity_entry();
+		s->key = s->pin;
+		if (try_pinned())
+			return 1;
+		if (s->is_diverted)
+			return 0;
+		s->leaves_server = s->listener.flags & ANY_PORT;
+	}
+	return load_affinity_entry() && try_pinned();
 }
 
 /* Finds another endpoint than the row's: along the table, then along the fallback chain, which ends with the standby endpoints. */
@@ -261,6 +284,8 @@ INLINE int select_endpoint(struct scratch *s)
 {
 	const struct listener *listener = &s->listener;
 	s->full = 0;
+	s->is_diverted = 0;
+	s->leaves_server = 0;
 	s->first = ROW_INDEX;
 	if (!load_header(s, listener->table))
 		return NO_ENDPOINT;
@@ -283,8 +308,12 @@ INLINE int select_endpoint(struct scratch *s)
 	int is_first_choice = s->mapping.tries <= s->table.primary_tries && try_index(index);
 	if (!is_first_choice && !redispatch(index))
 		return s->full ? ENDPOINT_LIMIT : NO_ENDPOINT;
-	if (s->is_retry || !is_first_choice)
+	if (s->is_retry || !is_first_choice || s->is_diverted)
 		s->mapping.why = WHY_REDISPATCH;
+	if (s->mapping.why == WHY_REDISPATCH)
+		s->is_diverted = 1;
+	else if (s->leaves_server)
+		s->mapping.why = WHY_LEAVING;
 	if (s->entry.flags & STANDBY)
 		s->mapping.why = WHY_STANDBY;
 	return 0;
@@ -304,7 +333,7 @@ INLINE int load_listener(struct scratch *s, const struct tuple *client)
 }
 
 /* Refreshes the affinity entry of a flow's client. With `may_move`, also creates it or points it to the flow's endpoint and source
- * address. */
+ * address. User space then proposes that choice, or overwrites it with the client's pin (src/engine/affinity.rs). */
 GLOBAL int remember_client(u32 context, u32 slot, u32 may_move)
 {
 	SCRATCH(context, 0);
@@ -325,7 +354,7 @@ GLOBAL int remember_client(u32 context, u32 slot, u32 may_move)
 	}
 	if (!may_move)
 		return 0;
-	s->mapping = (struct mapping){ .id = ~f->mapping.id, .initial = s->listener.affinity_seconds, .mode = MODE_AFFINITY };
+	s->mapping = (struct mapping){ .id = ~f->mapping.id, .initial = s->listener.affinity_seconds, .mode = MODE_AFFINITY, .why = f->mapping.why };
 	s->mapping.client = s->wanted;
 	s->mapping.reply = f->mapping.reply;
 	unlink_flow(context, found);

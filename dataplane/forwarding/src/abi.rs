@@ -497,6 +497,8 @@ pub(crate) mod listener_flag {
     pub(crate) const UNBOUND: u8 = 32;
     /// NAT keeps the client's address and port.
     pub(crate) const PRESERVES_CLIENT: u8 = 64;
+    /// A redispatch does not move the client's affinity entry.
+    pub(crate) const HAS_ACTIVE_CHECK: u8 = 128;
 }
 
 pub(crate) mod config_flag {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use guideway_accounting::handover::SessionLabels;
 use guideway_plan::node::SocketKey;
-use guideway_plan::pin::PinKey;
+use guideway_plan::pin::{PinKey, Replacement};
 use guideway_plan::plan::Pool;
 use guideway_plan::session::SessionRow;
 
@@ -26,6 +26,8 @@ pub enum PinMove {
     Hold(PinKey, SocketAddr),
     /// It no longer does.
     Release(PinKey, SocketAddr),
+    /// An earlier hold moves a pinned client.
+    Replace(Replacement),
 }
 
 /// An event with its session.

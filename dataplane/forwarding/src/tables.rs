@@ -42,6 +42,8 @@ pub(crate) struct LocalView {
     pub(crate) kind: KeyKind,
     /// The endpoints to which the node can forward.
     pub(crate) usable: BTreeSet<u16>,
+    /// Those to which it has no path. They are listed, so that their clients are diverted but not moved.
+    pub(crate) unreachable: BTreeSet<u16>,
     /// The endpoints that fail this node's checks. They get no new flow while there are others.
     pub(crate) avoided: BTreeSet<u16>,
     /// Of the endpoints' cluster-wide limits.
@@ -49,14 +51,19 @@ pub(crate) struct LocalView {
 }
 
 pub(crate) fn of_pool(pool: &Pool, reach: &LocalView) -> Vec<Chunk> {
-    let sorted: BTreeMap<SocketAddr, u16> = (reach.usable.iter())
+    let sorted: BTreeMap<SocketAddr, u16> = (reach.usable.union(&reach.unreachable))
         .filter_map(|entry| Some((pool.address(*entry)?, *entry)))
         .collect();
     let mut indexes = vec![NO_ENDPOINT; pool.entries.len()];
     for (entry, index) in sorted.values().zip(0..) {
         indexes[usize::from(*entry)] = index;
     }
-    let ready = || sorted.values().copied().filter(|entry| pool.is_ready(*entry));
+    let ready = || {
+        sorted
+            .values()
+            .copied()
+            .filter(|entry| pool.is_ready(*entry) && reach.usable.contains(entry))
+    };
     let is_healthy = |entry: &u16| reach.usable.contains(entry) && !reach.avoided.contains(entry);
     let mut chain: Vec<u16> = ready().filter(is_healthy).collect();
     let standby: Vec<u16> = pool.standby_candidates(0).filter(is_healthy).collect();
@@ -137,7 +144,10 @@ fn encode_endpoint(pool: &Pool, reach: &LocalView, address: SocketAddr, entry: u
         ),
         (may_wait, endpoint_flag::WAITS),
         (pool.failback(entry).is_some(), endpoint_flag::STANDBY),
-        (reach.avoided.contains(&entry), endpoint_flag::AVOIDED),
+        (
+            reach.avoided.contains(&entry) || reach.unreachable.contains(&entry),
+            endpoint_flag::AVOIDED,
+        ),
         (
             settings.is_some_and(|settings| counts_replicas(pool, settings)),
             endpoint_flag::COUNTS_REPLICAS,
@@ -169,16 +179,18 @@ fn rows(pool: &Pool, kind: KeyKind, takers: &[u16], indexes: &[u16]) -> Vec<u16>
         along = owner(row).or(along);
         // The lowest hash that falls on the row.
         let hash = ((row as u64) << 32).div_ceil(size as u64) << 32;
+        let substitute = || along.or_else(|| takers.get(row.checked_rem(takers.len())?).copied());
         let (entry, why) = match pool.choose(kind, hash, None) {
             Ok(Choice { entry, why }) if takes[usize::from(entry)] => (Some(entry), why),
             Err(NoChoice::Rejected) => {
                 rows[row] = REJECTED;
                 continue;
             }
-            Ok(_) | Err(NoChoice::NoEndpoint) => (
-                along.or_else(|| takers.get(row.checked_rem(takers.len())?).copied()),
-                Why::Redispatch,
-            ),
+            // Every node replaces an endpoint of the other address family in the same way.
+            Ok(Choice { entry, why }) if kind == KeyKind::Client && indexes[usize::from(entry)] == NO_ENDPOINT => {
+                (substitute(), why)
+            }
+            Ok(_) | Err(NoChoice::NoEndpoint) => (substitute(), Why::Redispatch),
         };
         let why = (0..4)
             .zip(WHYS)

@@ -29,11 +29,6 @@ impl Control {
         let old = before.map(|before| pools(before, Some(plan))).unwrap_or_default();
         let new = pools(plan, before);
         self.entries_scanned &= same(&old, &new);
-        if old.keys().eq(new.keys()) {
-            self.pools.extend(new);
-        } else {
-            self.pools = pools(plan, None);
-        }
         self.scan = Some(Scan {
             generation: plan.prepared.unwrap_or(plan.generation),
             entries: (!self.entries_scanned).then(affinity::Scan::default),
@@ -49,7 +44,7 @@ impl Control {
         let Some(scan) = &mut self.scan else { return };
         for _ in 0..SLICES {
             let Some(from) = scan.entries else { break };
-            scan.entries = affinity::scan(&self.shared, &self.pools, from);
+            scan.entries = affinity::scan(&self.shared, from);
         }
         self.entries_scanned |= scan.entries.is_none();
         let workers = &self.shared.workers;

@@ -20,7 +20,7 @@ use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Counts, Subject};
 use guideway_plan::health::{CheckTarget, Ejection};
 use guideway_plan::node::{BindFailure, BindResult, SocketKey};
-use guideway_plan::pin::{PinKey, Pins};
+use guideway_plan::pin::{PinKey, Pins, Replacement};
 use guideway_plan::plan::Listener;
 use rustix::io::Errno;
 
@@ -34,7 +34,7 @@ use crate::io::abort::AbortOnPanic;
 use crate::io::clock::Clock;
 use crate::io::driver::{self, Running};
 use crate::state::acme::AcmeChallenges;
-use crate::state::affinity::Affinity;
+use crate::state::affinity::{self, Affinity};
 use crate::state::descriptors::{Descriptors, PER_SESSION};
 use crate::state::desired_pins::Needs;
 use crate::state::flows::Udp;
@@ -187,12 +187,13 @@ impl DataPlane {
         self.shared.is_plan_active.load(Ordering::Acquire)
     }
 
-    /// Replaces the pins that new UDP flows and affinity entries follow. They also identify [stale](crate::core::stale)
+    /// Replaces the pins that new UDP flows follow, and that overwrite affinity entries. They also identify [stale](crate::core::stale)
     /// flow entries.
     pub fn set_pins(&self, pins: Arc<Pins>) {
         let shared = &self.shared;
         let before = shared.pins.swap(Arc::clone(&pins));
         shared.pin_serial.store(pins.last_serial(), Ordering::Release);
+        affinity::follow_pins(shared, &pins, &before);
         if stale::has_new_conflict(&pins, &before, shared.holder()) {
             shared.pin_conflicts.fetch_add(1, Ordering::Release);
             shared.workers.iter().for_each(WorkerHandle::wake);
@@ -230,6 +231,16 @@ impl DataPlane {
     /// needs a pin. A shorter result means that none are left. A pin that came and went between two calls is omitted.
     pub fn pin_changes(&self, max: usize) -> Vec<(PinKey, Option<SocketAddr>)> {
         self.shared.desired_pins.take_changes(max)
+    }
+
+    /// Takes the requests to move pinned clients, which belong to changes of [`DataPlane::pin_changes`].
+    pub fn pin_replacements(&self) -> Vec<Replacement> {
+        let mut replacements = self
+            .shared
+            .pin_replacements
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *replacements).into_values().collect()
     }
 
     /// The pins that this node needs: for UDP flows and client-IP affinity entries that a table would send elsewhere.
@@ -372,6 +383,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         pins: ArcSwap::from_pointee(Pins::default()),
         pin_serial: AtomicU64::new(0),
         pin_conflicts: AtomicU64::new(0),
+        pin_replacements: Mutex::default(),
         desired_pins: Needs::default(),
         bans: ArcSwap::default(),
         acme: None.into(),

@@ -11,7 +11,6 @@ use guideway_plan::Plan;
 use guideway_plan::node::{BindResult, Protocol, SocketKey};
 
 use super::{Control, Group, group};
-use crate::core::affinity::Pools;
 use crate::core::plan_change::service;
 use crate::io::sockets::{self, tuning::Tuning};
 use crate::state::WorkerCommand;
@@ -23,8 +22,8 @@ type Listeners = BTreeMap<SocketKey, Vec<OwnedFd>>;
 /// The control thread's ends of the channels to an [`Import`](super::plane::handover::Import).
 #[derive(Debug)]
 pub(crate) struct Standby {
-    /// Gets the pools of the first plan, once every worker runs it.
-    pub(super) planned: Option<SyncSender<Pools>>,
+    /// Signalled once every worker runs the first plan.
+    pub(super) planned: Option<SyncSender<()>>,
     /// The exports of the old process's workers, in their order.
     pub(super) inherited: Receiver<Vec<Inherited>>,
     /// Closed when they are served.
@@ -38,7 +37,7 @@ impl Control {
             return;
         };
         if let Some(planned) = standby.planned.take() {
-            planned.try_send(self.pools.clone()).ok();
+            planned.try_send(()).ok();
         }
         let Ok(inherited) = standby.inherited.try_recv() else {
             return;

@@ -1,27 +1,23 @@
-//! The client-IP affinity table.
+//! The client-IP affinity table: a cache of the committed pins, and the clients that need one.
 //!
-//! ```text
-//!            take                 settle (an endpoint accepted)
-//!   (none) ───────▶ live, unproven ───────▶ live ◀──── take ──── idle ── its timeout, shed, endpoint left ──▶ (none)
-//!     ▲                   │                   └── last release ──▶ ▲
-//!     └── last release ───┘
-//! ```
-//!
-//! An entry lives while its client has sessions, and for the pool's timeout afterwards. It keeps its endpoint while
-//! that takes new sessions; otherwise the next session reselects. A returning endpoint does not regain its clients,
-//! which may have moved through another node meanwhile.
+//! An entry lives while its client has sessions, and for the pool's timeout afterwards. The node uses its own choice at once, and
+//! proposes it if a table would select another endpoint. A committed pin overwrites it. An entry loses its endpoint when that is ruled
+//! out, and does not get it back, since the client may have moved through another node meanwhile.
 
+mod deprecated;
 pub(crate) mod handover;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_plan::pin::{PinKey, PoolNumber};
+use guideway_plan::pin::{PinKey, Pins, PoolNumber, Replacement};
 use guideway_plan::plan::{AffinityKind, Choice, KeyKind, NoChoice, Pool, Why};
 
-use crate::core::desired_pins::{Move, PROVEN};
+#[expect(deprecated, reason = "released names")]
+pub use self::deprecated::{Asker, Disputes, Taken};
+use crate::core::desired_pins::Move;
 use crate::core::flow_table::FlowTable;
 use crate::core::idle_entries::{IdleEntries, NamespaceId};
 use crate::core::slab::{Key, Slab};
@@ -30,9 +26,6 @@ use crate::core::time::Micros;
 /// A plan's pools, by pool number.
 pub type Pools = BTreeMap<PoolNumber, Arc<Pool>>;
 
-/// A predicate: whether any node, including a lost one, pins a key to another endpoint.
-pub type Disputes<'a> = dyn Fn(&PinKey, SocketAddr) -> bool + 'a;
-
 /// One shard of the affinity table.
 #[derive(Debug)]
 pub struct Affinities {
@@ -40,65 +33,60 @@ pub struct Affinities {
     table: FlowTable,
     /// Entries without sessions.
     idle: IdleEntries<Micros>,
-    /// The namespace of each pool of the plan.
+    /// The pools of the latest plan that have client-IP affinity.
+    pub pools: Arc<Pools>,
+    /// The namespace of each of them.
     pub(crate) namespaces: Arc<BTreeMap<PoolNumber, NamespaceId>>,
-    /// Redispatched entries, ordered by when they may be pinned.
-    unproven: BTreeSet<(Micros, u32)>,
     capacity: usize,
     shed: u64,
     /// How often an entry has been given an endpoint.
     serial: u64,
     /// Changes to the desired pins, for the caller to drain.
     pub moves: Vec<Move>,
+    /// Requests to move pinned clients, for the caller to drain after `moves`.
+    pub replacements: Vec<Replacement>,
 }
 
 #[derive(Debug)]
 struct Client {
     key: PinKey,
     namespace: NamespaceId,
-    /// The hash for the lookup table.
-    hash: u64,
     /// The hash for endpoint selection.
-    choice_hash: u64,
-    endpoint: SocketAddr,
-    /// When it got its endpoint: in an affinity group the newest entry of a client counts.
+    hash: u64,
+    /// The hash for the lookup table.
+    lookup_hash: u64,
+    /// `None` once it is ruled out.
+    endpoint: Option<SocketAddr>,
+    /// [`Pins::eligible_since`] of the endpoint; 0 if unknown.
+    eligible_since: u64,
+    /// The [`Replacement::version`] of a redispatch that is not committed yet; otherwise 0.
+    replaces: u64,
+    /// When it got its endpoint: in an affinity group without a pin, the newest entry of a client counts.
     serial: u64,
     sessions: u32,
-    /// The endpoint has accepted a session of this client, and has not left since.
-    settled: bool,
-    /// A pin is needed for it.
-    needed: bool,
+    needs_pin: bool,
     timeout: Duration,
     /// The expiry time, while idle.
     ends: Micros,
-    /// Not pinned before this.
-    proven: Option<Micros>,
 }
 
-/// An affinity lookup.
+/// A client in a pool.
 #[derive(Clone, Copy, Debug)]
-pub struct Asker<'a> {
+pub struct Lookup<'a> {
     /// The pool.
     pub pool: &'a Pool,
-    /// The client in that pool.
+    /// The client.
     pub key: PinKey,
-    /// The lookup hash, which is the same for a client in all pools of an affinity group.
+    /// The hash of its flow key.
     pub hash: u64,
-    /// The hash for endpoint selection.
-    pub choice_hash: u64,
-    /// The client's pinned endpoint, if any.
-    pub pinned: Option<SocketAddr>,
 }
 
-/// The result of a lookup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Taken {
-    /// Its endpoint.
-    pub choice: Choice,
-    /// The entry, which the session must release; `None` if the table was full.
-    pub place: Option<Key>,
-    /// Whether the entry still needs [`Affinities::settle`].
-    pub unsettled: bool,
+impl Lookup<'_> {
+    /// The hash for the lookup table. A client has an entry for each pool, but those of an affinity group must share a shard.
+    pub(crate) fn lookup_hash(&self) -> u64 {
+        let salt = if self.pool.group.is_some() { 0 } else { self.key.pool.0 };
+        self.hash ^ u64::from(salt).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
 }
 
 impl Affinities {
@@ -108,107 +96,93 @@ impl Affinities {
             clients: Slab::default(),
             table: FlowTable::default(),
             idle: IdleEntries::new(),
+            pools: Arc::default(),
             namespaces: Arc::default(),
-            unproven: BTreeSet::new(),
             capacity,
             shed: 0,
             serial: 0,
             moves: Vec::new(),
+            replacements: Vec::new(),
         }
     }
 
-    /// Selects the endpoint of a client's new session, and takes a reference to its entry.
+    /// Selects the endpoint of a client's new session: by its pin, else by its entry, else by `select`, which gets the tables' choice.
+    /// Returns it with the entry, which the session must release; `None` if the table was full.
     ///
     /// # Errors
     /// No endpoint is available, or an invalid backendRef was selected.
-    pub fn take(&mut self, asker: Asker<'_>, now: Micros, disputes: &Disputes<'_>) -> Result<Taken, NoChoice> {
-        self.take_with(asker, now, disputes, |choice| choice)
-    }
-
-    /// As [`Affinities::take`]. If no entry decides, `select` makes the final choice out of that of pins and tables.
-    ///
-    /// # Errors
-    /// As [`Affinities::take`].
-    pub fn take_with(
+    pub fn acquire(
         &mut self,
-        asker: Asker<'_>,
+        lookup: Lookup<'_>,
         now: Micros,
-        disputes: &Disputes<'_>,
+        pins: &Pins,
         select: impl FnOnce(Choice) -> Choice,
-    ) -> Result<Taken, NoChoice> {
-        let found = self.find(&asker, now);
-        let own = found.and_then(|key| asker.pool.entry(self.clients.get(key)?.endpoint));
-        let own = own.filter(|entry| asker.pool.keeps_clients(*entry));
-        let choice = match self.newest_in_group(&asker, now).or(own) {
-            Some(entry) => Choice {
+    ) -> Result<(Choice, Option<Key>), NoChoice> {
+        let Lookup { pool, key, hash } = lookup;
+        if let Some(slot) = self.find(&lookup, key.pool).filter(|slot| self.has_expired(*slot, now)) {
+            self.remove(slot);
+        }
+        let found = self.find(&lookup, key.pool);
+        let replaces = found
+            .and_then(|slot| self.clients.get(slot))
+            .map_or(0, |client| client.replaces);
+        let committed = pool.committed_entry(key.flow, hash, pins, replaces);
+        let cached = self.newest_in_group(&lookup, now, pins);
+        let choice = match committed.or(cached) {
+            Some(entry) if cached == Some(entry) => Choice {
                 entry,
                 why: Why::Affinity,
             },
-            None => select(asker.pool.choose(KeyKind::Client, asker.choice_hash, asker.pinned)?),
+            Some(entry) => Choice { entry, why: Why::Pin },
+            None => select(pool.choose(KeyKind::Client, hash, None)?),
         };
-        let endpoint = asker.pool.address(choice.entry).ok_or(NoChoice::NoEndpoint)?;
-        if let Some(key) = found
-            && let Some(client) = self.clients.get_mut(key)
-        {
-            if client.sessions == 0 {
-                self.idle.remove(client.namespace, client.ends, key.index);
+        let endpoint = pool.address(choice.entry).ok_or(NoChoice::NoEndpoint)?;
+        let slot = found.or_else(|| self.insert(&lookup));
+        if let Some((slot, client)) = slot.and_then(|slot| Some((slot, self.clients.get_mut(slot)?))) {
+            if client.sessions == 0 && found.is_some() {
+                self.idle.remove(client.namespace, client.ends, slot.index);
             }
             client.sessions += 1;
-            client.timeout = timeout(asker.pool);
-            if endpoint != client.endpoint {
-                client.settled = false;
-                self.move_to(key, endpoint);
-                self.update_pin(key, Some(asker.pool), disputes);
+            client.timeout = timeout(pool);
+            if committed.is_some() || client.endpoint != Some(endpoint) {
+                client.replaces = 0;
             }
-            let unsettled = self.clients.get(key).is_some_and(|client| !client.settled);
-            return Ok(Taken {
-                choice,
-                place: Some(key),
-                unsettled,
-            });
+            self.assign(slot, Some((pool, endpoint)), pins);
         }
-        let place = self.insert(&asker, endpoint, disputes);
-        Ok(Taken {
-            choice,
-            place,
-            unsettled: place.is_some(),
-        })
+        Ok((choice, slot))
     }
 
-    /// Records that an endpoint accepted a session. A redispatch moves the entry, unless the client has other sessions
-    /// at its confirmed endpoint.
-    pub fn settle(&mut self, place: Key, endpoint: SocketAddr, redispatched: bool, now: Micros) {
-        let Some(client) = self.clients.get_mut(place) else {
+    /// Records that a session was redispatched from its entry's endpoint to another. Unless the pool has an active health check, that
+    /// moves the client on all nodes.
+    pub fn redispatch(&mut self, slot: Key, [from, to]: [SocketAddr; 2], pins: &Pins) {
+        let Some(client) = self
+            .clients
+            .get_mut(slot)
+            .filter(|client| client.endpoint == Some(from) && from != to)
+        else {
             return;
         };
-        if client.endpoint == endpoint {
-            client.settled = true;
-        } else if redispatched && (!client.settled || client.sessions == 1) {
-            client.settled = true;
-            self.move_to(place, endpoint);
-            let proven = now.after(PROVEN);
-            if let Some(client) = self.clients.get_mut(place) {
-                client.proven = Some(proven);
-                self.unproven.insert((proven, place.index));
-            }
+        let pool = self.pools.get(&client.key.pool).cloned();
+        if let Some(pool) = pool.filter(|pool| keeps(pool, to) && !pool.has_active_check()) {
+            client.replaces = pins.last_serial();
+            self.assign(slot, Some((&pool, to)), pins);
         }
     }
 
     /// Releases a session's reference to its entry.
-    pub fn release(&mut self, place: Key, now: Micros) {
-        let Some(client) = self.clients.get_mut(place) else {
+    pub fn release(&mut self, slot: Key, now: Micros) {
+        let Some(client) = self.clients.get_mut(slot) else {
             return;
         };
         client.sessions = client.sessions.saturating_sub(1);
         if client.sessions > 0 {
             return;
         }
-        if !client.settled {
-            self.remove(place);
-            return;
+        if client.endpoint.is_none() {
+            return self.remove(slot);
         }
         client.ends = now.after(client.timeout);
-        self.idle.insert(client.namespace, client.ends, place.index);
+        self.idle.insert(client.namespace, client.ends, slot.index);
     }
 
     /// Removes up to `most` expired entries; returns whether more may remain.
@@ -222,42 +196,22 @@ impl Affinities {
         expired.len() == most
     }
 
-    /// Evaluates the redispatched entries that have lived long enough to be pinned.
-    pub fn prove(&mut self, now: Micros, pools: &Pools, disputes: &Disputes<'_>) {
-        while let Some((proven, index)) = self.unproven.first().copied()
-            && proven <= now
-        {
-            self.unproven.pop_first();
-            let Some(key) = self.clients.key(index) else { continue };
-            let Some(client) = self.clients.get_mut(key) else {
-                continue;
-            };
-            client.proven = None;
-            let pool = pools.get(&client.key.pool);
-            self.update_pin(key, pool.map(Arc::as_ref), disputes);
+    /// Brings a client's entries in a pool and its affinity group up to date, after its pin has changed.
+    pub fn follow_pin(&mut self, lookup: Lookup<'_>, pins: &Pins) {
+        for pool in group(lookup.pool) {
+            if let Some(slot) = self.find(&lookup, *pool) {
+                self.refresh(slot, pins);
+            }
         }
     }
 
-    /// Scans `count` slots from `start` against a new plan: updates pins, and removes idle entries whose endpoint is
-    /// gone. Returns the next slot.
-    pub fn walk(&mut self, start: u32, count: u32, pools: &Pools, disputes: &Disputes<'_>) -> Option<u32> {
+    /// Brings `count` slots from `start` up to date, after the pools have changed. Returns the next slot.
+    pub fn scan(&mut self, start: u32, count: u32, pins: &Pins) -> Option<u32> {
         let slots = self.clients.slots();
         let end = slots.min(start.saturating_add(count));
         for index in start..end {
-            let Some(key) = self.clients.key(index) else { continue };
-            let Some(client) = self.clients.get_mut(key) else {
-                continue;
-            };
-            if let Some(proven) = client.proven.take() {
-                self.unproven.remove(&(proven, index));
-            }
-            let pool = pools.get(&client.key.pool).map(Arc::as_ref);
-            let pool = pool.filter(|pool| keeps(pool, client.endpoint));
-            client.settled &= pool.is_some();
-            if client.sessions == 0 && pool.is_none() {
-                self.remove(key);
-            } else {
-                self.update_pin(key, pool, disputes);
+            if let Some(slot) = self.clients.key(index) {
+                self.refresh(slot, pins);
             }
         }
         (end < slots).then_some(end)
@@ -278,137 +232,158 @@ impl Affinities {
         std::mem::take(&mut self.shed)
     }
 
-    /// Finds a client's unexpired entry.
-    fn find(&mut self, asker: &Asker<'_>, now: Micros) -> Option<Key> {
-        let clients = &self.clients;
-        let is = |index| clients.tenant(index).is_some_and(|client| client.key == asker.key);
-        let key = self.table.find(asker.hash, is).and_then(|index| clients.key(index))?;
-        let client = clients.get(key)?;
-        if client.sessions == 0 && client.ends <= now {
-            self.remove(key);
-            return None;
-        }
-        Some(key)
+    /// Finds the client's entry in a pool of the group.
+    fn find(&self, lookup: &Lookup<'_>, pool: PoolNumber) -> Option<Key> {
+        let key = PinKey { pool, ..lookup.key };
+        let is = |index| self.clients.tenant(index).is_some_and(|client| client.key == key);
+        self.clients.key(self.table.find(lookup.lookup_hash(), is)?)
     }
 
-    /// The endpoint on the server of the client's newest entry in the pool's affinity group, of those that the pool can
-    /// follow.
-    fn newest_in_group(&self, asker: &Asker<'_>, now: Micros) -> Option<u16> {
-        let group = asker.pool.group.as_ref()?;
-        let followed = group.pools.iter().filter_map(|&pool| {
-            let key = PinKey { pool, ..asker.key };
-            let is = |index| self.clients.tenant(index).is_some_and(|client| client.key == key);
-            let client = self.clients.tenant(self.table.find(asker.hash, is)?)?;
-            if client.sessions == 0 && client.ends <= now {
-                return None;
-            }
+    fn has_expired(&self, slot: Key, now: Micros) -> bool {
+        self.clients
+            .get(slot)
+            .is_none_or(|client| client.sessions == 0 && client.ends <= now)
+    }
+
+    /// The endpoint on the server of the client's newest entry in the pool or its affinity group, of those that the pool can follow.
+    fn newest_in_group(&self, lookup: &Lookup<'_>, now: Micros, pins: &Pins) -> Option<u16> {
+        let pool = lookup.pool;
+        let followed = group(pool).iter().filter_map(|number| {
+            let client = self.clients.get(
+                self.find(lookup, *number)
+                    .filter(|slot| !self.has_expired(*slot, now))?,
+            )?;
+            let endpoint = client.valid_endpoint(pins)?;
             // The pool's own entry also names the port.
-            let same = asker.pool.entry(client.endpoint).filter(|_| key == asker.key);
-            let entry = same.filter(|entry| asker.pool.keeps_clients(*entry));
-            let entry = entry.or_else(|| asker.pool.entry_on(client.endpoint.ip(), asker.choice_hash))?;
+            let same = pool
+                .entry(endpoint)
+                .filter(|entry| *number == pool.number && pool.keeps_clients(*entry));
+            let entry = same.or_else(|| {
+                pool.group
+                    .as_ref()
+                    .and_then(|_| pool.entry_on(endpoint.ip(), lookup.hash))
+            })?;
             Some((client.serial, entry))
         });
         followed.max().map(|(_, entry)| entry)
     }
 
-    /// Inserts an entry. A full table evicts an idle entry, and fails if there is none.
-    fn insert(&mut self, asker: &Asker<'_>, endpoint: SocketAddr, disputes: &Disputes<'_>) -> Option<Key> {
+    /// Inserts an entry without an endpoint. A full table evicts an idle entry, and fails if there is none.
+    fn insert(&mut self, lookup: &Lookup<'_>) -> Option<Key> {
         if self.clients.len() >= self.capacity {
             self.shed += 1;
             let victim = self.clients.key(self.idle.victim()?)?;
             self.remove(victim);
         }
-        self.serial += 1;
-        let key = self.clients.insert(Client {
-            key: asker.key,
-            namespace: self.namespace(asker.key.pool),
-            hash: asker.hash,
-            choice_hash: asker.choice_hash,
-            endpoint,
-            serial: self.serial,
-            sessions: 1,
-            settled: false,
-            needed: false,
-            timeout: timeout(asker.pool),
+        let slot = self.clients.insert(Client {
+            key: lookup.key,
+            namespace: self.namespaces.get(&lookup.key.pool).copied().unwrap_or_default(),
+            hash: lookup.hash,
+            lookup_hash: lookup.lookup_hash(),
+            endpoint: None,
+            eligible_since: 0,
+            replaces: 0,
+            serial: 0,
+            sessions: 0,
+            needs_pin: false,
+            timeout: timeout(lookup.pool),
             ends: Micros(0),
-            proven: None,
         });
-        self.table.insert(asker.hash, key.index);
-        self.update_pin(key, Some(asker.pool), disputes);
-        Some(key)
+        self.table.insert(lookup.lookup_hash(), slot.index);
+        Some(slot)
     }
 
-    fn namespace(&self, pool: PoolNumber) -> NamespaceId {
-        self.namespaces.get(&pool).copied().unwrap_or_default()
-    }
-
-    fn remove(&mut self, key: Key) {
-        let Some(client) = self.clients.remove(key) else { return };
-        self.table.remove(client.hash, key.index);
-        self.idle.remove(client.namespace, client.ends, key.index);
-        if let Some(proven) = client.proven {
-            self.unproven.remove(&(proven, key.index));
-        }
-        if client.needed {
-            self.moves.push(Move {
-                key: client.key,
-                from: Some(client.endpoint),
-                to: None,
-            });
-        }
-    }
-
-    /// Changes an entry's endpoint and releases its pin.
-    fn move_to(&mut self, key: Key, endpoint: SocketAddr) {
-        let Some(client) = self.clients.get_mut(key) else {
+    fn remove(&mut self, slot: Key) {
+        let Some(client) = self.clients.remove(slot) else {
             return;
         };
-        self.serial += 1;
-        client.serial = self.serial;
-        let before = std::mem::replace(&mut client.endpoint, endpoint);
-        if let Some(proven) = client.proven.take() {
-            self.unproven.remove(&(proven, key.index));
-        }
-        if std::mem::take(&mut client.needed) {
-            self.moves.push(Move {
-                key: client.key,
-                from: Some(before),
-                to: None,
-            });
+        self.table.remove(client.lookup_hash, slot.index);
+        self.idle.remove(client.namespace, client.ends, slot.index);
+        self.moves.extend(client.desired_pin().map(|endpoint| Move {
+            key: client.key,
+            from: Some(endpoint),
+            to: None,
+        }));
+    }
+
+    /// Overwrites an entry with its pin, or takes away an endpoint that is ruled out. An idle entry ends with that.
+    fn refresh(&mut self, slot: Key, pins: &Pins) {
+        let Some(client) = self.clients.get_mut(slot) else {
+            return;
+        };
+        let pool = self.pools.get(&client.key.pool).cloned();
+        let target = pool.as_deref().and_then(|pool| {
+            let committed = pool.committed_entry(client.key.flow, client.hash, pins, client.replaces);
+            let cached = client.valid_endpoint(pins).filter(|endpoint| keeps(pool, *endpoint));
+            if committed.is_some() || cached.is_none() {
+                client.replaces = 0;
+            }
+            Some((pool, committed.and_then(|entry| pool.address(entry)).or(cached)?))
+        });
+        if target.is_none() && client.sessions == 0 {
+            self.remove(slot);
+        } else {
+            self.assign(slot, target, pins);
         }
     }
 
-    /// Updates an entry's pin. It needs one if a table or another node's pin selects a different endpoint.
-    fn update_pin(&mut self, key: Key, pool: Option<&Pool>, disputes: &Disputes<'_>) {
-        let Some(client) = self.clients.get_mut(key) else {
+    /// Sets an entry's endpoint, and requests, moves or releases its pin.
+    fn assign(&mut self, slot: Key, target: Option<(&Pool, SocketAddr)>, pins: &Pins) {
+        let Some(client) = self.clients.get_mut(slot) else {
             return;
         };
-        let needs = |pool: &Pool| {
-            pool.needs_pin(KeyKind::Client, client.choice_hash, client.endpoint)
-                || disputes(&client.key, client.endpoint)
-        };
-        let needed = pool.filter(|pool| keeps(pool, client.endpoint)).is_some_and(needs);
-        if needed != client.needed {
-            client.needed = needed;
-            let [from, to] = if needed {
-                [None, Some(client.endpoint)]
-            } else {
-                [Some(client.endpoint), None]
-            };
-            self.moves.push(Move {
-                key: client.key,
-                from,
-                to,
-            });
+        let (key, hash, from) = (client.key, client.hash, client.desired_pin());
+        let endpoint = target.map(|(_, endpoint)| endpoint);
+        if client.endpoint != endpoint {
+            self.serial += 1;
+            (client.endpoint, client.serial, client.eligible_since) = (endpoint, self.serial, 0);
         }
+        if let Some(since) = endpoint.and_then(|endpoint| pins.eligible_since(key.pool, endpoint)) {
+            client.eligible_since = since;
+        }
+        client.needs_pin = target.is_some_and(|(pool, endpoint)| {
+            // The other routes of the group must find this server too.
+            let mut siblings = group(pool)
+                .iter()
+                .filter(|number| **number != key.pool)
+                .filter_map(|number| {
+                    let sibling = self.pools.get(number)?;
+                    Some((sibling, sibling.address(sibling.entry_on(endpoint.ip(), hash)?)?))
+                });
+            pool.client_needs_pin(key.flow, hash, pins, endpoint)
+                || siblings.any(|(sibling, endpoint)| sibling.client_needs_pin(key.flow, hash, pins, endpoint))
+        });
+        let (to, version) = (client.desired_pin(), client.replaces);
+        if version > 0 && pins.is_versioned(&key) {
+            self.replacements
+                .extend(to.map(|endpoint| Replacement { key, endpoint, version }));
+        }
+        self.moves.extend((from != to).then_some(Move { key, from, to }));
     }
 }
 
-/// Whether an endpoint keeps its clients. A pin to one that takes no new sessions is never followed, and would hide a
-/// newer pin of another node.
+impl Client {
+    fn desired_pin(&self) -> Option<SocketAddr> {
+        self.endpoint.filter(|_| self.needs_pin)
+    }
+
+    /// Its endpoint, unless that has been ruled out and has come back without this node noticing.
+    fn valid_endpoint(&self, pins: &Pins) -> Option<SocketAddr> {
+        let since = pins.eligible_since(self.key.pool, self.endpoint?);
+        self.endpoint
+            .filter(|_| self.eligible_since == 0 || since.is_none_or(|since| since == self.eligible_since))
+    }
+}
+
+/// The pools of a pool's affinity group, or else the pool itself.
+fn group(pool: &Pool) -> &[PoolNumber] {
+    pool.group
+        .as_ref()
+        .map_or(std::slice::from_ref(&pool.number), |group| &group.pools)
+}
+
 fn keeps(pool: &Pool, endpoint: SocketAddr) -> bool {
-    let takes_new = || pool.entry(endpoint).is_some_and(|entry| pool.keeps_clients(entry));
-    matches!(pool.affinity.kind, AffinityKind::ClientIp { .. }) && takes_new()
+    pool.entry(endpoint).is_some_and(|entry| pool.keeps_clients(entry))
 }
 
 fn timeout(pool: &Pool) -> Duration {

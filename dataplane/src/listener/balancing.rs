@@ -44,7 +44,7 @@ impl ListenerState {
         self.balancer.rotation.borrow_mut().suspend(entry, now);
     }
 
-    /// The first attempt of a session with this key and hash: by its affinity entry, else by its pin, else by the
+    /// The first attempt of a session with this key and hash: by its pin, else by its affinity entry, else by the
     /// algorithm.
     #[inline(never)]
     pub(super) fn choose_balanced(
@@ -58,7 +58,7 @@ impl ListenerState {
         let kind = pool.key_kind(self.socket.protocol);
         let select = |choice: Choice| pool.naming_standby(self.by_algorithm(pool, choice, shared, now));
         let taken = if kind == KeyKind::Client {
-            affinity::take_with(shared, pool, key, hash, now, select)
+            affinity::acquire(shared, pool, (key, hash), now, select)
         } else {
             let pinned = if kind.is_pinned() {
                 pinned(&pool.pin_key(key))

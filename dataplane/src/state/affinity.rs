@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use arc_swap::ArcSwapOption;
+use guideway_maglev::Seed;
 use guideway_plan::Plan;
 use guideway_plan::flow::FlowKey;
+use guideway_plan::pin::Pins;
 use guideway_plan::plan::{AffinityKind, Choice, NoChoice, Pool};
 
 use crate::core::affinity::handover::AffinityEntry;
-use crate::core::affinity::{Affinities, Asker, Pools};
+use crate::core::affinity::{Affinities, Lookup, Pools};
 use crate::core::idle_entries::NamespaceId;
 use crate::core::selection::Attempt;
 use crate::core::slab::Key;
@@ -30,6 +33,8 @@ const SLICE: u32 = 256;
 pub(crate) struct Affinity {
     shards: Box<[Mutex<Affinities>]>,
     capacity: usize,
+    /// The seed and the pools with client-IP affinity of the latest plan.
+    plan: ArcSwapOption<(Seed, Arc<Pools>)>,
 }
 
 /// A session's reference to its affinity entry and its least-connections count, released on drop.
@@ -37,8 +42,8 @@ pub(crate) struct Affinity {
 pub(crate) struct AffinityRef {
     shared: Arc<Shared>,
     hash: u64,
-    slot: Option<Key>,
-    unsettled: bool,
+    /// The entry, and the endpoint that it gave the session.
+    slot: Option<(Key, SocketAddr)>,
     counted: Option<Counted>,
 }
 
@@ -56,18 +61,28 @@ impl Affinity {
         Affinity {
             shards: (0..count).map(|_| Mutex::new(Affinities::new(each))).collect(),
             capacity: each * count,
+            plan: ArcSwapOption::empty(),
         }
     }
 
-    /// Notes the namespaces of a plan's pools. The workers must get the plan only afterwards.
+    /// Notes a plan's pools and their namespaces. The workers must get the plan only afterwards.
     pub(crate) fn adopt(&self, plan: &Plan) {
         let routes = plan.listeners.iter().flat_map(|listener| listener.service.routes());
         let sticky = routes.filter(|route| matches!(route.pool.affinity.kind, AffinityKind::ClientIp { .. }));
-        let namespaces = sticky.map(|route| (route.pool.number, NamespaceId::of(&route.namespace)));
-        let namespaces: Arc<BTreeMap<_, _>> = Arc::new(namespaces.collect());
+        let (pools, namespaces): (Pools, BTreeMap<_, _>) = sticky
+            .map(|route| {
+                (
+                    (route.pool.number, Arc::clone(&route.pool)),
+                    (route.pool.number, NamespaceId::of(&route.namespace)),
+                )
+            })
+            .unzip();
+        let (pools, namespaces) = (Arc::new(pools), Arc::new(namespaces));
         for slot in 0..self.shards.len() {
-            self.shard(slot).namespaces = Arc::clone(&namespaces);
+            let mut shard = self.shard(slot);
+            (shard.pools, shard.namespaces) = (Arc::clone(&pools), Arc::clone(&namespaces));
         }
+        self.plan.store(Some(Arc::new((plan.seed, pools))));
     }
 
     /// The number of entries and the capacity.
@@ -86,52 +101,29 @@ impl Affinity {
     }
 }
 
-/// Selects the first attempt by the client's affinity entry, creating the entry if needed.
-pub(crate) fn take(
+/// Selects the first attempt by the client's pin or entry, or else by `select`, which gets the tables' choice.
+pub(crate) fn acquire(
     shared: &Arc<Shared>,
     pool: &Pool,
-    flow: FlowKey,
-    choice_hash: u64,
-    now: Micros,
-) -> Result<(Attempt, Option<Box<AffinityRef>>), NoChoice> {
-    take_with(shared, pool, flow, choice_hash, now, |choice| choice)
-}
-
-/// As [`take`]. If no entry decides, `select` makes the final choice out of that of pins and tables.
-pub(crate) fn take_with(
-    shared: &Arc<Shared>,
-    pool: &Pool,
-    flow: FlowKey,
-    choice_hash: u64,
+    (flow, hash): (FlowKey, u64),
     now: Micros,
     select: impl FnOnce(Choice) -> Choice,
 ) -> Result<(Attempt, Option<Box<AffinityRef>>), NoChoice> {
     let key = pool.pin_key(flow);
-    // A client has a separate entry per pool, but the entries of an affinity group must share a shard.
-    let salt = if pool.group.is_some() { 0 } else { key.pool.0 };
-    let hash = choice_hash ^ u64::from(salt).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let asker = Asker {
-        pool,
-        key,
-        hash,
-        choice_hash,
-        pinned: pool.pinned_in_group(flow, choice_hash, |key| shared.pinned(key)),
-    };
-    let mut shard = shared.affinity.of(hash);
-    let taken = shard.take_with(asker, now, &shared.disputes(), select);
-    publish_pin_changes(shared, &mut shard);
-    drop(shard);
-    let taken = taken?;
-    let affinity_ref = taken.place.map(|slot| {
+    let lookup = Lookup { pool, key, hash };
+    let hash = lookup.lookup_hash();
+    let (choice, slot) = update(shared, shared.affinity.of(hash), |shard, pins| {
+        shard.acquire(lookup, now, pins, select)
+    })?;
+    let affinity_ref = slot.zip(pool.address(choice.entry)).map(|slot| {
         Box::new(AffinityRef {
             shared: Arc::clone(shared),
             hash,
             slot: Some(slot),
-            unsettled: taken.unsettled,
             counted: None,
         })
     });
-    Ok((Attempt::first(taken.choice), affinity_ref))
+    Ok((Attempt::first(choice), affinity_ref))
 }
 
 impl AffinityRef {
@@ -146,7 +138,6 @@ impl AffinityRef {
                 shared: Arc::clone(shared),
                 hash: 0,
                 slot: None,
-                unsettled: false,
                 counted: None,
             })
         });
@@ -155,57 +146,64 @@ impl AffinityRef {
     }
 
     /// Records which endpoint accepted the session.
-    pub(crate) fn confirm(&mut self, endpoint: SocketAddr, redispatched: bool, now: Micros) {
+    pub(crate) fn confirm(&mut self, endpoint: SocketAddr, redispatched: bool) {
         if let Some(counted) = &mut self.counted {
             counted.confirm(endpoint);
         }
-        let Some(slot) = self.slot else { return };
-        if !self.unsettled && !redispatched {
-            return;
+        if let Some((slot, chosen)) = self.slot.filter(|_| redispatched) {
+            let shard = self.shared.affinity.of(self.hash);
+            update(&self.shared, shard, |shard, pins| {
+                shard.redispatch(slot, [chosen, endpoint], pins)
+            });
         }
-        self.unsettled = false;
-        let mut shard = self.shared.affinity.of(self.hash);
-        shard.settle(slot, endpoint, redispatched, now);
-        publish_pin_changes(&self.shared, &mut shard);
     }
 }
 
 impl Drop for AffinityRef {
     fn drop(&mut self) {
-        let Some(slot) = self.slot else { return };
+        let Some((slot, _)) = self.slot else { return };
         let now = self.shared.clock.now();
-        let mut shard = self.shared.affinity.of(self.hash);
-        shard.release(slot, now);
-        publish_pin_changes(&self.shared, &mut shard);
+        update(&self.shared, self.shared.affinity.of(self.hash), |shard, _| {
+            shard.release(slot, now)
+        });
     }
 }
 
-/// Expires entries, and makes deferred pin decisions for redispatched ones.
-pub(crate) fn tick(shared: &Shared, pools: &Pools, now: Micros) {
+/// Expires entries.
+pub(crate) fn tick(shared: &Shared, now: Micros) {
     for slot in 0..shared.affinity.shards.len() {
-        let mut more = true;
-        while more {
-            let mut shard = shared.affinity.shard(slot);
-            more = shard.expire(now, SLICE as usize);
-            shard.prove(now, pools, &shared.disputes());
-            publish_pin_changes(shared, &mut shard);
-            let shed = shard.take_shed();
-            if shed > 0 {
-                shared.metrics.affinity_shed.increment(shed);
-            }
+        let expire = |shard: &mut Affinities, _: &Pins| {
+            shared.metrics.affinity_shed.increment(shard.take_shed());
+            shard.expire(now, SLICE as usize)
+        };
+        while update(shared, shared.affinity.shard(slot), expire) {}
+    }
+}
+
+/// Overwrites the entries whose pins differ from `before`.
+pub(crate) fn follow_pins(shared: &Shared, pins: &Pins, before: &Pins) {
+    let plan = shared.affinity.plan.load_full();
+    let Some((seed, pools)) = plan.as_deref().filter(|(_, pools)| !pools.is_empty()) else {
+        return;
+    };
+    for key in pins.differing(before) {
+        if let Some(pool) = pools.get(&key.pool) {
+            let hash = key.flow.hash(*seed);
+            let lookup = Lookup { pool, key, hash };
+            update(shared, shared.affinity.of(lookup.lookup_hash()), |shard, pins| {
+                shard.follow_pin(lookup, pins)
+            });
         }
     }
 }
 
 /// Scans one slice of entries against a new plan; returns the next cursor.
-pub(crate) fn scan(shared: &Shared, pools: &Pools, from: Scan) -> Option<Scan> {
-    let mut shard = shared.affinity.shard(from.shard);
-    let next = shard.walk(from.slot, SLICE, pools, &shared.disputes());
-    publish_pin_changes(shared, &mut shard);
-    let shards = shared.affinity.shards.len();
-    match next {
+pub(crate) fn scan(shared: &Shared, from: Scan) -> Option<Scan> {
+    match update(shared, shared.affinity.shard(from.shard), |shard, pins| {
+        shard.scan(from.slot, SLICE, pins)
+    }) {
         Some(slot) => Some(Scan { slot, ..from }),
-        None if from.shard + 1 < shards => Some(Scan {
+        None if from.shard + 1 < shared.affinity.shards.len() => Some(Scan {
             shard: from.shard + 1,
             slot: 0,
         }),
@@ -213,11 +211,19 @@ pub(crate) fn scan(shared: &Shared, pools: &Pools, from: Scan) -> Option<Scan> {
     }
 }
 
-/// Publishes pin changes under the shard's lock, so that each key's changes stay in order.
-fn publish_pin_changes(shared: &Shared, shard: &mut Affinities) {
-    for change in shard.moves.drain(..) {
-        shared.update_pin(change);
-    }
+/// Reads the pins and publishes changes under the shard's lock. So an entry misses no commit, and each key's changes stay in order.
+fn update<T>(
+    shared: &Shared,
+    mut shard: MutexGuard<'_, Affinities>,
+    work: impl FnOnce(&mut Affinities, &Pins) -> T,
+) -> T {
+    let result = work(&mut shard, &shared.pins.load());
+    shard.moves.drain(..).for_each(|change| shared.update_pin(change));
+    shard
+        .replacements
+        .drain(..)
+        .for_each(|replacement| shared.replace_pin(replacement));
+    result
 }
 
 /// The entries of one shard, for an in-place upgrade; `None` beyond the last shard.
@@ -226,10 +232,10 @@ pub(crate) fn export(shared: &Shared, shard: usize) -> Option<Vec<AffinityEntry>
 }
 
 /// Adds the entries of the old process.
-pub(crate) fn restore(shared: &Shared, pools: &Pools, entries: &[AffinityEntry]) {
+pub(crate) fn restore(shared: &Shared, entries: &[AffinityEntry]) {
     for entry in entries {
-        let mut shard = shared.affinity.of(entry.hash);
-        shard.restore(entry, pools, &shared.disputes());
-        publish_pin_changes(shared, &mut shard);
+        update(shared, shared.affinity.of(entry.hash), |shard, pins| {
+            shard.restore(entry, pins)
+        });
     }
 }

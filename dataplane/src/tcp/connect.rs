@@ -155,7 +155,7 @@ impl Sessions {
         let record = self.records.get_mut(key)?;
         record.dial = None;
         if let (Some(affinity_ref), Some(endpoint)) = (&mut record.affinity_ref, &record.stats.endpoint) {
-            affinity_ref.confirm(endpoint.address, record.stats.tries > 1, now);
+            affinity_ref.confirm(endpoint.address, record.stats.tries > 1);
         }
         if let Some(tls) = &mut record.tls {
             tls.stage = Stage::Settled;

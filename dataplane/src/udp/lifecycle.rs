@@ -292,7 +292,7 @@ impl Flows {
             }
         };
         if let Some(affinity_ref) = &mut affinity_ref {
-            affinity_ref.confirm(connected.endpoint.address, connected.attempt.number > 1, now);
+            affinity_ref.confirm(connected.endpoint.address, connected.attempt.number > 1);
         }
         let mut flow = Flow::open(
             listener_state.flow_settings(connected.attempt.entry, &self.state.shared),

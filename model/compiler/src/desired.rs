@@ -11,7 +11,7 @@ use guideway_resources::resource::{AnyRoute, Failback};
 use guideway_resources::settings::{Affinity, AffinityKind};
 use guideway_status::backend_traffic;
 
-use crate::record::{Ramp, WeightedList};
+use crate::record::{PoolRecord, Ramp, WeightedList, endpoints};
 use crate::share::{Share, StandbyEndpoints, shares};
 use crate::steering::Steering;
 use crate::view::CompilerView;
@@ -29,6 +29,49 @@ pub struct DesiredPool {
     pub idle_ms: u64,
     /// Whether an endpoint has a quorum, so that this depends on the health state.
     pub has_quorum: bool,
+    /// Its client-IP affinity, if it has that.
+    pub client_affinity: Option<ClientAffinity>,
+}
+
+/// What the pins of a pool with client-IP affinity depend on.
+pub struct ClientAffinity {
+    /// The `namespace/name` of its affinity group.
+    group: Option<String>,
+    /// The setting of each standby endpoint.
+    failback: BTreeMap<SocketAddr, Failback>,
+}
+
+impl ClientAffinity {
+    fn of(state: &dyn CompilerView, route: &AnyRoute<'_>, shares: &[Share]) -> ClientAffinity {
+        let policy = backend_traffic::of_rule(state, route);
+        let group = policy.and_then(|policy| {
+            Some(format!(
+                "{}/{}",
+                policy.metadata.namespace,
+                policy.spec.affinity_group()?
+            ))
+        });
+        let mut failback = BTreeMap::new();
+        for share in shares {
+            for address in share.standby.addresses() {
+                failback.entry(address).or_insert(share.standby.settings.failback);
+            }
+        }
+        ClientAffinity { group, failback }
+    }
+
+    /// The group, and the endpoints for which `Pool::keeps_clients` holds in the compiled pool.
+    pub fn eligible(self, record: &PoolRecord) -> (Option<String>, BTreeSet<SocketAddr>) {
+        let standby = self.failback.into_iter().filter_map(|(address, failback)| {
+            (failback == Failback::Keep && record.health.down.binary_search(&address).is_err()).then_some(address)
+        });
+        let all = endpoints(record.wanted()).chain(standby);
+        (
+            self.group,
+            all.filter(|address| record.health.masked.binary_search(address).is_err())
+                .collect(),
+        )
+    }
 }
 
 /// The desired state of one backendRef.
@@ -283,8 +326,10 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
     let has_quorum = shares.iter().any(|share| share.has_quorum);
     let affinity = affinity(state, route);
     let idle = idle(affinity, &shares).as_millis();
+    let is_sticky = matches!(affinity.kind, AffinityKind::ClientIp { .. });
+    let client_affinity = is_sticky.then(|| ClientAffinity::of(state, route, &shares));
     // Affinity entries would outlast the steering.
-    let steering = if matches!(affinity.kind, AffinityKind::ClientIp { .. }) {
+    let steering = if is_sticky {
         Steering::default()
     } else {
         Steering::of(state, route)
@@ -303,6 +348,7 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
         draining: draining.into_iter().collect(),
         idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),
         has_quorum,
+        client_affinity,
     }
 }
 

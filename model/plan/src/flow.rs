@@ -87,6 +87,11 @@ impl FlowKey {
         guideway_maglev::hash(seed, &self.bytes)
     }
 
+    /// Whether it stands for a client, and not for a 5-tuple.
+    pub fn is_client_ip(&self) -> bool {
+        self.as_bytes()[0] & FlowKey::CLIENT_IP != 0
+    }
+
     /// The canonical bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes

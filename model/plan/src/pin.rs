@@ -1,5 +1,6 @@
 //! Pins: replicated overrides that map a flow key in a pool to an endpoint, regardless of the table.
 
+mod clients;
 pub mod compact;
 mod endpoints;
 mod oldest;
@@ -15,10 +16,12 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
+use self::clients::ClientPools;
 use self::endpoints::{Endpoints, Number};
 use crate::flow::FlowKey;
 use crate::node::{Incarnation, NodeId};
 
+pub use self::clients::{ClientPool, Replacement};
 pub use self::compact::canonical;
 
 /// A compact pool ID that pins use instead of the route's UID. Assigned when the route is created, and never reused.
@@ -69,6 +72,9 @@ pub struct PinBatch {
     /// At most [`PinBatch::CHANGES`], else the batch is refused.
     #[serde(with = "compact::changes")]
     pub changes: Vec<PinChange>,
+    /// The [`Replacement::version`] of some changes, by their position, ascending. The others lose against any other pin of a client.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaces: Vec<(u16, u64)>,
 }
 
 /// Sets or releases one hold.
@@ -95,6 +101,7 @@ pub struct Pins {
     /// Holders with at least one hold.
     holders: OrdMap<Holder, HolderState>,
     endpoints: Endpoints,
+    client_pools: ClientPools,
     /// The last batch sequence number of each node's current incarnation.
     sequences: OrdMap<NodeId, u64>,
     /// The number of pinned keys.
@@ -148,7 +155,8 @@ impl Pins {
 
     /// The pinned endpoint for new sessions of a key, from the hold with the highest precedence.
     ///
-    /// A session that failed over from a lost node may have moved since. So holds of live nodes precede orphans, and
+    /// Holds differ only for UDP flows, and for clients below cluster level 9. A session that failed over from a lost node may have
+    /// moved since. So holds of live nodes precede orphans, and
     /// recent orphans precede older ones. The oldest hold breaks ties.
     pub fn get(&self, key: &PinKey) -> Option<SocketAddr> {
         if self.hold_maps.is_empty() {
@@ -275,7 +283,9 @@ impl Pins {
                 .filter_map(|(holder, holder_state)| Some((*holder, holder_state.lost?)));
             lost.collect()
         };
-        lost(self) != lost(before) || self.differing(before).next().is_some()
+        lost(self) != lost(before)
+            || self.client_pools != before.client_pools
+            || self.differing(before).next().is_some()
     }
 
     /// Keys whose holds differ from `before`. A key with several holders may repeat. The cost is proportional to the

@@ -13,9 +13,11 @@ const LEVEL_6_VERSION: u8 = 1;
 
 /// The version that is written at cluster level 7.
 const LEVEL_7_VERSION: u8 = 2;
+/// The version at cluster level 8.
+const LEVEL_8_VERSION: u8 = 3;
 
 /// The version that is written at the newest level. The JSON is the same; the number stops older binaries.
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 
 /// A log entry that cannot be applied by this binary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,7 +62,8 @@ pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
     let version = match level {
         ..=6 => LEVEL_6_VERSION,
         7 => LEVEL_7_VERSION,
-        8.. => VERSION,
+        8 => LEVEL_8_VERSION,
+        9.. => VERSION,
     };
     let mut bytes = vec![version];
     // Fails only for map keys that JSON cannot write, and commands have none. The decoder would reject the partial
@@ -342,6 +345,7 @@ mod tests {
             Command::PassOver { node, generation: 7 },
             Command::Lead { node, term: 3 },
             Command::Pins(PinBatch {
+                replaces: Vec::new(),
                 node,
                 incarnation,
                 sequence: 3,
@@ -495,7 +499,7 @@ mod tests {
                 String::from_utf8_lossy(&bytes).contains(&format!("{{\"{name}\":")),
                 "{name}"
             );
-            for (level, version) in [(7, 2), (8, 3)] {
+            for (level, version) in [(7, 2), (8, 3), (9, 4)] {
                 let newer = encode_proposal_at(level, &proposal);
                 assert_eq!((newer[0], &newer[1..]), (version, &bytes[1..]));
                 assert_eq!(decode_proposal(&newer).as_ref(), Ok(&proposal));
@@ -508,8 +512,8 @@ mod tests {
     fn errors_name_unknown_version_or_command() {
         assert_eq!(decode_proposal(b""), Err(WireError::Empty));
         assert_eq!(
-            decode_proposal(b"\x04{}"),
-            Err(WireError::UnknownVersion { found: 4, known: 3 })
+            decode_proposal(b"\x05{}"),
+            Err(WireError::UnknownVersion { found: 5, known: 4 })
         );
         let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("invalid entry");
         for json in [

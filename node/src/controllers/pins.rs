@@ -16,7 +16,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use guideway_consensus::{Consensus, ProposeError};
 use guideway_dataplane::DataPlane;
 use guideway_duties::pins::{Answer, Ended, Reconciler, View};
-use guideway_model::pin::{Holder, PinKey, Pins};
+use guideway_model::pin::{Holder, PinKey, Pins, Replacement};
 use guideway_model::state::Applied;
 use guideway_model::{Command, Outcome};
 use guideway_system::text::duration;
@@ -34,10 +34,15 @@ pub(crate) trait Pinning: Send + Sync {
     /// Takes up to `limit` pending changes to the desired pins, with the latest value of each key.
     fn pin_changes(&self, limit: usize) -> Vec<(PinKey, Option<SocketAddr>)>;
 
+    /// Takes the requests to move pinned clients.
+    fn pin_replacements(&self) -> Vec<Replacement> {
+        Vec::new()
+    }
+
     /// The prepared generation whose session scan has finished. Its pins are in [`Pinning::pin_changes`].
     fn walked(&self) -> Option<u64>;
 
-    /// Sets the pins that apply to flow keys without local state.
+    /// Sets the committed pins, which overwrite the affinity entries.
     fn set_pins(&self, pins: Arc<Pins>);
 }
 
@@ -58,6 +63,10 @@ impl Pinning for Pinned {
                 return changes;
             }
         }
+    }
+
+    fn pin_replacements(&self) -> Vec<Replacement> {
+        self.data_plane.pin_replacements()
     }
 
     fn walked(&self) -> Option<u64> {
@@ -137,6 +146,7 @@ impl PinTask {
             for waited in core.take_waited() {
                 self.metrics.pin_wait_seconds.record(waited);
             }
+            self.metrics.pin_proposals_lost.increment(core.take_lost());
             let (needed, held) = core.stats();
             self.metrics.pins(needed, held, pins.len());
             self.metrics.evictions(pins.shed(), now.state.graces_dropped());
@@ -160,18 +170,20 @@ impl PinTask {
     /// Drains the data plane's pin changes; `false` if more remain.
     fn take_pin_changes(&self, core: &mut Reconciler) -> bool {
         let data_plane = &self.publisher.data_plane;
-        // Read this first: a scan queues its pins before it reports completion.
-        let walked = data_plane.walked();
+        // Read these first: a scan queues its pins before it reports completion, and a replacement follows its change.
+        let (walked, replacements) = (data_plane.walked(), data_plane.pin_replacements());
+        let mut is_last = false;
         for _ in 0..STEPS {
             let changes = data_plane.pin_changes(STEP);
-            let is_last = changes.len() < STEP;
+            is_last = changes.len() < STEP;
             core.handle_needs(changes, Instant::now());
             if is_last {
                 walked.into_iter().for_each(|generation| core.handle_walked(generation));
-                return true;
+                break;
             }
         }
-        false
+        core.handle_replacements(replacements, Instant::now());
+        is_last
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'static, Answer> {

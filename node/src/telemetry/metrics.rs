@@ -44,6 +44,8 @@ pub(crate) struct NodeMetrics {
     pub prepare_seconds: Histogram,
     /// `guideway_node_sessions_unpinned_total`
     pub unpinned: Counter,
+    /// `guideway_node_pin_proposals_lost_total`
+    pub pin_proposals_lost: Counter,
     /// `guideway_node_passed_over_total`
     pub passed_over: Counter,
     health_reports_committed: Counter,
@@ -110,6 +112,7 @@ impl NodeMetrics {
             pin_wait_seconds: metrics::histogram!("guideway_node_pin_wait_seconds"),
             prepare_seconds: metrics::histogram!("guideway_node_prepare_seconds"),
             unpinned: metrics::counter!("guideway_node_sessions_unpinned_total"),
+            pin_proposals_lost: metrics::counter!("guideway_node_pin_proposals_lost_total"),
             passed_over: metrics::counter!("guideway_node_passed_over_total"),
             health_reports_committed: health("committed"),
             health_reports_failed: health("failed"),
@@ -515,6 +518,11 @@ fn describe_pins() {
         "guideway_node_sessions_unpinned_total",
         Unit::Count,
         "Flow keys that had no committed pin when the cluster activated a generation without waiting for this node"
+    );
+    metrics::describe_counter!(
+        "guideway_node_pin_proposals_lost_total",
+        Unit::Count,
+        "Endpoints that this node proposed for clients in vain, because another was committed first or the endpoint was ruled out"
     );
     metrics::describe_counter!(
         "guideway_node_passed_over_total",

@@ -1,16 +1,16 @@
 //! One node incarnation in the affinity simulation: its tables, affinity entries and pins.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_dataplane::core::affinity::{Affinities, Asker, Pools};
+use guideway_dataplane::core::affinity::{Affinities, Lookup, Pools};
 use guideway_dataplane::core::desired_pins::Needs;
-use guideway_dataplane::core::selection;
 use guideway_dataplane::core::time::Micros;
 use guideway_duties::pins::{Answer, Reconciler, View};
 use guideway_maglev::TableSize;
-use guideway_model::pin::{Holder, PinKey, Pins};
-use guideway_model::plan::{Pool, compile_with};
+use guideway_model::pin::{Holder, Pins};
+use guideway_model::plan::{Choice, Pool, Why, compile_with};
 use guideway_model::state::Applied;
 use guideway_model::{Command, Plan};
 
@@ -32,7 +32,6 @@ pub(super) struct Process {
     /// The previous plan, for incremental compilation.
     compiled: Option<Plan>,
     plan: Option<Plan>,
-    pools: Pools,
     /// The pins for endpoint selection. `seen` has those that the reconciler last saw.
     pins: Pins,
     seen: Pins,
@@ -41,6 +40,8 @@ pub(super) struct Process {
     /// The scan cursor after a plan change.
     walk: Option<u32>,
     core: Reconciler,
+    /// The position of its round robin.
+    turn: usize,
 }
 
 impl Process {
@@ -50,12 +51,12 @@ impl Process {
             index: None,
             compiled: None,
             plan: None,
-            pools: Pools::new(),
             pins: Pins::default(),
             seen: Pins::default(),
             entries: Affinities::new(CAPACITY),
             needs: Needs::default(),
             walk: None,
+            turn: 0,
             core: Reconciler::new(holder),
         }
     }
@@ -64,11 +65,8 @@ impl Process {
     pub(super) fn tick(&mut self, applied: &Applied, now: SimTime, hooks: &dyn Hooks) -> Option<Command> {
         self.follow(applied, hooks);
         self.entries.expire(now.micros(), CAPACITY);
-        let pins = &self.pins;
-        let disputes = |key: &PinKey, endpoint| pins.is_disputed(key, endpoint);
-        self.entries.prove(now.micros(), &self.pools, &disputes);
         if let Some(slot) = self.walk {
-            self.walk = self.entries.walk(slot, SCAN_BATCH, &self.pools, &disputes);
+            self.walk = self.entries.scan(slot, SCAN_BATCH, &self.pins);
         }
         self.flush_pin_changes();
         let view = View::of(applied, &self.seen, self.holder);
@@ -77,6 +75,8 @@ impl Process {
         let mut changes = Vec::new();
         self.needs.take_changes(usize::MAX, &mut changes);
         self.core.handle_needs(hooks.needs(changes), now.instant());
+        self.core
+            .handle_replacements(std::mem::take(&mut self.entries.replacements), now.instant());
         if let Some(plan) = self.plan.as_ref().filter(|_| self.walk.is_none()) {
             self.core.handle_walked(plan.prepared.unwrap_or(plan.generation));
         }
@@ -88,30 +88,41 @@ impl Process {
         self.core.handle_answer(answer, now.instant());
     }
 
-    /// Opens and immediately closes a client session. Returns its endpoint.
-    pub(super) fn open_session(&mut self, client: usize, now: Micros) -> Option<SocketAddr> {
-        let pool = Arc::clone(self.pools.values().next()?);
+    /// Opens and immediately closes a client session, which is redispatched from the endpoints that are `failing`. Returns its
+    /// endpoint.
+    pub(super) fn open_session(
+        &mut self,
+        client: usize,
+        now: Micros,
+        failing: &BTreeSet<SocketAddr>,
+    ) -> Option<SocketAddr> {
+        let pool = Arc::clone(self.entries.pools.values().next()?);
         let flow = pool.flow_key(LISTENER, manifests::client(client));
         let hash = flow.hash(self.plan.as_ref()?.seed);
         let key = pool.pin_key(flow);
-        let request = Asker {
-            pool: &pool,
-            key,
-            hash,
-            choice_hash: hash,
-            pinned: self.pins.get(&key),
+        let lookup = Lookup { pool: &pool, key, hash };
+        self.turn += 1;
+        let select = |choice| match pool.ready().nth(self.turn % pool.ready().count().max(1)) {
+            Some(entry) if pool.balancing.why().is_some() => Choice {
+                entry,
+                why: Why::RoundRobin,
+            },
+            _ => choice,
         };
-        let taken = self
-            .entries
-            .take(request, now, &|key, endpoint| self.pins.is_disputed(key, endpoint))
-            .ok()?;
-        let endpoint = selection::address(&pool, taken.choice.entry)?;
-        if let Some(slot) = taken.place {
-            self.entries.settle(slot, endpoint, false, now);
+        let (choice, slot) = self.entries.acquire(lookup, now, &self.pins, select).ok()?;
+        let first = pool.address(choice.entry)?;
+        let others = pool.table.candidates(hash).filter(|entry| pool.is_ready(*entry));
+        let mut tried = [first]
+            .into_iter()
+            .chain(others.filter_map(|entry| pool.address(entry)));
+        let endpoint = tried.find(|endpoint| !failing.contains(endpoint));
+        if let Some(slot) = slot {
+            self.entries
+                .redispatch(slot, [first, endpoint.unwrap_or(first)], &self.pins);
             self.entries.release(slot, now);
         }
         self.flush_pin_changes();
-        Some(endpoint)
+        endpoint
     }
 
     /// The number of affinity entries and of desired pins.
@@ -124,14 +135,27 @@ impl Process {
             return;
         }
         self.index = Some(applied.index);
-        self.pins = applied.state.pins().clone();
+        self.follow_pins(applied.state.pins());
         let compiled = compile_with(&applied.state, self.compiled.as_ref(), TableSize::SMALLEST);
         let plan = hooks.serve(self.holder.node, compiled.clone());
         self.compiled = Some(compiled);
         if self.plan.as_ref() != Some(&plan) {
-            self.pools = pools(&plan);
+            self.entries.pools = Arc::new(pools(&plan));
             self.plan = Some(plan);
             self.walk = Some(0);
+        }
+    }
+
+    fn follow_pins(&mut self, pins: &Pins) {
+        let before = std::mem::replace(&mut self.pins, pins.clone());
+        let (pools, Some(plan)) = (Arc::clone(&self.entries.pools), &self.plan) else {
+            return;
+        };
+        for key in pins.differing(&before) {
+            if let Some(pool) = pools.get(&key.pool) {
+                let hash = key.flow.hash(plan.seed);
+                self.entries.follow_pin(Lookup { pool, key, hash }, pins);
+            }
         }
     }
 

@@ -45,7 +45,7 @@ fn layouts_and_constants_match_the_program() {
         handover: OMIT_OPTIONS OMIT_TIMESTAMPS OMIT_SACK;
         self: MARK_TRANSPARENT;
         transparent: FOR_HOST FOR_PORT FOR_PORTS ENDPOINT_HOST OWN_HOST PEER_HOST PROBE_HOST FIRST_PROBE_PORT PROBE_PORTS;
-        listener_flag: PRESERVES_CLIENT;
+        listener_flag: PRESERVES_CLIENT HAS_ACTIVE_CHECK;
         config_flag: HAS_RETURN_PATHS HAS_CLUSTER_LIMITS SPREADS_RECORDS;
         endpoint_flag: COUNTS_REPLICAS;
         allowance_flag: UNDER_PRESSURE WAS_FLOODED;

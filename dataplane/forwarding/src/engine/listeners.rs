@@ -13,7 +13,7 @@ use guideway_plan::resource::{ForwardingMode, PortRange};
 use super::floods::reserved_ports;
 use super::namespace_shares::reserve_intervals;
 use super::services::{Service, scope};
-use super::{Floods, Inputs, Program, Routes};
+use super::{Floods, Inputs, Program, Routes, affinity};
 use crate::abi::{self, Key, PROXIED_KEY, Tuple, listener_flag, mode};
 use crate::cluster_limits::{ClusterShare, counts_replicas, listener_kinds};
 use crate::lifetime::nanoseconds;
@@ -200,7 +200,7 @@ impl Listeners {
             inputs
                 .pins
                 .iter()
-                .for_each(|(key, _)| self.write_pin(program, &inputs.pins, &key));
+                .for_each(|(key, _)| self.write_pin(program, inputs, &key));
         }
         let proxied = inputs.proxied.iter().filter_map(|(listener, client)| {
             let mut key = Tuple {
@@ -219,23 +219,24 @@ impl Listeners {
             .replace_where(proxied, |key| key.protocol == PROXIED_KEY)
     }
 
-    /// Writes the pins that have changed.
+    /// Writes the pins that have changed, and has the next sweep visit their affinity entries.
     pub(super) fn update_pins(&mut self, program: &mut Program, inputs: &Inputs) {
         let before = std::mem::replace(&mut self.pins, Arc::clone(&inputs.pins));
-        if !self.pinned.is_empty() {
-            inputs
-                .pins
-                .differing(&before)
-                .for_each(|key| self.write_pin(program, &inputs.pins, &key));
+        for key in inputs.pins.differing(&before) {
+            self.write_pin(program, inputs, &key);
+            affinity::mark_entry(program, inputs, &key);
         }
     }
 
-    /// A pin that does not fit is left out, and its key goes by the table.
-    fn write_pin(&self, program: &mut Program, pins: &Pins, key: &PinKey) {
+    /// A pin that does not fit is left out, and its key goes by its affinity entry or the table.
+    fn write_pin(&self, program: &mut Program, inputs: &Inputs, key: &PinKey) {
         let Some(scope) = self.pinned.get(&key.pool) else {
             return;
         };
-        let endpoint = pins.get(key).map(|endpoint| Key::new(endpoint, 0));
+        // The pools of an affinity group share the program's key.
+        let mut pools = [key.pool].into_iter().chain(affinity::pools_of(inputs, *scope));
+        let endpoint = pools.find_map(|pool| inputs.pins.get(&PinKey { pool, ..*key }));
+        let endpoint = endpoint.map(|endpoint| Key::new(endpoint, 0));
         if let Err(error) = program.kernel.pins.set(Tuple::of_key(*scope, &key.flow), endpoint) {
             tracing::debug!(%error, "failed to write a pin");
         }
@@ -250,12 +251,15 @@ impl Listeners {
 }
 
 fn reach(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool) -> LocalView {
-    let usable = endpoints(service, pool).filter(|(_, endpoint)| path_problem(routes, service, *endpoint).is_none());
+    let (usable, unreachable): (Vec<_>, Vec<_>) =
+        endpoints(service, pool).partition(|(_, endpoint)| path_problem(routes, service, *endpoint).is_none());
+    let unreachable = unreachable.into_iter().filter(|_| service.affinity_seconds() > 0);
     let is_avoided = |endpoint| !inputs.avoided.is_empty() && inputs.avoided.contains(&(pool.id.clone(), endpoint));
     let avoided = endpoints(service, pool).filter(|(_, endpoint)| is_avoided(*endpoint));
     LocalView {
         kind: pool.key_kind(service.names.socket.protocol),
-        usable: usable.map(|(entry, _)| entry).collect(),
+        usable: usable.into_iter().map(|(entry, _)| entry).collect(),
+        unreachable: unreachable.map(|(entry, _)| entry).collect(),
         avoided: avoided.map(|(entry, _)| entry).collect(),
         // Other tables are not built again when peers come and go.
         share: if has_cluster_scope(pool) {
@@ -306,6 +310,10 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         (follows_pins(service, pool), listener_flag::HAS_PINS),
         (!inputs.proxied.is_empty(), listener_flag::HAS_PROXIED),
         (pool.group.is_some(), listener_flag::ANY_PORT),
+        (
+            service.affinity_seconds() > 0 && pool.has_active_check(),
+            listener_flag::HAS_ACTIVE_CHECK,
+        ),
         (service.preserves_client_address, listener_flag::PRESERVES_CLIENT),
     ];
     abi::Listener {

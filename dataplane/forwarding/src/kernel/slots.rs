@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 
 use super::mapped::{Atomic, MappedArray};
-use crate::abi::Flow;
+use crate::abi::{Flow, Mapping};
 
 /// A [`Flow`] in the table.
 #[repr(C)]
@@ -27,6 +27,15 @@ pub(crate) struct Slot {
 const _: () = assert!(size_of::<Slot>() == size_of::<Flow>());
 
 impl Slot {
+    /// Only for the endpoint of an affinity entry. The program prefers the pin to that, so it follows no partly written address.
+    pub(crate) fn overwrite(&self, mapping: Mapping) {
+        let words: [u64; 12] = bytemuck::cast(mapping);
+        self.mapping
+            .iter()
+            .zip(words)
+            .for_each(|(word, value)| word.store(value, Relaxed));
+    }
+
     #[inline]
     pub(crate) fn read(&self) -> Flow {
         Flow {

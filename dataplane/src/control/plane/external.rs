@@ -8,7 +8,7 @@ use guideway_accounting::handover::{KernelForwarding, Permits, SessionLabels};
 use guideway_accounting::{Accounting, ExternalEvent, ExternalSession, ExternalSessions};
 use guideway_plan::health::CheckTarget;
 use guideway_plan::node::Protocol;
-use guideway_plan::pin::PinKey;
+use guideway_plan::pin::{PinKey, Replacement};
 use guideway_plan::plan::{Algorithm, ClientSettings, Entry, Pool};
 use guideway_plan::session::SessionRow;
 
@@ -75,6 +75,11 @@ impl ExternalReporter {
     /// Moves one reference to a pin between endpoints. The node needs a pin while it has references, the proxy's included.
     pub fn move_pin(&self, key: PinKey, from: Option<SocketAddr>, to: Option<SocketAddr>) {
         self.shared.update_pin(Move { key, from, to });
+    }
+
+    /// Lets a reference that [`Self::move_pin`] has added replace the client's pin.
+    pub fn replace_pin(&self, replacement: Replacement) {
+        self.shared.replace_pin(replacement);
     }
 
     /// Feeds the outcome of a connection attempt to the endpoint's health checks.

@@ -14,7 +14,6 @@ use std::time::Duration;
 use super::{DataPlane, Observer, StartError, share_with};
 use crate::config::Config;
 use crate::control::standby::Standby;
-use crate::core::affinity::Pools;
 use crate::io::clock::Clock;
 pub use crate::state::handover::format::FORMAT;
 use crate::state::handover::format::{self, BufferId, Half, Payload};
@@ -84,7 +83,6 @@ impl DataPlane {
             first_plan,
             commit,
             done,
-            pools: Pools::new(),
             buffers: BTreeMap::new(),
             inherited: Vec::new(),
         };
@@ -209,10 +207,9 @@ impl Frozen {
 #[derive(Debug)]
 pub struct Import {
     shared: Arc<Shared>,
-    first_plan: Receiver<Pools>,
+    first_plan: Receiver<()>,
     commit: SyncSender<Vec<Inherited>>,
     done: Receiver<()>,
-    pools: Pools,
     buffers: BTreeMap<BufferId, Box<[u8]>>,
     inherited: Vec<Inherited>,
 }
@@ -223,8 +220,7 @@ impl Import {
     /// # Errors
     /// They do not within `timeout`.
     pub fn wait_for_plan(&mut self, timeout: Duration) -> Result<(), ImportError> {
-        self.pools = self.first_plan.recv_timeout(timeout).map_err(|_| ImportError::NoPlan)?;
-        Ok(())
+        self.first_plan.recv_timeout(timeout).map_err(|_| ImportError::NoPlan)
     }
 
     /// Decodes and checks the next part.
@@ -242,7 +238,7 @@ impl Import {
                     rest = tail;
                 }
             }
-            Payload::Affinity(entries) => affinity::restore(&self.shared, &self.pools, &entries),
+            Payload::Affinity(entries) => affinity::restore(&self.shared, &entries),
             Payload::Worker(mut state) => {
                 state.read_trailer(rest).map_err(ImportError::Malformed)?;
                 if state.descriptors != descriptors.len() {

@@ -1,14 +1,13 @@
 //! Exports and restores affinity entries for an in-place upgrade.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_plan::flow::FlowKey;
-use guideway_plan::pin::{PinKey, PoolNumber};
+use guideway_plan::pin::{PinKey, Pins, PoolNumber};
 use serde::{Deserialize, Serialize};
 
-use super::{Affinities, Client, Disputes, Pools};
+use super::{Affinities, Client};
 use crate::core::time::Micros;
 
 /// An entry in the handover format.
@@ -25,10 +24,10 @@ pub(crate) struct AffinityEntry {
 }
 
 impl Affinities {
-    /// Every entry whose endpoint has accepted a session, as it would be if its sessions ended at `now`.
+    /// Every entry that has an endpoint, as it would be if its sessions ended at `now`.
     pub(crate) fn export(&self, now: Micros) -> Vec<AffinityEntry> {
         let clients = (0..self.clients.slots()).filter_map(|index| self.clients.tenant(index));
-        let entries = clients.filter(|client| client.settled).filter_map(|client| {
+        let entries = clients.filter_map(|client| {
             let ends = match client.sessions {
                 0 => client.ends,
                 _ => now.after(client.timeout),
@@ -36,9 +35,9 @@ impl Affinities {
             Some(AffinityEntry {
                 pool: client.key.pool,
                 flow: client.key.flow.as_bytes().try_into().ok()?,
-                hash: client.hash,
-                choice_hash: client.choice_hash,
-                endpoint: client.endpoint,
+                hash: client.lookup_hash,
+                choice_hash: client.hash,
+                endpoint: client.endpoint?,
                 serial: client.serial,
                 timeout: client.timeout,
                 ends: ends.0,
@@ -48,30 +47,30 @@ impl Affinities {
     }
 
     /// Adds an entry without sessions; inherited sessions take it like new ones. In a full table it is shed.
-    pub(crate) fn restore(&mut self, entry: &AffinityEntry, pools: &Pools, disputes: &Disputes<'_>) {
+    pub(crate) fn restore(&mut self, entry: &AffinityEntry, pins: &Pins) {
         let room = self.clients.len() < self.capacity;
         let Some(flow) = FlowKey::from_bytes(entry.flow).filter(|_| room) else {
             self.shed += 1;
             return;
         };
-        let namespace = self.namespace(entry.pool);
+        let namespace = self.namespaces.get(&entry.pool).copied().unwrap_or_default();
         let key = self.clients.insert(Client {
             key: PinKey { pool: entry.pool, flow },
             namespace,
-            hash: entry.hash,
-            choice_hash: entry.choice_hash,
-            endpoint: entry.endpoint,
+            hash: entry.choice_hash,
+            lookup_hash: entry.hash,
+            endpoint: Some(entry.endpoint),
+            eligible_since: 0,
+            replaces: 0,
             serial: entry.serial,
             sessions: 0,
-            settled: true,
-            needed: false,
+            needs_pin: false,
             timeout: entry.timeout,
             ends: Micros(entry.ends),
-            proven: None,
         });
         self.serial = self.serial.max(entry.serial);
         self.table.insert(entry.hash, key.index);
         self.idle.insert(namespace, Micros(entry.ends), key.index);
-        self.update_pin(key, pools.get(&entry.pool).map(Arc::as_ref), disputes);
+        self.refresh(key, pins);
     }
 }

@@ -1,7 +1,10 @@
+use std::collections::BTreeSet;
+
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::flow::FlowKey;
 use guideway_plan::meta::Uid;
-use guideway_plan::node::Protocol;
+use guideway_plan::node::{Incarnation, NodeId, Protocol};
+use guideway_plan::pin::Holder;
 use guideway_plan::plan::{Affinity, EndpointPhase, Entry, Phase, PoolId, Replication};
 
 use super::*;
@@ -52,47 +55,69 @@ fn pool(endpoints: &[u8], others: &[(u8, EndpointPhase)]) -> Pool {
     pool
 }
 
-fn asker(pool: &Pool, client: u32) -> Asker<'_> {
+fn lookup(pool: &Pool, client: u32) -> Lookup<'_> {
     let ip = std::net::Ipv4Addr::from_bits(0x0a00_0000 + client);
     let flow = FlowKey::client_ip(Protocol::Tcp, 80, ip.into(), 32);
-    let hash = flow.hash(SEED);
-    Asker {
-        pool,
-        key: pool.pin_key(flow),
-        hash,
-        choice_hash: hash,
-        pinned: None,
-    }
-}
-
-fn undisputed(_key: &PinKey, _endpoint: SocketAddr) -> bool {
-    false
-}
-
-fn endpoint(pool: &Pool, taken: Taken) -> SocketAddr {
-    match &pool.entries[usize::from(taken.choice.entry)] {
-        Entry::Endpoint { address, .. } => *address,
-        Entry::Reject { .. } => panic!("an endpoint"),
-    }
+    let (key, hash) = (pool.pin_key(flow), flow.hash(SEED));
+    Lookup { pool, key, hash }
 }
 
 fn seconds(seconds: u64) -> Micros {
     Micros(seconds * 1_000_000)
 }
 
-/// A session that begins and reaches its endpoint.
-fn open(entries: &mut Affinities, pool: &Pool, client: u32, now: Micros) -> (SocketAddr, Why, Key) {
-    let taken = entries
-        .take(asker(pool, client), now, &undisputed)
-        .expect("an endpoint");
-    let endpoint = endpoint(pool, taken);
-    let place = taken.place.expect("an entry");
-    entries.settle(place, endpoint, false, now);
-    (endpoint, taken.choice.why, place)
+fn acquire(entries: &mut Affinities, pool: &Pool, client: u32, now: Micros) -> Result<(Choice, Option<Key>), NoChoice> {
+    entries.acquire(lookup(pool, client), now, &Pins::default(), |choice| choice)
 }
 
-fn pools(pool: &Pool) -> Pools {
-    Pools::from([(pool.number, Arc::new(pool.clone()))])
+fn open_with(entries: &mut Affinities, pool: &Pool, client: u32, now: Micros, pins: &Pins) -> (SocketAddr, Why, Key) {
+    let (choice, slot) = entries
+        .acquire(lookup(pool, client), now, pins, |choice| choice)
+        .expect("an endpoint");
+    (
+        pool.address(choice.entry).expect("an endpoint"),
+        choice.why,
+        slot.expect("an entry"),
+    )
+}
+
+/// A session that begins while there are no pins.
+fn open(entries: &mut Affinities, pool: &Pool, client: u32, now: Micros) -> (SocketAddr, Why, Key) {
+    open_with(entries, pool, client, now, &Pins::default())
+}
+
+/// Makes `pool` the only one of the plan.
+fn adopt(entries: &mut Affinities, pool: Option<&Pool>, pins: &Pins) {
+    entries.pools = Arc::new(Pools::from_iter(pool.map(|pool| (pool.number, Arc::new(pool.clone())))));
+    let mut from = Some(0);
+    while let Some(start) = from {
+        from = entries.scan(start, 50, pins);
+    }
+}
+
+fn walk(entries: &mut Affinities, pool: &Pool) {
+    adopt(entries, Some(pool), &Pins::default());
+}
+
+/// A pin table in which these endpoints of the pool keep their clients.
+fn versioned(mut pins: Pins, endpoints: &[u8]) -> Pins {
+    pins.set_client_pool(
+        PoolNumber(7),
+        Some((None, endpoints.iter().copied().map(address).collect())),
+    );
+    pins
+}
+
+fn commit(pins: &mut Pins, key: PinKey, endpoint: SocketAddr, replaces: u64) {
+    let holder = Holder {
+        node: NodeId(2),
+        incarnation: Incarnation(1),
+    };
+    pins.compare_and_set(key, endpoint, replaces, holder, None);
+}
+
+fn other_than(endpoint: SocketAddr) -> SocketAddr {
+    address(if endpoint == address(1) { 2 } else { 1 })
 }
 
 /// Applies pending pin changes and returns the number of pins.
@@ -143,10 +168,8 @@ fn full_table_evicts_oldest_idle_entry() {
         .map(|client| open(&mut entries, &pool, client, seconds(0)).2)
         .collect();
     // No entry is idle, so the next client is served without one.
-    let taken = entries
-        .take(asker(&pool, 9), seconds(1), &undisputed)
-        .expect("an endpoint");
-    assert_eq!((taken.place, taken.unsettled, entries.take_shed()), (None, false, 1));
+    let (_, slot) = acquire(&mut entries, &pool, 9, seconds(1)).expect("an endpoint");
+    assert_eq!((slot, entries.take_shed()), (None, 1));
     entries.release(places[1], seconds(2));
     entries.release(places[0], seconds(3));
     open(&mut entries, &pool, 9, seconds(4));
@@ -192,18 +215,15 @@ fn unready_endpoint_causes_reselection() {
     let mut entries = Affinities::new(10);
     let (_, _, one) = open(&mut entries, &before, 5, seconds(0));
     let none = pool(&[], &[(1, EndpointPhase::Draining)]);
-    assert_eq!(
-        entries.take(asker(&none, 5), seconds(1), &undisputed),
-        Err(NoChoice::NoEndpoint)
-    );
+    assert_eq!(acquire(&mut entries, &none, 5, seconds(1)), Err(NoChoice::NoEndpoint));
     entries.release(one, seconds(2));
     assert_eq!(open(&mut entries, &before, 5, seconds(3)).1, Why::Affinity);
 }
 
-/// The old pin would hide the pin of the node that the client moves to.
 #[test]
 fn returning_endpoint_regains_no_clients() {
-    let before = pool(&[1, 2], &[]);
+    let mut before = pool(&[1, 2], &[]);
+    before.affinity.replication = Replication::Always;
     let standings = [
         EndpointPhase::Draining,
         EndpointPhase::Closing,
@@ -212,58 +232,71 @@ fn returning_endpoint_regains_no_clients() {
     ];
     for after in standings.map(|standing| pool(&[2], &[(1, standing)])) {
         let (mut entries, mut record) = (Affinities::new(10), BTreeMap::new());
-        let disputed = |_: &PinKey, _| true;
-        let at_first = |client: &u32| before.table.choose(asker(&before, *client).choice_hash) == Some(0);
+        let at_first = |client: &u32| before.table.choose(lookup(&before, *client).hash) == Some(0);
         let clients: Vec<u32> = (0..100).filter(at_first).take(2).collect();
         let places = [0, 1].map(|place| open(&mut entries, &before, clients[place], seconds(0)).2);
         entries.release(places[0], seconds(1));
-        entries.walk(0, u32::MAX, &pools(&before), &disputed);
+        walk(&mut entries, &before);
         assert_eq!((entries.len(), needs(&mut entries, &mut record)), (2, 2));
-        entries.walk(0, u32::MAX, &pools(&after), &disputed);
+        walk(&mut entries, &after);
         assert_eq!((entries.len(), needs(&mut entries, &mut record)), (1, 0));
-        entries.walk(0, u32::MAX, &pools(&before), &disputed);
+        walk(&mut entries, &before);
         entries.release(places[1], seconds(2));
         assert_eq!((entries.len(), needs(&mut entries, &mut record)), (0, 0));
     }
 }
 
 #[test]
-fn unconfirmed_entry_is_dropped() {
-    let pool = pool(&[1, 2], &[]);
-    let mut entries = Affinities::new(10);
-    let taken = entries
-        .take(asker(&pool, 1), seconds(0), &undisputed)
-        .expect("an endpoint");
-    assert!(taken.unsettled);
-    entries.release(taken.place.expect("an entry"), seconds(1));
-    assert!(entries.is_empty() && entries.table.is_empty());
+fn outage_that_the_plans_missed_ends_an_entry() {
+    let (old, new) = (pool(&[1], &[]), pool(&[2], &[(1, EndpointPhase::Ready)]));
+    let (mut entries, mut record) = (Affinities::new(10), BTreeMap::new());
+    let pins = versioned(Pins::default(), &[1, 2]);
+    let (_, _, slot) = open_with(&mut entries, &old, 1, seconds(0), &pins);
+    entries.release(slot, seconds(0));
+    adopt(&mut entries, Some(&new), &pins);
+    assert_eq!(needs(&mut entries, &mut record), 1);
+    let pins = versioned(versioned(pins, &[2]), &[1, 2]);
+    entries.follow_pin(lookup(&new, 1), &pins);
+    assert_eq!((entries.len(), needs(&mut entries, &mut record)), (0, 0));
 }
 
 #[test]
-fn redispatch_moves_entry_and_defers_pin() {
-    let pool = pool(&[1, 2], &[]);
-    let mut record = BTreeMap::new();
-    let mut entries = Affinities::new(10);
-    let taken = entries
-        .take(asker(&pool, 1), seconds(0), &undisputed)
-        .expect("an endpoint");
-    let place = taken.place.expect("an entry");
-    let other = if endpoint(&pool, taken) == address(1) {
-        address(2)
-    } else {
-        address(1)
-    };
-    entries.settle(place, other, true, seconds(1));
-    let (endpoint, why, second) = open(&mut entries, &pool, 1, seconds(2));
-    assert_eq!((endpoint, why), (other, Why::Affinity));
-    entries.prove(seconds(5), &pools(&pool), &undisputed);
-    assert_eq!(needs(&mut entries, &mut record), 0);
-    entries.prove(seconds(6), &pools(&pool), &undisputed);
-    assert_eq!(needs(&mut entries, &mut record), 1);
-    // A redispatch does not move a client that has another session at its endpoint.
-    entries.settle(second, address(9), true, seconds(7));
-    assert_eq!(open(&mut entries, &pool, 1, seconds(8)).0, other);
-    assert_eq!(needs(&mut entries, &mut record), 1);
+fn commit_overwrites_the_entry() {
+    let mut pool = pool(&[1, 2], &[]);
+    pool.affinity.replication = Replication::Always;
+    let (mut entries, mut record, mut pins) = (
+        Affinities::new(10),
+        BTreeMap::new(),
+        versioned(Pins::default(), &[1, 2]),
+    );
+    adopt(&mut entries, Some(&pool), &pins);
+    let (own, ..) = open_with(&mut entries, &pool, 1, seconds(0), &pins);
+    let key = lookup(&pool, 1).key;
+    commit(&mut pins, key, other_than(own), 0);
+    entries.follow_pin(lookup(&pool, 1), &pins);
+    needs(&mut entries, &mut record);
+    assert_eq!(record, BTreeMap::from([(key, other_than(own))]));
+    // It outlasts the pin.
+    assert_eq!(open(&mut entries, &pool, 1, seconds(1)).0, other_than(own));
+}
+
+#[test]
+fn redispatch_replaces_only_the_pin_that_it_knew() {
+    let pool = pool(&[1, 2, 3], &[]);
+    let (mut entries, mut pins) = (Affinities::new(10), versioned(Pins::default(), &[1, 2, 3]));
+    let key = lookup(&pool, 1).key;
+    commit(&mut pins, key, address(1), 0);
+    adopt(&mut entries, Some(&pool), &pins);
+    let (_, _, slot) = open_with(&mut entries, &pool, 1, seconds(0), &pins);
+    entries.redispatch(slot, [address(1), address(2)], &pins);
+    let (endpoint, version) = (address(2), pins.last_serial());
+    assert_eq!(entries.replacements, [Replacement { key, endpoint, version }]);
+    assert_eq!(open_with(&mut entries, &pool, 1, seconds(1), &pins).0, address(2));
+    commit(&mut pins, key, address(3), version);
+    assert_eq!(open_with(&mut entries, &pool, 1, seconds(2), &pins).0, address(3));
+    // A session that began before that moves nothing.
+    entries.redispatch(slot, [address(1), address(2)], &pins);
+    assert_eq!(open_with(&mut entries, &pool, 1, seconds(3), &pins).0, address(3));
 }
 
 #[test]
@@ -284,17 +317,11 @@ fn pins_track_table_differences() {
         .collect();
     assert_eq!(needs(&mut entries, &mut record), 0);
     let moving: BTreeSet<PinKey> = (0..CLIENTS)
-        .map(|client| asker(&both, client))
-        .filter(|asker| both.table.choose(asker.choice_hash) != new.table.choose(asker.choice_hash))
-        .map(|asker| asker.key)
+        .map(|client| lookup(&both, client))
+        .filter(|lookup| both.table.choose(lookup.hash) != new.table.choose(lookup.hash))
+        .map(|lookup| lookup.key)
         .collect();
     assert!((CLIENTS as usize / 4..CLIENTS as usize / 2).contains(&moving.len()));
-    let walk = |entries: &mut Affinities, pool: &Pool| {
-        let mut from = Some(0);
-        while let Some(start) = from {
-            from = entries.walk(start, 50, &pools(pool), &undisputed);
-        }
-    };
     walk(&mut entries, &both);
     needs(&mut entries, &mut record);
     assert_eq!(record.keys().copied().collect::<BTreeSet<_>>(), moving);
@@ -307,7 +334,7 @@ fn pins_track_table_differences() {
     }
     assert!(!entries.expire(seconds(61), 1000));
     let left: BTreeSet<PinKey> = (100..CLIENTS)
-        .map(|client| asker(&new, client).key)
+        .map(|client| lookup(&new, client).key)
         .filter(|key| moving.contains(key))
         .collect();
     needs(&mut entries, &mut record);
@@ -318,10 +345,7 @@ fn pins_track_table_differences() {
     // Removing the pool leaves only entries with sessions, and no pins.
     entries.release(places[200].1, seconds(62));
     walk(&mut entries, &both);
-    let mut from = Some(0);
-    while let Some(start) = from {
-        from = entries.walk(start, 50, &Pools::new(), &undisputed);
-    }
+    adopt(&mut entries, None, &Pins::default());
     assert_eq!(needs(&mut entries, &mut record), 0);
     assert_eq!(entries.len(), 299);
 }
@@ -339,36 +363,27 @@ fn replication_always_pins_every_entry() {
     entries.release(places[0], seconds(1));
     open(&mut entries, &always, 10, seconds(2));
     assert_eq!(needs(&mut entries, &mut record), 10);
-    assert!(!record.contains_key(&asker(&always, 0).key));
+    assert!(!record.contains_key(&lookup(&always, 0).key));
     entries.expire(seconds(61), 10);
     assert_eq!(needs(&mut entries, &mut record), 10);
     // A pin of another node is followed by a client that this node does not know.
-    let pinned = Asker {
-        pinned: Some(address(2)),
-        ..asker(&always, 77)
-    };
+    let pins = Pins::from_iter([(lookup(&always, 77).key, address(2))]);
     entries.release(places[1], seconds(3));
-    let taken = entries.take(pinned, seconds(3), &undisputed).expect("an endpoint");
-    assert_eq!((endpoint(&always, taken), taken.choice.why), (address(2), Why::Pin));
+    let (endpoint, why, _) = open_with(&mut entries, &always, 77, seconds(3), &pins);
+    assert_eq!((endpoint, why), (address(2), Why::Pin));
 }
 
+/// Below cluster level 9, a lost node's pin stays when its endpoint is drained.
 #[test]
-fn conflicting_pin_requires_own_pin() {
-    let (pool, mut record) = (pool(&[1, 2], &[]), BTreeMap::new());
+fn conflicting_hold_requires_own_pin() {
+    let (pool, mut record) = (pool(&[1], &[(2, EndpointPhase::Draining)]), BTreeMap::new());
     let mut entries = Affinities::new(10);
-    let elsewhere = |_: &PinKey, endpoint| endpoint == address(1);
-    let opened: Vec<SocketAddr> = (0..10)
-        .map(|client| {
-            let taken = entries
-                .take(asker(&pool, client), seconds(0), &elsewhere)
-                .expect("an endpoint");
-            endpoint(&pool, taken)
-        })
-        .collect();
-    let at_first = opened.iter().filter(|endpoint| **endpoint == address(1)).count();
-    assert!((1..10).contains(&at_first), "{opened:?}");
-    assert_eq!(needs(&mut entries, &mut record), at_first);
-    entries.walk(0, u32::MAX, &pools(&pool), &undisputed);
+    let pins = Pins::from_iter([(lookup(&pool, 1).key, address(2))]);
+    for client in 0..10 {
+        assert_eq!(open_with(&mut entries, &pool, client, seconds(0), &pins).0, address(1));
+    }
+    assert_eq!(needs(&mut entries, &mut record), 1);
+    walk(&mut entries, &pool);
     assert_eq!(needs(&mut entries, &mut record), 0);
 }
 
@@ -392,22 +407,13 @@ fn random_operations_keep_indexes_consistent() {
         match state % 10 {
             0..=4 if live.len() < 60 => {
                 let client = u32::try_from(pick % 100).expect("few");
-                let taken = entries
-                    .take(asker(pool, client), now, &undisputed)
-                    .expect("an endpoint");
-                let endpoint = endpoint(pool, taken);
-                if let Some(place) = taken.place {
-                    live.push((place, endpoint));
-                }
+                let (choice, slot) = acquire(&mut entries, pool, client, now).expect("an endpoint");
+                live.extend(slot.zip(pool.address(choice.entry)));
             }
-            5 if !live.is_empty() => {
-                let (place, endpoint) = live[pick % live.len()];
-                entries.settle(place, endpoint, false, now);
-            }
-            6 if !live.is_empty() => {
-                let place = pick % live.len();
-                live[place].1 = address(u8::try_from(pick % 3 + 1).expect("few"));
-                entries.settle(live[place].0, live[place].1, true, now);
+            5 | 6 if !live.is_empty() => {
+                let (slot, from) = live[pick % live.len()];
+                let to = address(u8::try_from(pick % 3 + 1).expect("few"));
+                entries.redispatch(slot, [from, to], &Pins::default());
             }
             7 | 8 if !live.is_empty() => {
                 let (place, _) = live.swap_remove(pick % live.len());
@@ -415,9 +421,8 @@ fn random_operations_keep_indexes_consistent() {
             }
             9 => {
                 entries.expire(now, 3);
-                entries.prove(now, &pools(pool), &undisputed);
                 if pick.is_multiple_of(50) {
-                    entries.walk(0, u32::MAX, &pools(pool), &undisputed);
+                    walk(&mut entries, pool);
                 }
             }
             _ => {}
@@ -428,21 +433,20 @@ fn random_operations_keep_indexes_consistent() {
             .collect();
         let count = |is: fn(&&&Client) -> bool| clients.iter().filter(is).count();
         assert!(clients.len() <= 40 && entries.table.len() == clients.len());
-        assert_eq!(count(|client| client.needed), record.len());
+        assert_eq!(count(|client| client.needs_pin), record.len());
         assert!(
             clients
                 .iter()
-                .all(|client| !client.needed || record.get(&client.key) == Some(&client.endpoint))
+                .all(|client| !client.needs_pin || record.get(&client.key) == client.endpoint.as_ref())
         );
         assert_eq!(count(|client| client.sessions == 0), entries.idle.len());
-        assert_eq!(count(|client| client.proven.is_some()), entries.unproven.len());
         let sessions: u32 = clients.iter().map(|client| client.sessions).sum();
         assert_eq!(sessions as usize, live.len());
     }
     for (place, _) in live {
         entries.release(place, Micros(0));
     }
-    entries.walk(0, u32::MAX, &Pools::new(), &undisputed);
+    adopt(&mut entries, None, &Pins::default());
     assert!(entries.is_empty() && entries.table.is_empty());
     assert_eq!(needs(&mut entries, &mut record), 0);
 }

@@ -186,7 +186,7 @@ impl Sessions {
         if let (Some(affinity_ref), Some(endpoint), Phase::Relaying) =
             (&mut record.affinity_ref, &route.endpoint, &saved.phase)
         {
-            affinity_ref.confirm(endpoint.address, false, now);
+            affinity_ref.confirm(endpoint.address, false);
         }
         let limit = route
             .endpoint_state

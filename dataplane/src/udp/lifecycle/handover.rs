@@ -264,7 +264,7 @@ impl Flows {
             .base
             .select_endpoint(saved.client, &self.state.shared, self.state.clock.now());
         let mut affinity_ref = first.ok()?.affinity_ref?;
-        affinity_ref.confirm(saved.endpoint, false, self.state.clock.now());
+        affinity_ref.confirm(saved.endpoint, false);
         Some(affinity_ref)
     }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::ops::Bound;
 
 use guideway_model::fair;
-use guideway_model::pin::{PinBatch, PinChange, PinKey, Pins, PoolNumber};
+use guideway_model::pin::{PinBatch, PinChange, PinKey, Pins, PoolNumber, Replacement};
 
 /// Pins that a namespace gets on each node even if the table is full, by evicting the oldest.
 const GUARANTEED_PINS: usize = 16_384;
@@ -16,9 +16,13 @@ pub(super) struct Difference {
     keys: BTreeMap<PinKey, KeyState>,
     /// Keys that differ and are not in the in-flight batch.
     pending: BTreeSet<PinKey>,
-    /// Keys whose change had no effect, because the endpoint left the pool or the pin table is full, and new keys in
+    /// Keys whose change had no effect, because another choice won, the endpoint left the pool or the pin table is full, and new keys in
     /// `over_share`. They are retried only periodically, so that they neither flood the log nor delay other keys.
     deferred: BTreeSet<PinKey>,
+    /// The latest replacement of each desired key that has one.
+    replacements: BTreeMap<PinKey, Replacement>,
+    /// Choices for clients that the state did not accept.
+    pub(super) lost: u64,
     /// The in-flight batch.
     sent: Vec<PinChange>,
     /// The last key of the previous batch. The next batch starts after it, so that no key starves.
@@ -50,6 +54,23 @@ impl Difference {
         self.update_queues(key);
     }
 
+    /// Lets a desired endpoint replace the key's pin.
+    pub(super) fn set_replacement(&mut self, replacement: Replacement) {
+        if self.replacements.insert(replacement.key, replacement) != Some(replacement) {
+            self.deferred.remove(&replacement.key);
+            self.update_queues(replacement.key);
+        }
+    }
+
+    /// [`PinBatch::replaces`] of the in-flight batch.
+    pub(super) fn replaces(&self) -> Vec<(u16, u64)> {
+        let versions = (0..).zip(&self.sent).filter_map(|(position, change)| {
+            let replacement = self.replacements.get(&change.key)?;
+            (change.endpoint == Some(replacement.endpoint)).then_some((position, replacement.version))
+        });
+        versions.collect()
+    }
+
     /// Sets or clears the endpoint at which this node holds a key. `full` means that the pin table is full.
     pub(super) fn set_held(&mut self, key: PinKey, endpoint: Option<SocketAddr>, full: bool) {
         let state = self.keys.entry(key).or_default();
@@ -65,10 +86,10 @@ impl Difference {
             self.deferred.remove(&key);
         }
         state.hold = endpoint;
-        let was_evicted = full && endpoint.is_none() && before.is_some() && state.desired == before;
+        let was_removed = endpoint.is_none() && before.is_some() && state.desired == before;
         self.update_queues(key);
-        if was_evicted {
-            // Retrying now would only evict another pin.
+        if was_removed && (full || key.flow.is_client_ip()) {
+            // Retrying now would evict another pin, or pull a client back before the data plane has seen why it moved.
             self.defer(key);
         }
     }
@@ -119,9 +140,13 @@ impl Difference {
         let sent = std::mem::take(&mut self.sent);
         for change in &sent {
             let state = self.keys.get(&change.key).copied().unwrap_or_default();
+            let is_lost = change.key.flow.is_client_ip() && change.endpoint.is_some() && state.hold != change.endpoint;
+            self.lost += u64::from(is_lost);
             if state.desired == change.endpoint && state.hold != change.endpoint {
                 self.defer(change.key);
             } else {
+                // The batch itself may have released a hold that is desired again.
+                self.deferred.remove(&change.key);
                 self.update_queues(change.key);
             }
         }
@@ -200,6 +225,12 @@ impl Difference {
         }
         self.pending.remove(&key);
         self.deferred.remove(&key);
+        if state
+            .hold
+            .is_none_or(|hold| self.replacements.get(&key).is_some_and(|done| done.endpoint == hold))
+        {
+            self.replacements.remove(&key);
+        }
         if state == KeyState::default() {
             self.keys.remove(&key);
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use guideway_model::pin::{Holder, PinBatch, PinKey, Pins};
+use guideway_model::pin::{Holder, PinBatch, PinKey, Pins, Replacement};
 use guideway_model::state::Applied;
 use guideway_model::{Command, Kind, State};
 
@@ -168,6 +168,19 @@ impl Reconciler {
         self.update_timers(now);
     }
 
+    /// Handles requests to move pinned clients. Call it after [`Reconciler::handle_needs`].
+    pub fn handle_replacements(&mut self, replacements: Vec<Replacement>, now: Instant) {
+        replacements
+            .into_iter()
+            .for_each(|replacement| self.difference.set_replacement(replacement));
+        self.update_timers(now);
+    }
+
+    /// Takes the number of choices for clients that lost against another pin, or whose endpoint was ruled out.
+    pub fn take_lost(&mut self) -> u64 {
+        std::mem::take(&mut self.difference.lost)
+    }
+
     /// Handles the end of a generation's session scan. Its desired pins must already have been passed in.
     pub fn handle_walked(&mut self, generation: u64) {
         self.scanned = Some(generation);
@@ -275,6 +288,7 @@ impl Reconciler {
             incarnation,
             sequence: self.sequence,
             changes,
+            replaces: self.difference.replaces(),
         }))
     }
 

@@ -149,6 +149,7 @@ impl Pins {
     pub fn remove_pool(&mut self, pool: PoolNumber) {
         let hold_maps: Vec<Holder> = self.hold_maps_of(pool).map(|(holder, _)| holder).collect();
         self.endpoints.forget_pool(pool);
+        self.client_pools.remove(pool);
         for holder in hold_maps {
             let Some(hold_map) = self.hold_maps.remove(&(pool, holder)) else {
                 continue;

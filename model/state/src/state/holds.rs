@@ -26,7 +26,7 @@ impl State {
     /// Applies a pin batch. No hold is created for a removed pool or endpoint; the node will see the removal.
     pub(super) fn apply_pin_batch(&mut self, batch: PinBatch) -> Result<(), Refusal> {
         self.check_incarnation(batch.node, batch.incarnation)?;
-        if batch.changes.len() > PinBatch::CHANGES {
+        if batch.changes.len().max(batch.replaces.len()) > PinBatch::CHANGES {
             return Err(Refusal::TooMany {
                 what: "pins in one batch".to_owned(),
                 limit: PinBatch::CHANGES as u64,
@@ -41,9 +41,16 @@ impl State {
         };
         let record = self.nodes.get(&batch.node);
         let lost = record.filter(|record| !record.live).map(|record| record.since);
-        for change in batch.changes {
+        for (position, change) in (0..).zip(batch.changes) {
             let endpoint = change.endpoint.map(canonical);
             match endpoint.filter(|endpoint| self.pools.knows_endpoint(change.key.pool, *endpoint)) {
+                Some(endpoint) if self.pins.is_versioned(&change.key) => {
+                    let found = batch
+                        .replaces
+                        .binary_search_by_key(&position, |(position, _)| *position);
+                    let replaces = found.map_or(0, |index| batch.replaces[index].1);
+                    self.pins.compare_and_set(change.key, endpoint, replaces, holder, lost);
+                }
                 Some(endpoint) => self.pins.hold(change.key, endpoint, holder, lost),
                 None => self.pins.release(&change.key, holder),
             }

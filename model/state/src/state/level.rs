@@ -20,12 +20,12 @@ use crate::command::Command;
 use crate::outcome::Refusal;
 
 /// Each supported level with the first version of Guideway that has it, ascending.
-const VERSIONS: [(u32, &str); 3] = [(6, "0.1.0"), (7, "0.2.0"), (8, "0.3.0")];
+const VERSIONS: [(u32, &str); 4] = [(6, "0.1.0"), (7, "0.2.0"), (8, "0.3.0"), (9, "0.4.0")];
 
 impl State {
     /// The highest cluster level that this code can apply. A new cluster starts at it; an upgraded one reaches it by
     /// [`Command::Finalize`].
-    pub const LEVEL: u32 = 8;
+    pub const LEVEL: u32 = 9;
 
     /// The lowest cluster level that this code can apply: that of the first release.
     pub const OLDEST_LEVEL: u32 = level::OLDEST_LEVEL;
@@ -52,6 +52,9 @@ impl State {
     /// The level from which every accepted setting takes effect or fails closed: Gateway-wide TLS, ALPN, BackendTLSPolicy behind a
     /// TCPRoute, TCPRoutes on Terminate listeners, a Service's `sessionAffinity`, and the Endpoints kind.
     pub const ENFORCED_SETTINGS: u32 = level::ENFORCED_SETTINGS;
+
+    /// The level from which a client-IP key has one pin, which changes by compare-and-set.
+    pub const VERSIONED_PINS: u32 = 9;
 
     /// The level that introduced standby endpoints, `loadBalancer`, affinity groups and per-datagram balancing.
     pub const BALANCING: u32 = 7;
@@ -210,6 +213,7 @@ impl Command {
             {
                 State::BGP_STATE
             }
+            Command::Pins(batch) if !batch.replaces.is_empty() => State::VERSIONED_PINS,
             Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object_level(object),

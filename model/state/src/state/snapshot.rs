@@ -25,9 +25,11 @@ use super::{Cluster, JoinTokenRecord, State};
 use crate::history::{PendingRevision, RemovedFrontend, Revision};
 
 /// Version of the records; raised when they change in a way that older code cannot read.
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 /// The version that is written at cluster level 7.
 const LEVEL_7_VERSION: u32 = 4;
+/// The version at cluster level 8.
+const LEVEL_8_VERSION: u32 = 5;
 /// The version that is written at cluster level 6.
 const LEVEL_6_VERSION: u32 = 3;
 /// Maximum record size; longer JSON continues in the next record.
@@ -131,7 +133,8 @@ impl State {
             version: match self.level {
                 ..=6 => LEVEL_6_VERSION,
                 7 => LEVEL_7_VERSION,
-                8.. => VERSION,
+                8 => LEVEL_8_VERSION,
+                9.. => VERSION,
             },
             time: self.time,
             revision: self.revision,

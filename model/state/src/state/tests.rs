@@ -3,6 +3,7 @@
 mod acme;
 mod addresses;
 mod bans;
+mod client_pins;
 mod cluster_limits;
 mod drains;
 mod extended_checks;

@@ -78,6 +78,7 @@ impl Observer for Reports {
             match *change {
                 PinMove::Hold(key, endpoint) => self.reporter.move_pin(key, None, Some(endpoint)),
                 PinMove::Release(key, endpoint) => self.reporter.move_pin(key, Some(endpoint), None),
+                PinMove::Replace(replacement) => self.reporter.replace_pin(replacement),
             }
         }
     }

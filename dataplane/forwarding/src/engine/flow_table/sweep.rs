@@ -275,7 +275,8 @@ impl FlowTable {
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
         if flow.is_affinity_entry() {
-            self.affinity_pins.update(inputs, slot, &flow);
+            let is_new = Tracked::of(&mut self.tracked, slot).due == 0;
+            self.affinity_pins.update(inputs, (slot, cell), &mut flow, is_new);
         } else if flow.is_quic() {
             program.ensure_hop(&flow);
         } else {

@@ -5,12 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_maglev::Table;
+use guideway_resources::probe::Probe;
 use guideway_resources::resource::Failback;
 use guideway_resources::settings::{Algorithm, LimitScope};
 
 use crate::flow::FlowKey;
-use crate::pin::{PinKey, PoolNumber};
-use crate::plan::{Choice, EndpointPhase, Entry, Pool, Why};
+use crate::pin::{PinKey, Pins, PoolNumber};
+use crate::plan::{Choice, EndpointPhase, Entry, KeyKind, Pool, Why};
 
 /// The algorithm of a pool. Whichever it is, the tables reject the share of invalid backendRefs and order redispatch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -152,5 +153,28 @@ impl Pool {
         let mut endpoints = group.pools.iter().filter_map(|&pool| pinned(&PinKey { pool, flow }));
         let followed = endpoints.find_map(|endpoint| self.entry_on(endpoint.ip(), hash));
         followed.and_then(|entry| self.address(entry)).or(own)
+    }
+
+    /// The entry to which a client is pinned, if this pool can follow that. `replaces` is the
+    /// [`Replacement::version`](crate::pin::Replacement::version) of the node's own choice, or 0; such a choice yields only to a later pin.
+    pub fn committed_entry(&self, flow: FlowKey, hash: u64, pins: &Pins, replaces: u64) -> Option<u16> {
+        let is_later = |key: &PinKey| replaces == 0 || pins.version(key) > Some(replaces);
+        let pinned = self.pinned_in_group(flow, hash, |key| pins.get(key).filter(|_| is_later(key)))?;
+        self.entry(pinned).filter(|entry| self.keeps_clients(*entry))
+    }
+
+    /// Whether a client at `endpoint` needs a pin, because a table or a hold would send it elsewhere.
+    pub fn client_needs_pin(&self, flow: FlowKey, hash: u64, pins: &Pins, endpoint: SocketAddr) -> bool {
+        self.needs_pin(KeyKind::Client, hash, endpoint) || pins.is_disputed(&self.pin_key(flow), endpoint)
+    }
+
+    /// Whether any endpoint has an active health check. Then only the cluster's verdict moves a client, and a redispatch does not.
+    pub fn has_active_check(&self) -> bool {
+        self.entries.iter().any(|entry| match entry {
+            Entry::Endpoint { upstream, .. } => {
+                (upstream.check.as_ref()).is_some_and(|check| !matches!(check.probe, Probe::Sessions | Probe::Agent))
+            }
+            Entry::Reject { .. } => false,
+        })
     }
 }

@@ -63,7 +63,14 @@ impl State {
                 desired = self.desired_pool_of(route);
             }
             match desired {
-                Some(desired) => self.update_pools(|pools, cx| pools.reconcile_pool(cx, route, desired)),
+                Some(mut desired) => {
+                    let affinity = desired.client_affinity.take();
+                    self.update_pools(|pools, cx| pools.reconcile_pool(cx, route, desired));
+                    if let Some(record) = self.pools.get(route).filter(|_| self.level >= State::VERSIONED_PINS) {
+                        self.pins
+                            .set_client_pool(record.number, affinity.map(|affinity| affinity.eligible(record)));
+                    }
+                }
                 None => {
                     self.update_pools(|pools, cx| pools.forget_pool(cx, route));
                     self.generations.forget_pool(route);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use guideway_compiler::record::{Past, PoolHealth, PoolRecord, Ramp, WeightedList};
 use guideway_maglev::{Target, Weighted};
 use guideway_plan::node::{Incarnation, NodeId};
-use guideway_plan::pin::{Holder, PoolNumber, compact};
+use guideway_plan::pin::{ClientPool, Holder, PoolNumber, compact};
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::ObjectKey;
@@ -47,6 +47,8 @@ pub(super) struct PhasesRecord {
     /// Skipped nodes, each with the last generation for which it had committed its pins.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     behind: Vec<(NodeId, Incarnation, u64)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    client_pools: Vec<(PoolNumber, ClientPool)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -159,6 +161,7 @@ fn phases(state: &State) -> PhasesRecord {
         shed: state.pins.shed(),
         sequences: state.pins.sequences().collect(),
         lost: lost.collect(),
+        client_pools: Vec::from_iter(state.pins.client_pools().map(|(pool, record)| (pool, record.clone()))),
         behind: behind
             .iter()
             .map(|(node, behind)| (*node, behind.incarnation, behind.generation))
@@ -269,6 +272,9 @@ impl PhasesReader {
             ));
         }
         state.pins.restore(phases.last_serial, phases.shed, phases.sequences);
+        for (pool, record) in phases.client_pools {
+            state.pins.put_client_pool(pool, record);
+        }
         for (node, incarnation, lost) in phases.lost {
             state.pins.orphan(Holder { node, incarnation }, lost);
         }

@@ -58,6 +58,7 @@ impl World {
         });
         let changes = changes.collect();
         self.apply(Command::Pins(PinBatch {
+            replaces: Vec::new(),
             node: NodeId(node),
             incarnation: Incarnation(incarnation),
             sequence,

@@ -133,10 +133,10 @@ fn level_never_decreases() {
 #[test]
 fn old_binary_is_refused_after_finalize() {
     let mut world = World::new();
-    for level in [6, 7] {
-        assert_eq!(refused(restart(&mut world, 1, "a", level)), too_old("a", 8));
+    for level in [6, 7, 8] {
+        assert_eq!(refused(restart(&mut world, 1, "a", level)), too_old("a", 9));
         let node = facts_at(level, "b");
-        assert_eq!(refused(world.apply(Command::JoinNode { node })), too_old("b", 8));
+        assert_eq!(refused(world.apply(Command::JoinNode { node })), too_old("b", 9));
     }
     assert_eq!(world.state.nodes().count(), 1);
 }

@@ -64,6 +64,7 @@ fn moving_world() -> World {
         let endpoint = Some(endpoint.parse().expect("an address"));
         let key = PinKey { pool, flow };
         let outcome = world.apply(Command::Pins(PinBatch {
+            replaces: Vec::new(),
             node: NodeId(node),
             incarnation: Incarnation(1),
             sequence,
@@ -211,6 +212,7 @@ fn many_pins_are_grouped() {
             endpoint: "10.0.0.2:15432".parse().ok(),
         };
         let outcome = world.apply(Command::Pins(PinBatch {
+            replaces: Vec::new(),
             node: NodeId(1),
             incarnation: Incarnation(1),
             sequence: sequence.into(),
@@ -320,20 +322,20 @@ fn corrupt_snapshot_is_rejected() {
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
     for (from, to, expected) in [
         (
-            "\"version\":5",
-            "\"version\":6,\"more\":true",
-            "version 6, this binary reads up to version 5",
+            "\"version\":6",
+            "\"version\":7,\"more\":true",
+            "version 7, this binary reads up to version 6",
         ),
-        ("\"version\":5", "\"version\":2", "version 2, which no release wrote"),
+        ("\"version\":6", "\"version\":2", "version 2, which no release wrote"),
         (
-            "\"level\":8",
             "\"level\":9",
-            "level 9, this binary supports levels 6 to 8",
+            "\"level\":10",
+            "level 10, this binary supports levels 6 to 9",
         ),
         (
-            "\"level\":8",
+            "\"level\":9",
             "\"level\":5",
-            "level 5, this binary supports levels 6 to 8",
+            "level 5, this binary supports levels 6 to 9",
         ),
     ] {
         let mut records = whole.clone();

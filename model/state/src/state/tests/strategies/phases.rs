@@ -88,6 +88,7 @@ pub(super) fn phase_command() -> impl Strategy<Value = Command> {
     )
         .prop_map(|(node, incarnation, sequence, changes)| {
             Command::Pins(PinBatch {
+                replaces: Vec::new(),
                 node,
                 incarnation,
                 sequence,

@@ -1,0 +1,228 @@
+//! Promise: every node sends a client with affinity to the same endpoint, on both data paths.
+//!
+//! Needs root, BIRD and the tools: ip, nft.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_chaos_tests::lab::OUTSIDE;
+use guideway_chaos_tests::lab::route::{Mode, Route};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
+use guideway_chaos_tests::workload::clients::{Connection, Flow};
+use guideway_chaos_tests::workload::servers::Greeting;
+use guideway_chaos_tests::{manifest, wait};
+use serde_json::{Value, json};
+
+use crate::cables::drop_on_switch;
+
+/// ECMP sends so many sessions of a client through more than one node.
+const SESSIONS: usize = 12;
+
+/// The endpoint of each client.
+type Placement = BTreeMap<IpAddr, u8>;
+
+/// Addresses that no other case has used.
+fn clients(site: &Site, first: u8) -> Vec<IpAddr> {
+    let addresses = Vec::from_iter((first..first + 8).map(|last| site.lab.v4(last)));
+    for address in &addresses {
+        site.lab.must(OUTSIDE, &format!("ip addr add {address}/32 dev eth0"));
+    }
+    addresses
+}
+
+/// A route for each data path. Without `is_checked`, a redispatch moves a client.
+fn routes(site: &Site, protocol: &'static str, policy: &Value, is_checked: bool) -> [Route; 2] {
+    [Mode::Proxy, Mode::Nat].map(|mode| {
+        let mut route = Route::new(site, protocol, mode);
+        route.policy = policy.clone();
+        route.endpoints.retain(|(address, _)| address.is_ipv4());
+        if is_checked {
+            // On a port of their own, the checks miss an outage of the service.
+            let port = route.port + 1;
+            for number in ENDPOINTS {
+                route
+                    .servers
+                    .insert(100 + number, route.start_server(site, number, port));
+            }
+            route.policy["healthCheck"] =
+                json!({"active": {"type": "TCP", "interval": "500ms", "overrides": {"port": port}}});
+        }
+        serve(site, &route);
+        route
+    })
+}
+
+fn serve(site: &Site, route: &Route) {
+    let mut objects = route.objects();
+    objects[1]["spec"]["addresses"] = json!([{"value": site.addresses[IPV4]}]);
+    site.lab.api(1).apply_together(&objects);
+    site.lab.api(1).wait_condition(&objects[1], "Programmed", "True");
+    route.wait_for_all(IPV4, route.mode.name(), |greeting| {
+        Mode::of(greeting.peer.ip()) == route.mode
+    });
+}
+
+fn policy(algorithm: &str, replication: &str) -> Value {
+    json!({"loadBalancer": {"type": algorithm}, "affinity": {"type": "ClientIP", "replication": replication}})
+}
+
+fn visit(route: &Route, client: IpAddr) -> Result<Greeting, String> {
+    let greeting = match route.protocol {
+        "UDP" => Flow::open(route.target(IPV4), client).map(|flow| flow.greeting),
+        _ => Connection::open(route.target(IPV4), client).map(|connection| connection.greeting),
+    };
+    greeting.map_err(|error| format!("{client}: {error}"))
+}
+
+/// The agreement oracle: waits until all sessions of each client reach one endpoint.
+fn agreed(route: &Route, clients: &[IpAddr]) -> Placement {
+    wait::until(&format!("the nodes agree on the clients of {}", route.name), || {
+        let placed = clients.iter().map(|client| {
+            let reached = (0..SESSIONS).map(|_| Ok(visit(route, *client)?.endpoint));
+            match Vec::from_iter(reached.collect::<Result<BTreeSet<u8>, String>>()?)[..] {
+                [endpoint] => Ok((*client, endpoint)),
+                ref several => Err(format!("{client} reaches {several:?}")),
+            }
+        });
+        placed.collect()
+    })
+}
+
+fn wait_for_placement(route: &Route, clients: &[IpAddr], expected: &Placement) {
+    wait::until_equal(&route.name, expected, || agreed(route, clients));
+}
+
+fn all_at(clients: &[IpAddr], endpoint: u8) -> Placement {
+    clients.iter().map(|client| (*client, endpoint)).collect()
+}
+
+fn endpoint_of(site: &Site, route: &Route, number: u8) -> SocketAddr {
+    SocketAddr::new(site.lab.v4(number), route.port)
+}
+
+pub(crate) fn parallel_first_sessions_end_on_one_endpoint(site: &mut Site) {
+    let clients = clients(site, 60);
+    for (protocol, algorithm) in [
+        ("TCP", "LeastConnections"),
+        ("TCP", "RoundRobin"),
+        ("UDP", "RoundRobin"),
+    ] {
+        for route in routes(site, protocol, &policy(algorithm, "Always"), false) {
+            std::thread::scope(|scope| {
+                for client in clients.iter().flat_map(|client| [*client; 4]) {
+                    let route = &route;
+                    scope.spawn(move || visit(route, client));
+                }
+            });
+            agreed(&route, &clients);
+        }
+    }
+}
+
+pub(crate) fn path_fault_of_one_node_moves_no_client(site: &mut Site) {
+    let clients = clients(site, 70);
+    let routes = ["OnChange", "Always"].map(|replication| routes(site, "TCP", &policy("Maglev", replication), true));
+    let before = Vec::from_iter(routes.iter().flatten().map(|route| (route, agreed(route, &clients))));
+    let unreachable = format!("unreachable {}", site.lab.v4(ENDPOINTS[0]));
+    site.lab.must(1, &format!("ip route add {unreachable}"));
+    for (route, placement) in &before {
+        for (client, _) in placement.iter().filter(|(_, endpoint)| **endpoint == ENDPOINTS[0]) {
+            wait::until("a diverted session", || {
+                let endpoint = visit(route, *client)?.endpoint;
+                (endpoint != ENDPOINTS[0]).then_some(()).ok_or_else(String::new)
+            });
+        }
+    }
+    site.lab.must(1, &format!("ip route del {unreachable}"));
+    for (route, placement) in &before {
+        wait_for_placement(route, &clients, placement);
+    }
+}
+
+pub(crate) fn short_outage_moves_a_client_on_all_nodes_or_none(site: &mut Site) {
+    let clients = &clients(site, 80)[..1];
+    for is_checked in [true, false] {
+        for mut route in routes(site, "TCP", &policy("Maglev", "Always"), is_checked) {
+            let before = agreed(&route, clients);
+            let endpoint = before[&clients[0]];
+            route.servers.remove(&endpoint);
+            let other = wait::until("a redispatch", || {
+                let reached = visit(&route, clients[0])?.endpoint;
+                (reached != endpoint).then_some(reached).ok_or_else(String::new)
+            });
+            if !is_checked {
+                wait_for_pin(site, &route, endpoint_of(site, &route, other), clients[0]);
+            }
+            route
+                .servers
+                .insert(endpoint, route.start_server(site, endpoint, route.port));
+            wait_for_placement(
+                &route,
+                clients,
+                &if is_checked { before } else { all_at(clients, other) },
+            );
+        }
+    }
+}
+
+/// Opens sessions until then, because a move loses against a pin that its node had not seen yet.
+fn wait_for_pin(site: &Site, route: &Route, endpoint: SocketAddr, client: IpAddr) {
+    wait::until(&format!("{client} is pinned to {endpoint} on {}", route.name), || {
+        visit(route, client)?;
+        let pins = site.lab.api(1).list("/apis/guideway.dev/v1alpha1/pins", 1000)?;
+        let is_it = |pin: &Value| {
+            pin["spec"]["endpoint"] == endpoint.to_string()
+                && pin["spec"]["client"].to_string().contains(&client.to_string())
+        };
+        pins.iter()
+            .any(is_it)
+            .then_some(())
+            .ok_or_else(|| format!("{} pins", pins.len()))
+    });
+}
+
+/// Drains the first endpoint until every client is pinned to the second. A node that is cut off may still send some to the first.
+fn move_by_drain(site: &Site, route: &Route, clients: &[IpAddr]) {
+    let drain = manifest::drain(&route.name, endpoint_of(site, route, ENDPOINTS[0]));
+    site.lab.api(1).apply(&drain);
+    for client in clients {
+        (0..SESSIONS).for_each(|_| drop(visit(route, *client)));
+        wait::until_equal("a session", &Ok(ENDPOINTS[1]), || {
+            Ok::<_, String>(visit(route, *client)?.endpoint)
+        });
+        wait_for_pin(site, route, endpoint_of(site, route, ENDPOINTS[1]), *client);
+    }
+    site.lab.api(1).delete(&drain);
+}
+
+pub(crate) fn change_of_mode_moves_no_client_back(site: &mut Site) {
+    let clients = clients(site, 90);
+    let [mut route, _] = routes(site, "TCP", &policy("Maglev", "Always"), false);
+    agreed(&route, &clients);
+    route.mode = Mode::Nat;
+    serve(site, &route);
+    move_by_drain(site, &route, &clients);
+    route.mode = Mode::Proxy;
+    serve(site, &route);
+    assert_eq!(agreed(&route, &clients), all_at(&clients, ENDPOINTS[1]));
+}
+
+pub(crate) fn node_that_missed_a_drain_pulls_no_client_back(site: &mut Site) {
+    let clients = clients(site, 110);
+    let routes = routes(site, "TCP", &policy("Maglev", "Always"), false);
+    routes.iter().for_each(|route| drop(agreed(route, &clients)));
+    for side in ["saddr", "daddr"] {
+        drop_on_switch(
+            site,
+            &format!("ip {side} {} tcp dport 7444", site.lab.boxes().second_host(3)),
+        );
+    }
+    let is_live = || site.sample(&[1], "guideway_cluster_node_live", &[("node", "box-3")]) > 0.0;
+    wait::until_equal("the liveness of box-3", &false, is_live);
+    routes.iter().for_each(|route| move_by_drain(site, route, &clients));
+    site.lab.pass_frames();
+    wait::until_equal("the liveness of box-3", &true, is_live);
+    for route in &routes {
+        wait_for_placement(route, &clients, &all_at(&clients, ENDPOINTS[1]));
+    }
+}
