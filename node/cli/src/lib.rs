@@ -504,7 +504,11 @@ fn access(args: &ServerArgs) -> Result<Access, Failure> {
         (None, Some(_)) => Some(config()?.api_url()),
         (None, None) => ambient("GUIDEWAY_SERVER"),
     };
-    Ok(Access::from_kubeconfig(&kubeconfig, server.as_deref())?)
+    let access = Access::from_kubeconfig(&kubeconfig, server.as_deref())?;
+    if let Some(warning) = access.expiry_warning(&kubeconfig, rustls_pki_types::UnixTime::now())? {
+        wait::report(&format!("Warning: {warning}"));
+    }
+    Ok(access)
 }
 
 fn host_and_port(text: &str) -> Result<String, String> {

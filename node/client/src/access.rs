@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use serde::Deserialize;
 
 use super::token_cache::{self, PLUGIN_COMMAND, TokenCacheError};
@@ -25,6 +25,8 @@ pub struct Access {
     token: Option<String>,
     /// The token cache of `guideway login`, if that wrote the kubeconfig.
     token_cache: Option<PathBuf>,
+    /// When the client certificate expires, in Unix seconds.
+    not_after: Option<u64>,
 }
 
 /// Why a kubeconfig could not be loaded.
@@ -51,7 +53,17 @@ pub enum AccessError {
         /// The parse or validation error.
         problem: String,
     },
+    /// The client certificate has expired.
+    #[error("the client certificate in {} has expired; {RENEWAL}", path.display())]
+    Expired {
+        /// The kubeconfig.
+        path: PathBuf,
+    },
 }
+
+const RENEWAL: &str = "run `guideway kubeconfig` on a node for a new one";
+const WARNING_DAYS: u64 = 30;
+const DAY_SECONDS: u64 = 86_400;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -138,6 +150,25 @@ impl Access {
         })
     }
 
+    /// A warning if the client certificate of the kubeconfig at `path` expires within 30 days of `now`.
+    ///
+    /// # Errors
+    /// It has expired.
+    pub fn expiry_warning(&self, path: &Path, now: UnixTime) -> Result<Option<String>, AccessError> {
+        let Some(not_after) = self.not_after else {
+            return Ok(None);
+        };
+        let left = not_after.checked_sub(now.as_secs());
+        let days = left.ok_or_else(|| AccessError::Expired { path: path.to_owned() })? / DAY_SECONDS + 1;
+        let unit = if days == 1 { "day" } else { "days" };
+        Ok((days <= WARNING_DAYS).then(|| {
+            format!(
+                "the client certificate in {} expires within {days} {unit}; {RENEWAL}",
+                path.display()
+            )
+        }))
+    }
+
     /// Anonymous access without TLS, for health and metrics endpoints.
     pub fn plain(server: &str) -> Access {
         Access {
@@ -145,6 +176,7 @@ impl Access {
             tls: None,
             token: None,
             token_cache: None,
+            not_after: None,
         }
     }
 
@@ -181,6 +213,10 @@ impl Access {
         let authority = pem(&cluster.certificate_authority_data, &cluster.certificate_authority)?;
         let certificate = pem(&user.client_certificate_data, &user.client_certificate)?;
         let key = pem(&user.client_key_data, &user.client_key)?;
+        let leaf = certificate
+            .as_deref()
+            .and_then(|pem| CertificateDer::from_pem_slice(pem).ok());
+        let not_after = leaf.and_then(|leaf| Some(guideway_identity::summary(&leaf).ok()?.not_after.as_secs()));
         let tls = client_config(authority, certificate, key)?;
         let token_cache = match user.exec.and_then(|exec| exec.args).as_deref() {
             Some([command, cache]) if command == PLUGIN_COMMAND => Some(directory.join(cache)),
@@ -188,6 +224,7 @@ impl Access {
         };
         Ok(Access {
             token_cache,
+            not_after,
             server: server.unwrap_or(&cluster.server).trim_end_matches('/').to_owned(),
             tls: Some(Arc::new(tls)),
             token: user.token,
@@ -241,5 +278,37 @@ fn client_config(
         (None, None) => Ok(builder.with_no_client_auth()),
         (Some(_), None) => Err("client-certificate is set but client-key is missing".to_owned()),
         (None, Some(_)) => Err("client-key is set but client-certificate is missing".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn certificate_is_reported_a_month_before_it_expires() {
+        let access = Access {
+            not_after: Some(365 * DAY_SECONDS),
+            ..Access::plain("")
+        };
+        let on = |day: u64| {
+            let now = UnixTime::since_unix_epoch(Duration::from_secs(day * DAY_SECONDS + 1));
+            access
+                .expiry_warning(Path::new("k"), now)
+                .map_err(|error| error.to_string())
+        };
+        assert_eq!(on(334), Ok(None));
+        assert_eq!(
+            on(335),
+            Ok(Some(format!(
+                "the client certificate in k expires within 30 days; {RENEWAL}"
+            )))
+        );
+        assert_eq!(
+            on(365),
+            Err(format!("the client certificate in k has expired; {RENEWAL}"))
+        );
     }
 }
