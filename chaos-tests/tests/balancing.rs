@@ -17,7 +17,7 @@ use guideway_chaos_tests::{Cluster, manifest, namespace, wait};
 use serde_json::{Value, json};
 
 /// Serves a Backend on a new port, through a Gateway, a route and a policy of the same name; returns the port.
-fn serve(cluster: &Cluster, protocol: &str, backend: Value, policy: Value) -> u16 {
+pub(crate) fn serve(cluster: &Cluster, protocol: &str, backend: Value, policy: Value) -> u16 {
     let name = backend["metadata"]["name"].as_str().expect("a name").to_owned();
     let (port, kind) = (cluster.free_port(), format!("{protocol}Route"));
     let gateway = manifest::gateway_with(&name, json!([{"name": "main", "protocol": protocol, "port": port}]));

@@ -77,6 +77,7 @@ mod kubectl;
 mod kubernetes;
 mod last_good;
 mod leader_loss;
+mod leaderless;
 mod licenses;
 mod live_sessions;
 mod load;

@@ -211,6 +211,14 @@ impl Consensus {
         status::status(&self.node.context)
     }
 
+    /// Waits until a start without a leader would apply everything that this node has applied. Returns at once if the store has failed,
+    /// which [`Consensus::status`] reports.
+    pub async fn sync_commit_index(&self) {
+        if let Some(log) = self.node.context.raft.running().map(|running| running.log.clone()) {
+            log.sync().await.ok();
+        }
+    }
+
     /// The voters that this node reaches, and what keeps them from having a leader.
     pub fn quorum(&self) -> Quorum {
         quorum::quorum(&self.node.context)

@@ -105,6 +105,11 @@ impl LogStore {
         drop(self.commands.try_send(Command::Probe));
     }
 
+    /// Makes the commit index durable, which otherwise waits for the next append.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        self.send_and_wait(|done| Command::Sync { done }).await
+    }
+
     async fn send(&self, command: Command) -> io::Result<()> {
         self.commands.send(command).await.map_err(|_| writer::stopped())
     }

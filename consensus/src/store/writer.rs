@@ -51,6 +51,10 @@ pub(super) enum Command {
     Purge {
         upto: LogId,
     },
+    /// Makes the earlier commands durable.
+    Sync {
+        done: Done,
+    },
     /// Rewrites the watermark unchanged, to measure the disk. A sync without a write would return at once.
     Probe,
     Stop,
@@ -195,6 +199,10 @@ impl Writer {
                 let watermark = writer.watermark_file.watermark();
                 writer.shared.syncs.time(|| writer.watermark_file.set(watermark))
             }),
+            Command::Sync { done } => {
+                group.push(Acknowledgement::Done(done));
+                Ok(())
+            }
             Command::Stop => Ok(()),
         };
         self.record_failure(outcome);

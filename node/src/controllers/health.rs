@@ -6,6 +6,7 @@
 
 mod closing;
 mod failback;
+mod leaderless;
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
 use self::closing::Closer;
+pub(crate) use self::leaderless::OwnVerdicts;
 use self::secrets::Secrets;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::data_path::DataPath;
@@ -43,6 +45,7 @@ pub(crate) struct HealthTask {
     pub(crate) suspected: watch::Receiver<u64>,
     pub(crate) metrics: NodeMetrics,
     pub(crate) own: OwnSockets,
+    pub(crate) own_verdicts: watch::Sender<OwnVerdicts>,
 }
 
 impl HealthTask {
@@ -136,14 +139,15 @@ impl HealthTask {
     }
 
     /// Fails readiness if only this node finds every endpoint down. That must hold for two consecutive checks, so that
-    /// the other nodes have time to vote. Also reports the probes that wait for a slot.
+    /// the other nodes have time to vote. Also reports the probes that wait for a slot, and looks for a leader.
     async fn watch_isolation(&self) {
         let applied = self.consensus.watch();
         let mut ticks = tokio::time::interval(ISOLATION_CHECK_INTERVAL);
-        let (mut before, mut overdue) = (false, Overdue::of_checks());
+        let (mut before, mut overdue, mut leaderless) = (false, Overdue::of_checks(), None);
         loop {
             ticks.tick().await;
             overdue.set(self.prober.overdue());
+            self.update_own_verdicts(&mut leaderless);
             let state = applied.borrow().state.clone();
             let (down, checked) = (self.prober.down(), self.prober.targets());
             let now = is_isolated(&down, checked, |watched| state.is_down(watched));

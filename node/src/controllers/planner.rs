@@ -12,18 +12,20 @@ mod loops;
 mod startup;
 mod yielding;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
-use guideway_consensus::Sealing;
+use guideway_consensus::{Consensus, Sealing};
 use guideway_dataplane::DataPlane;
 use guideway_model::diagnosis::{advice, explain};
 use guideway_model::plan::{self, Means};
 use guideway_model::sealing::{Sealer, SealerError};
 use guideway_model::state::Applied;
-use guideway_model::{NodeId, Plan};
+use guideway_model::{NodeId, Plan, State};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinError;
 use tokio::time::MissedTickBehavior;
@@ -31,6 +33,7 @@ use tokio::time::MissedTickBehavior;
 pub(crate) use self::loops::Loops;
 pub(crate) use self::startup::StartupReporter;
 use self::yielding::Yielder;
+use crate::controllers::health::OwnVerdicts;
 use crate::controllers::own_sockets::{OwnSockets, Refused};
 use crate::controllers::pins::PinPublisher;
 use crate::data_path::CurrentPlan;
@@ -41,10 +44,14 @@ use crate::telemetry::metrics::NodeMetrics;
 use guideway_system::text::duration;
 
 const LOOP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A plan waits this long for a slow disk.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Follows the applied state.
 pub(crate) struct Planner {
+    consensus: Consensus,
     applied: watch::Receiver<Applied>,
+    own_verdicts: watch::Receiver<OwnVerdicts>,
     data_plane: Arc<DataPlane>,
     pins: PinPublisher,
     current_plan: CurrentPlan,
@@ -73,7 +80,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub(crate) fn new(
-        (node, applied): (NodeId, watch::Receiver<Applied>),
+        (consensus, applied, own_verdicts): (Consensus, watch::Receiver<Applied>, watch::Receiver<OwnVerdicts>),
         data_plane: Arc<DataPlane>,
         pins: PinPublisher,
         current_plan: CurrentPlan,
@@ -81,7 +88,10 @@ impl Planner {
         (parts, sealing, own): (Arc<dyn Parts>, Sealing, OwnSockets),
     ) -> Planner {
         Planner {
+            node: consensus.node_id(),
+            consensus,
             applied,
+            own_verdicts,
             data_plane,
             pins,
             current_plan,
@@ -93,7 +103,6 @@ impl Planner {
             restrictions: Restrictions::default(),
             forbidden: Forbidden::default(),
             route_changes: RouteChanges::subscribe(),
-            node,
             loops: watch::Sender::default(),
             is_outdated: false,
             level: 0,
@@ -122,6 +131,7 @@ impl Planner {
         let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
         let (node, restrictions) = (self.node, Restrictions::of(&applied.state));
         let is_outdated = self.take_outdated(applied.state.level(), &restrictions);
+        let (consensus, own_verdicts) = (self.consensus.clone(), self.own_verdicts.borrow_and_update().clone());
         let work = move || {
             let started = Instant::now();
             let yielder = Yielder::default();
@@ -130,7 +140,7 @@ impl Planner {
                 pause: &|| yielder.yield_now(),
             };
             let plan = Arc::new(plan::compile_opened(
-                &applied.state,
+                &with_own_verdicts(&applied.state, own_verdicts),
                 previous.as_deref(),
                 means,
                 &sealing,
@@ -154,6 +164,12 @@ impl Planner {
                 elapsed = %duration::format(started.elapsed()),
                 "plan sent to the data plane"
             );
+            // So that the node serves the same if it crashes and starts alone.
+            Handle::current().block_on(async {
+                tokio::time::timeout(SYNC_TIMEOUT, consensus.sync_commit_index())
+                    .await
+                    .ok()
+            });
             // The pins that keep sessions through this change were committed before it.
             pins.hand_over(&applied);
             let is_clear = !own.have_port_in(&plan, previous.as_deref().filter(|_| was_clear));
@@ -240,6 +256,7 @@ impl Planner {
             let can_loop = self.loops.borrow().is_possible();
             let is_check = tokio::select! {
                 changed = self.applied.changed() => if changed.is_err() { return } else { false },
+                Ok(()) = self.own_verdicts.changed() => false,
                 _ = checks.tick(), if can_loop => true,
                 () = self.route_changes.changed(), if !self.restrictions.is_empty() => true,
                 _ = stop.wait_for(|stop| *stop) => return,
@@ -257,6 +274,17 @@ impl Planner {
                 }
             }
         }
+    }
+}
+
+fn with_own_verdicts(state: &Arc<State>, verdicts: OwnVerdicts) -> Arc<State> {
+    let differing = verdicts
+        .into_iter()
+        .flatten()
+        .filter(|(target, is_down)| state.is_down(target) != *is_down);
+    match BTreeSet::from_iter(differing.map(|(target, _)| target)) {
+        none if none.is_empty() => Arc::clone(state),
+        targets => Arc::new(state.with_opposite_health(&targets)),
     }
 }
 

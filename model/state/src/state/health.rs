@@ -190,6 +190,12 @@ impl Health {
         }
     }
 
+    /// Sets a target's status without a vote.
+    pub(super) fn overrule(&mut self, watched: &CheckTarget, down: bool) {
+        let verdict = self.verdict(watched).cloned().unwrap_or_default();
+        self.store(watched, Verdict { down, ..verdict });
+    }
+
     /// Counts a target's votes and stores the resulting status.
     fn count_votes(&mut self, cx: &mut Context<'_>, watched: &CheckTarget, mut verdict: Verdict, events: &mut Events) {
         if let Some(before) = self.verdict(watched).and_then(|before| before.rises) {

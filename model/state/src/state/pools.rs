@@ -221,6 +221,17 @@ impl Pools {
         wanted
     }
 
+    /// Makes the list that follows from the health state active at once, without damping or a new generation.
+    pub(super) fn force_health(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: &DesiredPool) {
+        if let Some(record) = self.records.get_mut(route).map(Arc::make_mut) {
+            let excluded = desired.excluded(|watched| cx.health.is_down(watched));
+            cx.health.record_down(route, record, desired, &excluded);
+            record.active = desired.weighted(&excluded, &record.health.ramp);
+            (record.prepared, record.waiting) = (None, None);
+            (record.health.out, record.health.masked) = (excluded, Arc::default());
+        }
+    }
+
     /// No pools, and `last` as the last assigned number: the start of loading a snapshot.
     pub(super) fn numbered_after(last: PoolNumber) -> Pools {
         Pools {

@@ -142,6 +142,7 @@ fn start_endpoint_controllers(startup: &mut Startup<'_>, telemetry: &Telemetry, 
         suspected: planes.wakes.suspects.clone(),
         metrics: telemetry.metrics.clone(),
         own: OwnSockets::of(config),
+        own_verdicts: planes.own_verdicts.clone(),
     };
     workers.running.spawn(health.run(workers.stop.subscribe()));
     let resolving = ResolverTask {

@@ -7,10 +7,12 @@ use guideway_consensus::Consensus;
 use guideway_dataplane::plane::handover::Import;
 use guideway_dataplane::{AccessLogSink, DataPlane};
 use guideway_model::{Incarnation, NodeId};
+use tokio::sync::watch;
 
 use super::Startup;
 use super::consensus::Member;
 use super::telemetry::Telemetry;
+use crate::controllers::health::OwnVerdicts;
 use crate::controllers::host_ports::HostPorts;
 use crate::controllers::observer::{WakeUps, Wakes};
 use crate::controllers::pins::{PinPublisher, Pinned};
@@ -30,6 +32,7 @@ pub(super) struct Planes {
     pub(super) pins: PinPublisher,
     pub(super) filter: Arc<ListenerFilter>,
     pub(super) wakes: Wakes,
+    pub(super) own_verdicts: watch::Sender<OwnVerdicts>,
 }
 
 /// In an upgrade the proxy starts on standby, and the returned [`Import`] takes the old process's sessions.
@@ -74,6 +77,7 @@ pub(super) fn start(
         pins,
         filter: Arc::new(filter),
         wakes,
+        own_verdicts: watch::Sender::default(),
     };
     Ok((planes, import))
 }

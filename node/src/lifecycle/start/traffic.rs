@@ -119,7 +119,7 @@ async fn start_planner(
     let (forwarded, decryptable) = watch::channel(consensus.watch().borrow().clone());
     workers.spawn(key_rotation::forward_decryptable(consensus.clone(), forwarded));
     let planner = Planner::new(
-        (consensus.node_id(), decryptable.clone()),
+        (consensus.clone(), decryptable.clone(), planes.own_verdicts.subscribe()),
         planes.data_plane.clone(),
         planes.pins.clone(),
         member.plan.clone(),

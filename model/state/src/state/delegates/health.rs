@@ -109,6 +109,22 @@ impl State {
         Ok(())
     }
 
+    /// A copy in which these targets have the opposite status, for the plan of a node without a leader. No command may be applied to it.
+    #[must_use]
+    pub fn with_opposite_health(&self, targets: &BTreeSet<CheckTarget>) -> State {
+        let (mut state, mut routes) = (self.clone(), BTreeSet::new());
+        for watched in targets {
+            state.health.overrule(watched, !self.is_down(watched));
+            routes.extend(self.health.routes_of(watched));
+        }
+        for route in routes {
+            if let Some(desired) = state.desired_pool_of(route) {
+                state.update_pools(|pools, cx| pools.force_health(cx, route, &desired));
+            }
+        }
+        state
+    }
+
     /// The next health timer.
     pub(in crate::state) fn next_health(&self) -> Option<UnixMillis> {
         self.health
