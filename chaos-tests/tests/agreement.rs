@@ -201,7 +201,11 @@ pub(crate) fn change_of_mode_moves_no_client_back(site: &mut Site) {
     agreed(&route, &clients);
     route.mode = Mode::Nat;
     serve(site, &route);
-    move_by_drain(site, &route, &clients);
+    route.servers.remove(&ENDPOINTS[0]);
+    for client in &clients {
+        wait_for_pin(site, &route, endpoint_of(site, &route, ENDPOINTS[1]), *client);
+    }
+    let _returned = route.start_server(site, ENDPOINTS[0], route.port);
     route.mode = Mode::Proxy;
     serve(site, &route);
     assert_eq!(agreed(&route, &clients), all_at(&clients, ENDPOINTS[1]));

@@ -37,8 +37,8 @@ pub struct Move {
 
 #[derive(Debug, Default)]
 struct Need {
-    /// Reference counts per endpoint; the oldest wins. Two flows share a key if a client sends to two addresses of a
-    /// node.
+    /// Reference counts per endpoint; of UDP flows the oldest wins, and of affinity entries the newest. Two flows
+    /// share a key if a client sends to two addresses of a node, and two entries after a change of mode.
     wanted: Wanted,
     reported: Option<SocketAddr>,
 }
@@ -68,6 +68,9 @@ impl Needs {
         let before = need.wanted.endpoint();
         if let Some(endpoint) = change.to {
             need.wanted.add(endpoint);
+            if change.key.flow.is_client_ip() {
+                need.wanted.prefer(endpoint);
+            }
         }
         if let Some(endpoint) = change.from {
             need.wanted.remove(endpoint);
@@ -133,6 +136,13 @@ impl Wanted {
             self.first = Some((endpoint, 1));
         } else {
             self.others.push((endpoint, 1));
+        }
+    }
+
+    fn prefer(&mut self, endpoint: SocketAddr) {
+        let other = self.others.iter_mut().find(|(other, _)| *other == endpoint);
+        if let Some((first, other)) = self.first.as_mut().zip(other) {
+            std::mem::swap(first, other);
         }
     }
 
