@@ -12,6 +12,7 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::{ClientSettings, GuardSettings, Pool, QuicSettings, Rate};
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::HandoverFailure;
+use metrics_exporter_prometheus::PrometheusBuilder;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 use crate::bed::frames::{IN, syn, tcp, udp};
@@ -67,6 +68,7 @@ fn handing_over() -> (Node, Arc<dyn KernelForwarding>) {
 
 #[test]
 fn a_flood_resets_no_rate_limit() {
+    let metrics = PrometheusBuilder::new().install_recorder().expect("the only recorder");
     let rate = |burst| {
         Some(Rate {
             amount: 1,
@@ -96,6 +98,11 @@ fn a_flood_resets_no_rate_limit() {
         5
     );
     assert!(!is_admitted(from(0, 1002), vip(true)));
+    let series = |namespace| format!("share_exceeded_total{{resource=\"client_rates\",namespace=\"{namespace}\"}}");
+    let page = until("the flood is reported", || {
+        Some(metrics.render()).filter(|page| page.contains(&series("busy")))
+    });
+    assert!(!page.contains(&series("calm")), "{page}");
 }
 
 #[test]
