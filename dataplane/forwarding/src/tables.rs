@@ -42,7 +42,7 @@ pub(crate) struct LocalView {
     pub(crate) kind: KeyKind,
     /// The endpoints to which the node can forward.
     pub(crate) usable: BTreeSet<u16>,
-    /// Those to which it has no path. They are listed, so that their clients are diverted but not moved.
+    /// The endpoints to which the node has no route. They stay in the table, so that their clients are redispatched but keep their affinity.
     pub(crate) unreachable: BTreeSet<u16>,
     /// The endpoints that fail this node's checks. They get no new flow while there are others.
     pub(crate) avoided: BTreeSet<u16>,

@@ -33,7 +33,7 @@ pub struct DesiredPool {
     pub client_affinity: Option<ClientAffinity>,
 }
 
-/// What the pins of a pool with client-IP affinity depend on.
+/// The affinity group and failback settings of a pool with client-IP affinity.
 pub struct ClientAffinity {
     /// The `namespace/name` of its affinity group.
     group: Option<String>,
