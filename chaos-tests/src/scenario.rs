@@ -119,6 +119,14 @@ impl<F: Fixture> Scenario<F> {
         self
     }
 
+    /// [`Scenario::run`] for a case that injects no fault.
+    pub fn alone<C: Fn(&F) + Send + Sync + 'static>(self, case: C) -> Scenario<F>
+    where
+        F: Sync,
+    {
+        self.together(1, [Case::new(case)])
+    }
+
     /// Runs cases at the same time, at most `width` of them.
     pub fn together(mut self, width: usize, cases: impl IntoIterator<Item = Case<F>>) -> Scenario<F>
     where

@@ -6,7 +6,7 @@
 mod dns;
 mod http;
 mod renewal;
-mod tls_alpn;
+pub(crate) mod tls_alpn;
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -15,9 +15,7 @@ const GATEWAYS: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/ga
 /// Objects of the large list, and how many clients create them.
 const WRITERS: usize = 24;
 
-#[test]
-fn bad_input_is_refused_and_traffic_goes_on() {
-    let cluster = Cluster::start();
+pub(crate) fn bad_input_is_refused_and_traffic_goes_on(cluster: &Cluster) {
     let endpoint = Endpoint::start("steady", cluster.addresses().endpoint(0));
     let port = cluster.free_port();
     let api = cluster.api(0);
@@ -34,15 +32,15 @@ fn bad_input_is_refused_and_traffic_goes_on() {
     };
     steady("traffic before bad input");
 
-    malformed_bodies(&cluster);
+    malformed_bodies(cluster);
     steady("traffic after malformed bodies");
-    unknown_fields(&cluster);
-    duplicate_names(&cluster);
-    large_bodies(&cluster);
+    unknown_fields(cluster);
+    duplicate_names(cluster);
+    large_bodies(cluster);
     steady("traffic after large bodies");
-    broken_requests(&cluster);
+    broken_requests(cluster);
     steady("traffic after broken requests");
-    many_objects(&cluster);
+    many_objects(cluster);
     steady("traffic after ten thousand objects");
 }
 

@@ -304,12 +304,10 @@ fn drain_waits_for_a_lost_nodes_flow() {
 }
 
 /// Closing a flow would release its pin, and its next datagram would select another endpoint.
-#[test]
-fn node_drain_closes_tcp_and_keeps_udp() {
-    let cluster = Cluster::start();
-    let site = Site::start(&cluster, 1);
-    let flows = Flows::pinned(&cluster, 24);
-    let mut session = site.session_to(&cluster, 1, 0);
+pub(crate) fn node_drain_closes_tcp_and_keeps_udp(cluster: &Cluster) {
+    let site = Site::start(cluster, 1);
+    let flows = Flows::pinned(cluster, 24);
+    let mut session = site.session_to(cluster, 1, 0);
     let name = &cluster.node(1).name;
     let ends = json!({
         "apiVersion": "guideway.dev/v1alpha1", "kind": "Drain", "metadata": {"name": "node"},
@@ -324,7 +322,7 @@ fn node_drain_closes_tcp_and_keeps_udp() {
         }
     });
     // The scan that closed the connection has also visited the flows.
-    wait::until("exactly one session is closed", || match closed(&cluster, "drained") {
+    wait::until("exactly one session is closed", || match closed(cluster, "drained") {
         1.0 => Ok(()),
         count => Err(count.to_string()),
     });

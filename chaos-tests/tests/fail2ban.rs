@@ -22,9 +22,7 @@ struct Fail2ban {
     _server: Process,
 }
 
-#[test]
-fn fail2ban_bans_and_unbans_on_every_node() {
-    let cluster = Cluster::start();
+pub(crate) fn fail2ban_bans_and_unbans_on_every_node(cluster: &Cluster) {
     let (api, [tcp, tls]) = (cluster.api(0), [(); 2].map(|()| cluster.free_port()));
     let endpoint = Endpoint::start("db", cluster.addresses().endpoint(0));
     let listeners = json!([
@@ -39,7 +37,7 @@ fn fail2ban_bans_and_unbans_on_every_node() {
         manifest::tcp_route_to_backend("db", "edge", "tcp", "db"),
     ]);
     api.wait_condition(&gateway, "Programmed", "True");
-    let fail2ban = Fail2ban::start(&cluster);
+    let fail2ban = Fail2ban::start(cluster);
     let (client, served) = (cluster.addresses().client(5), Answer::Label("db".to_owned()));
     let wait_answer = |wanted: &Answer| {
         for node in NODES {

@@ -8,9 +8,7 @@ use guideway_chaos_tests::workload::traffic::{Answer, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, credentials, manifest, program};
 use serde_json::{Value, json};
 
-#[test]
-fn a_bad_change_is_found_and_undone() {
-    let cluster = Cluster::start();
+pub(crate) fn a_bad_change_is_found_and_undone(cluster: &Cluster) {
     let [good, bad] = ["good", "bad"].map(|label| Endpoint::start(label, cluster.addresses().endpoint(0)));
     let port = cluster.free_port();
     let reaches = |label: &str| {
@@ -23,11 +21,11 @@ fn a_bad_change_is_found_and_undone() {
         manifest::gateway("edge", &[("main", port)]),
     );
     let steady = manifest::backend("web", &[good.address()]);
-    let first = file(&cluster, "good.yaml", &[gateway, steady, route]);
-    guideway(&cluster, &["apply", "-f", &first]);
+    let first = file(cluster, "good.yaml", &[gateway, steady, route]);
+    guideway(cluster, &["apply", "-f", &first]);
     reaches("good");
 
-    let second = file(&cluster, "bad.yaml", &[manifest::backend("web", &[bad.address()])]);
+    let second = file(cluster, "bad.yaml", &[manifest::backend("web", &[bad.address()])]);
     let shows = |diff: &str, removed: &Endpoint, added: &Endpoint| {
         for (sign, endpoint) in [('-', removed), ('+', added)] {
             let port = format!("port: {}", endpoint.address().port());
@@ -35,34 +33,34 @@ fn a_bad_change_is_found_and_undone() {
             assert!(is_there, "no {sign} {port} in:\n{diff}");
         }
     };
-    shows(&guideway(&cluster, &["diff", "-f", &second]), &good, &bad);
-    guideway(&cluster, &["apply", "-f", &second]);
+    shows(&guideway(cluster, &["diff", "-f", &second]), &good, &bad);
+    guideway(cluster, &["apply", "-f", &second]);
     reaches("bad");
 
-    let history = guideway(&cluster, &["history"]);
+    let history = guideway(cluster, &["history"]);
     let newest = history.lines().nth(1).expect("a row");
     assert!(
         newest.contains("admin") && newest.ends_with("Backend default/web configured"),
         "{history}"
     );
     let number = newest.split(' ').next().expect("a number");
-    shows(&guideway(&cluster, &["diff"]), &good, &bad);
-    shows(&guideway(&cluster, &["rollback", "--dry-run"]), &bad, &good);
-    let refusal = member::guideway(&config(&cluster), &["rollback"]).expect_err("no terminal");
+    shows(&guideway(cluster, &["diff"]), &good, &bad);
+    shows(&guideway(cluster, &["rollback", "--dry-run"]), &bad, &good);
+    let refusal = member::guideway(&config(cluster), &["rollback"]).expect_err("no terminal");
     assert!(refusal.contains("--yes"), "{refusal}");
-    assert_eq!(guideway(&cluster, &["history"]), history, "nothing was written");
+    assert_eq!(guideway(cluster, &["history"]), history, "nothing was written");
 
-    guideway(&cluster, &["rollback", "--yes"]);
+    guideway(cluster, &["rollback", "--yes"]);
     reaches("good");
-    let history = guideway(&cluster, &["history", "--limit", "1"]);
+    let history = guideway(cluster, &["history", "--limit", "1"]);
     assert!(history.contains("rollback to "), "{history}");
 
     let mut session = Session::open(cluster.listener(1, port), cluster.addresses().client(0)).expect("a session");
     cluster.api(1).apply(&manifest::config_map("unrelated", "value"));
-    guideway(&cluster, &["rollback", "--yes"]);
+    guideway(cluster, &["rollback", "--yes"]);
     session.echo("still here").expect("the session lives");
 
-    guideway(&cluster, &["rollback", "--to", number, "--yes"]);
+    guideway(cluster, &["rollback", "--to", number, "--yes"]);
     reaches("bad");
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Needs HAProxy and the tools: openssl.
 
-mod single_writer;
+pub(crate) mod single_writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

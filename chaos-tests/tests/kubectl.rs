@@ -13,15 +13,13 @@ use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, program, repository, wait};
 use serde_json::Value;
 
-#[test]
-fn kubectl_applies_changes_and_deletes() {
-    let cluster = Cluster::start();
+pub(crate) fn kubectl_applies_changes_and_deletes(cluster: &Cluster) {
     let kubectl = Kubectl::new(cluster.kubeconfig());
-    manifests_written_for_kubernetes(&cluster, &kubectl);
-    invalid_routes_have_conditions(&cluster, &kubectl);
+    manifests_written_for_kubernetes(cluster, &kubectl);
+    invalid_routes_have_conditions(cluster, &kubectl);
     invalid_objects_are_refused_with_their_field(&kubectl);
     upstream_manifests(&kubectl);
-    an_occupied_port_is_named(&cluster, &kubectl);
+    an_occupied_port_is_named(cluster, &kubectl);
 }
 
 #[expect(clippy::too_many_lines, reason = "one test scenario")]

@@ -18,9 +18,7 @@ const PEER_PORT: u16 = 7444;
 /// Plaintext that must not appear: an object name and the HTTP/2 preface.
 const CLEAR: [&[u8]; 2] = [b"a-name-that-is-in-no-other-test", b"PRI * HTTP/2.0"];
 
-#[test]
-fn reused_join_token_is_rejected_and_logged() {
-    let cluster = Cluster::start();
+pub(crate) fn reused_join_token_is_rejected_and_logged(cluster: &Cluster) {
     let token = guideway(&config(&cluster.data_dir(0)), &["invite"]).expect("a token");
     let token = token
         .lines()

@@ -8,9 +8,7 @@ use guideway_chaos_tests::{Cluster, Endpoint, http, manifest, repository, wait};
 
 const DOCUMENT: &str = "docs/metrics.md";
 
-#[test]
-fn each_node_serves_documented_metrics() {
-    let cluster = Cluster::start();
+pub(crate) fn each_node_serves_documented_metrics(cluster: &Cluster) {
     let endpoint = Endpoint::start("counted", cluster.addresses().endpoint(0));
     let port = cluster.free_port();
     let api = cluster.api(0);

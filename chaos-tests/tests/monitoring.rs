@@ -114,9 +114,7 @@ fn dashboard_queries() -> Vec<String> {
     targets.map(expand).collect()
 }
 
-#[test]
-fn every_dashboard_query_has_data() {
-    let cluster = Cluster::start();
+pub(crate) fn every_dashboard_query_has_data(cluster: &Cluster) {
     let endpoint = Endpoint::start("live", cluster.addresses().endpoint(0));
     let host = cluster.addresses().endpoint(1);
     let dead = SocketAddr::new(host.into(), cluster.addresses().free_port(&[host.into()]));
@@ -136,7 +134,7 @@ fn every_dashboard_query_has_data() {
         manifest::tcp_route_to_backend("dead", "edge", "dead", "dead"),
         manifest::tcp_route_to_backend("tls", "edge", "tls", "live"),
     ]);
-    let prometheus = Prometheus::start(&cluster);
+    let prometheus = Prometheus::start(cluster);
     wait::until("Prometheus has seen a success and a failure", || {
         for port in ports {
             traffic::ask(cluster.listener(0, port), cluster.addresses().client(0)).ok();

@@ -9,9 +9,7 @@ use guideway_chaos_tests::page::{self, Block};
 use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, binary, wait};
 
-#[test]
-fn rest_guide_commands_work() {
-    let cluster = Cluster::start();
+pub(crate) fn rest_guide_commands_work(cluster: &Cluster) {
     let endpoint = Endpoint::start("db", cluster.addresses().endpoint(0));
     let port = cluster.free_port();
     let variables = [

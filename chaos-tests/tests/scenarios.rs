@@ -6,3 +6,4 @@ mod forwarding;
 mod power_cuts;
 mod real_servers;
 mod shared_cluster;
+mod whole_cluster;

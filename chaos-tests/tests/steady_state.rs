@@ -18,9 +18,7 @@ const FLOWS: usize = 1_000;
 /// The maximum number of attempts.
 const ROUNDS: usize = 3;
 
-#[test]
-fn new_sessions_write_no_log_entry() {
-    let cluster = Cluster::start();
+pub(crate) fn new_sessions_write_no_log_entry(cluster: &Cluster) {
     let endpoints: Vec<Endpoint> = (0..3)
         .map(|number| Endpoint::start(&format!("e{number}"), cluster.addresses().endpoint(number)))
         .collect();
@@ -49,15 +47,15 @@ fn new_sessions_write_no_log_entry() {
     cluster.wait_traffic(&[0, 1, 2], port, "an endpoint", |answer| {
         matches!(answer, Answer::Label(_))
     });
-    wait_settled(&cluster, &[0, 1, 2]);
+    wait_settled(cluster, &[0, 1, 2]);
     // A stalled machine can cause an unrelated liveness entry. Writes caused by sessions would show in every attempt.
     let moved: Vec<u64> = (0..ROUNDS)
         .map(|_| {
-            let before = applied(&cluster);
-            let flows = sessions(&cluster, port, udp_port);
-            wait_settled(&cluster, &[0, 1, 2]);
+            let before = applied(cluster);
+            let flows = sessions(cluster, port, udp_port);
+            wait_settled(cluster, &[0, 1, 2]);
             assert_eq!(flows.len(), FLOWS);
-            applied(&cluster) - before
+            applied(cluster) - before
         })
         .take_while(|moved| *moved > 0)
         .collect();

@@ -14,13 +14,11 @@ use super::{certificate, issued_after, only_from, pebble_for, request_renewal, s
 
 const NAME: &str = "db.example.test";
 
-#[test]
-fn exposed_service_gets_and_renews_its_certificate() {
-    let cluster = Cluster::start();
+pub(crate) fn exposed_service_gets_and_renews_its_certificate(cluster: &Cluster) {
     let (api, cli, pebble) = (
         cluster.api(0),
         CommandLine::new(cluster.kubeconfig()),
-        pebble_for(&cluster),
+        pebble_for(cluster),
     );
     let follower = (cluster.leader(&[0, 1, 2]) + 1) % 3;
     pebble

@@ -38,11 +38,9 @@ fn ordered_servers_agree() {
     expect(counted, "blue");
 }
 
-#[test]
-fn stick_on_dst_track_and_overflow_agree() {
-    let cluster = Cluster::start();
+pub(crate) fn stick_on_dst_track_and_overflow_agree(cluster: &Cluster) {
     let [first, sticky, tracking, limited] = [(); 4].map(|()| cluster.free_port());
-    let [red, blue, green] = endpoints(&cluster);
+    let [red, blue, green] = endpoints(cluster);
     let [a, b, c] = [&red, &blue, &green].map(Endpoint::address);
     let servers = format!(" default-server check fastinter 200 downinter 200\n server a {a}\n server b {b} backup");
     let sections = format!(
@@ -51,7 +49,7 @@ fn stick_on_dst_track_and_overflow_agree() {
          listen tracking\n bind ADDRESS:{tracking}\n server c {c} track first/a\n\
          listen limited\n bind ADDRESS:{limited}\n balance first\n server b {b} maxconn 2\n server c {c} maxconn 2"
     );
-    let pair = Pair::start(&cluster, first, &sections);
+    let pair = Pair::start(cluster, first, &sections);
     let client = |number: u8| cluster.addresses().client(number);
     let labels = |listener: SocketAddr| count_by_label((0..4).map(|number| backend_for(listener, client(number))));
     let expect = |port: u16, label: &str| pair.agree(port, &format!("{label}=4"), labels);
@@ -76,8 +74,8 @@ fn stick_on_dst_track_and_overflow_agree() {
         !matches!(answer, Answer::Label(_))
     });
     // The nodes without a client leave red only on a verdict, and `tracking` has a check and a verdict of its own.
-    healths::wait(&cluster, &nodes, "sticky", a, "Down");
-    mesh::wait_settled(&cluster, &nodes);
+    healths::wait(cluster, &nodes, "sticky", a, "Down");
+    mesh::wait_settled(cluster, &nodes);
     let _red = Endpoint::start_at("red", a);
     expect(tracking, "green");
     expect(first, "red");
