@@ -157,6 +157,8 @@ impl Tuning {
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),
+            // `transport::reversion` decides when openraft learns of one.
+            allow_log_reversion: Some(true),
             ..openraft::Config::default()
         };
         config.validate().map_err(|error| error.to_string())

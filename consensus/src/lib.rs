@@ -75,6 +75,7 @@ pub use crate::membership::finalize::{FinalizeError, Finalized};
 pub use crate::membership::join::{Founding, InitError, JoinError, Joining, authority, init, join};
 pub use crate::membership::key_rotation::{RotatedKeys, Rotation};
 pub use crate::membership::renewal::RotateError;
+pub use crate::raft::leader_contact::{LeaderContact, Staleness};
 pub use crate::raft::leadership::TransferError;
 pub use crate::raft::propose::{Committed, ProposeError};
 pub use crate::raft::quorum::Quorum;

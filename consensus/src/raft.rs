@@ -5,6 +5,7 @@ pub(crate) mod context;
 pub(crate) mod disk_space;
 pub(crate) mod group;
 pub(crate) mod instance;
+pub(crate) mod leader_contact;
 pub(crate) mod leadership;
 pub(crate) mod messages;
 pub(crate) mod propose;

@@ -35,6 +35,7 @@ use crate::membership::renewal::{NodeKeyRotator, RotateError};
 use crate::membership::{MembershipError, finalize, key_rotation, leader, refresh, registration, renewal};
 use crate::raft::context::{Context, blocking};
 use crate::raft::group::TransferReason;
+use crate::raft::leader_contact::{self, LeaderContact};
 use crate::raft::leadership::TransferError;
 use crate::raft::propose::{Committed, ProposeError, Proposer};
 use crate::raft::quorum::Quorum;
@@ -222,6 +223,11 @@ impl Consensus {
     /// The voters that this node reaches, and what keeps them from having a leader.
     pub fn quorum(&self) -> Quorum {
         quorum::quorum(&self.node.context)
+    }
+
+    /// Whether this node follows a leader, and if not, how old its state is.
+    pub fn leader_contact(&self) -> LeaderContact {
+        leader_contact::leader_contact(&self.node.context)
     }
 
     /// A timeout for something that waits for the log: `base`, and more while disks or links are slow.

@@ -24,6 +24,7 @@ mod handshake_limit;
 mod level;
 pub(crate) mod network;
 mod peers;
+pub(crate) mod reversion;
 mod server;
 pub(crate) mod snapshot;
 mod sockets;

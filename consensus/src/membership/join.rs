@@ -269,6 +269,7 @@ fn first_entries<'a>(
             peers: Arc::new(Peers::new(String::new(), None)),
             members: Members::new(applied_here.clone()),
             extra_timeout: watch::Sender::default().subscribe(),
+            reversions: Default::default(),
         };
         let config = Tuning::default().raft()?;
         let raft = Raft::new(FIRST.0, config.into(), network, store.log.clone(), machine);

@@ -3,6 +3,7 @@
 //! [`watch_members`] and [`follow_members`] run on every node, and idle unless it is the leader. They act on the
 //! current state only, so they need nothing from an earlier leader. They end when the node stops.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,7 @@ use crate::raft::group::{Group, TransferReason};
 use crate::raft::instance::Running;
 use crate::raft::leadership;
 use crate::raft::propose::Proposer;
+use crate::runtime::raft_clock;
 use crate::runtime::raft_types::RaftMetrics;
 
 /// Pings per liveness timeout; a member may miss all but one.
@@ -36,7 +38,7 @@ const SETTLED_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn watch_members(context: Arc<Context>, proposer: Arc<Proposer>) {
     let timeout = context.config.tuning.liveness_timeout;
     let mut watchdog: Option<(u64, Watchdog)> = None;
-    let mut throttle = LogThrottle::default();
+    let (mut throttle, mut reported) = (LogThrottle::default(), BTreeSet::new());
     let mut applied = context.applied.subscribe();
     while !context.shutdown.pause(timeout / PINGS_PER_TIMEOUT).await {
         let Some(metrics) = leading(&context).map(|(_, metrics)| metrics) else {
@@ -63,6 +65,7 @@ pub(crate) async fn watch_members(context: Arc<Context>, proposer: Arc<Proposer>
             tracing::warn!(to = context.applied.name_of(to), path = ?context.config.data_dir, "transferred leadership: this node's disk is full");
             continue;
         }
+        readmit_reverted(&context, &metrics, &mut reported);
         let state = context.applied.current().state;
         let (unreachable, may_mark_down) = ping_members(&context, &state, watchdog, timeout / PINGS_PER_TIMEOUT).await;
         let down: Vec<NodeId> = unreachable
@@ -77,6 +80,28 @@ pub(crate) async fn watch_members(context: Arc<Context>, proposer: Arc<Proposer>
             mark_down(&context, &proposer, &state, node, timeout / PINGS_PER_TIMEOUT).await;
         }
     }
+}
+
+/// Lets followers whose log has gone back catch up, once that is safe. `reported` has those whose wait has been logged.
+fn readmit_reverted(context: &Context, metrics: &RaftMetrics, reported: &mut BTreeSet<u64>) {
+    let voters = metrics.membership_config.membership().voter_ids().collect();
+    let election_timeout = context.config.tuning.election_timeout_max * raft_clock::scale();
+    for node in context.reversions.readmit(&voters, election_timeout) {
+        tracing::warn!(
+            node = context.applied.name_of(NodeId(node)),
+            "follower has lost log entries, as after the restore of a disk snapshot; replicating them again"
+        );
+    }
+    let mut waiting = context.reversions.excluded();
+    waiting.retain(|_, since| since.elapsed() >= 3 * election_timeout);
+    for node in waiting.keys().filter(|node| !reported.contains(node)) {
+        tracing::error!(
+            node = context.applied.name_of(NodeId(*node)),
+            "follower has lost log entries, and may catch up only when more voters are reachable; start them, \
+             or run `guideway recover` on this node if they are lost"
+        );
+    }
+    *reported = waiting.into_keys().collect();
 }
 
 /// Reconciles the Raft group with the state, until the node stops.

@@ -12,11 +12,13 @@ use crate::identity::file::Identity;
 use crate::raft::applied::AppliedState;
 use crate::raft::disk_space::DiskSpace;
 use crate::raft::instance::RaftInstance;
+use crate::raft::leader_contact::ContactTimes;
 use crate::raft::messages::Pong;
 use crate::raft::timeouts::Timeouts;
 use crate::runtime::shutdown::Shutdown;
 use crate::transport::addresses::Members;
 use crate::transport::authentication::{MemberList, Trust};
+use crate::transport::reversion::Reversions;
 use crate::transport::{Call, Dialer, Levels, Peers};
 
 /// How long this node may take to apply a committed entry.
@@ -35,6 +37,8 @@ pub(crate) struct Context {
     pub(crate) raft: RaftInstance,
     pub(crate) space: DiskSpace,
     pub(crate) timeouts: Timeouts,
+    pub(crate) contact: ContactTimes,
+    pub(crate) reversions: Reversions,
     pub(crate) shutdown: Shutdown,
 }
 
@@ -61,6 +65,8 @@ impl Context {
             raft: RaftInstance::default(),
             space: DiskSpace::new(&config.data_dir, tuning.free_space_mark, tuning.ballast_bytes),
             timeouts: Timeouts::default(),
+            contact: ContactTimes::default(),
+            reversions: Reversions::default(),
             shutdown: Shutdown::default(),
             identity,
             config,

@@ -33,6 +33,9 @@ pub(crate) struct Pong {
     /// The step of key rotation that its keyring follows; 0 if none.
     #[serde(default)]
     pub(crate) key_step: u64,
+    /// Whether it has just heard from a leader. Releases before 0.4.0 do not send it.
+    #[serde(default)]
+    pub(crate) has_leader: bool,
 }
 
 /// A request to join the cluster.

@@ -67,6 +67,7 @@ impl Supervisor {
             peers: self.context.peers.clone(),
             members: self.context.members.clone(),
             extra_timeout: self.context.timeouts.extra(),
+            reversions: self.context.reversions.clone(),
         };
         let id = self.context.id();
         match Raft::new(id, raft_config.into(), network, store.log.clone(), machine).await {
@@ -144,10 +145,11 @@ impl Supervisor {
         }
         let problem = "the node is being upgraded in place; try again".to_owned();
         self.context.raft.close(store, Some(problem)).await;
+        self.context.contact.suspend();
         closed.send(()).ok();
         let mut stopping = self.context.shutdown.subscribe();
         tokio::select! {
-            _ = resumed => {}
+            _ = resumed => self.context.contact.start(),
             _ = stopping.wait_for(|stopping| *stopping) => {}
         }
         if *stopping.borrow() {

@@ -16,6 +16,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::latency::{Headroom, Latency, Window};
 use crate::raft::context::Context;
+use crate::raft::leader_contact;
 use crate::raft::messages::Pong;
 use crate::runtime::metrics;
 use crate::runtime::raft_clock::ScaleRequest;
@@ -121,7 +122,7 @@ pub(crate) fn latency(context: &Context) -> Latency {
     latency
 }
 
-/// Pings every member, and keeps the timeouts in step with the results.
+/// Pings every member, and keeps the timeouts and the leader contact in step with the results.
 pub(crate) async fn adapt(context: Arc<Context>) {
     let mut stopping = context.shutdown.subscribe();
     let mut ticks = tokio::time::interval(PING_INTERVAL);
@@ -129,6 +130,7 @@ pub(crate) async fn adapt(context: Arc<Context>) {
     let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
     let mut request = ScaleRequest::new(1);
     let mut warnings = Warnings::default();
+    context.contact.start();
     loop {
         tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping) => return,
@@ -141,6 +143,7 @@ pub(crate) async fn adapt(context: Arc<Context>) {
                 probe_disk(&context);
             }
         }
+        leader_contact::confirm(&context);
         let (latency, tuning) = (latency(&context), &context.config.tuning);
         let scale = latency.scale(tuning);
         if scale != request.scale() {

@@ -9,7 +9,7 @@ use guideway_model::Outcome;
 use guideway_model::admin_request::Act;
 use guideway_model::command::Command;
 use guideway_model::digest::Digest;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use rustls_pki_types::UnixTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,7 +21,7 @@ use crate::raft::context::{Context, blocking};
 use crate::raft::instance::Running;
 use crate::raft::messages::{JoinRequest, JoinResponse, Pong};
 use crate::raft::propose::Proposer;
-use crate::raft::{read, status};
+use crate::raft::{leader_contact, read, status};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::Types;
 use crate::server::admin::Admin;
@@ -82,7 +82,11 @@ impl Handler {
         {
             return Reply::unavailable(self.context.applied.named(&full));
         }
-        raft_reply(running.raft.append_entries(request).await)
+        let response = running.raft.append_entries(request).await;
+        if response.as_ref().is_ok_and(AppendEntriesResponse::is_success) {
+            self.context.contact.record_append();
+        }
+        raft_reply(response)
     }
 
     async fn handle_join(&self, remote: &RemotePeer, request: JoinRequest) -> JoinResponse {
@@ -216,6 +220,7 @@ impl Service for Handler {
                 disk: self.context.raft.disk_latency(),
                 problem: self.context.raft.problem(),
                 key_step: self.cluster_keys.key_step(),
+                has_leader: leader_contact::has_recent_contact(&self.context),
             }),
             Call::Stats => Reply::json(&status::local_stats(&self.context)),
             Call::Ask => self.rpc.handle(body).await,

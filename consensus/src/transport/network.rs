@@ -5,7 +5,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::peers::Target;
+use super::reversion::Reversions;
 use super::snapshot::{self, Preamble};
 use super::{Call, CallError, Peers, append};
 use crate::runtime::raft_clock;
@@ -45,6 +46,7 @@ pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: Members,
     pub(crate) extra_timeout: watch::Receiver<Duration>,
+    pub(crate) reversions: Reversions,
 }
 
 /// Calls one member.
@@ -104,12 +106,23 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let body = append::encode(&request);
         let timeout = APPEND_TIMEOUT + *self.network.extra_timeout.borrow();
+        let reversions = &self.network.reversions;
+        let sent = reversions.send(self.node, request.vote.leader_id.term, Instant::now());
         let reply = self
             .network
             .peers
             .call_bytes(&self.target(), Call::Append, body, timeout)
             .await;
-        reply.map_err(rpc_error)
+        let response = reply.map_err(rpc_error)?;
+        let previous = request.prev_log_id.map(|id| id.index);
+        let last = request.entries.last().map(|entry| entry.log_id.index).or(previous);
+        let is_admitted = match &response {
+            AppendEntriesResponse::Success => reversions.accept(sent, last),
+            AppendEntriesResponse::PartialSuccess(id) => reversions.accept(sent, id.map(|id| id.index)),
+            AppendEntriesResponse::Conflict => reversions.conflict(sent, previous, Instant::now()),
+            AppendEntriesResponse::HigherVote(_) => true,
+        };
+        is_admitted.then_some(response).ok_or_else(reverted)
     }
 
     async fn vote(
@@ -136,6 +149,9 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let timeout = SNAPSHOT_TIMEOUT + Duration::from_secs(snapshot.snapshot.bytes() / MIN_SNAPSHOT_RATE);
+        let reversions = &self.network.reversions;
+        let sent = reversions.send(self.node, vote.leader_id.term, Instant::now());
+        let last = snapshot.meta.last_log_id.map(|id| id.index);
         let preamble = Preamble {
             vote,
             meta: snapshot.meta,
@@ -145,10 +161,12 @@ impl RaftNetworkV2<Types> for Client {
             .map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
         let target = self.target();
         let send = self.network.peers.call_body(&target, Call::Snapshot, body, timeout);
-        tokio::select! {
-            closed = cancel => Err(StreamingError::Closed(closed)),
-            reply = send => reply.map_err(|error| StreamingError::from(rpc_error(error))),
-        }
+        let response: SnapshotResponse<Types> = tokio::select! {
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            reply = send => reply.map_err(rpc_error)?,
+        };
+        let is_admitted = response.vote != vote || reversions.accept(sent, last);
+        Ok(is_admitted.then_some(response).ok_or_else(reverted)?)
     }
 
     async fn transfer_leader(
@@ -167,4 +185,8 @@ impl RaftNetworkV2<Types> for Client {
 /// Reports every failure as unreachable, so that openraft backs off: an immediate retry would not help.
 fn rpc_error(error: CallError) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&AnyError::new(&error)))
+}
+
+fn reverted() -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::new(&AnyError::error("the follower's log has gone back")))
 }
