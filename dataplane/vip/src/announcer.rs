@@ -59,7 +59,7 @@ pub struct Settings {
 /// What the addresses with a hook need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookSettings {
-    /// The peer address of each other member.
+    /// The peer address of each other member, to which routed heartbeats go. BGP addresses use them too.
     pub peers: BTreeSet<IpAddr>,
     /// The hooks that this node cannot run, by name, each with the cause.
     pub unusable: BTreeMap<String, String>,
@@ -89,6 +89,16 @@ pub struct View {
     pub hook_calls: BTreeMap<IpAddr, HookCall>,
 }
 
+/// What a node knows of its peers from their heartbeats.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Peers {
+    /// Those with which heartbeats pass in both directions.
+    pub heard: BTreeSet<NodeId>,
+    /// Whether the node has no leader, and leaves its addresses to a peer that has one.
+    pub is_cut_off: bool,
+}
+
 /// An address on an interface, by index.
 type Lease = (u32, IpAddr);
 
@@ -99,6 +109,9 @@ struct Mailbox {
     key: Option<HeartbeatKey>,
     impaired: Arc<BTreeMap<IpAddr, String>>,
     peer_addresses: Arc<BTreeSet<IpAddr>>,
+    has_leader: Option<bool>,
+    /// From the heartbeat thread.
+    peers: Peers,
     /// Results that the heartbeat thread has yet to take.
     hook_results: BTreeMap<IpAddr, (HookCall, Result<(), String>)>,
     stopping: bool,
@@ -223,6 +236,17 @@ impl Announcer {
     /// Replaces the addresses of the other nodes. Those on a link's subnets get its heartbeats by unicast too. Does not block.
     pub fn set_peer_addresses(&self, addresses: BTreeSet<IpAddr>) {
         self.shared.mailbox().peer_addresses = Arc::new(addresses);
+    }
+
+    /// Sets whether the node has a leader; `None` while it cannot tell. Without one it leaves its addresses to a peer that has one.
+    /// Does not block.
+    pub fn set_has_leader(&self, has_leader: Option<bool>) {
+        self.shared.mailbox().has_leader = has_leader;
+    }
+
+    /// What the heartbeats say of the peers. Does not block.
+    pub fn peers(&self) -> Peers {
+        self.shared.mailbox().peers.clone()
     }
 
     /// Takes the result of one of [`View::hook_calls`]. Does not block.

@@ -41,6 +41,10 @@ pub const RENEWAL: Duration = Duration::from_millis(500);
 /// a slow disk stalls.
 pub const STALL: Duration = Duration::from_secs(15);
 
+/// How long a peer must have a leader that this node lacks, before the node gives up its addresses. Nodes notice the loss and the
+/// return of a leader up to a second apart.
+const LEADER_LAG: Duration = Duration::from_secs(2);
+
 /// How long a member is silent before that is reported.
 const UNHEARD: Duration = Duration::from_secs(3);
 
@@ -79,6 +83,8 @@ struct Peer {
     /// When a heartbeat last arrived that echoed a recent one of ours.
     answered: Option<Duration>,
     applied: Option<u64>,
+    #[serde(skip)]
+    has_leader: bool,
 }
 
 /// One node on one segment, for one address family. Times are readings of a monotonic clock.
@@ -99,6 +105,9 @@ pub struct Segment {
     doubting_until: Duration,
     /// Since when peers have been ahead in the log while this node has applied nothing.
     stalled: Option<Duration>,
+    is_leader_lost: bool,
+    /// Since when a peer has had a leader while this node has had none.
+    cut_off: Option<Duration>,
     /// When another host last answered.
     witness: Option<Duration>,
     witness_probed: Option<Duration>,
@@ -123,6 +132,8 @@ impl Segment {
             listening_until: now + timeout(interval),
             doubting_until: now,
             stalled: None,
+            is_leader_lost: false,
+            cut_off: None,
             witness: None,
             witness_probed: None,
             sent: None,
@@ -140,6 +151,24 @@ impl Segment {
         self.membership.clone_from(membership);
     }
 
+    pub(crate) fn set_leader_lost(&mut self, is_lost: bool) {
+        self.is_leader_lost = is_lost;
+    }
+
+    /// Whether the node leaves its addresses to a peer because only that has a leader, as of the last step.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.cut_off.is_some_and(|since| self.stepped >= since + LEADER_LAG)
+    }
+
+    /// The peers with which heartbeats pass in both directions, as of the last step.
+    pub(crate) fn heard_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.live_peers(self.stepped).map(|peer| peer.echo.node)
+    }
+
+    pub(crate) fn has_addresses(&self) -> bool {
+        !self.addresses.is_empty()
+    }
+
     /// Replaces the addresses of this segment, each with whether the node is able to serve it.
     pub fn set_addresses(&mut self, addresses: impl IntoIterator<Item = (Assignment, bool)>) {
         let mut before = std::mem::take(&mut self.addresses);
@@ -153,6 +182,11 @@ impl Segment {
 
     /// Takes an authenticated heartbeat, or one datagram of it.
     pub fn receive(&mut self, heartbeat: &Heartbeat, now: Duration) {
+        self.receive_with_leader(heartbeat, false, now);
+    }
+
+    /// [`Segment::receive`], with whether the sender has a leader.
+    pub(crate) fn receive_with_leader(&mut self, heartbeat: &Heartbeat, has_leader: bool, now: Duration) {
         let sender = heartbeat.sender;
         if sender.node == self.node || !self.membership.members.contains(&sender.node) {
             return;
@@ -166,6 +200,7 @@ impl Segment {
             echo: sender,
             answered: None,
             applied: None,
+            has_leader: false,
         });
         if sender.incarnation == peer.echo.incarnation {
             peer.echo.sent_us = peer.echo.sent_us.max(sender.sent_us);
@@ -176,7 +211,7 @@ impl Segment {
             return;
         }
         if is_mutual {
-            (peer.answered, peer.applied) = (Some(now), heartbeat.applied);
+            (peer.answered, peer.applied, peer.has_leader) = (Some(now), heartbeat.applied, has_leader);
             self.witness = Some(now);
         }
         for record in &heartbeat.records {
@@ -355,17 +390,19 @@ impl Segment {
         }
     }
 
+    fn live_peers(&self, now: Duration) -> impl Iterator<Item = &Peer> {
+        let timeout = timeout(self.interval);
+        (self.peers.values()).filter(move |peer| is_within(peer.answered, timeout, now))
+    }
+
     /// Why the node should own nothing.
     fn leaving(&mut self, now: Duration) -> Option<MoveReason> {
-        let timeout = timeout(self.interval);
-        let mut alive = self
-            .peers
-            .values()
-            .filter(|peer| is_within(peer.answered, timeout, now));
-        let is_behind = alive.any(|peer| peer.applied > Some(self.membership.applied));
+        let has_better_peer = (self.live_peers(now)).any(|peer| peer.has_leader && peer.applied.is_some());
+        self.cut_off = (self.is_leader_lost && has_better_peer).then(|| self.cut_off.unwrap_or(now));
+        let is_behind = (self.live_peers(now)).any(|peer| peer.applied > Some(self.membership.applied));
         self.stalled = is_behind.then(|| self.stalled.unwrap_or(now));
         let is_stale = (self.stalled).is_some_and(|since| !self.membership.caught_up || now >= since + STALL);
-        self.membership.leaving.or(is_stale.then_some(MoveReason::OwnerBehind))
+        (self.membership.leaving).or((is_stale || self.is_cut_off()).then_some(MoveReason::OwnerBehind))
     }
 }
 

@@ -34,5 +34,5 @@ mod reachability;
 pub mod wire;
 
 pub use announcer::handover::{HANDOVER_FORMAT, Handover, HandoverState};
-pub use announcer::{Announcer, Config, HookSettings, Listening, Settings, View};
+pub use announcer::{Announcer, Config, HookSettings, Listening, Peers, Settings, View};
 pub use reachability::{Groups, Pinger, Reachability};

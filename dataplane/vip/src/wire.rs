@@ -8,13 +8,31 @@ use crate::core::{Heartbeat, Mac};
 
 /// Begins every heartbeat: a magic number and the format version.
 const HEADER: &[u8; 4] = b"GWH1";
-/// Begins a routed heartbeat, which has the addresses with a hook. They need cluster level 8.
+/// Begins a routed heartbeat, which has the addresses with a hook, if any. It needs cluster level 8.
 const ROUTED_HEADER: &[u8; 4] = b"GWR1";
 /// Begins the flow records and peer probes of kernel forwarding, which use the same port.
 const RECORD_HEADER: &[u8; 4] = b"GWM1";
+/// Follows the body if the sender has a leader. Releases before 0.4.0 ignore what follows the body.
+const HAS_LEADER: &[u8] = &[1];
 const TAG_BYTES: usize = 32;
 /// Most bytes of a heartbeat's body, so that a datagram fits the smallest IPv6 MTU.
 const BODY_BYTES: usize = 1150;
+
+/// How a heartbeat travels.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scope {
+    Link,
+    Routed,
+}
+
+impl Scope {
+    fn header(self) -> &'static [u8] {
+        match self {
+            Scope::Link => HEADER,
+            Scope::Routed => ROUTED_HEADER,
+        }
+    }
+}
 
 /// The key with which members authenticate heartbeats.
 #[derive(Clone)]
@@ -42,28 +60,20 @@ impl HeartbeatKey {
 
     /// The datagrams of a heartbeat, each with some of its records: header, postcard body, HMAC-SHA256 of both.
     pub fn seal(&self, heartbeat: Heartbeat) -> Vec<Vec<u8>> {
-        self.seal_with(HEADER, heartbeat)
+        self.seal_with(Scope::Link, heartbeat, false)
     }
 
     /// The heartbeat in a datagram, if a member sealed it.
     pub fn open(&self, datagram: &[u8]) -> Option<Heartbeat> {
-        self.open_with(HEADER, datagram)
+        Some(self.open_with(Scope::Link, datagram)?.0)
     }
 
-    pub(crate) fn seal_routed(&self, heartbeat: Heartbeat) -> Vec<Vec<u8>> {
-        self.seal_with(ROUTED_HEADER, heartbeat)
-    }
-
-    pub(crate) fn open_routed(&self, datagram: &[u8]) -> Option<Heartbeat> {
-        self.open_with(ROUTED_HEADER, datagram)
-    }
-
-    fn seal_with(&self, header: &[u8], mut heartbeat: Heartbeat) -> Vec<Vec<u8>> {
+    pub(crate) fn seal_with(&self, scope: Scope, mut heartbeat: Heartbeat, has_leader: bool) -> Vec<Vec<u8>> {
         // Serialising these types into memory cannot fail; an empty body would be rejected.
         let body = postcard::to_allocvec(&heartbeat).unwrap_or_default();
         let records = heartbeat.records.len();
         if body.len() <= BODY_BYTES || records <= 1 {
-            let signed = [header, &body].concat();
+            let signed = [scope.header(), &body, if has_leader { HAS_LEADER } else { &[] }].concat();
             return vec![[&signed, hmac::sign(&self.signing, &signed).as_ref()].concat()];
         }
         let all = std::mem::take(&mut heartbeat.records);
@@ -73,15 +83,17 @@ impl HeartbeatKey {
                 records: records.to_vec(),
                 ..heartbeat.clone()
             });
-        parts.flat_map(|part| self.seal_with(header, part)).collect()
+        parts.flat_map(|part| self.seal_with(scope, part, has_leader)).collect()
     }
 
-    fn open_with(&self, header: &[u8], datagram: &[u8]) -> Option<Heartbeat> {
+    /// Also returns whether the sender has a leader.
+    pub(crate) fn open_with(&self, scope: Scope, datagram: &[u8]) -> Option<(Heartbeat, bool)> {
         let (signed, tag) = datagram.split_at(datagram.len().checked_sub(TAG_BYTES)?);
-        let body = signed.strip_prefix(header)?;
+        let body = signed.strip_prefix(scope.header())?;
         let mut keys = std::iter::once(&self.signing).chain(&self.standby);
         keys.find(|key| hmac::verify(key, signed, tag).is_ok())?;
-        postcard::from_bytes(body).ok()
+        let (heartbeat, rest) = postcard::take_from_bytes(body).ok()?;
+        Some((heartbeat, rest.starts_with(HAS_LEADER)))
     }
 }
 

@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::handover::{Handover, HandoverState, LinkState, monotonic};
 use super::link::Link;
 use super::routed::RoutedLink;
-use super::{Config, Kernel, Lease, Listening, Settings, Shared, View};
+use super::{Config, Kernel, Lease, Listening, Peers, Settings, Shared, View};
 use crate::core::{LEASE, Mac, Segment};
 use crate::host::{Host, Interface, LOOPBACK, missing_capabilities, problem};
 use crate::metrics::Metrics;
@@ -46,9 +46,10 @@ pub(super) struct Heartbeats {
     kernel: Arc<Kernel>,
     impaired: Arc<BTreeMap<IpAddr, String>>,
     peer_addresses: Arc<BTreeSet<IpAddr>>,
+    has_leader: Option<bool>,
     own_macs: Vec<Mac>,
     links: BTreeMap<LinkKey, Link>,
-    /// While there are addresses with a hook.
+    /// While there are BGP addresses, or addresses with a hook.
     routed: Option<RoutedLink>,
     /// The BGP addresses that the node is able to serve.
     bgp: BTreeSet<IpAddr>,
@@ -81,6 +82,7 @@ impl Heartbeats {
             kernel: Arc::default(),
             impaired: Arc::default(),
             peer_addresses: Arc::default(),
+            has_leader: None,
             own_macs: Vec::new(),
             links: BTreeMap::new(),
             routed: None,
@@ -97,14 +99,14 @@ impl Heartbeats {
         let mut previous = Duration::ZERO;
         while self.read_mailbox() {
             let now = self.origin.elapsed();
-            let mut needs_witnesses = false;
+            let (has_leader, mut needs_witnesses) = (self.has_leader == Some(true), false);
             for link in self.links.values_mut() {
                 link.receive(&self.config, &self.own_macs, &mut self.routed, &self.metrics, now);
-                needs_witnesses |= link.step(&self.config, &self.metrics, now);
+                needs_witnesses |= link.step(has_leader, &self.config, &self.metrics, now);
             }
             if let Some(routed) = &mut self.routed {
                 routed.receive(&self.config, &self.metrics, now);
-                routed.step(&self.settings.hooks.peers, &self.config, &self.metrics, now);
+                routed.step(&self.settings.hooks.peers, has_leader, &self.config, &self.metrics, now);
             }
             if self.inherited.is_none() {
                 self.write_mailbox(needs_witnesses);
@@ -141,7 +143,7 @@ impl Heartbeats {
             && Arc::ptr_eq(&self.impaired, &mailbox.impaired);
         (self.impaired, self.peer_addresses) = (Arc::clone(&mailbox.impaired), Arc::clone(&mailbox.peer_addresses));
         self.settings.clone_from(&mailbox.settings);
-        self.kernel = Arc::clone(&mailbox.kernel);
+        (self.kernel, self.has_leader) = (Arc::clone(&mailbox.kernel), mailbox.has_leader);
         let hook_results = std::mem::take(&mut mailbox.hook_results);
         drop(mailbox);
         let now = self.origin.elapsed();
@@ -154,11 +156,12 @@ impl Heartbeats {
         {
             self.restore(handover, now);
         }
-        for link in self.links.values_mut() {
-            link.core.set_membership(&self.settings.membership);
+        let links = self.links.values_mut().map(|link| &mut link.core);
+        for core in links.chain(self.routed.iter_mut().map(|routed| &mut routed.core)) {
+            core.set_membership(&self.settings.membership);
+            core.set_leader_lost(self.has_leader == Some(false));
         }
         if let Some(routed) = &mut self.routed {
-            routed.core.set_membership(&self.settings.membership);
             for (address, (call, result)) in hook_results {
                 routed.core.finish_hook(address, &call, result, now);
             }
@@ -264,8 +267,11 @@ impl Heartbeats {
                         host.interface_for(address, Some(name))?;
                     }
                     placed.entry(ROUTED).or_default().push((assignment.clone(), is_able));
-                } else if is_able && impairment.is_none() {
-                    self.bgp.insert(address);
+                } else {
+                    if !self.settings.hooks.peers.is_empty() {
+                        placed.entry(ROUTED).or_default();
+                    }
+                    self.bgp.extend((is_able && impairment.is_none()).then_some(address));
                 }
                 Ok(())
             });
@@ -287,7 +293,9 @@ impl Heartbeats {
         let mut placed = self.find_links(host, now);
         self.links.retain(|key, _| placed.contains_key(key));
         self.routed = placed.remove(&ROUTED).map(|addresses| {
-            let mut routed = (self.routed.take()).unwrap_or_else(|| RoutedLink::open(&self.config, now));
+            let has_hooks = !addresses.is_empty();
+            let kept = (self.routed.take()).filter(|routed| routed.core.has_addresses() == has_hooks);
+            let mut routed = kept.unwrap_or_else(|| RoutedLink::open(&self.config, has_hooks, now));
             routed.retry_socket(&self.config);
             let core = &mut routed.core;
             core.set_addresses(addresses);
@@ -342,7 +350,11 @@ impl Heartbeats {
             let until = core.renewable_until().map(|until| self.origin + until);
             wanted.extend(core.leases().map(|address| ((index, address), until)));
         }
-        if self.settings.membership.leaving.is_none() {
+        let peers = Peers {
+            heard: self.cores().flat_map(|(_, core)| core.heard_peers()).collect(),
+            is_cut_off: self.cores().any(|(_, core)| core.is_cut_off()),
+        };
+        if self.settings.membership.leaving.is_none() && !peers.is_cut_off {
             let until = Some(Instant::now() + LEASE / 2);
             wanted.extend(self.bgp.iter().map(|address| ((LOOPBACK, *address), until)));
         }
@@ -352,7 +364,7 @@ impl Heartbeats {
         if !wanted.iter().map(shape).eq(mailbox.wanted.iter().map(shape)) {
             self.shared.wake_leases.notify_one();
         }
-        mailbox.wanted = wanted;
+        (mailbox.wanted, mailbox.peers) = (wanted, peers);
         mailbox.needs_witnesses |= needs_witnesses;
         if std::mem::take(&mut mailbox.is_resuming) {
             self.shared.resumed.notify_all();
@@ -407,7 +419,9 @@ impl Heartbeats {
 
     /// Waits for a packet, the mailbox or the next tick; without addresses, for the mailbox alone.
     fn wait(&self, quiet_until: Option<Duration>) {
-        let ticks = self.cores().map(|(_, core)| core.tick());
+        let ticks = (self.cores())
+            .filter(|(_, core)| core.has_addresses())
+            .map(|(_, core)| core.tick());
         let idle = (!self.settings.addresses.is_empty()).then_some(LEASE / 8);
         let timeout = ticks
             .min()

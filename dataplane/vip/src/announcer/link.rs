@@ -138,12 +138,12 @@ impl Link {
         if let Ok(socket) = &self.heartbeats {
             for _ in 0..BATCH {
                 let Ok(length) = socket.recv(&mut buffer) else { break };
-                match config.key.open(&buffer[..length]) {
+                match config.key.open_with(wire::Scope::Link, &buffer[..length]) {
                     // The kernel delivers a broadcast to its sender too.
-                    Some(heartbeat) if heartbeat.sender.node == config.identity.0 => {}
-                    Some(heartbeat) => {
+                    Some((heartbeat, _)) if heartbeat.sender.node == config.identity.0 => {}
+                    Some((heartbeat, has_leader)) => {
                         metrics.heartbeats_received.increment(1);
-                        self.core.receive(&heartbeat, now);
+                        self.core.receive_with_leader(&heartbeat, has_leader, now);
                     }
                     None if wire::is_routed_heartbeat(&buffer[..length]) => {
                         if let Some(routed) = routed {
@@ -195,7 +195,7 @@ impl Link {
     }
 
     /// Steps the core and sends what it asks for. Returns whether it asked for a witness.
-    pub(super) fn step(&mut self, config: &Config, metrics: &Metrics, now: Duration) -> bool {
+    pub(super) fn step(&mut self, has_leader: bool, config: &Config, metrics: &Metrics, now: Duration) -> bool {
         let actions = self.core.step(now);
         let (mac, index) = (self.interface.mac, self.interface.index);
         for address in actions.announcements {
@@ -209,7 +209,7 @@ impl Link {
                 true => (Ipv4Addr::BROADCAST, config.port).into(),
                 false => SocketAddrV6::new(ALL_NODES, config.port, 0, index).into(),
             };
-            for datagram in config.key.seal(heartbeat) {
+            for datagram in config.key.seal_with(wire::Scope::Link, heartbeat, has_leader) {
                 metrics.heartbeats_sent.increment(1);
                 metrics.count_send(socket.send_to(&datagram, everyone));
                 self.unicast.send(&datagram);

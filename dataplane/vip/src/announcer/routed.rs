@@ -1,4 +1,5 @@
-//! The addresses with a hook: their core, and heartbeats by unicast between the nodes' peer addresses, across any routers.
+//! Heartbeats by unicast between the nodes' peer addresses, across any routers. They elect the owners of the addresses with a hook, and
+//! tell a node with BGP addresses whether a peer has a leader.
 //!
 //! The socket shares its port with those of the links. The kernel prefers a link's socket, which passes routed heartbeats on.
 
@@ -19,6 +20,9 @@ use crate::host::system_problem;
 use crate::metrics::Metrics;
 use crate::wire;
 
+/// The time between heartbeats that elect no owner.
+const SLOW_INTERVAL: Duration = Duration::from_millis(500);
+
 pub(super) struct RoutedLink {
     pub(super) core: Segment,
     socket: Result<UdpSocket, AddressProblem>,
@@ -26,9 +30,10 @@ pub(super) struct RoutedLink {
 }
 
 impl RoutedLink {
-    pub(super) fn open(config: &Config, now: Duration) -> RoutedLink {
+    pub(super) fn open(config: &Config, has_hooks: bool, now: Duration) -> RoutedLink {
+        let interval = if has_hooks { config.interval } else { SLOW_INTERVAL };
         RoutedLink {
-            core: Segment::new(config.identity, Mac::default(), config.interval, now),
+            core: Segment::new(config.identity, Mac::default(), interval, now),
             socket: listen(config.port),
             unicast: Unicast::default(),
         }
@@ -63,22 +68,29 @@ impl RoutedLink {
     }
 
     pub(super) fn accept(&mut self, datagram: &[u8], config: &Config, metrics: &Metrics, now: Duration) {
-        match config.key.open_routed(datagram) {
-            Some(heartbeat) => {
+        match config.key.open_with(wire::Scope::Routed, datagram) {
+            Some((heartbeat, has_leader)) => {
                 metrics.heartbeats_received.increment(1);
-                self.core.receive(&heartbeat, now);
+                self.core.receive_with_leader(&heartbeat, has_leader, now);
             }
             None => metrics.heartbeats_rejected.increment(1),
         }
     }
 
-    pub(super) fn step(&mut self, peers: &BTreeSet<IpAddr>, config: &Config, metrics: &Metrics, now: Duration) {
+    pub(super) fn step(
+        &mut self,
+        peers: &BTreeSet<IpAddr>,
+        has_leader: bool,
+        config: &Config,
+        metrics: &Metrics,
+        now: Duration,
+    ) {
         let Some(heartbeat) = self.core.step(now).heartbeat else {
             return;
         };
         // An ICMP error closes a peer's socket, and there is no broadcast to fall back on.
         self.unicast.set_peers(peers.iter().copied(), None, config.port);
-        for datagram in config.key.seal_routed(heartbeat) {
+        for datagram in config.key.seal_with(wire::Scope::Routed, heartbeat, has_leader) {
             metrics.heartbeats_sent.increment(1);
             self.unicast.send(&datagram);
         }

@@ -131,3 +131,25 @@ fn slow_upgrade_keeps_only_the_addresses_that_are_still_on_the_interface() {
     assert_eq!(upgraded.leases().collect::<Vec<_>>(), [renewed]);
     assert_eq!(upgraded.renewable_until(), None, "it listens for another owner first");
 }
+
+/// Node 1 owns the address and then has no leader. The others have one for so many ticks longer. Returns the owners in the end.
+fn owners_after_leader_loss(peers_lag: u32) -> Vec<usize> {
+    const LOSS: u32 = 300;
+    let mut nodes = [1, 2, 3].map(|node| start(node, 1));
+    for tick in 0..1000 {
+        for node in 0..3 {
+            let has_leader = tick < LOSS + if node == 0 { 0 } else { peers_lag };
+            nodes[node].set_leader_lost(!has_leader);
+            if let Some(heartbeat) = nodes[node].step(tick * TICK).heartbeat {
+                (nodes.iter_mut()).for_each(|peer| peer.receive_with_leader(&heartbeat, has_leader, tick * TICK));
+            }
+        }
+    }
+    (1..=3).filter(|node| nodes[node - 1].leases().count() == 1).collect()
+}
+
+#[test]
+fn owner_without_a_leader_yields_only_to_a_node_that_has_one() {
+    assert_eq!(owners_after_leader_loss(1000), [2]);
+    assert_eq!(owners_after_leader_loss(100), [1], "all have lost it");
+}

@@ -1,7 +1,7 @@
 //! Routed heartbeats match the golden file of Guideway 0.3.0; see `docs/compatibility.md`. `tests/released.rs` has the public formats.
 
 use crate::core::Heartbeat;
-use crate::wire::HeartbeatKey;
+use crate::wire::{HeartbeatKey, Scope};
 
 /// Each line is a datagram in hexadecimal, then its content in JSON.
 #[test]
@@ -12,8 +12,15 @@ fn routed_heartbeats_match_the_release() {
     for line in golden.lines() {
         let (hex, json) = line.split_once(' ').expect("two fields");
         let heartbeat: Heartbeat = serde_json::from_str(json).expect("a heartbeat");
-        assert_eq!(key.open_routed(&from_hex(hex)).as_ref(), Some(&heartbeat));
-        assert_eq!(key.seal_routed(heartbeat), [from_hex(hex)], "{json}");
+        assert_eq!(
+            key.open_with(Scope::Routed, &from_hex(hex)),
+            Some((heartbeat.clone(), false))
+        );
+        assert_eq!(
+            key.seal_with(Scope::Routed, heartbeat, false),
+            [from_hex(hex)],
+            "{json}"
+        );
     }
 }
 
