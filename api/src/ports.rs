@@ -19,6 +19,7 @@ mod diagnostics;
 mod probes;
 mod rollouts;
 mod sessions;
+mod staleness;
 mod traces;
 mod traffic;
 mod user_events;
@@ -33,6 +34,7 @@ pub use self::rollouts::{FoundRollout, RolloutQuery, RouteObservation};
 pub use self::sessions::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
+pub use self::staleness::Staleness;
 pub use self::traces::TraceResponse;
 pub use self::traffic::{FoundClosed, FoundStats};
 #[doc(hidden)]
@@ -65,6 +67,11 @@ pub trait Cluster: Sessions + UserEvents + Probes + AuditLogs {
 
     /// The readiness checks. `/readyz` returns 200 when every result is `Ok`.
     fn readiness(&self) -> Vec<ReadinessCheck>;
+
+    /// `None` while the node has a leader, which is the default.
+    fn staleness(&self) -> Option<Staleness> {
+        None
+    }
 
     /// The traffic statistics of every live node. The default is that of a cluster without a data plane.
     fn traffic_stats(&self, _query: StatsQuery) -> BoxFuture<'_, FoundStats> {

@@ -156,6 +156,11 @@ pub(crate) fn one_survivor_serves_everything_also_after_a_cold_start(lab: &mut L
     scene.lab.cut_power(1);
     scene.lab.cut_power(2);
     scene.served_by(&[3]);
+    wait::until("the survivor lists itself as the owner", || {
+        let table = scene.lab.guideway(3, "address list")?;
+        let mut owners = table.lines().skip(1).map(|row| row.split_whitespace().nth(3));
+        (owners.all(|owner| owner == Some("box-3")).then_some(())).ok_or(table)
+    });
 
     scene.lab.cut_power(3);
     // Nothing that it knew of its neighbours survives, and no client asks for the addresses.

@@ -493,6 +493,7 @@ test("without a majority it shows what is configured, and says what no longer wo
   await open("routes");
   await page.reload();
   await expect(page.getByRole("article", { name: "TCPRoute shop/web" }).locator("tr[data-endpoint]").first()).toBeVisible();
+  await expect(page.getByRole("alert").filter({ hasText: "No quorum. This node reaches 1 of 3 voters. The data shown is from" })).toBeVisible();
   await shot("no-majority");
 });
 

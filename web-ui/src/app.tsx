@@ -5,6 +5,7 @@ import { resources } from "./api/resources";
 import type { Thing } from "./api/types";
 import { Badge, Loading } from "./parts/basics";
 import { ChangeBanners } from "./parts/change-banners";
+import { QuorumBanner } from "./parts/quorum-banner";
 import { Icon, type IconName, Mark } from "./parts/icon";
 import { Toasts, say } from "./parts/toast";
 import { account, cameFrom, signOut } from "./state/account";
@@ -122,6 +123,7 @@ function Shell({ user }: { user: string }) {
       </aside>
       <div className="grow">
         <LinkBanner />
+        <QuorumBanner mayListNodes={!mayNotList} />
         <header className="top">
           <NamespaceChoice />
           <span className="grow" />

@@ -1,13 +1,15 @@
 //! `Node` of `guideway.dev/v1alpha1`: the current state of the cluster's members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::State;
 use guideway_model::meta::{ObjectMeta, Timestamp};
-use guideway_model::node::{BindAddress, BindResult, NodeView};
+use guideway_model::node::{BindAddress, BindResult, NodeView, Role};
+use guideway_model::resource::Announce;
 use serde_json::Value;
 
 use crate::context::Server;
@@ -15,33 +17,30 @@ use crate::http::names::uid;
 use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
+use crate::ports::Staleness;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
 use crate::resources::types;
 use crate::resources::types::node::{
-    NodeAddress, NodeBody, NodeCondition, NodeDrain, NodeDriver, NodeHostProblem, NodeStatus,
+    NodeAddress, NodeBody, NodeCondition, NodeDrain, NodeDriver, NodeHostProblem, NodeStaleness, NodeStatus,
 };
 
 /// Handles `GET` on one node.
 pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
-    let nodes = server.cluster.nodes().await;
-    let state = server.cluster.watch().borrow().state.clone();
-    let found = nodes.iter().find(|node| node.record.facts.name == target.name());
+    let members = Members::fetch(server).await;
+    let found = (members.nodes.iter()).find(|node| node.record.facts.name == target.name());
     found
-        .map(|node| response::json(StatusCode::OK, &target.view.one(target, encode(node, &state, target))))
+        .map(|node| response::json(StatusCode::OK, &target.view.one(target, members.encode(node, target))))
         .ok_or_else(|| Status::not_found(&target.resource, target.name()))
 }
 
 /// Lists the selected objects. There are few, so `limit` is ignored.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let selector = parameters.selector()?;
-    let mut nodes = server.cluster.nodes().await;
-    let state = server.cluster.watch().borrow().state.clone();
-    nodes.sort_by(|one, other| one.record.facts.name.cmp(&other.record.facts.name));
-    let items = nodes
-        .iter()
+    let members = Members::fetch(server).await;
+    let items = (members.nodes.iter())
         .filter(|node| selector.matches(&metadata(node)))
-        .map(|node| encode(node, &state, target))
+        .map(|node| members.encode(node, target))
         .collect();
     Ok(Listing {
         items,
@@ -59,9 +58,63 @@ fn metadata(node: &NodeView) -> ObjectMeta {
     }
 }
 
-fn encode(node: &NodeView, state: &State, target: &Target) -> Value {
-    let status = status(node, state);
-    types::object(target, metadata(node), NodeBody { status })
+/// The members by name, as this node sees them.
+struct Members {
+    nodes: Vec<NodeView>,
+    state: Arc<State>,
+    staleness: Option<Staleness>,
+}
+
+impl Members {
+    async fn fetch(server: &Server) -> Members {
+        let (mut nodes, staleness) = (server.cluster.nodes().await, server.cluster.staleness());
+        nodes.sort_by(|one, other| one.record.facts.name.cmp(&other.record.facts.name));
+        if let Some(staleness) = &staleness {
+            for node in &mut nodes {
+                node.record.live = node.figures.is_some() || staleness.heard.contains(&node.id);
+                if node.role == Role::Leader {
+                    node.role = Role::Follower;
+                }
+            }
+        }
+        Members {
+            nodes,
+            state: server.cluster.watch().borrow().state.clone(),
+            staleness,
+        }
+    }
+
+    fn encode(&self, node: &NodeView, target: &Target) -> Value {
+        let mut status = status(node, &self.state);
+        if let Some(staleness) = &self.staleness {
+            status.conditions = vec![ready_without_leader(node, staleness)];
+            status.staleness = (node.id == staleness.node).then(|| NodeStaleness {
+                since: Timestamp::from(staleness.since),
+                reachable_voters: staleness.reachable,
+                voters: staleness.voters,
+                address_holders: self.address_holders(staleness),
+            });
+        }
+        types::object(target, metadata(node), NodeBody { status })
+    }
+
+    /// Heartbeats do not list BGP addresses, so a live peer counts as a holder if it last reported to be one.
+    fn address_holders(&self, staleness: &Staleness) -> BTreeMap<String, Vec<String>> {
+        let assignments = self.state.address_assignments().into_iter();
+        let holders = assignments.map(|assignment| {
+            let reported = |node: &NodeView| {
+                let stored = self.state.floating_address(assignment.address);
+                node.record.live && stored.is_some_and(|stored| stored.status.nodes.contains(&node.record.facts.name))
+            };
+            let holders = self.nodes.iter().filter(|node| match assignment.announce {
+                Announce::Bgp if node.id != staleness.node => reported(node),
+                _ => staleness.owners.get(&assignment.address) == Some(&node.id),
+            });
+            let names = holders.map(|node| node.record.facts.name.clone());
+            (assignment.address.to_string(), names.collect())
+        });
+        holders.collect()
+    }
 }
 
 fn status(node: &NodeView, state: &State) -> NodeStatus {
@@ -102,6 +155,7 @@ fn status(node: &NodeView, state: &State) -> NodeStatus {
             name: drain.metadata.name.clone(),
             phase: drain.status.phase,
         }),
+        staleness: None,
         conditions: vec![ready(node)],
     }
 }
@@ -140,5 +194,18 @@ fn ready(node: &NodeView) -> NodeCondition {
         reason,
         message,
         last_transition_time: Timestamp::from(node.record.since),
+    }
+}
+
+fn ready_without_leader(node: &NodeView, staleness: &Staleness) -> NodeCondition {
+    NodeCondition {
+        kind: "Ready",
+        status: "Unknown",
+        reason: "NoQuorum",
+        message: match node.record.live {
+            true => "the node is running, but the node that served the request has no leader",
+            false => "the node that served the request has no leader, and does not hear from this node",
+        },
+        last_transition_time: Timestamp::from(staleness.since),
     }
 }

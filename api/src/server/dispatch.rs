@@ -14,10 +14,10 @@ use crate::auth::authorization::WatchAuthorization;
 use crate::catalog::{Source, Verb};
 use crate::context::Server;
 use crate::http::body::Payload;
-use crate::http::metrics;
 use crate::http::query::Parameters;
 use crate::http::shutdown::ShutdownSignal;
 use crate::http::status::Status;
+use crate::http::{clock, metrics, response};
 use crate::request::caller::Caller;
 use crate::request::table::Current;
 use crate::request::target::Target;
@@ -45,7 +45,10 @@ pub(crate) async fn serve(
             ("other", "unknown", workload_response.unwrap_or(Err(status)))
         }
     };
-    let response = result.unwrap_or_else(IntoResponse::into_response);
+    let mut response = result.unwrap_or_else(IntoResponse::into_response);
+    if let Some(staleness) = server.cluster.staleness() {
+        response::warn(&mut response, &[staleness.warning(clock::now())]);
+    }
     metrics::answered(verb, resource, response.status().as_u16(), started.elapsed());
     response
 }

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use guideway_client::addresses::{GROUP, failures, list};
+use guideway_client::addresses::{GROUP, correct_holders, failures, list};
+use guideway_client::nodes::nodes;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_model::meta::Condition;
 use guideway_model::resource::{AddressUserKind, FloatingAddress};
@@ -56,10 +57,15 @@ pub(crate) enum AddressError {
 pub(crate) async fn execute(access: Access, task: Task) -> Result<String, AddressError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     match task {
-        Task::List => Ok(match list(&client).await?.as_slice() {
-            [] => "No floating address is in use.\n".to_owned(),
-            addresses => table(addresses),
-        }),
+        Task::List => {
+            let mut addresses = list(&client).await?;
+            if addresses.is_empty() {
+                return Ok("No floating address is in use.\n".to_owned());
+            }
+            // The user's role may not include nodes.
+            correct_holders(&mut addresses, &nodes(&client).await.unwrap_or_default());
+            Ok(table(&addresses))
+        }
         Task::Move { address, to, dry_run } => move_address(&client, address.to_canonical(), to, dry_run).await,
     }
 }

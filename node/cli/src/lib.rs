@@ -109,7 +109,7 @@ enum Command {
         #[command(subcommand)]
         task: cluster::Task,
     },
-    /// Show the cluster's nodes, floating addresses and listener problems
+    /// Show the cluster's nodes, floating addresses and listener problems; exits with 6 without a quorum
     Status(StatusArgs),
     /// List and move floating addresses
     Address(AddressArgs),
@@ -378,7 +378,8 @@ async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
             print(&match args.output {
                 Output::Table => report.table(),
                 Output::Json => report.json(),
-            })
+            })?;
+            Ok(report.require_quorum()?)
         }
         Command::Address(args) => print(&address::execute(access(&args.server)?, args.task).await?),
         Command::Kubernetes { task } => kubernetes::execute(task).await,

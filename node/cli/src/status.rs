@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use guideway_client::addresses::GROUP;
-use guideway_client::nodes::{NodeRow, items, nodes};
+use guideway_client::nodes::{NodeRow, Staleness, items, nodes};
 use guideway_client::{Access, Client, RequestError};
 use guideway_dataplane::Driver;
 use guideway_model::State;
@@ -24,12 +24,21 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Listener conditions that indicate a problem unless they are `True`.
 const WANTED_CONDITIONS: [&str; 3] = ["Accepted", "ResolvedRefs", "Programmed"];
 
-/// Why there is no status.
+/// Why there is no status, or only an old one.
 #[derive(Debug, thiserror::Error)]
-#[error("{source}\nSpecify a running node with --server URL or --config FILE.")]
-pub(crate) struct StatusError {
-    #[from]
-    source: RequestError,
+pub(crate) enum StatusError {
+    #[error("{0}\nSpecify a running node with --server URL or --config FILE.")]
+    Request(#[from] RequestError),
+    #[error(
+        "no quorum: {node} has had no leader since {since}, and reaches {reachable} of {voters} voters. Start the other nodes, \
+         or check the network between their peer.listen ports; if they are lost, see `guideway recover --help`"
+    )]
+    NoQuorum {
+        node: String,
+        since: String,
+        reachable: u64,
+        voters: u64,
+    },
 }
 
 /// The cluster's status, according to one node's API.
@@ -71,7 +80,8 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let unconfirmed = if_available(client.get(&unconfirmed).await)?;
     // Local state is enough, and it is there also without a quorum, when the status is wanted most.
     let gateways = client.get(&format!("{GATEWAY_API}/gateways?resourceVersion=0")).await?;
-    let addresses = guideway_client::addresses::visible(&client).await?;
+    let mut addresses = guideway_client::addresses::visible(&client).await?;
+    guideway_client::addresses::correct_holders(&mut addresses, &nodes);
     let mut survival = Vec::new();
     // Below that level a forwarded route looks like a proxied one.
     if (nodes.iter()).any(|node| {
@@ -106,6 +116,22 @@ fn if_available<T: Default>(result: Result<T, RequestError>) -> Result<T, Reques
 }
 
 impl Report {
+    /// Fails if the node has no leader.
+    pub(crate) fn require_quorum(&self) -> Result<(), StatusError> {
+        self.staleness().map_or(Ok(()), |(node, staleness)| {
+            Err(StatusError::NoQuorum {
+                node: node.to_owned(),
+                since: staleness.since.clone(),
+                reachable: staleness.reachable_voters,
+                voters: staleness.voters,
+            })
+        })
+    }
+
+    fn staleness(&self) -> Option<(&str, &Staleness)> {
+        (self.nodes.iter()).find_map(|node| Some((node.name.as_str(), node.staleness.as_ref()?)))
+    }
+
     /// Text output.
     pub(crate) fn table(&self) -> String {
         let head = [
@@ -167,7 +193,7 @@ impl Report {
             ]
         });
         text += &match problems::grouped(listeners.chain(self.traffic_problems.iter().map(problems::Problem::entry))) {
-            none if none.is_empty() => "\nNo listener has a problem.\n".to_owned(),
+            none if none.is_empty() => self.without_problems(),
             lines if self.problems.is_empty() => format!("\nProblems:\n{lines}"),
             lines => format!("\nListeners with problems:\n{lines}"),
         };
@@ -178,6 +204,13 @@ impl Report {
             );
         }
         text
+    }
+
+    fn without_problems(&self) -> String {
+        match self.staleness() {
+            Some((_, staleness)) => format!("\nThe listeners' conditions date from {}.\n", staleness.since),
+            None => "\nNo listener has a problem.\n".to_owned(),
+        }
     }
 
     /// The next step of an upgrade that is not finalized.

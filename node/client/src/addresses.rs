@@ -5,6 +5,7 @@ use guideway_model::resource::FloatingAddress;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 
+use crate::nodes::NodeRow;
 use crate::{Client, RequestError};
 
 pub const GROUP: &str = "/apis/guideway.dev/v1alpha1";
@@ -24,6 +25,19 @@ pub async fn visible(client: &Client) -> Result<Vec<FloatingAddress>, RequestErr
             ..
         }) => Ok(Vec::new()),
         listed => listed,
+    }
+}
+
+/// Where the queried node has no leader, replaces the stored holders by those that it knows from heartbeats.
+pub fn correct_holders(addresses: &mut [FloatingAddress], nodes: &[NodeRow]) {
+    for staleness in nodes.iter().filter_map(|node| node.staleness.as_ref()) {
+        for FloatingAddress { metadata, status, .. } in &mut *addresses {
+            let holders = staleness.address_holders.get(&metadata.name);
+            if let Some(holders) = holders.filter(|holders| **holders != status.nodes) {
+                status.owner = holders.first().filter(|_| status.announce.has_owner()).cloned();
+                (status.nodes, status.last_move) = (holders.clone(), None);
+            }
+        }
     }
 }
 

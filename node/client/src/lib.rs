@@ -6,6 +6,7 @@
 )]
 
 use std::io::Write;
+use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +34,9 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Maximum size of a downloaded backup.
 const MAX_BACKUP_BYTES: usize = 2 << 30;
+
+/// Begins the warning of a node without a leader.
+const NO_QUORUM: &str = "no quorum: ";
 
 /// A client for one API server. Requests are infrequent, so each uses its own connection.
 #[derive(Clone, Debug)]
@@ -219,6 +223,7 @@ impl Client {
         let Response { status, warnings, body } = self.exchange(method, &url, body).await?;
         let json: Option<Value> = serde_json::from_slice(&body).ok();
         if status.is_success() {
+            let warnings = without_staleness(warnings);
             return json.map(|json| (json, warnings)).ok_or(RequestError::NotJson { url });
         }
         Err(refused(url, status, &body))
@@ -291,6 +296,16 @@ impl Client {
             }),
         }
     }
+}
+
+/// Every response of a node without a leader warns of it. Prints the first such warning of this process, and returns the other warnings.
+fn without_staleness(warnings: Vec<String>) -> Vec<String> {
+    static WARNED: Once = Once::new();
+    let (stale, others): (Vec<_>, _) = warnings.into_iter().partition(|text| text.starts_with(NO_QUORUM));
+    if !stale.is_empty() {
+        WARNED.call_once(|| warn(&stale));
+    }
+    others
 }
 
 /// Builds the error for a non-success response.

@@ -1,7 +1,9 @@
 //! Reads the list of nodes.
 
+use std::collections::BTreeMap;
+
 use guideway_model::node::DriverInfo;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{Client, RequestError};
@@ -40,6 +42,21 @@ pub struct NodeRow {
     pub host_problems: Vec<Value>,
     /// Phase of its Drain; `None` if there is none.
     pub drain: Option<String>,
+    /// Only of the queried node, while it has no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub staleness: Option<Staleness>,
+}
+
+/// The view of a node without a leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Staleness {
+    /// When its data was last known to be current.
+    pub since: String,
+    pub reachable_voters: u64,
+    pub voters: u64,
+    /// By floating address, according to heartbeats.
+    pub address_holders: BTreeMap<String, Vec<String>>,
 }
 
 impl NodeRow {
@@ -63,6 +80,7 @@ impl NodeRow {
             driver: serde_json::from_value(status["driver"].clone()).ok(),
             host_problems: status["hostProblems"].as_array().cloned().unwrap_or_default(),
             drain: status["drain"]["phase"].as_str().map(str::to_owned),
+            staleness: serde_json::from_value(status["staleness"].clone()).ok(),
         }
     }
 

@@ -15,8 +15,10 @@ mod settings;
 mod stranded;
 mod withdrawal;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
@@ -46,6 +48,25 @@ pub(crate) struct Floating {
     node: NodeId,
     view: watch::Receiver<View>,
     stopping: watch::Sender<bool>,
+}
+
+/// What the heartbeats say, which needs no leader. It does not keep the announcer running.
+pub(crate) struct HeartbeatView {
+    announcer: Weak<Announcer>,
+    view: watch::Receiver<View>,
+}
+
+impl HeartbeatView {
+    pub(crate) fn heard(&self) -> BTreeSet<NodeId> {
+        let announcer = self.announcer.upgrade();
+        announcer.map(|announcer| announcer.peers().heard).unwrap_or_default()
+    }
+
+    pub(crate) fn owners(&self) -> BTreeMap<IpAddr, NodeId> {
+        let view = self.view.borrow();
+        let owners = (view.reports.iter()).filter_map(|(address, report)| Some((*address, report.owner?.node)));
+        owners.collect()
+    }
 }
 
 impl Floating {
@@ -113,6 +134,13 @@ impl Floating {
 
     pub(crate) fn view(&self) -> watch::Receiver<View> {
         self.view.clone()
+    }
+
+    pub(crate) fn heartbeats(&self) -> HeartbeatView {
+        HeartbeatView {
+            announcer: Arc::downgrade(&self.announcer),
+            view: self.view(),
+        }
     }
 
     pub(crate) fn announcer(&self) -> &Announcer {

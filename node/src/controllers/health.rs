@@ -21,7 +21,7 @@ use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
 use self::closing::Closer;
-pub(crate) use self::leaderless::OwnVerdicts;
+pub(crate) use self::leaderless::{OwnVerdicts, with_own_verdicts};
 use self::secrets::Secrets;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::data_path::DataPath;
@@ -51,7 +51,11 @@ pub(crate) struct HealthTask {
 impl HealthTask {
     /// Probes and reports until `stop`.
     pub(crate) async fn run(self, mut stop: watch::Receiver<bool>) {
-        let closer = Closer::new(self.consensus.watch(), self.data_path.clone());
+        let closer = Closer::new(
+            self.consensus.watch(),
+            self.own_verdicts.subscribe(),
+            self.data_path.clone(),
+        );
         tokio::select! {
             () = self.prober.run() => {}
             () = self.follow() => {}
@@ -143,7 +147,7 @@ impl HealthTask {
     async fn watch_isolation(&self) {
         let applied = self.consensus.watch();
         let mut ticks = tokio::time::interval(ISOLATION_CHECK_INTERVAL);
-        let (mut before, mut overdue, mut leaderless) = (false, Overdue::of_checks(), None);
+        let (mut before, mut overdue, mut leaderless) = (false, Overdue::of_checks(), false);
         loop {
             ticks.tick().await;
             overdue.set(self.prober.overdue());

@@ -12,7 +12,6 @@ mod loops;
 mod startup;
 mod yielding;
 
-use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::available_parallelism;
@@ -24,7 +23,7 @@ use guideway_model::diagnosis::{advice, explain};
 use guideway_model::plan::{self, Means};
 use guideway_model::sealing::{Sealer, SealerError};
 use guideway_model::state::Applied;
-use guideway_model::{NodeId, Plan, State};
+use guideway_model::{NodeId, Plan};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinError;
@@ -33,7 +32,7 @@ use tokio::time::MissedTickBehavior;
 pub(crate) use self::loops::Loops;
 pub(crate) use self::startup::StartupReporter;
 use self::yielding::Yielder;
-use crate::controllers::health::OwnVerdicts;
+use crate::controllers::health::{OwnVerdicts, with_own_verdicts};
 use crate::controllers::own_sockets::{OwnSockets, Refused};
 use crate::controllers::pins::PinPublisher;
 use crate::data_path::CurrentPlan;
@@ -274,17 +273,6 @@ impl Planner {
                 }
             }
         }
-    }
-}
-
-fn with_own_verdicts(state: &Arc<State>, verdicts: OwnVerdicts) -> Arc<State> {
-    let differing = verdicts
-        .into_iter()
-        .flatten()
-        .filter(|(target, is_down)| state.is_down(target) != *is_down);
-    match BTreeSet::from_iter(differing.map(|(target, _)| target)) {
-        none if none.is_empty() => Arc::clone(state),
-        targets => Arc::new(state.with_opposite_health(&targets)),
     }
 }
 

@@ -11,9 +11,9 @@ use futures_util::future::BoxFuture;
 use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, FoundAuditLines, FoundClosed, FoundProbes, FoundRollout,
     FoundStats, FoundUserEvents, NodeDiagnostics, Probes, ProposeFailure, ReadFailure, ReadinessCheck, RolloutQuery,
-    TraceResponse, UserEvents,
+    Staleness, TraceResponse, UserEvents,
 };
-use guideway_consensus::{Consensus, ProposeError, Quorum, ReadError};
+use guideway_consensus::{Consensus, LeaderContact, ProposeError, Quorum, ReadError};
 use guideway_model::health::CheckTarget;
 use guideway_model::node::NodeView;
 use guideway_model::resource::{Rebalance, RebalanceStatus};
@@ -25,6 +25,7 @@ use guideway_model::user_event::{About, Act};
 use guideway_model::{Command, NodeId, State};
 use tokio::sync::watch;
 
+use crate::controllers::floating::HeartbeatView;
 use crate::controllers::rebalances;
 use crate::data_path::DataPath;
 use crate::parts::Parts;
@@ -38,6 +39,7 @@ pub(crate) struct ConsensusCluster {
     readiness: Readiness,
     rpc: RpcClient,
     data_path: DataPath,
+    heartbeats: HeartbeatView,
     deeds: UserEventLog,
     parts: Arc<dyn Parts>,
 }
@@ -47,6 +49,7 @@ impl ConsensusCluster {
         consensus: Consensus,
         readiness: Readiness,
         data_path: DataPath,
+        heartbeats: HeartbeatView,
         deeds: UserEventLog,
         parts: Arc<dyn Parts>,
     ) -> ConsensusCluster {
@@ -55,6 +58,7 @@ impl ConsensusCluster {
             consensus,
             readiness,
             data_path,
+            heartbeats,
             deeds,
             parts,
         }
@@ -179,6 +183,20 @@ impl Cluster for ConsensusCluster {
 
     fn readiness(&self) -> Vec<ReadinessCheck> {
         self.readiness.checks()
+    }
+
+    fn staleness(&self) -> Option<Staleness> {
+        let LeaderContact::Lost(lost) = self.consensus.leader_contact() else {
+            return None;
+        };
+        Some(Staleness {
+            since: lost.since,
+            reachable: lost.quorum.reachable,
+            voters: lost.quorum.voters,
+            node: self.consensus.node_id(),
+            heard: self.heartbeats.heard(),
+            owners: self.heartbeats.owners(),
+        })
     }
 
     fn traffic_stats(&self, query: StatsQuery) -> BoxFuture<'_, FoundStats> {

@@ -74,6 +74,7 @@ impl Node {
             member.consensus.clone(),
             telemetry.readiness.clone(),
             planes.data_path.clone(),
+            traffic.floating.heartbeats(),
             member.user_events,
             startup.parts,
         );

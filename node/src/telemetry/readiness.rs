@@ -16,6 +16,7 @@ struct Inner {
     progress: Mutex<Progress>,
     draining: AtomicBool,
     isolated: AtomicBool,
+    leader: Mutex<Leader>,
     /// A summary of the failing health checks; empty if none fails.
     failing: Mutex<String>,
     stopping: AtomicBool,
@@ -30,6 +31,28 @@ struct Progress {
     caught_up: Option<u64>,
     /// The index of a plan that every worker thread runs, and whose sockets have bind results.
     active_plan: Option<u64>,
+}
+
+/// What the node knows of the leader.
+#[derive(Clone, Copy, Default)]
+struct Leader {
+    is_lost: bool,
+    /// Whether a peer has one, by its ping responses and by its failover heartbeats.
+    is_reported: bool,
+    is_heard: bool,
+}
+
+impl Leader {
+    /// If no node has a leader, all stay ready: an upstream load balancer would otherwise stop all traffic.
+    fn check(self) -> Result<String, String> {
+        match (self.is_lost, self.is_reported || self.is_heard) {
+            (false, _) => Ok(String::new()),
+            (true, false) => Ok("no quorum; this node serves its last configuration".to_owned()),
+            (true, true) => {
+                Err("another node has a leader, and this one has none; check its peer.listen port".to_owned())
+            }
+        }
+    }
 }
 
 impl Progress {
@@ -53,6 +76,7 @@ impl Readiness {
                 progress: Mutex::default(),
                 draining: AtomicBool::new(false),
                 isolated: AtomicBool::new(false),
+                leader: Mutex::default(),
                 failing: Mutex::default(),
                 stopping: AtomicBool::new(false),
                 gauge: Mutex::new(gauge),
@@ -91,6 +115,21 @@ impl Readiness {
         self.set(&self.inner.isolated, isolated);
     }
 
+    /// Sets whether the node has lost its leader, and whether a peer reports to have one.
+    pub(crate) fn leader_lost(&self, is_lost: bool, peer_has_leader: bool) {
+        self.update(|| {
+            let mut leader = self.leader();
+            (leader.is_lost, leader.is_reported) = (is_lost, peer_has_leader);
+        });
+    }
+
+    /// Sets whether the node leaves its floating addresses to a peer that has a leader.
+    pub(crate) fn cut_off(&self, is_cut_off: bool) {
+        if self.leader().is_heard != is_cut_off {
+            self.update(|| self.leader().is_heard = is_cut_off);
+        }
+    }
+
     /// Sets the summary of failing health checks. It is public, and does not affect readiness.
     pub(crate) fn failing(&self, failing: String) {
         *self.inner.failing.lock().unwrap_or_else(PoisonError::into_inner) = failing;
@@ -111,7 +150,7 @@ impl Readiness {
                 Err(missing.to_owned())
             },
         };
-        let (inner, progress) = (&self.inner, *self.progress());
+        let (inner, progress, leader) = (&self.inner, *self.progress(), *self.leader());
         vec![
             check(
                 "caught-up",
@@ -130,6 +169,10 @@ impl Readiness {
             ReadinessCheck {
                 name: "reaches-endpoints",
                 result: self.reaches_endpoints(),
+            },
+            ReadinessCheck {
+                name: "leader",
+                result: leader.check(),
             },
             check(
                 "not-stopping",
@@ -157,6 +200,10 @@ impl Readiness {
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
         self.inner.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn leader(&self) -> MutexGuard<'_, Leader> {
+        self.inner.leader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set(&self, flag: &AtomicBool, value: bool) {
@@ -207,6 +254,11 @@ mod tests {
         assert_eq!(failing(&readiness), ["reaches-endpoints"]);
         assert!(told(&readiness).is_err_and(|told| told.ends_with("TCP: 1 of 2")));
         readiness.isolated(false);
+        readiness.leader_lost(true, false);
+        assert_eq!(failing(&readiness), [""; 0]);
+        readiness.leader_lost(true, true);
+        assert_eq!(failing(&readiness), ["leader"]);
+        readiness.leader_lost(false, false);
         readiness.stopping();
         assert_eq!(failing(&readiness), ["not-stopping"]);
     }

@@ -4043,7 +4043,7 @@ export interface components {
                  * @enum {string}
                  */
                 role?: "leader" | "follower" | "learner";
-                /** @description Whether the cluster considers the node live. */
+                /** @description Whether the cluster considers the node live. Without a leader, whether the node that served the request hears from it. */
                 live?: boolean;
                 /** @description Version of the binary. */
                 version?: string;
@@ -4135,6 +4135,26 @@ export interface components {
                      * @enum {string}
                      */
                     phase?: "Draining" | "Closing" | "Drained" | "Kept";
+                };
+                /** @description Present on the node that served the request while it has no leader. */
+                staleness?: {
+                    /**
+                     * Format: date-time
+                     * @description When the node's data was last known to be current.
+                     */
+                    since?: string;
+                    /**
+                     * Format: int64
+                     * @description Voters that the node reaches, itself included.
+                     */
+                    reachableVoters?: number;
+                    /**
+                     * Format: int64
+                     * @description All voters.
+                     */
+                    voters?: number;
+                    /** @description The nodes that hold each floating address, as far as heartbeats tell. The status of a FloatingAddress cannot change now. */
+                    addressHolders?: Record<string, never>;
                 };
                 /** @description The Ready condition: whether the node is live and responding. */
                 conditions?: {

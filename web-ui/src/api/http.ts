@@ -52,6 +52,8 @@ export interface Listener {
   answered(): void;
   unanswered(): void;
   unauthorized(): void;
+  /** Gets the warnings of each response about a resource. */
+  warned(warnings: string[]): void;
 }
 
 const DEFAULT_TIMEOUT = 8_000;
@@ -94,6 +96,7 @@ export async function send(path: string, options: Options = {}): Promise<Respons
     throw signal?.aborted ? cause : unanswered(path, cause);
   }
   listener?.answered();
+  if (path.startsWith("/api")) listener?.warned(parseWarnings(response.headers.get("Warning")));
   if (response.status === 401 && !path.startsWith("/sign-in")) listener?.unauthorized();
   return response;
 }

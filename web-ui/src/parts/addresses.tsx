@@ -2,12 +2,14 @@
 import { resources } from "../api/resources";
 import type { FloatingAddress } from "../api/types";
 import { moment } from "../state/format";
+import { useStaleness } from "../state/live";
 import { useObjects } from "../state/objects";
 import { Badge, Card } from "./basics";
 
 /** Renders nothing in a cluster without floating addresses. */
 export function FloatingAddresses() {
   const { items } = useObjects<FloatingAddress>(resources.floatingAddress);
+  const holders = useStaleness()?.addressHolders;
   if (items.length === 0) return null;
   return (
     <Card title="Floating addresses" flush>
@@ -25,7 +27,7 @@ export function FloatingAddresses() {
           </thead>
           <tbody>
             {items.map((address) => (
-              <Row key={address.metadata?.name} address={address} />
+              <Row key={address.metadata?.name} address={address} holders={holders?.[address.metadata?.name ?? ""]} />
             ))}
           </tbody>
         </table>
@@ -34,7 +36,8 @@ export function FloatingAddresses() {
   );
 }
 
-function Row({ address: { metadata, status } }: { address: FloatingAddress }) {
+/** `holders` are those that a node without a leader knows from heartbeats. */
+function Row({ address: { metadata, status }, holders }: { address: FloatingAddress; holders: string[] | undefined }) {
   const users = (status?.users ?? []).map((user) => (user.namespace ? `${user.kind} ${user.namespace}/${user.name}` : user.kind === "NAT" ? "NAT (source address)" : user.kind));
   const failed = status?.conditions?.find((condition) => condition.status !== "True");
   const move = status?.lastMove;
@@ -44,7 +47,7 @@ function Row({ address: { metadata, status } }: { address: FloatingAddress }) {
       <td data-label="Pool">{status?.pool}</td>
       <td data-label="Used by">{users.join(", ")}</td>
       <td data-label="Owner">
-        {status?.nodes?.join(", ") ?? "none"}
+        {(holders ?? status?.nodes)?.join(", ") || "none"}
         {status?.home && <span className="quiet" title="The node that allocates this address’s NAT ports"> (home: {status.home})</span>}
       </td>
       <td data-label="Last move">{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}</td>

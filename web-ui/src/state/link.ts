@@ -18,6 +18,8 @@ export type Link =
   | { state: "lost"; since: number; tried: boolean };
 
 export const link = new Store<Link>({ state: "up" });
+/** How old the data is, if the latest API response came from a node without a leader. */
+export const quorumWarning = new Store<string | undefined>(undefined);
 export const peers = new Store<Peer[]>([]);
 
 const PING_EVERY = 1_000;
@@ -69,6 +71,11 @@ function hostOf(url: string): string | undefined {
 export function answered(): void {
   failures = 0;
   if (link.get().state !== "up") link.set({ state: "up" });
+}
+
+export function warned(warnings: string[]): void {
+  const age = warnings.flatMap((warning) => /^no quorum: .*; its (data .*)$/.exec(warning)?.[1] ?? [])[0];
+  quorumWarning.set(age && `The ${age}.`);
 }
 
 export function unanswered(): void {

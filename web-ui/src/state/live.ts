@@ -15,6 +15,9 @@ const HEALTH_EVERY = 3_000;
 
 export const useNodes = () => useFollowed<Node>({ resource: resources.node, silence: SILENCE });
 
+/** Present while the serving node has no leader. */
+export const useStaleness = () => useNodes().data?.items.find((node) => node.status?.staleness)?.status?.staleness;
+
 /** Where a page about the whole cluster looks: in all namespaces, or in the chosen one for who may see no more. */
 export function useWidest(): string | undefined {
   const chosen = useNamespace();

@@ -1,5 +1,6 @@
 //! Wire types of `Node`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use guideway_model::meta::Timestamp;
@@ -24,7 +25,7 @@ pub(crate) struct NodeStatus {
     pub(crate) id: u64,
     /// Raft role, as seen by the node that served the request.
     pub(crate) role: RaftRole,
-    /// Whether the cluster considers the node live.
+    /// Whether the cluster considers the node live. Without a leader, whether the node that served the request hears from it.
     pub(crate) live: bool,
     /// Version of the binary.
     pub(crate) version: String,
@@ -78,8 +79,25 @@ pub(crate) struct NodeStatus {
     /// The Drain of this node; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) drain: Option<NodeDrain>,
+    /// Present on the node that served the request while it has no leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) staleness: Option<NodeStaleness>,
     /// The Ready condition: whether the node is live and responding.
     pub(crate) conditions: Vec<NodeCondition>,
+}
+
+/// The view of a node without a leader.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NodeStaleness {
+    /// When the node's data was last known to be current.
+    pub(crate) since: Timestamp,
+    /// Voters that the node reaches, itself included.
+    pub(crate) reachable_voters: u64,
+    /// All voters.
+    pub(crate) voters: u64,
+    /// The nodes that hold each floating address, as far as heartbeats tell. The status of a FloatingAddress cannot change now.
+    pub(crate) address_holders: BTreeMap<String, Vec<String>>,
 }
 
 /// Raft role.

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_config::{BgpDaemon, Hooks};
-use guideway_consensus::Consensus;
+use guideway_consensus::{Consensus, LeaderContact};
+use guideway_model::State;
 use guideway_model::floating::{Assignment, MoveReason};
-use guideway_model::node::{BindAddress, BindResult};
+use guideway_model::node::{BindAddress, BindResult, Protocol};
+use guideway_model::plan::Listener;
 use guideway_model::state::Applied;
 use guideway_vip::core::{HookTiming, Membership};
 use guideway_vip::{Announcer, HookSettings, Listening, Settings};
@@ -20,7 +22,7 @@ use crate::data_path::DataPath;
 use crate::parts::Parts;
 use crate::telemetry::readiness::Readiness;
 
-/// The polling interval for inputs without notifications: voters, readiness and bind results.
+/// The polling interval for inputs without notifications: voters, leader contact, readiness and bind results.
 const REFRESH: Duration = Duration::from_millis(500);
 
 /// The polling interval while a new address waits for its listeners.
@@ -38,6 +40,7 @@ pub(crate) struct Sources {
     pub(crate) readiness: Readiness,
     pub(crate) bgp_daemon: Option<BgpDaemon>,
     pub(crate) hooks: Arc<Hooks>,
+    pub(crate) failover_port: u16,
     /// The node's name.
     pub(crate) name: String,
     /// The floating addresses on which the API is served.
@@ -89,6 +92,12 @@ pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stop
             let is_pending = listeners.values().any(|state| *state != Listeners::Started);
             refresh = Instant::now() + if is_pending { PENDING } else { REFRESH };
         }
+        announcer.set_has_leader(match sources.consensus.leader_contact() {
+            LeaderContact::Awaited => None,
+            LeaderContact::Current => Some(true),
+            LeaderContact::Lost(_) => Some(false),
+        });
+        sources.readiness.cut_off(announcer.peers().is_cut_off);
         let is_stopping = *stopping.borrow_and_update();
         announcer.configure(Settings {
             membership: sources.membership(&applied, is_stopping),
@@ -131,7 +140,8 @@ impl Sources {
     }
 
     fn hook_settings(&self, applied: &Applied) -> HookSettings {
-        let peers = (applied.state.nodes()).filter(|(node, _)| *node != self.consensus.node_id());
+        let is_routed = applied.state.level() >= State::BGP_STATE && !self.is_failover_port_served(&applied.state);
+        let peers = (applied.state.nodes()).filter(|(node, _)| is_routed && *node != self.consensus.node_id());
         let peers = peers.filter_map(|(_, record)| record.facts.peer_address.parse::<SocketAddr>().ok());
         let names = applied.state.address_pools().filter_map(|pool| pool.spec.hook.as_ref());
         let unusable = names.filter_map(|name| Some((name.clone(), hooks::obstacle(&self.hooks, name)?)));
@@ -143,6 +153,18 @@ impl Sources {
                 interval: self.hooks.interval,
             },
         }
+    }
+
+    /// Only a pool whose addresses have one owner reserves the port. With BGP alone, a listener keeps it.
+    fn is_failover_port_served(&self, state: &State) -> bool {
+        let (port, mut pools) = (self.failover_port, state.address_pools().peekable());
+        let has_port = |listener: &Listener| {
+            let in_range = listener.port_range().is_some_and(|range| range.ports().contains(&port));
+            listener.socket.protocol == Protocol::Udp && (listener.socket.port == port || in_range)
+        };
+        pools.peek().is_some()
+            && pools.all(|pool| !pool.spec.announce.has_owner())
+            && (self.data_path.plan()).is_some_and(|plan| plan.listeners.iter().any(|listener| has_port(listener)))
     }
 
     /// Each announced address, with whether this node listens on it: it has tried every port and bound at least one. A NAT

@@ -1,4 +1,4 @@
-//! Closes TCP sessions to endpoints that the cluster has marked down, where a policy requests it.
+//! Closes TCP sessions to endpoints that are down, where a policy requests it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,6 +12,7 @@ use guideway_model::state::Applied;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::{OwnVerdicts, with_own_verdicts};
 use crate::data_path::DataPath;
 
 /// Interval between scans. A later scan finds the sessions that were still connecting.
@@ -23,12 +24,21 @@ const SCANS: u32 = 10;
 /// Closes sessions of this node.
 pub(super) struct Closer {
     applied: watch::Receiver<Applied>,
+    own_verdicts: watch::Receiver<OwnVerdicts>,
     data_path: DataPath,
 }
 
 impl Closer {
-    pub(super) fn new(applied: watch::Receiver<Applied>, data_path: DataPath) -> Closer {
-        Closer { applied, data_path }
+    pub(super) fn new(
+        applied: watch::Receiver<Applied>,
+        own_verdicts: watch::Receiver<OwnVerdicts>,
+        data_path: DataPath,
+    ) -> Closer {
+        Closer {
+            applied,
+            own_verdicts,
+            data_path,
+        }
     }
 
     /// Follows the state until its channel closes. A newly down endpoint triggers an immediate scan.
@@ -38,6 +48,7 @@ impl Closer {
         let (mut scans, mut next) = (0, Instant::now());
         loop {
             let state = self.applied.borrow_and_update().state.clone();
+            let state = with_own_verdicts(&state, self.own_verdicts.borrow_and_update().clone());
             if !state.has_pools_of(&before) {
                 let now = state.closing_endpoints();
                 if !now.is_subset(&closing) {
@@ -53,6 +64,7 @@ impl Closer {
             }
             tokio::select! {
                 changed = self.applied.changed() => if changed.is_err() { return },
+                Ok(()) = self.own_verdicts.changed() => {}
                 () = sleep_until(next), if scans > 0 && !closing.is_empty() => {}
             }
         }

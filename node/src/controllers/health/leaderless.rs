@@ -1,27 +1,40 @@
 //! Without a leader no verdict can change, so the node follows its own probes.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use guideway_consensus::LeaderContact;
+use guideway_model::State;
 use guideway_model::health::CheckTarget;
-use tokio::time::Instant;
 
 use super::HealthTask;
-
-/// An election takes less than this.
-const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Whether each target is down by this node's probes; `None` while there is a leader.
 pub(crate) type OwnVerdicts = Option<BTreeMap<CheckTarget, bool>>;
 
+/// The state that this node serves.
+pub(crate) fn with_own_verdicts(state: &Arc<State>, verdicts: OwnVerdicts) -> Arc<State> {
+    let differing = verdicts
+        .into_iter()
+        .flatten()
+        .filter(|(target, is_down)| state.is_down(target) != *is_down);
+    match BTreeSet::from_iter(differing.map(|(target, _)| target)) {
+        none if none.is_empty() => Arc::clone(state),
+        targets => Arc::new(state.with_opposite_health(&targets)),
+    }
+}
+
 impl HealthTask {
-    /// Publishes this node's verdicts to the planner. `since` is when it was first seen without a leader.
-    pub(super) fn update_own_verdicts(&self, since: &mut Option<Instant>) {
-        let quorum = self.consensus.quorum();
-        // A follower remembers its last leader until it hears of another.
-        let has_leader = 2 * quorum.reachable > quorum.voters && self.consensus.status().leader.is_some();
-        *since = (!has_leader).then(|| since.unwrap_or_else(Instant::now));
-        let verdicts = since.filter(|since| since.elapsed() >= PATIENCE).map(|_| {
+    /// Publishes this node's verdicts. The leader must have been lost in the last round too, because a process that resumes after a
+    /// freeze has not heard from it yet.
+    pub(super) fn update_own_verdicts(&self, was_lost: &mut bool) {
+        let lost = match self.consensus.leader_contact() {
+            LeaderContact::Lost(staleness) => Some(staleness),
+            LeaderContact::Awaited | LeaderContact::Current => None,
+        };
+        let is_lost = std::mem::replace(was_lost, lost.is_some()) && lost.is_some();
+        (self.readiness).leader_lost(is_lost, lost.is_some_and(|lost| lost.peer_has_leader));
+        let verdicts = is_lost.then(|| {
             let state = self.consensus.watch().borrow().state.clone();
             let verdict = |target: &CheckTarget| Some((target.clone(), !self.prober.local_health(target)?.up));
             state.check_targets().filter_map(verdict).collect()

@@ -40,6 +40,7 @@ pub(super) async fn start(
         parts: startup.parts.clone(),
         bgp_daemon: startup.config.bgp_daemon.clone(),
         hooks: startup.config.hooks.clone().into(),
+        failover_port: startup.config.failover.port,
         name: startup.config.name.clone(),
         api: api_addresses.subscribe(),
         consensus: member.consensus.clone(),

@@ -1,0 +1,36 @@
+//! The state of a node without a leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use guideway_model::NodeId;
+use guideway_model::meta::{Timestamp, UnixMillis};
+
+/// How old a node's state is, and what the node knows without the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Staleness {
+    /// When the state was last known to be current.
+    pub since: UnixMillis,
+    /// Voters that the node reaches, itself included.
+    pub reachable: u64,
+    /// All voters.
+    pub voters: u64,
+    /// The node that serves the API.
+    pub node: NodeId,
+    /// The peers whose failover heartbeats it receives.
+    pub heard: BTreeSet<NodeId>,
+    /// The owner of each floating address by those heartbeats. For a BGP address, the node itself if it holds the address.
+    pub owners: BTreeMap<IpAddr, NodeId>,
+}
+
+impl Staleness {
+    /// The warning of every response. Clients recognise it by its first words.
+    pub(crate) fn warning(&self, now: Timestamp) -> String {
+        format!(
+            "no quorum: this node has no leader and reaches {} of {} voters; its data may be up to {} s old",
+            self.reachable,
+            self.voters,
+            (now.unix_seconds - Timestamp::from(self.since).unix_seconds).max(0)
+        )
+    }
+}
