@@ -9,6 +9,7 @@
 //! | [`oracle::flows`] | a UDP flow keeps its endpoint while that is in the pool, through any node |
 //! | [`oracle::sessions`] | a proxied TCP session lives as long as its node's process |
 //! | `oracle::forwarded` | no forwarded TCP connection is lost |
+//! | [`oracle::agreement`] | a client with affinity reaches one endpoint through every node |
 //! | [`oracle::writes`] | an acknowledged write is applied exactly once, and no later read misses it |
 //! | [`oracle::objects`] | each object's history is linearizable |
 //! | [`oracle::state`] | nodes at one log index have byte-identical state |

@@ -44,6 +44,10 @@ pub struct Hardware {
     disk: Tmpfs,
 }
 
+/// The files of a data directory.
+#[derive(Debug)]
+pub struct Snapshot(Files);
+
 impl Hardware {
     /// Mounts a small tmpfs at `data`, and builds the library in the directory `own`. Needs root.
     pub fn make(own: &Path, data: &Path) -> Hardware {
@@ -86,7 +90,16 @@ impl Hardware {
 
     /// Resets the data directory to its state after a power cut. The process must have been killed.
     pub fn cut_power(&self, kept: Kept) {
-        let left = self.left(kept);
+        self.restore(Snapshot(self.left(kept)));
+    }
+
+    /// A copy of the data directory. The process must not be running.
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot(read(&self.data))
+    }
+
+    /// Replaces the data directory. The process must have been killed.
+    pub fn restore(&self, Snapshot(left): Snapshot) {
         for path in read(&self.data).into_keys().filter(|path| !left.contains_key(path)) {
             std::fs::remove_file(path).expect("the file exists");
         }

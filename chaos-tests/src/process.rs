@@ -143,3 +143,13 @@ fn drain(stream: Option<impl Read + Send + 'static>, output: &Arc<Mutex<VecDeque
         }
     });
 }
+
+/// Whether SIGSTOP has stopped every thread of a process.
+pub fn is_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
+    states.all(|status| status.contains("State:\tT"))
+}

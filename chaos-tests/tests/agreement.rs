@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_chaos_tests::lab::OUTSIDE;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
+use guideway_chaos_tests::lab::{OUTSIDE, bgp, others};
 use guideway_chaos_tests::workload::clients::{Connection, Flow};
 use guideway_chaos_tests::workload::servers::Greeting;
 use guideway_chaos_tests::{manifest, wait};
@@ -54,6 +54,10 @@ fn routes(site: &Site, protocol: &'static str, policy: &Value, is_checked: bool)
 
 fn serve(site: &Site, route: &Route) {
     let mut objects = route.objects();
+    if route.policy.get("standby").is_some() {
+        let endpoints = objects[0]["spec"]["endpoints"].as_array_mut().expect("endpoints");
+        (endpoints.iter_mut().skip(1)).for_each(|endpoint| endpoint["backup"] = true.into());
+    }
     objects[1]["spec"]["addresses"] = json!([{"value": site.addresses[IPV4]}]);
     site.lab.api(1).apply_together(&objects);
     site.lab.api(1).wait_condition(&objects[1], "Programmed", "True");
@@ -105,6 +109,7 @@ pub(crate) fn parallel_first_sessions_end_on_one_endpoint(site: &mut Site) {
     for (protocol, algorithm) in [
         ("TCP", "LeastConnections"),
         ("TCP", "RoundRobin"),
+        ("UDP", "LeastConnections"),
         ("UDP", "RoundRobin"),
     ] {
         for route in routes(site, protocol, &policy(algorithm, "Always"), false) {
@@ -177,7 +182,7 @@ fn wait_for_pin(site: &Site, route: &Route, endpoint: SocketAddr, client: IpAddr
         pins.iter()
             .any(is_it)
             .then_some(())
-            .ok_or_else(|| format!("{} pins", pins.len()))
+            .ok_or_else(|| String::from_iter(pins.iter().map(|pin| format!("\n{}", pin["spec"]["message"]))))
     });
 }
 
@@ -226,7 +231,77 @@ pub(crate) fn node_that_missed_a_drain_pulls_no_client_back(site: &mut Site) {
     routes.iter().for_each(|route| move_by_drain(site, route, &clients));
     site.lab.pass_frames();
     wait::until_equal("the liveness of box-3", &true, is_live);
+    bgp::wait_next_hops(&site.lab, site.addresses[IPV4], site.lab.members());
     for route in &routes {
         wait_for_placement(route, &clients, &all_at(&clients, ENDPOINTS[1]));
     }
+}
+
+/// All clients share one key, as with HAProxy's `stick on dst`.
+pub(crate) fn short_outage_of_a_primary_without_failback_moves_nobody(site: &mut Site) {
+    let clients = &clients(site, 120)[..2];
+    let policy = json!({
+        "standby": {"mode": "First"},
+        "affinity": {"type": "ClientIP", "clientIP": {"ipv4PrefixLength": 0, "ipv6PrefixLength": 0}},
+    });
+    for mut route in routes(site, "TCP", &policy, true) {
+        let (primary, expected) = (ENDPOINTS[0], all_at(clients, ENDPOINTS[0]));
+        assert_eq!(agreed(&route, clients), expected);
+        route.servers.remove(&primary);
+        wait::until_equal("a session", &Ok(ENDPOINTS[1]), || {
+            Ok::<_, String>(visit(&route, clients[0])?.endpoint)
+        });
+        (route.servers).insert(primary, route.start_server(site, primary, route.port));
+        wait_for_placement(&route, clients, &expected);
+    }
+}
+
+pub(crate) fn affinity_group_follows_a_move_on_all_nodes_and_both_data_paths(site: &mut Site) {
+    let clients = &clients(site, 130)[..2];
+    for (moved, replication) in [(0, "OnChange"), (1, "Always")] {
+        let mut policy = policy("Maglev", replication);
+        policy["affinity"]["clientIP"] = json!({"group": replication.to_lowercase()});
+        let mut tcp = routes(site, "TCP", &policy, false);
+        let udp = routes(site, "UDP", &policy, false);
+        let left = agreed(&tcp[moved], clients)[&clients[0]];
+        for route in tcp.iter().chain(&udp) {
+            assert_eq!(agreed(route, clients)[&clients[0]], left, "{}", route.name);
+        }
+        // The pin may be that of any route of the group. The first always has one.
+        let pinned_port = tcp[0].port;
+        let route = &mut tcp[moved];
+        route.servers.remove(&left);
+        let other = wait::until("a redispatch", || Ok(visit(route, clients[0])?.endpoint));
+        wait_for_pin(site, route, (site.lab.v4(other), pinned_port).into(), clients[0]);
+        route.servers.insert(left, route.start_server(site, left, route.port));
+        for route in tcp.iter().chain(&udp) {
+            wait_for_placement(route, &clients[..1], &all_at(&clients[..1], other));
+        }
+    }
+}
+
+pub(crate) fn node_without_a_leader_withdraws_only_while_another_has_one(site: &mut Site) {
+    let [route, _] = routes(site, "TCP", &policy("Maglev", "OnChange"), false);
+    let wait_for_readiness = |node, text: &str| {
+        wait::until(&format!("/readyz of node {node} says {text}"), || {
+            let response = site.lab.api(node).get("/readyz?verbose");
+            let found = response.map_err(|error| error.to_string())?.text();
+            found.contains(text).then_some(()).ok_or(found)
+        });
+    };
+    let block_peer_port = |node| {
+        let address = site.lab.boxes().second_host(node);
+        drop_on_switch(site, &format!("ip daddr {address} tcp dport 7444"));
+    };
+    let cut_off = site.lab.leader() % 3 + 1;
+    block_peer_port(cut_off);
+    bgp::wait_next_hops(&site.lab, site.addresses[IPV4], &others(cut_off));
+    wait_for_readiness(cut_off, "[-]leader failed");
+
+    site.lab.members().iter().copied().for_each(block_peer_port);
+    bgp::wait_next_hops(&site.lab, site.addresses[IPV4], site.lab.members());
+    for node in site.lab.members() {
+        wait_for_readiness(*node, "[+]leader ok: no quorum");
+    }
+    agreed(&route, &[site.lab.v4(OUTSIDE)]);
 }

@@ -7,7 +7,9 @@
 //! Most negative controls replay a trace from `chaos-tests/traces/`. `GUIDEWAY_SOAK` runs them against real clusters,
 //! and `GUIDEWAY_RECORD` records the traces again.
 
-use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, RunConfig, Schedule, Verdict};
+use std::collections::BTreeSet;
+
+use guideway_chaos_tests::chaos::{self, Control, Fault, Length, Load, Report, RunConfig, Schedule, Verdict, Victim};
 use guideway_chaos_tests::cluster::FaultyPart;
 use guideway_chaos_tests::repository;
 use serde_json::Value;
@@ -56,15 +58,25 @@ fn process_and_network_faults_violate_nothing() {
     );
 }
 
-/// A seed whose first steps have every fault in [`HARDWARE_FAULTS`].
-const HARDWARE_SEED: u64 = 98;
-const HARDWARE_STEPS: usize = 3;
-
-const HARDWARE_FAULTS: [Fault; 3] = [Fault::PowerCut, Fault::FullDisk, Fault::Clock];
+const HARDWARE_FAULTS: [Fault; 5] = [
+    Fault::PowerCut,
+    Fault::FullDisk,
+    Fault::Clock,
+    Fault::RestoredDisk,
+    Fault::LoneStart,
+];
 
 #[test]
 fn power_disk_and_clock_faults_violate_nothing() {
-    let (report, journal) = run_with(HARDWARE_SEED, HARDWARE_STEPS, None, &HARDWARE_FAULTS);
+    // Only a follower's leader remembers what the restored disk has lost.
+    let has_every_fault = |seed: &u64| {
+        let steps = Schedule::new(*seed, &HARDWARE_FAULTS).take(HARDWARE_FAULTS.len());
+        let faults = steps.filter_map(|step| step.fault);
+        let faults = faults.filter(|fault| *fault != (Fault::RestoredDisk, Victim::Leader));
+        BTreeSet::from_iter(faults.map(|(fault, _)| fault)).len() == HARDWARE_FAULTS.len()
+    };
+    let seed = (1..).find(has_every_fault).expect("a seed");
+    let (report, journal) = run_with(seed, HARDWARE_FAULTS.len(), None, &HARDWARE_FAULTS);
     assert_eq!(report.verdict, Verdict::Ok, "{report}\n{journal}");
     assert_eq!(report.faults.len(), HARDWARE_FAULTS.len(), "{report}\n{journal}");
 }
@@ -94,7 +106,8 @@ fn forwarded_connections_are_lost_without_replication() {
 
 #[test]
 fn missing_pins_are_caught() {
-    assert_moved(FaultyPart::PinsOff);
+    let journal = assert_moved(FaultyPart::PinsOff);
+    assert!(journal.contains("the nodes disagree on "), "{journal}");
 }
 
 #[test]
@@ -151,10 +164,12 @@ fn split_brain_is_caught() {
     assert!(is_found, "{writes:?}\n{}", String::from_utf8_lossy(&journal));
 }
 
-fn assert_moved(part: FaultyPart) {
+/// Returns the journal.
+fn assert_moved(part: FaultyPart) -> String {
     let (report, journal) = run_recorded(part, MAX_CONTROL_STEPS);
     assert_eq!(report.verdict, Verdict::Violated, "{report}\n{journal}");
     assert!(report.moved > 0, "{report}\n{journal}");
+    journal
 }
 
 /// Asserts that the run reports a violation that contains `words`.

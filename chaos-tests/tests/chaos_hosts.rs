@@ -62,7 +62,7 @@ fn bgp_survives_the_loss_of_either_cable_and_of_raft() {
     let steps = [
         (None, Fault::Cut(Cable::Front)),
         (Some(Change::Weights([1, 2, 0])), Fault::Cut(Cable::Back)),
-        // After 15 s without Raft the node hands its Layer 2 source addresses over, and must withdraw.
+        // Without a leader the node hands its Layer 2 source addresses over, and withdraws.
         (Some(Change::Weights([2, 1, 1])), Fault::PeerPort),
     ];
     assert_ok(Network::Bgp, Profile::of([Feature::TwoNics]), &steps);

@@ -26,6 +26,9 @@ const JUMP_S: i64 = 240;
 const MISSED_WRITES: usize = 2500;
 const MISSED_BYTES: usize = 1024;
 
+/// The log entries that a restored disk lacks, at least.
+const LOST_ENTRIES: u64 = 20;
+
 const BULK_WRITERS: usize = 8;
 
 /// A fault and its target.
@@ -55,6 +58,20 @@ impl Injection {
         match self.fault {
             Fault::Kill | Fault::LeftBehind => cluster.kill(victim),
             Fault::PowerCut => cluster.cut_power(&[victim], Kept::Some(self.draw)),
+            Fault::RestoredDisk => restore_disk(cluster, victim),
+            Fault::LoneStart => {
+                let served = plan_generation(cluster, victim);
+                cluster.cut_power(&[victim], Kept::Some(self.draw));
+                self.wait_until_noticed(cluster);
+                self.partition(cluster);
+                cluster.start_again(victim);
+                wait::until("the node serves its last plan", || {
+                    match plan_generation(cluster, victim) {
+                        generation if generation >= served => Ok(()),
+                        generation => Err(format!("generation {generation} instead of {served}")),
+                    }
+                });
+            }
             Fault::Freeze => process::signal(cluster.node(victim).pid, Signal::STOP),
             Fault::CutOff | Fault::Deaf | Fault::Loss => self.partition(cluster),
             Fault::Distance => {
@@ -90,14 +107,18 @@ impl Injection {
             }
         }
         if self.fault.is_noticed() {
-            for hit in group(self.fault, victim, cluster.size()) {
-                wait::until("the others count the node as down", || {
-                    let live = cluster.node(hit).field(&cluster.api(ask), "/status/live")?;
-                    if live == false { Ok(()) } else { Err(live.to_string()) }
-                });
-            }
+            self.wait_until_noticed(cluster);
         }
         Vec::new()
+    }
+
+    fn wait_until_noticed(self, cluster: &Cluster) {
+        for hit in group(self.fault, self.victim, cluster.size()) {
+            wait::until("the others count the node as down", || {
+                let live = cluster.node(hit).field(&cluster.api(self.ask), "/status/live")?;
+                if live == false { Ok(()) } else { Err(live.to_string()) }
+            });
+        }
     }
 
     /// Heals the fault. Returns the restarted nodes.
@@ -109,7 +130,12 @@ impl Injection {
         }
         // After a long freeze, the workers' watchdog may end the node.
         let ended = match self.fault {
-            Fault::Kill | Fault::PowerCut | Fault::LeftBehind => true,
+            Fault::Kill | Fault::PowerCut | Fault::LeftBehind | Fault::RestoredDisk => true,
+            Fault::LoneStart => {
+                cluster.in_box(victim, "nft delete table inet chaos");
+                cluster.wait_ready(victim);
+                return vec![victim];
+            }
             Fault::Freeze => {
                 process::signal(cluster.node(victim).pid, Signal::CONT);
                 wait::until("the node answers or has ended", || answers_or_ended(cluster, victim))
@@ -161,7 +187,7 @@ impl Injection {
     fn partition(self, cluster: &Cluster) {
         let (all, none, some) = ("drop", "accept", "numgen random mod 100 < 20 drop");
         let [inbound, outbound] = match self.fault {
-            Fault::CutOff => [all, all],
+            Fault::CutOff | Fault::LoneStart => [all, all],
             Fault::Deaf => [all, none],
             _ => [some, some],
         };
@@ -206,6 +232,35 @@ impl Injection {
             count => Err(count.to_string()),
         });
     }
+}
+
+/// Leaves the node dead, with the disk that it had a few writes earlier.
+fn restore_disk(cluster: &mut Cluster, node: usize) {
+    let pid = cluster.node(node).pid;
+    process::signal(pid, Signal::STOP);
+    wait::until_equal("whether the node has stopped", &true, || process::is_stopped(pid));
+    let snapshot = cluster.hardware(node).snapshot();
+    process::signal(pid, Signal::CONT);
+    let applied = own_status(cluster, node, "/status/appliedIndex");
+    wait::until("the node has newer entries", || {
+        match own_status(cluster, node, "/status/appliedIndex") {
+            index if index >= applied + LOST_ENTRIES => Ok(()),
+            index => Err(format!("{index} after {applied}")),
+        }
+    });
+    cluster.kill(node);
+    cluster.hardware(node).restore(snapshot);
+}
+
+fn plan_generation(cluster: &Cluster, node: usize) -> u64 {
+    own_status(cluster, node, "/status/planGeneration")
+}
+
+fn own_status(cluster: &Cluster, node: usize, pointer: &str) -> u64 {
+    wait::until(pointer, || {
+        let value = cluster.node(node).field(&cluster.api(node), pointer)?;
+        value.as_u64().ok_or_else(|| value.to_string())
+    })
 }
 
 /// Restarts the nodes one by one, like a rolling upgrade.

@@ -4,10 +4,12 @@
 //! | oracle | invariant |
 //! |---|---|
 //! | `sessions` | a session keeps its endpoint; only a proxied connection may end, and only with its node |
+//! | `agreement` | a client with affinity reaches one endpoint through every node |
 //! | `outages` | new sessions succeed again while a fault lasts, and a change alone resets none |
 //! | `outages` | no silent failure: when clients fail for five seconds, a condition or an alert names a cause |
 
 mod actions;
+mod agreement;
 mod causes;
 mod outages;
 mod schedule;
@@ -143,7 +145,8 @@ impl Run {
         let plain = routes.len();
         let preamble = Preamble::HANDED_OVER[usize::from(config.seed % 4 >= 2)];
         routes.push(Route::with_preamble(&site, preamble).with_servers(&site));
-        routes[plain].apply(&site);
+        routes.extend(agreement::routes(&site));
+        routes[plain..].iter().for_each(|route| route.apply(&site));
         site.wait_for_members();
         routes.iter().for_each(|route| route.serve(&site));
         Run {
@@ -186,6 +189,7 @@ impl Run {
         }
         if step.fault != Some(Fault::Blackhole) {
             self.verify("while it lasted");
+            agreement::visit(&self.site, &self.routes);
         }
         step.fault.into_iter().for_each(|fault| self.heal(fault, step.victim));
         step.change
@@ -193,6 +197,7 @@ impl Run {
             .for_each(|change| self.undo(change, step.victim));
         self.wait_for_cluster();
         self.verify("afterwards");
+        self.violations.extend(agreement::check(&self.site, &self.routes));
         let (longest, violations) = self.outages.evaluate(step.fault.is_none());
         let name = step.fault.map_or("no fault", Fault::name);
         let known = self.longest_outages.entry(name).or_default();

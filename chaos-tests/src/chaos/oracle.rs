@@ -1,5 +1,6 @@
 //! The invariants of a run, one per module.
 
+pub mod agreement;
 pub mod arrivals;
 pub mod bounds;
 pub mod flows;

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::detour;
 use super::faults::{self, Injection};
 use super::losses::Losses;
+use super::oracle::agreement::AffinityRoutes;
 use super::oracle::arrivals::Arrivals;
 use super::oracle::bounds::{self, Bounds};
 use super::oracle::flows::Flows;
@@ -56,6 +57,8 @@ pub(super) struct Scenario<'a> {
     listeners: Vec<SocketAddr>,
     relayed: Vec<HeldSessions>,
     forwarded: Forwarded,
+    /// `None` in the negative controls of other oracles.
+    affinity: Option<AffinityRoutes>,
     bounds: Bounds,
     losses: Losses,
     /// The time of the last flow probe.
@@ -104,6 +107,8 @@ impl<'a> Scenario<'a> {
             // Some controls leave no usable floating address.
             Some(_) => Forwarded::default(),
         };
+        let affinity = matches!(config.control, None | Some(Control::Part(FaultyPart::PinsOff)))
+            .then(|| AffinityRoutes::set_up(cluster, config.control.is_none()));
         // In a run of a few steps, the growth of the watch history fits into the memory allowance.
         if config.spared.is_some() && matches!(config.length, Length::Time(_)) {
             bounds::fill_history(cluster);
@@ -133,6 +138,7 @@ impl<'a> Scenario<'a> {
         };
         results.reasons.causes.removed = outside(&mesh);
         results.reasons.causes.forwarded_client = Some(forwarded::client(cluster));
+        (results.reasons.causes.uncounted).extend(affinity.iter().flat_map(|routes| &routes.clients));
         let mut scenario = Scenario {
             config,
             schedule,
@@ -142,6 +148,7 @@ impl<'a> Scenario<'a> {
             listeners,
             relayed,
             forwarded,
+            affinity,
             bounds,
             losses,
             probed_at,
@@ -197,6 +204,7 @@ impl<'a> Scenario<'a> {
         self.probe_sessions(cluster, silent, &when);
         self.check_owners(cluster, &when);
         self.probe_forwarded(&when);
+        self.affinity.iter().for_each(|routes| routes.visit(silent));
         if let Some(injection) = injection {
             self.end_sessions(injection.heal(cluster));
         }
@@ -217,6 +225,7 @@ impl<'a> Scenario<'a> {
             self.mesh.forget_all(victim);
         }
         let when = format!("after step {number}, {step:?}");
+        self.check_agreement(&when);
         self.ask(cluster, (None, ask), &when);
         let problems = fill(&mut self.relayed);
         self.probe_flows(cluster, (None, ask), &when);
@@ -228,9 +237,8 @@ impl<'a> Scenario<'a> {
         self.results.observe(Observation::Objects(segments), &when);
         self.check_arrivals();
         let violations = compared.err().into_iter().chain(problems);
-        self.results
-            .violations
-            .extend(violations.map(|problem| format!("after step {number}: {problem}")));
+        let violations = violations.map(|problem| format!("after step {number}: {problem}"));
+        self.results.violations.extend(violations);
         self.results.reasons.read(cluster);
         self.excuse(cluster, (injection, was_compared), &before)
     }
@@ -251,6 +259,13 @@ impl<'a> Scenario<'a> {
         }
     }
 
+    fn check_agreement(&mut self, when: &str) {
+        let timeout = self.config.control.map_or(wait::DEADLINE, |_| CONTROL_TIMEOUT);
+        for reached in self.affinity.iter_mut().flat_map(|routes| routes.sample(timeout)) {
+            self.results.observe(Observation::Affinity(reached), when);
+        }
+    }
+
     fn probe_forwarded(&mut self, when: &str) {
         let timeout = self.config.control.map_or(wait::DEADLINE, |_| UNREPLICATED_TIMEOUT);
         let lost = self.forwarded.probe(timeout);
@@ -266,6 +281,12 @@ impl<'a> Scenario<'a> {
     pub(super) fn end(&mut self, cluster: &Cluster, journal: &mut dyn Write) {
         self.relayed.iter_mut().for_each(HeldSessions::end);
         note(journal, &format!("figure: {}", self.forwarded.end()));
+        if let Some(AffinityRoutes { longest_wait, .. }) = &self.affinity {
+            note(
+                journal,
+                &format!("figure: the nodes agreed on every client within {longest_wait:.1?}"),
+            );
+        }
         self.results.reasons.causes.is_over = true;
         self.mesh.end(&cluster.api(0));
         let timeout = self.config.control.map_or(wait::DEADLINE, |_| CONTROL_TIMEOUT);

@@ -59,6 +59,10 @@ pub enum Fault {
     Replace,
     /// The node is down for so many writes that it needs a snapshot.
     LeftBehind,
+    /// The node is killed, and its disk is restored from a snapshot that lacks entries which it has acknowledged.
+    RestoredDisk,
+    /// The node loses power, and starts again without reaching any other.
+    LoneStart,
 }
 
 /// The target of a fault.
@@ -124,7 +128,7 @@ impl Fault {
     pub const PLAIN: [Fault; 5] = [Fault::Kill, Fault::Freeze, Fault::CutOff, Fault::Deaf, Fault::Loss];
 
     /// Every fault.
-    pub const ALL: [Fault; 13] = [
+    pub const ALL: [Fault; 15] = [
         Fault::Kill,
         Fault::Freeze,
         Fault::CutOff,
@@ -138,6 +142,8 @@ impl Fault {
         Fault::Replace,
         Fault::LeftBehind,
         Fault::Distance,
+        Fault::RestoredDisk,
+        Fault::LoneStart,
     ];
 
     /// The name in reports.
@@ -156,14 +162,22 @@ impl Fault {
             Fault::Rolling => "rolling",
             Fault::Replace => "replace",
             Fault::LeftBehind => "left-behind",
+            Fault::RestoredDisk => "restored-disk",
+            Fault::LoneStart => "lone-start",
         }
     }
 
-    /// Whether the node carries no traffic during the fault.
+    /// Whether the node gets no traffic during the fault.
     pub(super) fn silences(self) -> bool {
         matches!(
             self,
-            Fault::Kill | Fault::Freeze | Fault::PowerCut | Fault::Replace | Fault::LeftBehind
+            Fault::Kill
+                | Fault::Freeze
+                | Fault::PowerCut
+                | Fault::Replace
+                | Fault::LeftBehind
+                | Fault::RestoredDisk
+                | Fault::LoneStart
         )
     }
 
@@ -174,10 +188,7 @@ impl Fault {
 
     /// Whether the other nodes must mark the node down.
     pub(super) fn is_noticed(self) -> bool {
-        matches!(
-            self,
-            Fault::Kill | Fault::Freeze | Fault::CutOff | Fault::Deaf | Fault::PowerCut | Fault::LeftBehind
-        )
+        (self.silences() && self != Fault::Replace) || matches!(self, Fault::CutOff | Fault::Deaf)
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::Control;
+use super::oracle::agreement::Reached;
 use super::oracle::bounds::NodeUsage;
 use super::oracle::objects::{self, Segment};
 use super::oracle::owners::Owners;
@@ -26,6 +27,7 @@ pub(super) enum Observation {
         result: Result<(), String>,
         was_available: bool,
     },
+    Affinity(Reached),
     Owners(Owners),
     Objects(Vec<Segment>),
     Usage(NodeUsage),
@@ -36,6 +38,7 @@ impl Observation {
         let parts: &[FaultyPart] = match self {
             Observation::Flows { .. } => &[FaultyPart::PinsOff, FaultyPart::GraceOff, FaultyPart::SeedsDiffer],
             Observation::Arrival { .. } => &[FaultyPart::ClosedForChanges],
+            Observation::Affinity(_) => &[FaultyPart::PinsOff],
             Observation::Owners(_) => &[FaultyPart::EveryNodeOwns, FaultyPart::NoNodeOwns],
             Observation::Objects(_) => &[FaultyPart::StaleReads],
             Observation::Usage(_) => &[FaultyPart::DescriptorsKept],
@@ -59,6 +62,7 @@ impl Results {
                 result,
                 was_available,
             } => self.arrivals.check(node, result, was_available),
+            Observation::Affinity(reached) => self.violations.extend(reached.check().err().map(describe)),
             Observation::Owners(owners) => self.violations.extend(owners.check().err().map(describe)),
             Observation::Objects(segments) => self.violations.extend(objects::check(&segments).err().map(describe)),
             Observation::Usage(usage) => self.violations.extend(usage.violations().map(describe)),

@@ -12,13 +12,14 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::{check_equal_states, check_writes, write};
+use crate::chaos::oracle::agreement;
 use crate::lab::load::Load;
 use crate::lab::profile::Profile;
 use crate::lab::route::{Mode, Route};
-use crate::lab::site::{FAMILIES, Site, Topology};
-use crate::lab::{NODES, Setup, others};
+use crate::lab::site::{FAMILIES, IPV4, Site, Topology};
+use crate::lab::{NODES, OUTSIDE, Setup, others};
 use crate::wait::{self, StopOnDrop};
-use crate::workload::clients;
+use crate::workload::clients::{self, Connection};
 use crate::workload::servers::SMALL;
 use crate::{binary, in_place, process, program};
 
@@ -30,10 +31,13 @@ const PROXIED: usize = 14;
 /// Forwarded connections that each step adds.
 const FORWARDED: usize = 12;
 
+/// The last bytes of the clients with affinity.
+const AFFINITY_CLIENTS: [u8; 4] = [60, 61, 62, 63];
+
 const RECORDS: &str = "guideway_forwarding_records_total";
 const CLUSTER_LEVEL: &str = "guideway_consensus_cluster_level";
 
-/// Three nodes and their clients. Every method panics if a connection or an acknowledged write is lost.
+/// Three nodes and their clients. Every method panics if a connection or an acknowledged write is lost, or a client with affinity moves.
 #[derive(Debug)]
 pub struct MixedCluster {
     forwarded: Load,
@@ -42,6 +46,9 @@ pub struct MixedCluster {
     forwarded_routes: Vec<Route>,
     proxied_tcp: Route,
     proxied_udp: Route,
+    affinity_routes: [Route; 2],
+    /// The endpoint of each client with affinity, by route.
+    placement: BTreeMap<(String, u8), u8>,
     /// The serving process of each node. Dropping the site kills them.
     pids: BTreeMap<u8, u32>,
     acknowledged: BTreeSet<String>,
@@ -57,7 +64,15 @@ impl MixedCluster {
         let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, mode));
         let forwarded_routes: Vec<Route> = Mode::FORWARDED.into_iter().flat_map(routes).collect();
         let [proxied_tcp, proxied_udp] = routes(Mode::Proxy);
-        let all = || forwarded_routes.iter().chain([&proxied_tcp, &proxied_udp]);
+        let affinity_routes = [Mode::Proxy, Mode::Nat].map(|mode| {
+            let mut route = Route::new(&site, "TCP", mode);
+            route.policy = agreement::policy();
+            route
+        });
+        for client in AFFINITY_CLIENTS {
+            (site.lab).must(OUTSIDE, &format!("ip addr add {}/32 dev eth0", site.lab.v4(client)));
+        }
+        let all = || (forwarded_routes.iter().chain(&affinity_routes)).chain([&proxied_tcp, &proxied_udp]);
         all().for_each(|route| route.apply(&site));
         site.wait_for_members();
         all().for_each(|route| route.serve(&site));
@@ -67,6 +82,8 @@ impl MixedCluster {
             forwarded_routes,
             proxied_tcp,
             proxied_udp,
+            affinity_routes,
+            placement: BTreeMap::new(),
             pids: NODES.map(|node| (node, site.lab.process(node).pid())).into(),
             acknowledged: BTreeSet::new(),
             forwarded_count: 0,
@@ -149,6 +166,7 @@ impl MixedCluster {
         assert!(output.starts_with(&expected), "{output}");
         self.site.wait_sample(&NODES, CLUSTER_LEVEL, &[], 3.0 * to);
         self.assert_progress("after finalizing");
+        NODES.into_iter().for_each(|node| self.open_through(node));
         output
     }
 
@@ -204,7 +222,31 @@ impl MixedCluster {
         });
         let rejected = site.sample(&NODES, "guideway_vip_heartbeats_total", &[("result", "rejected")]);
         assert_eq!(rejected, 0.0, "heartbeats were rejected");
+        self.assert_affinity(node);
         self.assert_progress(&format!("through node {node}"));
+    }
+
+    fn assert_affinity(&mut self, node: u8) {
+        for route in &self.affinity_routes {
+            // Round robin would repeat its choices if the clients always came in one order.
+            for client in AFFINITY_CLIENTS
+                .into_iter()
+                .cycle()
+                .skip(node.into())
+                .take(AFFINITY_CLIENTS.len())
+            {
+                let connection = Connection::open(route.target(IPV4), self.site.lab.v4(client));
+                let endpoint = connection.expect("a connection").greeting.endpoint;
+                let first = self.placement.entry((route.name.clone(), client)).or_insert(endpoint);
+                assert_eq!(
+                    endpoint, *first,
+                    "client {client} of {} through node {node}",
+                    route.name
+                );
+            }
+        }
+        let pins = (NODES.len() * self.placement.len()) as f64;
+        self.site.wait_sample(&NODES, "guideway_node_pins", &[], pins);
     }
 
     fn assert_progress(&mut self, when: &str) {

@@ -191,6 +191,9 @@ fn affinity_with_ecmp() {
         .run(agreement::path_fault_of_one_node_moves_no_client)
         .run(agreement::short_outage_moves_a_client_on_all_nodes_or_none)
         .run(agreement::change_of_mode_moves_no_client_back)
+        .run(agreement::short_outage_of_a_primary_without_failback_moves_nobody)
+        .run(agreement::affinity_group_follows_a_move_on_all_nodes_and_both_data_paths)
         .run(agreement::node_that_missed_a_drain_pulls_no_client_back)
+        .run(agreement::node_without_a_leader_withdraws_only_while_another_has_one)
         .finish();
 }

@@ -1,7 +1,7 @@
 //! The agreement oracle: two seconds after the last fault has healed, each client reaches one endpoint through every node.
 //!
-//! It runs the affinity simulation with partitions, restarts, verdicts, drains, redispatch and parallel sessions. The kernel's
-//! affinity entries are not simulated; `chaos-tests/tests/agreement.rs` covers them.
+//! It runs the affinity simulation with partitions, restarts, verdicts, drains, redispatch, parallel sessions and changes of mode. A
+//! second table of the proxy stands in for the kernel's affinity entries; `chaos-tests/tests/agreement.rs` covers the real ones.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use guideway_model::health::LocalHealth;
 use guideway_model::{Command, Kind, ObjectKey};
 use serde_json::json;
 
+use super::process::Process;
 use super::{SETTLING_MS, World, configuration};
 use crate::action::{Action, CLIENTS, NODES};
 use crate::hooks::Hooks;
@@ -89,6 +90,11 @@ impl Run<'_> {
             Action::Connect { node, .. } | Action::Stall { node, .. } => {
                 let cut_off = (self.world.applied.clone(), self.world.now.millis);
                 self.world.members[node].cut_off.get_or_insert(cut_off);
+            }
+            // This simulation has no elections, so their turns go to changes of mode. A node that is cut off misses them.
+            Action::Lead { .. } => {
+                let connected = self.world.members.iter_mut().filter(|member| member.cut_off.is_none());
+                (connected.filter_map(|member| member.process.as_mut())).for_each(Process::change_mode);
             }
             _ => self.world.act(action)?,
         }

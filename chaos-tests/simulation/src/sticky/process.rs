@@ -35,7 +35,9 @@ pub(super) struct Process {
     /// The pins for endpoint selection. `seen` has those that the reconciler last saw.
     pins: Pins,
     seen: Pins,
+    /// The affinity table of the data path in use, and that of the other mode.
     entries: Affinities,
+    dormant: Affinities,
     needs: Needs,
     /// The scan cursor after a plan change.
     walk: Option<u32>,
@@ -54,6 +56,7 @@ impl Process {
             pins: Pins::default(),
             seen: Pins::default(),
             entries: Affinities::new(CAPACITY),
+            dormant: Affinities::new(CAPACITY),
             needs: Needs::default(),
             walk: None,
             turn: 0,
@@ -65,8 +68,10 @@ impl Process {
     pub(super) fn tick(&mut self, applied: &Applied, now: SimTime, hooks: &dyn Hooks) -> Option<Command> {
         self.follow(applied, hooks);
         self.entries.expire(now.micros(), CAPACITY);
+        self.dormant.expire(now.micros(), CAPACITY);
         if let Some(slot) = self.walk {
-            self.walk = self.entries.scan(slot, SCAN_BATCH, &self.pins);
+            let dormant = self.dormant.scan(slot, SCAN_BATCH, &self.pins);
+            self.walk = self.entries.scan(slot, SCAN_BATCH, &self.pins).or(dormant);
         }
         self.flush_pin_changes();
         let view = View::of(applied, &self.seen, self.holder);
@@ -75,12 +80,18 @@ impl Process {
         let mut changes = Vec::new();
         self.needs.take_changes(usize::MAX, &mut changes);
         self.core.handle_needs(hooks.needs(changes), now.instant());
+        let replacements = (self.dormant.replacements.drain(..)).chain(self.entries.replacements.drain(..));
         self.core
-            .handle_replacements(std::mem::take(&mut self.entries.replacements), now.instant());
+            .handle_replacements(Vec::from_iter(replacements), now.instant());
         if let Some(plan) = self.plan.as_ref().filter(|_| self.walk.is_none()) {
             self.core.handle_walked(plan.prepared.unwrap_or(plan.generation));
         }
         self.core.next_command(now.instant())
+    }
+
+    /// Changes between proxying and forwarding. Each data path keeps its entries.
+    pub(super) fn change_mode(&mut self) {
+        std::mem::swap(&mut self.entries, &mut self.dormant);
     }
 
     /// Delivers the result of its pin proposal.
@@ -141,6 +152,7 @@ impl Process {
         self.compiled = Some(compiled);
         if self.plan.as_ref() != Some(&plan) {
             self.entries.pools = Arc::new(pools(&plan));
+            self.dormant.pools = Arc::clone(&self.entries.pools);
             self.plan = Some(plan);
             self.walk = Some(0);
         }
@@ -155,12 +167,13 @@ impl Process {
             if let Some(pool) = pools.get(&key.pool) {
                 let hash = key.flow.hash(plan.seed);
                 self.entries.follow_pin(Lookup { pool, key, hash }, pins);
+                self.dormant.follow_pin(Lookup { pool, key, hash }, pins);
             }
         }
     }
 
     fn flush_pin_changes(&mut self) {
-        for change in self.entries.moves.drain(..) {
+        for change in self.dormant.moves.drain(..).chain(self.entries.moves.drain(..)) {
             self.needs.change(change);
         }
     }

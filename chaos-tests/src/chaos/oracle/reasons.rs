@@ -28,6 +28,8 @@ pub struct Causes {
     pub is_over: bool,
     /// The client of the forwarded connections, which only it may end.
     pub forwarded_client: Option<IpAddr>,
+    /// Clients whose sessions [`Reasons::count_streams`] leaves out.
+    pub uncounted: BTreeSet<IpAddr>,
 }
 
 /// Checks the access logs of all nodes.
@@ -127,9 +129,10 @@ impl Reasons {
     fn check(&mut self, node: usize, text: &str) {
         let line: Result<Line, _> = serde_json::from_str(text);
         let is_explained = line.as_ref().is_ok_and(|line| self.causes.explain(node, line));
-        let is_forwarded = line.as_ref().is_ok_and(|line| self.causes.is_forwarded(line));
+        let is_uncounted = (line.as_ref())
+            .is_ok_and(|line| self.causes.is_forwarded(line) || self.causes.uncounted.contains(&line.client.ip()));
         let [protocol, reason] = line.map_or_else(|_| Default::default(), |line| [line.protocol, line.reason]);
-        if protocol == "tcp" && !is_forwarded {
+        if protocol == "tcp" && !is_uncounted {
             *self.streams.entry(node).or_default() += 1;
         }
         *self.ended.entry(reason.clone()).or_default() += 1;
@@ -161,7 +164,7 @@ mod tests {
             closed: [(0, client)].into(),
             stopped: [0].into(),
             is_over: true,
-            forwarded_client: None,
+            ..Causes::default()
         };
         for reason in ["endpoint_gone", "killed", "node_shutdown", "listener_closed"] {
             let found = |causes: &Causes, node| {
