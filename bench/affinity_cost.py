@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """The Raft log and the memory that clients with ClientIP affinity cost, for each binary and replication mode.
 
-Each run starts three nodes with `guideway demo` on loopback. Every client connects once, from an address of its own, through one
-of the nodes. Prints one JSON object for each run, with the growth on the first node. Example:
+Each run starts three nodes with `guideway demo` on loopback. Every client connects once, from an address of its own,
+through one of the nodes. Prints one JSON object for each run, with the growth on the first node. Example:
 
   bench/affinity_cost.py target/release/guideway OTHER/guideway
 """
@@ -38,35 +38,35 @@ def visit(node: dict[str, Any], client: str) -> bool:
 
 
 def expose(node: dict[str, Any], endpoints: list[tuple[str, int]], replication: str) -> None:
-    api = Api(node["api"])
+    api = Api(node["api"])  # type: ignore[no-untyped-call]
     target = {"group": "gateway.networking.k8s.io", "kind": "TCPRoute", "name": f"r{PORT}"}
     affinity = {"type": "ClientIP", "replication": replication}
     policy = {"metadata": {"name": "sticky"}, "spec": {"targetRefs": [target], "affinity": affinity}}
-    api.call("POST", POLICY, {"apiVersion": "guideway.dev/v1alpha1", "kind": "BackendTrafficPolicy", **policy})
-    api.call("POST", BACKEND, backend(PORT, endpoints))
-    api.call("POST", ROUTE, route(PORT, 0))
-    api.call("POST", GATEWAY, gateway(0, [PORT]))
+    api.call("POST", POLICY, {"apiVersion": "guideway.dev/v1alpha1", "kind": "BackendTrafficPolicy", **policy})  # type: ignore[no-untyped-call]
+    api.call("POST", BACKEND, backend(PORT, endpoints))  # type: ignore[no-untyped-call]
+    api.call("POST", ROUTE, route(PORT, 0))  # type: ignore[no-untyped-call]
+    api.call("POST", GATEWAY, gateway(0, [PORT]))  # type: ignore[no-untyped-call]
 
 
 def usage(node: dict[str, Any]) -> dict[str, float]:
     return {
-        "pins": counter(node, "guideway_node_pins"),
-        "log_bytes": counter(node, "guideway_consensus_log_bytes"),
-        "resident_mib": resident_mib(node["pid"]),
+        "pins": counter(node, "guideway_node_pins"),  # type: ignore[no-untyped-call]
+        "log_bytes": counter(node, "guideway_consensus_log_bytes"),  # type: ignore[no-untyped-call]
+        "resident_mib": resident_mib(node["pid"]),  # type: ignore[no-untyped-call]
     }
 
 
 def measure(binary: str, replication: str, clients: int, endpoints: list[tuple[str, int]]) -> dict[str, float]:
-    with Demo(binary, "127.31.0.1") as cluster:
+    with Demo(binary, "127.31.0.1") as cluster:  # type: ignore[no-untyped-call]
         nodes = cluster["nodes"]
         expose(nodes[0], endpoints, replication)
-        wait("every node serves", lambda: all(visit(node, "127.0.0.1") for node in nodes))
+        wait("every node serves", lambda: all(visit(node, "127.0.0.1") for node in nodes))  # type: ignore[no-untyped-call]
         before = usage(nodes[0])
         for number in range(clients):
             if not visit(nodes[number % len(nodes)], str(FIRST_CLIENT + number)):
                 raise RuntimeError(f"client {number} got no response")
         if replication == "Always":
-            wait("every client has a pin", lambda: counter(nodes[0], "guideway_node_pins") >= clients)
+            wait("every client has a pin", lambda: counter(nodes[0], "guideway_node_pins") >= clients)  # type: ignore[no-untyped-call]
         return {name: round(value - before[name], 1) for name, value in usage(nodes[0]).items()}
 
 
