@@ -77,6 +77,8 @@ pub(crate) enum Computed {
     Rollback,
     /// Confirms a revision that awaits it.
     Confirmation,
+    /// A step of a planned change of a Backend's writer.
+    Switchover,
     /// Reports whether the nodes serve a change.
     RolloutReview,
     /// Descriptions of the stored kinds that Kubernetes does not have built in.
@@ -159,7 +161,7 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 25] = [
+const COMPUTED: [Resource; 26] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -223,6 +225,7 @@ const COMPUTED: [Resource; 25] = [
         namespaced: false,
         ..computed(Computed::PacketTrace, "PacketTrace", "packettraces", "packettrace", &[])
     },
+    computed(Computed::Switchover, "Switchover", "switchovers", "switchover", &[]),
     computed(Computed::ChangeSet, "ChangeSet", "changesets", "changeset", &[]),
     Resource {
         namespaced: false,
@@ -368,7 +371,7 @@ impl Resource {
             Source::Computed(Computed::Revision) => READ_VERBS,
             Source::Computed(Computed::Rollback | Computed::Confirmation | Computed::RolloutReview) => REVIEW_VERBS,
             Source::Computed(Computed::Session) => SESSION_VERBS,
-            Source::Computed(Computed::PacketTrace) => REVIEW_VERBS,
+            Source::Computed(Computed::PacketTrace | Computed::Switchover) => REVIEW_VERBS,
             Source::Computed(
                 Computed::RouteReview | Computed::PoolReview | Computed::ChangeSet | Computed::Access(_),
             ) => REVIEW_VERBS,
@@ -380,7 +383,9 @@ impl Resource {
         self.verbs() == REVIEW_VERBS
             && !matches!(
                 self.source,
-                Source::Computed(Computed::ChangeSet | Computed::Rollback | Computed::Confirmation)
+                Source::Computed(
+                    Computed::ChangeSet | Computed::Rollback | Computed::Confirmation | Computed::Switchover
+                )
             )
     }
 

@@ -19,6 +19,7 @@ mod revisions;
 mod rollbacks;
 mod rollouts;
 mod sessions;
+mod switchovers;
 mod traffic_stats;
 pub(crate) mod types;
 pub(crate) mod workloads;

@@ -147,12 +147,12 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "fair digest node floating flow pin plan ban diagnosis health session traffic member trace",
+        "fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace",
     ),
     (
         "model/status",
         "condition edges host index view class drain floating_address grants listener policy wording addresses \
-         backend backend_ref binds default_mode backend_traffic exposure endpoints owner requests attach certificates \
+         owner attach backend backend_ref binds default_mode backend_traffic exposure endpoints requests certificates \
          claims inputs up_to_date backend_tls client_certificate client_traffic gateway_tls listener_view healthy \
          survival gateway route listener_set load_balancer service overlay",
     ),

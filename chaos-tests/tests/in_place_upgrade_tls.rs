@@ -123,6 +123,30 @@ fn terminated_tls_stays_in_the_old_process() {
 }
 
 #[test]
+fn the_old_process_follows_a_single_writer() {
+    let mut fixture = Fixture::start("");
+    let writer = fixture.endpoint.local_addr().expect("bound");
+    let mut backend = manifest::backend(
+        "app",
+        &[writer, SocketAddr::new(fixture.addresses.endpoint(1).into(), 1)],
+    );
+    backend["spec"]["singleWriter"] = json!({"leaseDuration": "1s"});
+    fixture.node.api().apply(&backend);
+    let client = format!(
+        "openssl s_client -quiet -servername {NAME} -connect {}",
+        fixture.terminate
+    );
+    let _client = Process::start("sh", ["-c", &format!("while echo; do sleep 0.1; done | {client}")]);
+    let (mut server, old) = (fixture.accept(), fixture.node.pid());
+    server.read_exact(&mut [0]).expect("data");
+    fixture.node.try_upgrade(&[]).expect("upgraded");
+    server.read_exact(&mut [0; 50]).expect("data for longer than a lease");
+    assert!(process::is_running(old));
+    (fixture.node.member.guideway(&["switchover", "backend/app"])).expect("a switchover");
+    fixture.node.wait_for_exit(old);
+}
+
+#[test]
 fn the_deadline_ends_the_old_process() {
     let mut fixture = Fixture::start("upgrade.deadline = \"1s\"");
     let (mut client, mut server) = fixture.connect(fixture.terminate);

@@ -107,7 +107,7 @@ pub use crate::config::{AccessLogConfig, AccessLogSink, AccessLogTarget, Config,
 #[deprecated(note = "use `DataPlaneStats`")]
 pub use crate::control::plane::DataPlaneStats as Figures;
 pub use crate::control::plane::{Answer, DataPlane, DataPlaneStats, Observer, ShutdownReport};
-pub use crate::control::plane::{ClusterLimits, ExternalReporter};
+pub use crate::control::plane::{ClusterLimits, ExternalReporter, LeaseTable};
 pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
 pub use crate::state::acme::{AcmeChallenges, AcmeResponder};

@@ -19,8 +19,8 @@ use guideway_plan::health::CheckTarget;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::PinKey;
 use guideway_plan::plan::{
-    BackendSettings, BackendTls, ClientSettings, Entry, KeyKind, ListenerName, OpaqueListener, Pool, PoolId, Refusal,
-    Why,
+    BackendSettings, BackendTls, Choice, ClientSettings, Entry, KeyKind, ListenerName, OpaqueListener, Pool, PoolId,
+    Refusal, Why,
 };
 use guideway_plan::session::TablePosition;
 
@@ -152,11 +152,10 @@ impl ListenerState {
             scope: same_names
                 .map(|listener_state| listener_state.scope.clone())
                 .unwrap_or_default(),
-            session_settings: Rc::new(SessionSettings::new(
-                &listener.settings,
-                &BackendSettings::default(),
-                defaults,
-            )),
+            session_settings: Rc::new(SessionSettings {
+                pool: pool.map(|pool| pool.number).unwrap_or_default(),
+                ..SessionSettings::new(&listener.settings, &BackendSettings::default(), defaults)
+            }),
             proxy_policy: ProxyPolicy::of(listener.settings.proxy.as_ref(), defaults),
             endpoints: RefCell::new(vec![None; pool.map_or(0, |pool| pool.entries.len())].into_boxed_slice()),
             credentials: OnceCell::new(),
@@ -269,14 +268,20 @@ impl ListenerState {
         (hash, first.map(|first| Selection { permit, ..first }))
     }
 
-    /// Selects an endpoint for an admitted session.
+    /// Selects an endpoint for an admitted session. One that must wait for a single writer gets the entry [`selection::GONE`].
     pub(crate) fn select_endpoint(
         &self,
         client: SocketAddr,
         shared: &Arc<Shared>,
         now: Micros,
     ) -> (u64, Result<Selection, CloseReason>) {
-        self.choose_with_pin(client, shared, now, |key| shared.pinned(key))
+        match self.choose_with_pin(client, shared, now, |key| shared.pinned(key)) {
+            (hash, Err(_)) if shared.writer_leases.load().contains_key(&self.session_settings.pool) => {
+                let (entry, why) = (selection::GONE, Why::Table);
+                (hash, Ok(Selection::new(Attempt::first(Choice { entry, why }))))
+            }
+            selected => selected,
+        }
     }
 
     /// Chooses for a UDP flow that has lost its endpoint.
@@ -440,7 +445,10 @@ impl ListenerState {
         let Entry::Endpoint { address, upstream, .. } = self.pool.as_deref()?.entries.get(index)? else {
             return None;
         };
-        let session_settings = SessionSettings::new(&self.settings, &upstream.settings, &shared.timeouts);
+        let session_settings = SessionSettings {
+            pool: self.session_settings.pool,
+            ..SessionSettings::new(&self.settings, &upstream.settings, &shared.timeouts)
+        };
         let limit = self
             .route_id()
             .and_then(|pool| shared.guards.endpoint_limit(pool, *address, &upstream.settings));

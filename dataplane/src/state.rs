@@ -27,6 +27,7 @@ use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
 use guideway_plan::health::CheckTarget;
+use guideway_plan::lease::WriterLeases;
 use guideway_plan::node::{BindResult, SocketKey};
 use guideway_plan::pin::{Holder, PinKey, Pins, Replacement};
 use guideway_plan::plan::ListenerName;
@@ -95,6 +96,7 @@ pub(crate) struct Shared {
     /// At most one for each affinity entry.
     pub(crate) pin_replacements: Mutex<BTreeMap<PinKey, Replacement>>,
     pub(crate) bans: ArcSwap<BanTable>,
+    pub(crate) writer_leases: ArcSwap<WriterLeases>,
     /// Set while ACME challenges are pending.
     pub(crate) acme: ArcSwapOption<acme::AcmeChallenges>,
     /// Locally unhealthy endpoints, which get no new sessions while others are available.

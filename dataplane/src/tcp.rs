@@ -7,6 +7,7 @@ mod connect;
 mod handover;
 mod interest;
 mod kernel_handover;
+mod leases;
 mod listing;
 mod pipe;
 mod preread;

@@ -149,6 +149,7 @@ impl Worker {
             }
             // Must follow the eventfd read, so that a slot freed later causes another wake-up.
             self.sessions.assign_free_slots();
+            self.sessions.resume_leased();
             if self.inspections.has_waiting() {
                 self.inspect();
             }
@@ -295,6 +296,7 @@ impl Worker {
     fn run_commands(&mut self) {
         self.has_flows = true;
         self.commands.extend(self.handle().take_commands());
+        self.sessions.update_leases();
         self.acceptors.take_passed(&mut self.sessions);
         while let Some(command) = self.next_command() {
             match command {

@@ -110,6 +110,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'guideway_cluster_writer{job="guideway",instance="a",backend="shop/db",endpoint="10.0.0.31:5432"}'
+        values: 1x19 stale
+      - series: 'guideway_cluster_writer{job="guideway",instance="a",backend="shop/db"}'
+        values: _x20 0x20
+    alert_rule_test:
+      - {eval_time: 15m, alertname: GuidewayNoWriter, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayNoWriter
+        exp_alerts:
+          - exp_labels: {severity: critical, job: guideway, backend: "shop/db"}
+            exp_annotations:
+              summary: Backend shop/db has no writer.
+              runbook_url: docs/runbook.md#guidewaynowriter
+
+  - interval: 1m
+    input_series:
       - series: 'guideway_dataplane_sessions_closed_total{job="guideway",instance="a",route="shop/db",reason="client_fin"}'
         values: 0+100x40
       - series: 'guideway_dataplane_sessions_closed_total{job="guideway",instance="a",route="shop/db",reason="acl_denied"}'

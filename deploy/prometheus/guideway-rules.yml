@@ -61,6 +61,14 @@ groups:
           summary: Route {{ $labels.route }} has no endpoint that is up.
           runbook_url: docs/runbook.md#guidewayroutewithoutendpoints
 
+      - alert: GuidewayNoWriter
+        expr: max by (job, backend) (guideway_cluster_writer) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Backend {{ $labels.backend }} has no writer.
+          runbook_url: docs/runbook.md#guidewaynowriter
+
       - alert: GuidewayListenerNotProgrammed
         expr: max by (job, name, reason) (guideway_cluster_problem{scope="listener"}) == 1
         for: 1m
@@ -70,7 +78,7 @@ groups:
           runbook_url: docs/runbook.md#guidewaylistenernotprogrammed
 
       - alert: GuidewayRouteNotServing
-        expr: max by (job, name, reason) (guideway_cluster_problem{scope="route",state="down",reason!~"NoEndpoints|EndpointsDown"}) == 1
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope="route",state="down",reason!~"NoEndpoints|EndpointsDown|NoWriter"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:

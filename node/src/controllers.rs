@@ -16,6 +16,7 @@ pub(crate) mod health;
 pub(crate) mod host_ports;
 pub(crate) mod key_rotation;
 pub(crate) mod leader;
+pub(crate) mod leases;
 pub(crate) mod node_name;
 pub(crate) mod observer;
 pub(crate) mod own_sockets;

@@ -3,6 +3,7 @@
 mod acme;
 mod faults;
 pub(crate) mod forwarding;
+mod leases;
 pub(crate) mod own_addresses;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use tokio::sync::{Semaphore, watch};
 pub(crate) use self::acme::{ChallengeState, ChallengeStates};
 pub(crate) use self::faults::{AddressFaults, Fault};
 use self::forwarding::Forwarding;
+pub(crate) use self::leases::LeasePublisher;
 use guideway_system::text::duration;
 
 /// Concurrent blocking calls on the data plane; further calls wait.
@@ -42,6 +44,7 @@ pub(crate) struct DataPath {
     data_plane: Arc<Mutex<Option<Arc<DataPlane>>>>,
     forwarding: Arc<Forwarding>,
     cluster_limits: ClusterLimits,
+    leases: LeasePublisher,
     flow_replicas: Arc<FlowReplicas>,
     address_faults: watch::Sender<AddressFaults>,
     challenge_states: watch::Sender<ChallengeStates>,
@@ -81,6 +84,7 @@ impl DataPath {
             applied: consensus.watch(),
             plan,
             cluster_limits: data_plane.cluster_limits(),
+            leases: LeasePublisher::new(consensus.node_id(), data_plane.lease_table(), forwarding.clone()),
             flow_replicas: data_plane.flow_replicas(),
             data_plane: Arc::new(Mutex::new(Some(data_plane))),
             forwarding,
@@ -129,6 +133,11 @@ impl DataPath {
     /// The limits with `scope: Cluster`, which outlive the data plane too.
     pub(crate) fn cluster_limits(&self) -> &ClusterLimits {
         &self.cluster_limits
+    }
+
+    /// The leases on single writers, which outlive the data plane too.
+    pub(crate) fn leases(&self) -> &LeasePublisher {
+        &self.leases
     }
 
     /// The proxied UDP flows of all nodes, which outlive the data plane.

@@ -93,6 +93,9 @@ fn body(source: Computed) -> Value {
         Computed::Confirmation => create_only::<revision::ConfirmationSpec, revision::ConfirmationStatus>(
             "Confirms a change, so that the cluster neither rolls it back nor reports it. Create-only; not stored.",
         ),
+        Computed::Switchover => create_only::<types::switchover::SwitchoverSpec, types::switchover::SwitchoverResult>(
+            "Takes one step of a planned change of a Backend's writer. Create-only; not stored.",
+        ),
         Computed::RolloutReview => create_only::<rollout::RolloutSpec, rollout::RolloutStatus>(
             "Reports whether every live node serves a change. Create-only; not stored.",
         ),

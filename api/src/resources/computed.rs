@@ -161,6 +161,7 @@ async fn create(
         Computed::PoolReview => reviews::pools::create(server, target, parameters, payload).await,
         Computed::Rollback => rollbacks::create(server, target, parameters, payload).await,
         Computed::Confirmation => confirmations::create(server, target, parameters, payload).await,
+        Computed::Switchover => super::switchovers::create(server, target, parameters, payload).await,
         Computed::RolloutReview => rollouts::create(server, target, parameters, payload).await,
         Computed::ChangeSet => change_sets::create(server, target, parameters, payload).await,
         Computed::Access(review) => access_reviews::create(server, target, review, parameters, payload),

@@ -5,6 +5,7 @@ mod addresses;
 mod health;
 mod names;
 mod rebalances;
+mod writers;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
@@ -106,6 +107,7 @@ fn encode_cluster_event(state: &State, event: &Event) -> Vec<Value> {
         }
         Happening::Renamed(renaming) => names::changed(state, event.time, renaming),
         Happening::Rebalance(what, rebalance) => rebalances::changed(state, event.time, *what, rebalance),
+        Happening::Writer(backend) => writers::changed(event.time, backend).into_iter().collect(),
         _ => encode_single(event).into_iter().collect(),
     }
 }
@@ -114,7 +116,11 @@ fn encode_cluster_event(state: &State, event: &Event) -> Vec<Value> {
 fn encode_single(event: &Event) -> Option<Value> {
     let time = event.time.0;
     Some(match &event.what {
-        Happening::Health { .. } | Happening::Activated { .. } | Happening::Renamed(_) | Happening::Rebalance(..) => {
+        Happening::Health { .. }
+        | Happening::Activated { .. }
+        | Happening::Renamed(_)
+        | Happening::Rebalance(..)
+        | Happening::Writer(_) => {
             return None;
         }
         Happening::PassedOver { node, name, generation } => {

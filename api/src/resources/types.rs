@@ -19,6 +19,7 @@ pub(crate) mod revision;
 pub(crate) mod rollout;
 pub(crate) mod session;
 pub(crate) mod session_group;
+pub(crate) mod switchover;
 pub(crate) mod traffic_stats;
 
 use std::borrow::Cow;

@@ -156,6 +156,7 @@ async fn every_kind_supports_get_and_explain() {
         "routereviews.guideway.dev",
         "poolreviews.guideway.dev",
         "packettraces.guideway.dev",
+        "switchovers.guideway.dev",
         "changesets.guideway.dev",
         "revisions.guideway.dev",
         "rollbacks.guideway.dev",

@@ -74,6 +74,7 @@ const ROWS: &[Row] = &[
     row("endpointhealths.guideway.dev", "caevo", ""),
     row("routereviews.guideway.dev", "", "caevo"),
     row("poolreviews.guideway.dev", "", "caevo"),
+    row("switchovers.guideway.dev", "", "cao"),
     row("roles.rbac.authorization.k8s.io", "ca", "ca"),
     row("rolebindings.rbac.authorization.k8s.io", "ca", "ca"),
     row("clusterroles.rbac.authorization.k8s.io", "c", "c"),

@@ -235,6 +235,8 @@ impl WriteClass {
             | Command::ReportNonlocal { .. }
             | Command::Confirm { .. }
             | Command::RollBack { .. }
+            | Command::ReleaseLeases { .. }
+            | Command::Switchover { .. }
             | Command::ReportAddresses { .. }
             | Command::PlaceAddresses { .. }
             | Command::ReportFindings { .. }

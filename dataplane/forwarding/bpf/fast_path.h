@@ -231,6 +231,8 @@ INLINE int forward_data(struct __sk_buff *skb, struct scratch *s, struct flow *f
 	reload();
 	if (!(direction == FROM_CLIENT ? hop_to_endpoint(s, f) : hop_to_client(s, f, is_ipv6)))
 		return SLOW_PATH;
+	if (direction == FROM_CLIENT && lacks_lease(s, &f->mapping))
+		return SLOW_PATH;
 	read_clock(s);
 	if (s->now > config.lease_until + ABANDONED_NS)
 		return SLOW_PATH;

@@ -72,6 +72,8 @@ GLOBAL int forward_stateless(struct __sk_buff *skb, u32 is_new_flow)
 	s->row = (s->hash >> 32) * s->table.rows >> 32;
 	if (!load_entry(PACKET, s->listener.table, next_row() & ROW_INDEX))
 		return drop(NO_ENDPOINT);
+	if (s->listener.leased && !has_lease(s, &s->entry.address, s->entry.port, FOR_DATA))
+		return drop(NO_LEASE);
 	const struct hop *hop = map_lookup(&hops, &s->entry.address);
 	if (!hop)
 		return drop(NO_ROUTE);

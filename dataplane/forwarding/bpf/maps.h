@@ -87,7 +87,7 @@ struct listener {
 	be16 key_port;
 	u8 key_protocol, mode, flags, algorithm, client_prefix, affinity_prefix;
 	struct port_span reserved_ports;
-	u32 cluster_limits, cluster_rates;
+	u32 cluster_limits, cluster_rates, leased, padding;
 };
 
 enum budget { FOR_SLOTS, FOR_HALF_OPEN };
@@ -233,7 +233,7 @@ enum counter {
 	NO_MAPPING, MALFORMED, ORPHAN_FRAGMENT, TABLE_FULL, HALF_OPEN_FULL, PORTS_EXHAUSTED, NO_SOURCE, NO_ROUTE, TOO_BIG, TTL_EXPIRED,
 	ACL_DENIED, BANNED, RATE_LIMITED, CONNECTION_LIMIT, ENDPOINT_LIMIT, NO_ENDPOINT, REJECTED_SHARE, CONFLICT,
 	RECORDS_SENT, RECORDS_ACCEPTED, RECORDS_FORGED, RECORDS_REPLAYED, SECOND_CHANCES, EVENTS_LOST,
-	COOKIES_SENT, COOKIES_ACCEPTED, STATELESS, CLIENT_PORT_CONFLICT, CHALLENGE_ACKS, COUNTERS
+	COOKIES_SENT, COOKIES_ACCEPTED, STATELESS, CLIENT_PORT_CONFLICT, CHALLENGE_ACKS, NO_LEASE, COUNTERS
 };
 
 enum packet_kind { PLAIN, FIRST_FRAGMENT, LATER_FRAGMENT, ICMP_ERROR };
@@ -264,7 +264,7 @@ struct scratch {
 	struct listener listener;
 	struct mapping mapping;
 	struct entry entry;
-	struct key key, pin;
+	struct key key, pin, writer;
 	struct hop hop;
 	struct route_key route;
 	struct peer peer;

@@ -23,6 +23,17 @@ INLINE void withdraw(u32 slot)
 	unlink_flow(PACKET, slot);
 }
 
+/* The result of the selection for a listener with a single writer: NO_LEASE unless the node may pass data to the selected endpoint. */
+GLOBAL int require_writer(int refusal)
+{
+	SCRATCH(PACKET, NO_LEASE);
+	if (!s->listener.leased)
+		return refusal;
+	if (refusal)
+		return refusal == NO_ENDPOINT || refusal == REJECTED_SHARE ? NO_LEASE : refusal;
+	return has_lease(s, &s->mapping.reply.source, s->mapping.reply.source_port, FOR_NEW_FLOWS) ? 0 : NO_LEASE;
+}
+
 /* Creates the flow of the current packet in place of the one in slot `old`. Returns its slot, or the negated counter. */
 GLOBAL int create(struct __sk_buff *skb, int old, u32 tries)
 {
@@ -40,11 +51,12 @@ GLOBAL int create(struct __sk_buff *skb, int old, u32 tries)
 		set_cookie(&s->mapping, s->cookie, s->cookie_flags);
 	int refusal = s->is_retry ? 0 : apply_shares(skb, old) ?: admit(1);
 	if (!refusal)
-		refusal = select_endpoint(s);
+		refusal = require_writer(select_endpoint(s));
 	if (!refusal && s->mapping.mode == MODE_NAT)
 		refusal = s->listener.flags & PRESERVES_CLIENT ? preserve_source(old) : allocate_source() ?: is_source_taken(skb) ? CONFLICT : 0;
 	if (refusal)
 		return -refusal;
+	s->mapping.why |= s->listener.leased;
 	struct flow *replaced = element(&flows, old);
 	if (replaced) {
 		set_flags(replaced, s->is_retry ? REDISPATCHED : 0);
@@ -92,6 +104,12 @@ GLOBAL int refuse(struct __sk_buff *skb, u32 reason)
 		s->packet.tcp_flags = 0;
 	if (reason >= ACL_DENIED && reason <= CONNECTION_LIMIT && s->listener.flags & DROP_REFUSED)
 		s->packet.tcp_flags = 0;
+	/* User space holds the SYN, and repeats it with the same options. */
+	if (reason == NO_LEASE) {
+		if (read_options(skb) || s->packet.payload)
+			s->packet.tcp_flags = 0;
+		__builtin_memcpy(s->event.quote, &s->options, sizeof(s->options));
+	}
 	if (!s->is_quiet)
 		report(skb, EVENT_REFUSED, reason);
 	return drop(reason);

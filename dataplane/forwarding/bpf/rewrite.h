@@ -1,5 +1,6 @@
 /* Address translation, and the way out of the node. */
 #pragma once
+#include "leases.h"
 #include "local_mtu.h"
 #include "segments.h"
 
@@ -192,6 +193,8 @@ GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 		return TC_ACT_SHOT;
 	s->slot = slot;
 	if (direction == FROM_CLIENT) {
+		if (lacks_lease(s, &f->mapping) && !(s->packet.tcp_flags & TCP_RST))
+			return drop(NO_LEASE);
 		const struct hop *hop = map_lookup(&hops, &f->mapping.reply.source);
 		if (!hop || (hop->ifindex == LOOPBACK && f->mapping.mode != MODE_NAT))
 			return drop(NO_ROUTE);

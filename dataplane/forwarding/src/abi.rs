@@ -66,6 +66,7 @@ shared! {
         /// The sequence number after the client's SYN. In an affinity entry, its timeout in seconds; after a handover, an offset.
         initial: u32,
         mode: u8,
+        /// An index into `tables::WHYS`, and the bit [`LEASED`].
         why: u8,
         tries: u8,
         /// The prefix length by which per-client limits count the flow.
@@ -135,6 +136,9 @@ shared! {
         cluster_limits: u32,
         /// The same for `rate` and `client_rate`, with the bits of the listener and the client.
         cluster_rates: u32,
+        /// [`LEASED`] if its route has a single writer, and otherwise 0.
+        leased: u32,
+        padding: u32,
     }
 
     /// How far a listener's [`Usage::taken`] may rise: without borrowing, and at all. Arrays are indexed by budget.
@@ -330,6 +334,16 @@ shared! {
         /// Zero if the packet must not be answered.
         tcp_flags: u32,
         quote: [u8; 64],
+    }
+
+    /// The options of a TCP segment. A SYN that is refused for lack of a lease has them in [`Event::quote`].
+    struct Options {
+        mss: u32,
+        scale: u32,
+        has_sack: u32,
+        has_timestamps: u32,
+        timestamp: u32,
+        echo: u32,
     }
 
     /// The packets that one trace follows (`bpf/trace.h`).
@@ -629,11 +643,12 @@ pub(crate) enum Counter {
     Stateless,
     ClientPortConflict,
     ChallengeAcks,
+    NoLease,
 }
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 29] = [
+    pub(crate) const ALL: [(Counter, &str); 30] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -663,6 +678,7 @@ impl Counter {
         (Counter::Stateless, ""),
         (Counter::ClientPortConflict, "client_port_conflict"),
         (Counter::ChallengeAcks, "syn_on_open_connection"),
+        (Counter::NoLease, "no_writer_lease"),
     ];
 }
 
@@ -741,6 +757,23 @@ impl Tuple {
     /// The pool number of [`Tuple::of_key`].
     pub(crate) fn scope(&self) -> u32 {
         bytemuck::pod_read_unaligned(&self.destination[..4])
+    }
+}
+
+/// In [`Mapping::why`]: the client's packets need a lease on a single writer.
+pub(crate) const LEASED: u8 = 0x80;
+/// [`Key::kind`] of a lease.
+pub(crate) const FOR_DATA: u8 = 0;
+pub(crate) const FOR_NEW_FLOWS: u8 = 1;
+
+impl Mapping {
+    /// Why its endpoint was selected, as an index into `tables::WHYS`.
+    pub(crate) fn why_index(&self) -> usize {
+        usize::from(self.why & !LEASED)
+    }
+
+    pub(crate) fn is_leased(&self) -> bool {
+        self.why & LEASED != 0
     }
 }
 

@@ -10,6 +10,7 @@ mod findings;
 mod floods;
 mod flow_table;
 mod keys;
+mod leases;
 mod listener_sources;
 mod listeners;
 mod local_endpoints;
@@ -36,6 +37,7 @@ use arc_swap::ArcSwapOption;
 use guideway_accounting::Tracer;
 use guideway_plan::NodeId;
 use guideway_plan::ban::BanTable;
+use guideway_plan::lease::WriterLeases;
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
@@ -67,6 +69,7 @@ pub(crate) struct Inputs {
     pub(crate) services: Option<Services>,
     pub(crate) pins: Arc<Pins>,
     pub(crate) bans: Arc<BanTable>,
+    writer_leases: Arc<WriterLeases>,
     pub(crate) avoided: BTreeSet<(PoolId, SocketAddr)>,
     /// UDP flows that stay with the proxy, by listener and client.
     pub(crate) proxied: BTreeSet<(Arc<ListenerName>, SocketAddr)>,
@@ -149,6 +152,7 @@ impl Engine {
                 services: None,
                 pins: Arc::default(),
                 bans: Arc::default(),
+                writer_leases: Arc::default(),
                 avoided: BTreeSet::new(),
                 proxied: BTreeSet::new(),
                 local: BTreeSet::new(),

@@ -15,6 +15,7 @@ use arc_swap::ArcSwapOption;
 use guideway_accounting::Tracer;
 use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Finding, Subject};
+use guideway_plan::lease::WriterLeases;
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
@@ -155,6 +156,13 @@ impl Forwarder {
     /// Replaces the clients that get no new flow, and blocks until the kernel has them. Existing flows are unaffected.
     pub fn set_bans(&self, bans: Arc<BanTable>) {
         self.shared.engine().set_bans(bans);
+    }
+
+    /// Replaces the leases on single writers, and blocks until the kernel has them. `latest` is called under the forwarder's lock, so that
+    /// an older table never replaces a newer one. Held SYNs are looked at only now, so call this regularly while there are any leases.
+    pub fn set_writer_leases(&self, latest: impl FnOnce() -> Arc<WriterLeases>) {
+        let mut engine = self.shared.engine();
+        engine.set_writer_leases(latest());
     }
 
     /// Reports the packets that this tracer's traces select, and removes its expired traces.

@@ -170,6 +170,7 @@ pub(crate) struct Kernel {
     pub(crate) windows: aya::maps::HashMap<MapData, u32, [u64; abi::WINDOW]>,
     pub(crate) listeners: Mirror<abi::Key, abi::Listener>,
     pub(crate) pins: Mirror<abi::Tuple, abi::Key>,
+    pub(crate) writer_leases: Mirror<abi::Key, i64>,
     pub(crate) allowances: Mirror<u32, abi::Allowance>,
     /// User space only adds and removes entries.
     pub(crate) usages: Mirror<u32, abi::Usage>,
@@ -201,6 +202,7 @@ impl Kernel {
             .map_max_entries("listeners", scaled(MAX_PORTS))
             .map_max_entries("ban_scopes", scaled(MAX_PORTS))
             .map_max_entries("allowances", scaled(abi::MAX_TABLES))
+            .map_max_entries("writer_leases", scaled(2 * abi::MAX_TABLES))
             .map_max_entries("usages", scaled(abi::MAX_TABLES))
             .map_max_entries("rates", scaled(RECENT))
             .map_max_entries("reserved_rates", scaled(RESERVED_RATES))
@@ -240,6 +242,7 @@ impl Kernel {
             windows: take("windows")?.try_into()?,
             listeners: Mirror::new(take("listeners")?)?,
             pins: Mirror::new(take("pins")?)?,
+            writer_leases: Mirror::new(take("writer_leases")?)?,
             allowances: Mirror::new(take("allowances")?)?,
             usages: Mirror::new(take("usages")?)?,
             cookie_keys: take("cookie_keys")?.try_into()?,

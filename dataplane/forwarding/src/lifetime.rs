@@ -20,6 +20,8 @@ const HALF_OPEN: i64 = 10 * SECOND;
 const LINGER: i64 = 5 * SECOND;
 /// With DirectReturn only the client's FIN is seen. The session ends after [`LINGER`] of silence, but the endpoint may yet reply.
 const HALF_CLOSED_LINGER: i64 = 60 * SECOND;
+/// A client whose data was dropped for lack of a lease may miss its reset. Its next retransmission, at most two minutes later, gets another.
+const FENCED_LINGER: i64 = 125 * SECOND;
 /// The half-open timeout and the linger while the table or the half-open budget is nearly full.
 const UNDER_PRESSURE: i64 = 2 * SECOND;
 /// The timeout under pressure of a DirectReturn connection that has sent nothing but its handshake, and cannot go on without its flow.
@@ -105,6 +107,7 @@ pub(crate) fn completes_handshake(flow: &Flow, now: i64, may_miss_replies: impl 
 pub(crate) fn end_of_linger(flow: &Flow, is_table_crowded: bool) -> i64 {
     let linger = match (is_table_crowded, is_half_closed(flow)) {
         (true, _) => UNDER_PRESSURE,
+        (false, _) if flow.has(flag::ABORTED) && flow.mapping.is_leased() => FENCED_LINGER,
         (false, true) => HALF_CLOSED_LINGER,
         (false, false) => LINGER,
     };
@@ -228,6 +231,18 @@ mod tests {
                 ..Situation::default()
             },
         )
+    }
+
+    #[test]
+    fn fenced_flow_outlasts_the_longest_retransmission_timeout() {
+        let mut flow = Flow {
+            flags: flag::CLOSED | flag::ABORTED,
+            ..Flow::default()
+        };
+        assert_eq!(end_of_linger(&flow, false), LINGER);
+        flow.mapping.why = crate::abi::LEASED;
+        assert!(end_of_linger(&flow, false) > 120 * SECOND);
+        assert_eq!(end_of_linger(&flow, true), UNDER_PRESSURE);
     }
 
     #[test]

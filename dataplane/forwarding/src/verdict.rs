@@ -60,7 +60,7 @@ fn progress(event: &TraceEvent) -> Option<Step> {
     let (mapping, before, after) = (&event.mapping, event.flags_before, event.flags_after);
     if event.is_new_flow != 0 {
         return Some(Step::Selected {
-            why: *WHYS.get(usize::from(mapping.why))?,
+            why: *WHYS.get(mapping.why_index())?,
             attempt: mapping.tries,
             source: (mapping.mode == mode::NAT).then(|| mapping.reply.destination()),
         });

@@ -72,6 +72,12 @@ enum Failure {
     Tls { target: SocketAddr, source: io::Error },
     #[error("{target} sent an invalid MySQL handshake")]
     NotMySql { target: SocketAddr },
+    #[error(
+        "{target} denied the login of the Galera check; create the user guideway without a password for the nodes' addresses"
+    )]
+    GaleraLogin { target: SocketAddr },
+    #[error("{target} is not synced with a primary Galera component: its state is {state:?}")]
+    GaleraState { target: SocketAddr, state: String },
     #[error("{target} rejected the connection with MySQL error {code}: {message}")]
     MySql {
         target: SocketAddr,
@@ -110,6 +116,8 @@ impl Failure {
             | Failure::Tls { .. }
             | Failure::NotMySql { .. }
             | Failure::MySql { .. }
+            | Failure::GaleraLogin { .. }
+            | Failure::GaleraState { .. }
             | Failure::Body { .. }
             | Failure::Digest { .. }
             | Failure::HeaderValue { .. }
@@ -201,13 +209,14 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
         (Probe::Quic, _) => Box::pin(quic::negotiate_version(target, sockets.sources, check.proxy)).await,
         (Probe::Steps(steps), _) => Box::pin(steps::run(cx, steps)).await,
         (Probe::Tls(tls), _) => Box::pin(run_over_tls(cx, tls)).await,
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), Some(tls)) => {
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Galera | Probe::Grpc(_), Some(tls)) => {
             Box::pin(run_over_tls(cx, tls)).await
         }
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), None) => {
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Galera | Probe::Grpc(_), None) => {
             let mut stream = cx.connect(server_sends_first(&check.probe)).await?;
             match check.probe {
-                Probe::MySql => mysql::log_in(&mut stream, target).await?,
+                Probe::MySql => mysql::check_login(&mut stream, target).await?,
+                Probe::Galera => mysql::check_galera(&mut stream, target).await?,
                 _ => exchange(cx, &mut stream).await?,
             }
             sockets.release(stream, target);
@@ -237,6 +246,7 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
         Probe::Grpc(grpc) => Box::pin(grpc::run(cx, stream, grpc)).await,
         Probe::Tls(_)
         | Probe::MySql
+        | Probe::Galera
         | Probe::Udp(_)
         | Probe::Dns(_)
         | Probe::Quic
@@ -248,7 +258,7 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
 
 /// Whether the server sends first in this probe.
 fn server_sends_first(probe: &Probe) -> bool {
-    matches!(probe, Probe::MySql)
+    matches!(probe, Probe::MySql | Probe::Galera)
         || matches!(probe, Probe::Tcp(exchanges) if exchanges.first().is_some_and(|first| first.send.is_empty()))
 }
 

@@ -5,6 +5,7 @@ mod external;
 pub mod handover;
 mod sessions;
 mod traffic;
+mod writer_leases;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -49,6 +50,7 @@ pub use crate::config::error::StartError;
 pub use self::cluster_limits::ClusterLimits;
 pub use self::external::ExternalReporter;
 pub use self::sessions::Answer;
+pub use self::writer_leases::LeaseTable;
 
 /// Receives the data plane's notifications. Called from the data plane's control thread, one call at a time; a slow
 /// observer delays binds, never sessions.
@@ -386,6 +388,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         pin_replacements: Mutex::default(),
         desired_pins: Needs::default(),
         bans: ArcSwap::default(),
+        writer_leases: ArcSwap::default(),
         acme: None.into(),
         avoided: ArcSwap::default(),
         suspects: Mutex::default(),

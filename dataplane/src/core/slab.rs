@@ -21,7 +21,7 @@ const WORD: usize = 64;
 const NONE: u32 = u32::MAX;
 
 /// A slot index with a generation, so that a stale key finds nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     /// The slot.
     pub index: u32,

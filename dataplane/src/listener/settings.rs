@@ -1,5 +1,6 @@
 //! Effective session settings for one listener and endpoint.
 
+use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{BackendSettings, ClientSettings, ProxyOut};
 use guideway_plan::resource::ForwardingMode;
 
@@ -18,6 +19,8 @@ pub(crate) struct SessionSettings {
     pub(crate) may_hand_over: bool,
     /// Whether the socket toward the endpoint has the client's address.
     pub(crate) preserves_client_address: bool,
+    /// The route's pool; 0 before the session has a route.
+    pub(crate) pool: PoolNumber,
 }
 
 impl SessionSettings {
@@ -42,6 +45,7 @@ impl SessionSettings {
             proxy: backend.proxy,
             may_hand_over: matches!(backend.forwarding, ForwardingMode::Nat | ForwardingMode::Auto),
             preserves_client_address: backend.preserves_client_address,
+            pool: PoolNumber::default(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Connects a session to an endpoint, and retries with the next one on failure.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use guideway_accounting::Outcome;
@@ -29,6 +30,10 @@ const FAST_FAILURE: Duration = Duration::from_millis(50);
 impl Sessions {
     /// Begins an attempt, once the session is admitted.
     pub(super) fn connect(&mut self, key: Key, attempt: Attempt) -> Option<Event> {
+        let attempt = match self.await_writer(key, attempt) {
+            ControlFlow::Continue(attempt) => attempt,
+            ControlFlow::Break(event) => return event,
+        };
         let record = self.records.get_mut(key)?;
         if !record.waits_for_share() {
             return self.begin_attempt(key, attempt);
@@ -194,6 +199,10 @@ impl Sessions {
 
     /// An attempt took too long.
     pub(super) fn dial_timed_out(&mut self, key: Key) -> Option<Event> {
+        if self.leases.stop_waiting(key) {
+            let attempt = self.records.get(key)?.dial.as_ref()?.attempt;
+            return self.connect(key, attempt);
+        }
         if self.waits_for_slot(key) {
             return self.fail_for_limit(key);
         }
@@ -216,15 +225,27 @@ impl Sessions {
         // Another socket has the NAT source port. The node's own address reaches the same endpoint.
         if errno == Errno::ADDRNOTAVAIL && record.handover.status == Some(Handover::Pending) {
             record.fail_handover(HandoverFailure::NoSourceAddress, &self.shared);
-            if record.endpoint.take().is_some() {
-                self.endpoint_sockets -= 1;
-                self.stats.port_freed(&record.stats);
-            }
-            let next = Some(record.dial.as_ref()?.attempt);
-            let reason = ConnectFailure::NoLocalPort.reason();
-            return Some(Event::ConnectFailed { next, reason });
+            return self.repeat_attempt(key);
+        }
+        if self.leases.is_deposed(record) && !record.terminates_tls(Side::Endpoint) {
+            return self.repeat_attempt(key);
         }
         self.attempt_failed(key, sockets::connect_failure(errno, endpoint), Some(errno))
+    }
+
+    /// Begins an attempt again with a new socket, without counting a failure.
+    fn repeat_attempt(&mut self, key: Key) -> Option<Event> {
+        let record = self.records.get_mut(key)?;
+        if record.endpoint.take().is_some() {
+            self.endpoint_sockets -= 1;
+            self.stats.port_freed(&record.stats);
+        }
+        if let Some(tls) = &mut record.tls {
+            tls.ssl_request = tls.ssl_request.retried();
+        }
+        let next = Some(record.dial.as_ref()?.attempt);
+        let reason = CloseReason::ConnectFailed;
+        Some(Event::ConnectFailed { next, reason })
     }
 
     /// Records a failed attempt and selects the next one.
@@ -349,6 +370,9 @@ impl Sessions {
 
     /// Continues after the TCP handshake with the endpoint.
     pub(super) fn on_tcp_connected(&mut self, key: Key) -> Option<Event> {
+        if self.leases.is_deposed(self.records.get(key)?) {
+            return self.repeat_attempt(key);
+        }
         self.handshake(key, |upstream| upstream.on_tcp_connected())
     }
 

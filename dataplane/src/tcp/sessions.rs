@@ -20,6 +20,7 @@ use crate::state::Shared;
 use crate::tcp::acme::Undecided;
 use crate::tcp::interest::Interest;
 use crate::tcp::kernel_handover::Handovers;
+use crate::tcp::leases::Leases;
 use crate::tcp::listing::Listing;
 use crate::tcp::record::{Pending, Ready, Record};
 use crate::tcp::reserve::Reserve;
@@ -58,6 +59,7 @@ pub(crate) struct Sessions {
     pub(super) reserve: Reserve,
     pub(crate) streams: Streams,
     pub(super) wait_queue: WaitQueue,
+    pub(super) leases: Leases,
     pub(super) handovers: Handovers,
     pub(super) undecided: Undecided,
     /// The number of endpoint sockets.
@@ -87,6 +89,7 @@ impl Sessions {
             reserve: Reserve::default(),
             streams: Streams::new(threshold, shared.metrics.ring_sessions.clone()),
             wait_queue: WaitQueue::default(),
+            leases: Leases::default(),
             handovers: Handovers::default(),
             undecided: Undecided::default(),
             endpoint_sockets: 0,
@@ -114,6 +117,8 @@ impl Sessions {
         let (machine, has_yielded) = (record.machine, record.queued);
         let Some(port) = record.port(side) else { return };
         port.ready.note(event);
+        // TLS sends what it has encrypted whenever the socket is writable.
+        self.leases.enforce(key, record, side);
         if record.terminates_tls(side)
             && event.contains(EventFlags::OUT)
             && let Some(reason) = record.flush_shutdown(side)
@@ -214,8 +219,8 @@ impl Sessions {
                     received
                 }
                 Op::Fill { from } => self.transfer.fill(record, from, &mut self.stats, self.clock.now()),
-                Op::Send { to } => self.transfer.send(record, to),
-                Op::Drain { to } => self.transfer.drain(record, to),
+                Op::Send { to } => self.transfer.send(self.leases.enforce(key, record, to), to),
+                Op::Drain { to } => self.transfer.drain(self.leases.enforce(key, record, to), to),
                 Op::Shutdown { to } => {
                     if record.terminates_tls(to) {
                         tls_transfer::end(record, to);

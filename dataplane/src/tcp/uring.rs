@@ -348,6 +348,7 @@ impl RingRelay<'_> {
         // Multishot receives have no backpressure, so they need buffer budget.
         let is_eligible = record.is_plain()
             && !record.handover.is_due
+            && !self.sessions.leases.covers(record)
             && self.ring.room() >= 2
             && !self.sessions.shared.are_buffers_spent(&record.stats.listener);
         let (true, Some(endpoint)) = (is_eligible, &mut record.endpoint) else {
@@ -422,6 +423,16 @@ impl RingRelay<'_> {
             buffer,
             length,
         } = message;
+        let Sessions {
+            leases,
+            records,
+            streams,
+            ..
+        } = &mut *self.sessions;
+        // Its Backend has got `singleWriter` since the promotion.
+        if leases.is_used() && records.get(key).is_some_and(|record| leases.covers(record)) {
+            streams.demote(records, key, None);
+        }
         let round = self.sessions.streams.round;
         let record = self
             .sessions

@@ -31,6 +31,12 @@ impl Affected {
         if let (Some(Object::Service(old)), Some(Object::Service(new))) = (old, new) {
             self.listeners |= old.source_ranges() != new.source_ranges();
         }
+        if let (Some(Object::Backend(old)), Some(new @ Object::Backend(backend))) = (old, new) {
+            let writer = |backend: &Backend| backend.status.writer.as_ref().and_then(|writer| writer.endpoint);
+            if writer(old) != writer(backend) {
+                self.by_backend(state, &new.key());
+            }
+        }
         // Steering is in the status of a Rebalance, and most reports leave it as it is.
         let steering = [old, new].map(|object| match object {
             Some(Object::Rebalance(rebalance)) if rebalance.steering().next().is_some() => {

@@ -12,6 +12,7 @@ use guideway_resources::settings::{Affinity, AffinityKind};
 use guideway_status::backend_traffic;
 
 use crate::record::{PoolRecord, Ramp, WeightedList, endpoints};
+pub use crate::share::Candidates;
 use crate::share::{Share, StandbyEndpoints, shares};
 use crate::steering::Steering;
 use crate::view::CompilerView;
@@ -29,6 +30,9 @@ pub struct DesiredPool {
     pub idle_ms: u64,
     /// Whether an endpoint has a quorum, so that this depends on the health state.
     pub has_quorum: bool,
+    /// Set if the route leads to a Backend with `singleWriter`.
+    pub candidates: Option<Candidates>,
+    deposed: Vec<SocketAddr>,
     /// Its client-IP affinity, if it has that.
     pub client_affinity: Option<ClientAffinity>,
 }
@@ -154,7 +158,7 @@ impl DesiredPool {
         })
     }
 
-    /// The endpoints in `lost` whose TCP sessions must be closed, ascending.
+    /// The endpoints whose TCP sessions must be closed, ascending: some of those in `lost`, and those that a quorum has deposed.
     pub fn closing(&self, lost: &BTreeSet<CheckTarget>) -> Arc<[SocketAddr]> {
         let closes = self.refs.iter().filter_map(|wanted| wanted.health.as_ref());
         let closes: Vec<&Exclusion> = closes.filter(|health| health.closes).collect();
@@ -164,7 +168,8 @@ impl DesiredPool {
                 .any(|health| health.check_target(watched.endpoint) == *watched)
         };
         let closing = lost.iter().filter(|watched| checks(watched));
-        let closing: BTreeSet<SocketAddr> = closing.map(|watched| watched.endpoint).collect();
+        let mut closing: BTreeSet<SocketAddr> = closing.map(|watched| watched.endpoint).collect();
+        closing.extend(&self.deposed);
         closing.into_iter().collect()
     }
 
@@ -324,6 +329,8 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
     }
     let draining: BTreeSet<SocketAddr> = shares.iter().flat_map(|share| share.draining.iter().copied()).collect();
     let has_quorum = shares.iter().any(|share| share.has_quorum);
+    let candidates = shares.iter_mut().find_map(|share| share.candidates.take());
+    let deposed = shares.iter().flat_map(|share| share.deposed.iter().copied()).collect();
     let affinity = affinity(state, route);
     let idle = idle(affinity, &shares).as_millis();
     let is_sticky = matches!(affinity.kind, AffinityKind::ClientIp { .. });
@@ -348,6 +355,8 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
         draining: draining.into_iter().collect(),
         idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),
         has_quorum,
+        candidates,
+        deposed,
         client_affinity,
     }
 }

@@ -1,6 +1,7 @@
 //! Resolves a route's backendRefs to targets.
 
 mod quorum;
+mod writer;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -10,16 +11,18 @@ use std::sync::Arc;
 use guideway_maglev::Target;
 use guideway_plan::plan::Upstream;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
 use guideway_resources::probe::{Exclusion, SecretScope};
-use guideway_resources::resource::{AnyRoute, BackendRef, BackendStandby, HealthCheck, StandbyMode};
+use guideway_resources::resource::{AnyRoute, BackendRef, BackendStandby, Failback, HealthCheck, StandbyMode};
 use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::ProxyVersion;
 use guideway_status::backend_ref::{Referent, resolve};
 use guideway_status::endpoints::endpoints;
 use guideway_status::{backend_tls, backend_traffic};
 
+pub use self::writer::Candidates;
 use crate::view::CompilerView;
 
 /// One backendRef's contribution to a pool.
@@ -42,6 +45,10 @@ pub(crate) struct Share {
     pub(crate) window_ms: Option<u64>,
     /// Whether an endpoint has a quorum.
     pub(crate) has_quorum: bool,
+    /// The endpoints whose TCP sessions must be closed, because a quorum has elected another.
+    pub(crate) deposed: Vec<SocketAddr>,
+    /// Set for a Backend with `singleWriter`.
+    pub(crate) candidates: Option<Candidates>,
 }
 
 /// The standby endpoints of a backendRef.
@@ -103,6 +110,18 @@ impl Share {
         }
     }
 
+    /// Gives the endpoints that a quorum has not elected no new sessions, not even by redispatch.
+    fn depose(&mut self, others: &BTreeSet<SocketAddr>, failback: Failback) {
+        for (target, weight) in &mut self.targets {
+            if matches!(target, Target::Endpoint(address) if others.contains(address)) {
+                *weight = 0;
+            }
+        }
+        if failback == Failback::Close || self.health.as_ref().is_some_and(|health| health.closes) {
+            self.deposed = others.iter().copied().collect();
+        }
+    }
+
     /// Treats endpoints with weight 0 as draining.
     fn drain_zero_weight(&mut self) {
         let whole = self.weight == 0;
@@ -143,6 +162,8 @@ impl Share {
             health: None,
             window_ms: None,
             has_quorum: false,
+            deposed: Vec::new(),
+            candidates: None,
         }
     }
 }
@@ -182,11 +203,20 @@ fn share(
         health: exclusion,
         window_ms: health.and_then(HealthCheck::slow_start_ms),
         has_quorum: false,
+        deposed: Vec::new(),
+        candidates: None,
     };
     let mut elected = None;
     if let Referent::Backend(backend, _) = referent {
         share.has_quorum = backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some());
+        if backend.spec.single_writer.is_some() && share.weight > 0 {
+            writer::restrict(state, route, backend, &mut share);
+            return Ok(share);
+        }
         elected = quorum::elect(state, route, backend, &mut share);
+        if let Some(others) = elected.as_mut().filter(|_| state.level() >= level::SINGLE_WRITER) {
+            share.depose(&std::mem::take(others), backend.spec.standby.failback);
+        }
     }
     share.apply_agent_drains(state);
     share.drain_zero_weight();

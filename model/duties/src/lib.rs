@@ -1,4 +1,4 @@
-//! Reconcilers for each node's pins and for the leader's tasks.
+//! Reconcilers for each node's pins and leases, and for the leader's tasks.
 //!
 //! They are pure: they take the state, the desired pins and the time, and return commands, which `node` or the
 //! simulation proposes.
@@ -16,5 +16,6 @@
 #![forbid(unsafe_code)]
 
 pub mod leader;
+pub mod leases;
 pub mod pins;
 pub mod rebalance;

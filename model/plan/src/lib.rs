@@ -10,6 +10,7 @@ pub mod fair;
 pub mod floating;
 pub mod flow;
 pub mod health;
+pub mod lease;
 pub mod member;
 pub mod node;
 pub mod pin;

@@ -43,6 +43,8 @@ pub const QUIC: u32 = 8;
 pub const REBALANCES: u32 = 8;
 /// Introduced OIDCProviders.
 pub const SINGLE_SIGN_ON: u32 = 8;
+/// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.
+pub const SINGLE_WRITER: u32 = 9;
 /// Introduced ResourceQuotas and ExposurePolicies.
 pub const TENANCY: u32 = 7;
 /// Introduced restrictions on endpoints, forwarding modes and address sharing, the address quota, and allocation within

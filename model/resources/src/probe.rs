@@ -81,6 +81,7 @@ impl Check {
             | Probe::Quic
             | Probe::Tls(_)
             | Probe::MySql
+            | Probe::Galera
             | Probe::Sessions
             | Probe::Grpc(_)
             | Probe::Agent => Vec::new(),
@@ -113,6 +114,8 @@ pub enum Probe {
     Agent,
     /// Elicits a QUIC Version Negotiation packet (RFC 9000, 6).
     Quic,
+    /// Logs in to a Galera server, and asks for its state.
+    Galera,
 }
 
 impl Probe {
@@ -128,6 +131,7 @@ impl Probe {
             Probe::Quic => "QUIC",
             Probe::Tls(_) => "TLS",
             Probe::MySql => "MySQL",
+            Probe::Galera => "Galera",
             Probe::Sessions => "Passive",
         }
     }
@@ -252,7 +256,9 @@ impl CheckTarget {
         let target = self.target();
         let mut targets = match &self.check.probe {
             Probe::Udp(_) | Probe::Dns(_) | Probe::Quic | Probe::Sessions | Probe::Agent => Vec::new(),
-            Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql | Probe::Grpc(_) => vec![target],
+            Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql | Probe::Galera | Probe::Grpc(_) => {
+                vec![target]
+            }
             Probe::Steps(steps) => {
                 let ports = steps.iter().filter_map(|step| match step {
                     Step::Connect { port, .. } => Some(port.unwrap_or(target.port())),

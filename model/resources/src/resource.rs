@@ -44,6 +44,7 @@ pub(crate) mod rules;
 pub(crate) mod sealed;
 mod secret;
 mod service;
+mod single_writer;
 mod tcp_route;
 mod time_span;
 mod tls_route;
@@ -147,6 +148,7 @@ pub use self::service::{
     ClientIpConfig, ExternalTrafficPolicy, InternalTrafficPolicy, IpFamily, IpFamilyPolicy, Service, ServiceSpec,
     ServiceType, SessionAffinity, SessionAffinityConfig,
 };
+pub use self::single_writer::{SingleWriter, SwitchoverPhase, SwitchoverStatus, WriterPhase, WriterStatus};
 pub use self::tcp_route::TcpRoute;
 #[doc(hidden)]
 #[deprecated(note = "use `GatewayDuration`")]

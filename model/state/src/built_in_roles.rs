@@ -27,10 +27,10 @@ const OWN_GROUP: &str = "guideway.dev";
 /// omitted, because the rules are replicated and all nodes must produce the same ones.
 ///
 /// - `cluster-admin`: everything.
-/// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, rebalances and closing sessions.
+/// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, rebalances, switchovers and closing sessions.
 /// - `edit`, for one namespace: its configuration, including Secrets.
 /// - `view`: reads configuration (except Secrets), sessions, pins, nodes, endpoint health and metrics.
-/// - `operator`: what `view` allows, drains, bans, rebalances, moving floating addresses and closing sessions; no configuration.
+/// - `operator`: what `view` allows, drains, bans, rebalances, switchovers, moving floating addresses and closing sessions; no configuration.
 #[expect(clippy::too_many_lines, reason = "a table of rules per role")]
 pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     match name {
@@ -48,6 +48,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
             if level >= level::REBALANCES {
                 rules.push(rule(WRITE, &[OWN_GROUP], &["rebalances"]));
+            }
+            if level >= level::SINGLE_WRITER {
+                rules.push(rule(&["create"], &[OWN_GROUP], &["switchovers"]));
             }
             rules
         }
@@ -119,6 +122,9 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             rules.push(rule(&["delete", "deletecollection"], &[OWN_GROUP], &["sessions"]));
             if level >= level::REBALANCES {
                 rules.push(rule(WRITE, &[OWN_GROUP], &["rebalances"]));
+            }
+            if level >= level::SINGLE_WRITER {
+                rules.push(rule(&["create"], &[OWN_GROUP], &["switchovers"]));
             }
             rules
         }

@@ -1,7 +1,7 @@
 //! Commands in the Raft log. Every state change is a command.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::diagnosis::{Finding, Subject};
 use guideway_plan::digest::Digest;
@@ -319,6 +319,42 @@ pub enum Command {
         /// Its number.
         revision: u64,
     },
+    /// These nodes no longer hold a lease of an epoch that has ended; ignored for any other epoch. Needs cluster level 9.
+    ReleaseLeases {
+        /// The Backend.
+        backend: ObjectKey,
+        /// Its UID.
+        uid: Uid,
+        /// The epoch.
+        epoch: u64,
+        /// The nodes.
+        nodes: Vec<NodeId>,
+    },
+    /// A step of a planned change of a Backend's writer. Needs cluster level 9.
+    Switchover {
+        /// The Backend.
+        backend: ObjectKey,
+        /// The same for all steps of one switchover.
+        name: String,
+        /// The step.
+        step: SwitchoverStep,
+    },
+}
+
+/// A step of [`Command::Switchover`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SwitchoverStep {
+    /// Holds new connections for a few seconds.
+    Start {
+        /// The next writer; `None` for any but the previous one.
+        to: Option<SocketAddr>,
+    },
+    /// Ends the epoch, and keeps the next from opening for a few seconds. It may be repeated.
+    Fence,
+    /// Ends the epoch, and lets the next open with the wanted writer.
+    Finish,
+    /// Ends the switchover. If the epoch has ended, the next opens with any eligible endpoint.
+    Cancel,
 }
 
 /// A new status of an ACMEIssuer or an ACMECertificate, and the Secret that is stored with it.

@@ -8,6 +8,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::{EndpointPhase, Entry, ListenerName, ListenerService, Plan, Route, TlsPort};
 use guideway_plan::traffic::{Key, RouteName};
 use guideway_resources::kind::Kind;
+use guideway_status::view::StateView;
 
 use crate::serving::{self, Problems};
 use crate::state::State;
@@ -49,6 +50,8 @@ struct RouteInfo {
     listeners: BTreeSet<ListenerName>,
     endpoints: BTreeMap<SocketAddr, Availability>,
     has_invalid_ref: bool,
+    /// With a single writer or a quorum, the other endpoints are in reserve, and replicas fail their check.
+    elects_endpoint: bool,
 }
 
 /// Every key that has statistics. Without a plan, no listener is served.
@@ -85,7 +88,7 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
                 };
                 facts.listeners.insert(name.clone());
                 if pools.insert(Arc::as_ptr(&route.pool)) {
-                    facts.add_entries(&route.pool.entries);
+                    facts.add_entries(state, &route.pool.entries);
                 }
             }
         }
@@ -140,7 +143,7 @@ impl Item {
 }
 
 impl RouteInfo {
-    fn add_entries(&mut self, entries: &[Entry]) {
+    fn add_entries(&mut self, state: &State, entries: &[Entry]) {
         for entry in entries {
             let Entry::Endpoint { address, standing, .. } = entry else {
                 self.has_invalid_ref = true;
@@ -150,6 +153,11 @@ impl RouteInfo {
                 EndpointPhase::Ready => Availability::Up,
                 EndpointPhase::Down => Availability::Down,
                 EndpointPhase::Standby => Availability::Standby,
+                EndpointPhase::Draining
+                    if self.elects_endpoint && StateView::drain_effect(state, *address).is_none() =>
+                {
+                    Availability::Standby
+                }
                 EndpointPhase::Draining | EndpointPhase::Closing | EndpointPhase::Leaving => Availability::Draining,
             };
             self.endpoints.insert(*address, availability);
@@ -163,7 +171,7 @@ impl RouteInfo {
             Availability::Inactive
         } else if endpoints_up == 0 {
             Availability::Down
-        } else if self.has_invalid_ref || count(Availability::Down) > 0 {
+        } else if self.has_invalid_ref || (count(Availability::Down) > 0 && !self.elects_endpoint) {
             Availability::Degraded
         } else {
             Availability::Up
@@ -197,6 +205,7 @@ fn stored_routes(state: &State) -> BTreeMap<RouteName, RouteInfo> {
         for route in state.list(kind, None, None) {
             let facts = RouteInfo {
                 kind,
+                elects_endpoint: state.elects_endpoint(&route.key()),
                 listeners: BTreeSet::new(),
                 endpoints: BTreeMap::new(),
                 has_invalid_ref: false,

@@ -38,6 +38,7 @@ mod subresources;
 mod summary;
 mod views;
 mod warnings;
+mod writers;
 
 use std::net::IpAddr;
 use std::ops::Bound;

@@ -90,7 +90,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 39] = [
+const COMMANDS: [&str; 41] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -130,6 +130,8 @@ const COMMANDS: [&str; 39] = [
     "Provisional",
     "Confirm",
     "RollBack",
+    "ReleaseLeases",
+    "Switchover",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -450,6 +452,19 @@ mod tests {
             },
             Command::Confirm { revisions: vec![4] },
             Command::RollBack { revision: 4 },
+            Command::ReleaseLeases {
+                backend: guideway_resources::name::Name::new("default", "db").key(Kind::Backend),
+                uid: Uid("u".to_owned()),
+                epoch: 7,
+                nodes: vec![node],
+            },
+            Command::Switchover {
+                backend: guideway_resources::name::Name::new("default", "db").key(Kind::Backend),
+                name: "s".to_owned(),
+                step: crate::command::SwitchoverStep::Start {
+                    to: Some(([192, 0, 2, 1], 5432).into()),
+                },
+            },
         ]
     }
 

@@ -22,6 +22,7 @@ pub fn derive(state: &dyn StateView, backend: &Backend, stamp: Stamp) -> Backend
             vec![accepted, names(state, backend)],
             stamp,
         ),
+        writer: backend.status.writer.clone(),
     }
 }
 

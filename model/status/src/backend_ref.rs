@@ -7,6 +7,7 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{Backend, BackendRef, IpProtocol, Service, ServicePort, ServiceType};
 
+use crate::attach::quic_attachments;
 use crate::grants::{not_permitted, permits};
 use crate::index::backend_key;
 use crate::view::StateView;
@@ -116,6 +117,10 @@ pub fn resolve<'a>(
             let problem = format!("it has no endpoint at port {port}; leave out the port to use all its endpoints");
             return Err(error(RefReason::BackendNotFound, problem));
         }
+        if found.spec.single_writer.is_some() && backend.weight > 0 {
+            check_single_writer(state, route, backend, found)
+                .map_err(|(reason, problem)| error(reason, problem.to_owned()))?;
+        }
         Ok(Referent::Backend(found, backend.port))
     } else {
         let problem = format!(
@@ -123,6 +128,36 @@ pub fn resolve<'a>(
             backend.kind, backend.group
         );
         Err(error(RefReason::InvalidKind, problem))
+    }
+}
+
+/// A lease covers a whole route, so all of the route's traffic must be TCP to the writer.
+fn check_single_writer(
+    state: &dyn StateView,
+    route: &ObjectKey,
+    reference: &BackendRef,
+    backend: &Backend,
+) -> Result<(), (RefReason, &'static str)> {
+    let weighted = (state.route(route)).map_or(0, |route| {
+        route
+            .spec
+            .backend_refs()
+            .iter()
+            .filter(|other| other.weight > 0)
+            .count()
+    });
+    let mut ports = backend.spec.endpoints.iter().map(|endpoint| endpoint.port);
+    if route.kind == Kind::UdpRoute || quic_attachments(state, route).contains(&true) {
+        let problem = "singleWriter supports only TCP; use another Backend for UDP and QUIC";
+        Err((RefReason::UnsupportedProtocol, problem))
+    } else if weighted > 1 {
+        let problem = "a Backend with singleWriter cannot share a route's traffic; give the other backendRefs weight 0";
+        Err((RefReason::InvalidKind, problem))
+    } else if reference.port.is_some_and(|wanted| ports.any(|port| port != wanted)) {
+        let problem = "with singleWriter, a route must use all of its endpoints; leave out the port";
+        Err((RefReason::BackendNotFound, problem))
+    } else {
+        Ok(())
     }
 }
 

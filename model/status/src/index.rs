@@ -97,6 +97,10 @@ pub struct Index {
     pub drains_of_node: Edges<String, Precedence>,
     /// Drain timers: pending deadlines and estimated completion times.
     pub drains_due: Edges<UnixMillis, ObjectKey>,
+    /// Backends with `singleWriter`.
+    pub single_writers: Edges<(), ObjectKey>,
+    /// Those of them whose writer has a timer.
+    pub writers_due: Edges<UnixMillis, ObjectKey>,
     /// Drains by endpoint, oldest first.
     pub drained: Edges<SocketAddr, DrainEffect>,
     /// The endpoints of each Drain.

@@ -57,6 +57,7 @@ pub fn keep_owned_status(state: &dyn StateView, stored: &Object, mut written: Ob
                 &backend::OWNED_TYPES,
                 &mut written.status.conditions,
             );
+            written.status.writer.clone_from(&stored.status.writer);
         }
         (Object::Drain(stored), Object::Drain(written)) => {
             let written = Arc::make_mut(written);

@@ -1,13 +1,17 @@
-//! The Unix socket in the data directory on which a node takes requests to upgrade, one at a time.
+//! The Unix socket in the data directory on which a node takes requests to upgrade, and its old processes' requests for
+//! leases, one at a time.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use guideway_dataplane::plane::handover::Counts;
+use guideway_model::pin::PoolNumber;
 use guideway_system::channel::Channel;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
@@ -49,6 +53,27 @@ pub struct Upgraded {
     pub pause: Duration,
 }
 
+/// An old process asks for the leases on the single writers of its sessions. The response is a list of [`DelegatedLease`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LeaseRequest {
+    /// Each as `NAMESPACE/NAME`.
+    pub routes: BTreeSet<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DelegatedLease {
+    pub pool: PoolNumber,
+    pub writer: Option<SocketAddr>,
+    pub remaining: Duration,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Message {
+    Upgrade(Request),
+    Leases(LeaseRequest),
+}
+
 /// The listening end.
 pub struct ControlSocket(UnixListener);
 
@@ -70,12 +95,14 @@ impl ControlSocket {
         self.0.as_fd().try_clone_to_owned()
     }
 
-    /// The next request, and the channel for its response. Cancel safe.
-    pub async fn next(&self) -> (Request, Channel) {
+    /// The next request to upgrade, and the channel for its response. `delegate` answers requests for leases meanwhile. Cancel safe.
+    pub async fn next(&self, delegate: impl Fn(&LeaseRequest) -> Vec<DelegatedLease>) -> (Request, Channel) {
         loop {
             match self.0.accept().await {
                 Ok((stream, _)) => match read_request(stream) {
-                    Ok(request) => return request,
+                    Ok((Message::Upgrade(request), channel)) => return (request, channel),
+                    // The old process asks again.
+                    Ok((Message::Leases(request), channel)) => drop(channel.send(&delegate(&request))),
                     // Old processes connect to find out whether the node still runs.
                     Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
                     Err(error) => tracing::warn!(%error, "rejected a request on the control socket"),
@@ -86,7 +113,7 @@ impl ControlSocket {
     }
 }
 
-fn read_request(stream: UnixStream) -> io::Result<(Request, Channel)> {
+fn read_request(stream: UnixStream) -> io::Result<(Message, Channel)> {
     // The request names a program that this process will run.
     let user = stream.peer_cred()?.uid();
     if user != 0 && user != geteuid().as_raw() {
@@ -95,7 +122,7 @@ fn read_request(stream: UnixStream) -> io::Result<(Request, Channel)> {
         )));
     }
     let channel = blocking(stream, CLIENT_TIMEOUT)?;
-    Ok((channel.receive::<Request>()?.message, channel))
+    Ok((channel.receive::<Message>()?.message, channel))
 }
 
 /// Connects to the node that runs in `data_dir`.

@@ -39,6 +39,7 @@ use crate::sessions::SessionsError;
 use crate::setup::SetupError;
 use crate::status::StatusError;
 use crate::support_bundle::SupportBundleError;
+use crate::switchover::SwitchoverError;
 use crate::tenant::TenantError;
 use crate::tokens::TokensError;
 use crate::trace::TraceError;
@@ -139,6 +140,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Rebalance(#[from] RebalanceError),
     #[error(transparent)]
+    Switchover(#[from] SwitchoverError),
+    #[error(transparent)]
     Get(#[from] GetError),
     #[error(transparent)]
     Delete(#[from] DeleteError),
@@ -224,7 +227,8 @@ impl Failure {
             Failure::Tenant(TenantError::Yaml(_)) | Failure::Delete(DeleteError::File { .. }) => FAILED,
             Failure::Tenant(_) | Failure::Ban(_) | Failure::Pool(_) => CLUSTER,
             Failure::Rebalance(RebalanceError::Request(_) | RebalanceError::NotRunning(_)) => CLUSTER,
-            Failure::Rebalance(_) => FAILED,
+            Failure::Switchover(SwitchoverError::Request(_) | SwitchoverError::Wait(_)) => CLUSTER,
+            Failure::Rebalance(_) | Failure::Switchover(_) => FAILED,
             Failure::Selection(_) | Failure::Delete(DeleteError::NothingSelected) => USAGE,
             Failure::Expose(_) | Failure::Drain(_) | Failure::Get(_) | Failure::Delete(_) => CLUSTER,
             Failure::Sessions(SessionsError::Request { .. } | SessionsError::NotFound { .. }) => CLUSTER,

@@ -39,6 +39,9 @@ pub(super) struct ExposeArgs {
     /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
     #[arg(long = "standby", value_name = "HOST:PORT", value_parser = standby)]
     standbys: Vec<Value>,
+    /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes
+    #[arg(long, conflicts_with_all = ["udp", "quic"])]
+    single_writer: bool,
     /// Balance UDP instead of TCP
     #[arg(long)]
     udp: bool,
@@ -58,8 +61,8 @@ pub(super) struct ExposeArgs {
     /// autoAssign, or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
-    /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, redis, mqtt,
-    /// smtp, quic, passive or none.
+    /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, galera, redis,
+    /// mqtt, smtp, quic, passive or none.
     /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check::parse)]
     check: Option<Check>,
@@ -107,6 +110,7 @@ enum Setting {
     PreserveClientAddress,
     Quic,
     Acme,
+    SingleWriter,
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
@@ -288,7 +292,11 @@ impl ExposeArgs {
             .clone()
             .unwrap_or_else(|| self.default_check(self.forwarding));
         let endpoints = [self.endpoints.as_slice(), &self.standbys].concat();
-        manifest::backend(&self.metadata(), &endpoints, check.manifest(&self.hostnames()))
+        let mut backend = manifest::backend(&self.metadata(), &endpoints, check.manifest(&self.hostnames()));
+        if self.single_writer {
+            backend["spec"]["singleWriter"] = json!({});
+        }
+        backend
     }
 
     /// A listener without a hostname would take the whole port, so each server name gets its own.

@@ -38,6 +38,7 @@ mod stats;
 mod status;
 mod support_bundle;
 mod survival;
+mod switchover;
 mod tenant;
 mod tokens;
 mod trace;

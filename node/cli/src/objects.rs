@@ -7,7 +7,7 @@ use guideway_client::Client;
 
 use super::exit::Failure;
 use super::output::print;
-use super::{ServerArgs, access, ban, delete, drain, expose, get, pool, rebalance, tenant};
+use super::{ServerArgs, access, ban, delete, drain, expose, get, pool, rebalance, switchover, tenant};
 
 /// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,6 +41,13 @@ pub(super) enum Task {
         server: ServerArgs,
         #[command(flatten)]
         args: rebalance::RebalanceArgs,
+    },
+    /// Change the writer of a Backend with singleWriter, while new connections wait
+    Switchover {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: switchover::SwitchoverArgs,
     },
     /// Refuse the clients of an address or CIDR on every node
     Ban {
@@ -95,6 +102,7 @@ pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
             Task::Drain { server, args } => print(&drain::drain(&connect(&server)?, &args).await?),
             Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),
             Task::Rebalance { server, args } => rebalance::execute(&connect(&server)?, &args).await,
+            Task::Switchover { server, args } => print(&switchover::execute(&connect(&server)?, &args).await?),
             Task::Ban { server, args } => print(&ban::ban(&connect(&server)?, &args).await?),
             Task::Unban { server, args } => print(&ban::unban(&connect(&server)?, &args).await?),
             Task::Pool { server, task } => {

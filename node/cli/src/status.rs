@@ -1,6 +1,8 @@
 //! `guideway status`: the nodes of a cluster and what is wrong with its listeners and routes, read through the
 //! public API.
 
+mod writers;
+
 use std::time::Duration;
 
 use guideway_client::addresses::GROUP;
@@ -56,6 +58,8 @@ pub(crate) struct Report {
     unconfirmed_revisions: Vec<Value>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     survival: Vec<RouteSurvival>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    writers: Vec<writers::Writer>,
 }
 
 /// A condition of a listener that should not be so.
@@ -93,7 +97,9 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
             survival.extend(survival::of_list(&if_available(list)?));
         }
     }
+    let backends = if_available(client.get(&format!("{GROUP}/backends?resourceVersion=0")).await)?;
     Ok(Report {
+        writers: writers::of_list(&backends),
         survival,
         server: client.server().to_owned(),
         nodes,
@@ -172,6 +178,7 @@ impl Report {
         if !self.addresses.is_empty() {
             text += &format!("\n{}", address::table(&self.addresses));
         }
+        text += &writers::table(&self.writers);
         text += &survival::summary(
             &self.survival,
             self.nodes.iter().filter(|node| node.live == Some(true)).count(),

@@ -30,6 +30,18 @@ pub(super) async fn until<T, F>(timeout: Option<Duration>, poll: impl Fn() -> F)
 where
     F: Future<Output = Result<Progress<T>, RequestError>>,
 {
+    until_every(INTERVAL, timeout, poll).await
+}
+
+/// [`until`] with another interval.
+pub(super) async fn until_every<T, F>(
+    interval: Duration,
+    timeout: Option<Duration>,
+    poll: impl Fn() -> F,
+) -> Result<T, WaitError>
+where
+    F: Future<Output = Result<Progress<T>, RequestError>>,
+{
     let (start, mut last) = (Instant::now(), String::new());
     loop {
         let state = match poll().await {
@@ -45,7 +57,7 @@ where
         if let Some(timeout) = timeout.filter(|timeout| start.elapsed() >= *timeout) {
             return Err(WaitError::TimedOut { timeout, last });
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(interval).await;
     }
 }
 

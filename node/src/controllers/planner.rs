@@ -35,8 +35,8 @@ use self::yielding::Yielder;
 use crate::controllers::health::{OwnVerdicts, with_own_verdicts};
 use crate::controllers::own_sockets::{OwnSockets, Refused};
 use crate::controllers::pins::PinPublisher;
-use crate::data_path::CurrentPlan;
 use crate::data_path::own_addresses::{Forbidden, Restrictions};
+use crate::data_path::{CurrentPlan, LeasePublisher};
 use crate::parts::Parts;
 use crate::system::routing::RouteChanges;
 use crate::telemetry::metrics::NodeMetrics;
@@ -53,6 +53,7 @@ pub(crate) struct Planner {
     own_verdicts: watch::Receiver<OwnVerdicts>,
     data_plane: Arc<DataPlane>,
     pins: PinPublisher,
+    leases: LeasePublisher,
     current_plan: CurrentPlan,
     metrics: NodeMetrics,
     parts: Arc<dyn Parts>,
@@ -81,7 +82,7 @@ impl Planner {
     pub(crate) fn new(
         (consensus, applied, own_verdicts): (Consensus, watch::Receiver<Applied>, watch::Receiver<OwnVerdicts>),
         data_plane: Arc<DataPlane>,
-        pins: PinPublisher,
+        (pins, leases): (PinPublisher, LeasePublisher),
         current_plan: CurrentPlan,
         metrics: NodeMetrics,
         (parts, sealing, own): (Arc<dyn Parts>, Sealing, OwnSockets),
@@ -93,6 +94,7 @@ impl Planner {
             own_verdicts,
             data_plane,
             pins,
+            leases,
             current_plan,
             metrics,
             parts,
@@ -121,9 +123,8 @@ impl Planner {
     pub(crate) async fn activate(&mut self) -> Result<u64, JoinError> {
         let applied = self.applied.borrow_and_update().clone();
         let index = applied.index;
-        let previous = self.previous.clone();
-        let data_plane = self.data_plane.clone();
-        let pins = self.pins.clone();
+        let (previous, data_plane) = (self.previous.clone(), self.data_plane.clone());
+        let (pins, leases) = (self.pins.clone(), self.leases.clone());
         let metrics = self.metrics.clone();
         let parts = self.parts.clone();
         let sealing = ReportedSealing(self.sealing.clone());
@@ -171,6 +172,7 @@ impl Planner {
             });
             // The pins that keep sessions through this change were committed before it.
             pins.hand_over(&applied);
+            leases.follow(&applied);
             let is_clear = !own.have_port_in(&plan, previous.as_deref().filter(|_| was_clear));
             let (served, refused) = if is_clear {
                 (plan.clone(), Refused::new())

@@ -16,6 +16,7 @@ use guideway_system::signals::Stop;
 use guideway_system::text::duration;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::data_path::LeasePublisher;
 use crate::lifecycle::upgrade::CONTROL_SOCKET;
 use crate::lifecycle::upgrade::hand_over::{Committed, Origin};
 use crate::lifecycle::upgrade::take_over::{self, Predecessor};
@@ -136,12 +137,13 @@ async fn serve(
     origin: &Origin,
     mut triggers: StopTriggers,
 ) -> Result<(), RunError> {
+    let leases = node.data_path.leases().clone();
     let signal = loop {
         let (socket, request, client) = tokio::select! {
             signal = triggers.stop.next() => break signal,
             ended = node.task_ended() => return Err(ended.into()),
             () = gone(triggers.parent_watch.as_ref()) => return Ok(()),
-            request = next_request(control.as_ref()) => request,
+            request = next_request(control.as_ref(), &leases) => request,
         };
         notify::reloading();
         match node.hand_over(origin, socket, &request).await {
@@ -179,11 +181,14 @@ async fn serve(
     result
 }
 
-async fn next_request(control: Option<&ControlSocket>) -> (&ControlSocket, Request, Channel) {
+async fn next_request<'a>(
+    control: Option<&'a ControlSocket>,
+    leases: &LeasePublisher,
+) -> (&'a ControlSocket, Request, Channel) {
     let Some(socket) = control else {
         return std::future::pending().await;
     };
-    let (request, client) = socket.next().await;
+    let (request, client) = socket.next(|request| leases.delegate(request)).await;
     (socket, request, client)
 }
 

@@ -88,6 +88,18 @@ const ROUTE_ENDPOINTS_UP: Metric = gauge(
     &["route", "protocol"],
     "Endpoints of a route that take new sessions: not down, draining or on standby",
 );
+const WRITER: Metric = gauge(
+    "guideway_cluster_writer",
+    Unit::Count,
+    &["backend", "endpoint"],
+    "1 for the writer of a Backend with singleWriter; 0 with an empty endpoint while it has none",
+);
+const WRITER_EPOCH: Metric = gauge(
+    "guideway_cluster_writer_epoch",
+    Unit::Count,
+    &["backend"],
+    "The epoch of a Backend with singleWriter, which rises with each new writer",
+);
 const PROBLEM: Metric = gauge(
     "guideway_cluster_problem",
     Unit::Count,
@@ -135,6 +147,8 @@ pub(super) const ALL: &[Metric] = &[
     ADDRESS_HOOK_FAILURES,
     ROUTE_ENDPOINTS,
     ROUTE_ENDPOINTS_UP,
+    WRITER,
+    WRITER_EPOCH,
     PROBLEM,
     CERTIFICATE_EXPIRES,
     ACME_RENEWABLE,
@@ -168,6 +182,7 @@ impl Collector {
             page.add(&VOTERS_REACHABLE, &[], quorum.reachable as f64);
             let state = Arc::clone(&consensus.watch().borrow().state);
             page.members(&state);
+            page.writers(&state);
             page.acme_certificates(&state, clock::now().into());
             let problems = serving::problems(&state, clock::now());
             page.problems(&problems);
@@ -212,6 +227,19 @@ impl Page {
                     self.add(&ADDRESS_HOOK_FAILURES, &labels, f64::from(hook.failures));
                 }
             }
+        }
+    }
+
+    fn writers(&mut self, state: &State) {
+        for (key, _, writer) in state.single_writers() {
+            let backend = format!("{}/{}", key.namespace, key.name);
+            let endpoint = writer.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default();
+            self.add(
+                &WRITER,
+                &[&backend, &endpoint],
+                f64::from(u8::from(writer.endpoint.is_some())),
+            );
+            self.add(&WRITER_EPOCH, &[&backend], writer.epoch as f64);
         }
     }
 

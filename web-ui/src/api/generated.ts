@@ -1947,6 +1947,8 @@ export interface components {
             healthCheck?: components["schemas"]["dev.guideway.v1alpha1.HealthCheck"];
             /** @description How the endpoints with `backup: true` are used. */
             standby?: components["schemas"]["dev.guideway.v1alpha1.BackendStandby"];
+            /** @description Sends all connections to one endpoint at a time. Its routes then need a quorum of nodes. */
+            singleWriter?: components["schemas"]["dev.guideway.v1alpha1.SingleWriter"];
         };
         /** @description One endpoint of a Backend, by `ip`, `hostname` or `srv`. */
         "dev.guideway.v1alpha1.BackendEndpoint": {
@@ -1976,7 +1978,7 @@ export interface components {
             backup?: boolean;
             /** @description Health check settings that differ for this endpoint. */
             healthCheck?: components["schemas"]["dev.guideway.v1alpha1.EndpointHealthCheck"];
-            /** @description While this quorum holds and the endpoint is up, it takes all new sessions, and the others are standby endpoints. */
+            /** @description While this quorum holds and the endpoint is up, it takes all new sessions, and the others take none. */
             quorum?: components["schemas"]["dev.guideway.v1alpha1.EndpointQuorum"];
         };
         /** @description Endpoints from DNS SRV records. */
@@ -2099,7 +2101,7 @@ export interface components {
          * @description Type of a probe.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC";
+        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera";
         "dev.guideway.v1alpha1.Duration": string;
         /**
          * @description The state of a new endpoint.
@@ -2375,10 +2377,22 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.Failback": "Keep" | "Close";
+        /** @description Sends all connections to one endpoint, the writer, and never lets clients' data reach two endpoints at once. */
+        "dev.guideway.v1alpha1.SingleWriter": {
+            /**
+             * @description How long a node passes data to the writer without hearing from a quorum, and so how long a change of the writer waits for an
+             *     unreachable node. From 1s to 1m. Default 3s.
+             */
+            leaseDuration?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description How long a new connection waits for a writer before it is refused. Up to 5m. Default 10s. */
+            holdNewSessions?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+        };
         /** @description `status` of a Backend. */
         "dev.guideway.v1alpha1.BackendStatus": {
             /** @description `Accepted`, `ResolvedRefs`. */
             conditions?: components["schemas"]["dev.guideway.v1alpha1.Condition"][];
+            /** @description The writer, with `spec.singleWriter`. */
+            writer?: components["schemas"]["dev.guideway.v1alpha1.WriterStatus"];
         };
         /** @description One entry of `status.conditions` (Kubernetes meta/v1 Condition). */
         "dev.guideway.v1alpha1.Condition": {
@@ -2404,6 +2418,62 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.ConditionStatus": "True" | "False" | "Unknown";
+        /** @description The writer of a Backend with `singleWriter`. */
+        "dev.guideway.v1alpha1.WriterStatus": {
+            /**
+             * @description Whether there is a writer.
+             * @default Vacant
+             */
+            phase: components["schemas"]["dev.guideway.v1alpha1.WriterPhase"];
+            /** @description The writer; set only in the phase Open. */
+            endpoint?: string;
+            /**
+             * Format: int64
+             * @description The number of the current or last epoch; 0 before the first writer.
+             * @default 0
+             */
+            epoch: number;
+            /**
+             * @description Since when it has had this writer, or none.
+             * @default 1970-01-01T00:00:00Z
+             */
+            since: components["schemas"]["dev.guideway.v1alpha1.Time"];
+            /** @description The writer of the last epoch that has ended. */
+            previous?: string;
+            /** @description The endpoints that may be the writer, in order of preference. */
+            eligible?: string[];
+            /** @description IDs of the nodes that may hold a lease of this epoch. */
+            leaseHolders?: number[];
+            /**
+             * Format: int64
+             * @description The longest `leaseDuration` of this epoch.
+             * @default 0
+             */
+            longestLeaseMilliseconds: number;
+            /** @description The switchover in progress. */
+            switchover?: components["schemas"]["dev.guideway.v1alpha1.SwitchoverStatus"];
+        };
+        /**
+         * @description Whether a Backend has a writer.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.WriterPhase": "Open" | "Fencing" | "Vacant";
+        /** @description A switchover in progress. */
+        "dev.guideway.v1alpha1.SwitchoverStatus": {
+            /** @description The name that its client has chosen. */
+            name: string;
+            /** @description How far it has come. */
+            phase: components["schemas"]["dev.guideway.v1alpha1.SwitchoverPhase"];
+            /** @description The endpoint that is to be the writer. Default: any but the previous one. */
+            to?: string;
+            /** @description When the cluster abandons it, and takes any eligible endpoint. */
+            expires: components["schemas"]["dev.guideway.v1alpha1.Time"];
+        };
+        /**
+         * @description The progress of a switchover. New connections wait in every phase.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.SwitchoverPhase": "Holding" | "Fenced" | "Selecting";
         /** @description guideway.dev/v1alpha1 ClientTrafficPolicy. */
         "dev.guideway.v1alpha1.ClientTrafficPolicy": {
             /** @description Group and version of the object's schema. */
@@ -5446,6 +5516,75 @@ export interface components {
                 }[];
                 /** @description spec.continue of the next request. */
                 continue?: string;
+            };
+        };
+        /** @description Takes one step of a planned change of a Backend's writer. Create-only; not stored. */
+        "dev.guideway.v1alpha1.Switchover": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description One step. All steps of a switchover have the same `metadata.name`. */
+            spec?: {
+                /** @description Name of a Backend with `singleWriter`. */
+                backend?: string;
+                /** @description `Start` holds new connections, and `Fence` closes the writer's. `Finish` lets the next epoch open with the wanted writer, and `Cancel` with any eligible endpoint. A switchover ends five seconds after its last step, so repeat `Fence` meanwhile. */
+                step?: string;
+                /** @description With `Start`, the next writer as `ADDRESS:PORT`. Default: any endpoint but the current writer. */
+                to?: string;
+            };
+            /** @description The result of the step. */
+            status?: {
+                /** @description The Backend's `status.writer` after it. */
+                writer?: {
+                    /**
+                     * @description Whether there is a writer.
+                     * @enum {string}
+                     */
+                    phase?: "Open" | "Fencing" | "Vacant";
+                    /** @description The writer; set only in the phase Open. */
+                    endpoint?: string;
+                    /**
+                     * Format: int64
+                     * @description The number of the current or last epoch; 0 before the first writer.
+                     */
+                    epoch?: number;
+                    /**
+                     * Format: date-time
+                     * @description Since when it has had this writer, or none.
+                     */
+                    since?: string;
+                    /** @description The writer of the last epoch that has ended. */
+                    previous?: string;
+                    /** @description The endpoints that may be the writer, in order of preference. */
+                    eligible?: string[];
+                    /** @description IDs of the nodes that may hold a lease of this epoch. */
+                    leaseHolders?: number[];
+                    /**
+                     * Format: int64
+                     * @description The longest `leaseDuration` of this epoch.
+                     */
+                    longestLeaseMilliseconds?: number;
+                    /** @description The switchover in progress. */
+                    switchover?: {
+                        /** @description The name that its client has chosen. */
+                        name?: string;
+                        /**
+                         * @description How far it has come.
+                         * @enum {string}
+                         */
+                        phase?: "Holding" | "Fenced" | "Selecting";
+                        /** @description The endpoint that is to be the writer. Default: any but the previous one. */
+                        to?: string;
+                        /**
+                         * Format: date-time
+                         * @description When the cluster abandons it, and takes any eligible endpoint.
+                         */
+                        expires?: string;
+                    };
+                };
             };
         };
         /** @description Applies several objects atomically. Create-only; not stored. */

@@ -413,6 +413,10 @@ static BACKEND: &[Column] = &[
     }),
     HEALTH,
     UP,
+    wide("Writer", "With singleWriter, the writer or else the phase.", |object| {
+        let writer = &object["status"]["writer"];
+        writer.get("endpoint").unwrap_or(&writer["phase"]).clone()
+    }),
 ];
 
 static NODE: &[Column] = &[

@@ -84,7 +84,7 @@ impl<'a> Client<'a> {
     /// Whether the flow that made the entry has moved the client: by a redispatch, or because its route has lost the group's server.
     fn was_moved(&self, entry: &Flow) -> bool {
         let mut pools = self.pools.values().map(|known| &known.pool);
-        match WHYS.get(usize::from(entry.mapping.why)) {
+        match WHYS.get(entry.mapping.why_index()) {
             Some(Why::Redispatch | Why::Standby) => pools.any(|pool| !pool.has_active_check()),
             Some(Why::Leaving) => pools.any(|pool| pool.group.is_some()),
             _ => false,

@@ -37,12 +37,10 @@ impl Engine {
 impl Running {
     fn handle(&mut self, inputs: &Inputs, event: &abi::Event) {
         let (sender, receiver) = (event.tuple.source(), event.tuple.destination());
-        let back = match self.program.local_delivery.endpoints.contains(&sender.ip()) {
-            true => Path::local(sender.ip()).hop,
-            false => self.program.kernel.routes.hop_back(event.ifindex, sender.ip()),
-        };
+        let back = self.hop_to_sender(event);
         match event.kind {
-            event::REFUSED => self.refuse(inputs, event, back),
+            event::REFUSED if event.value == Counter::NoLease as u32 => self.hold_syn(inputs, event),
+            event::REFUSED => self.refuse(inputs, event),
             event::ABORTED => self
                 .program
                 .kernel
@@ -62,7 +60,15 @@ impl Running {
         }
     }
 
-    fn refuse(&mut self, inputs: &Inputs, event: &abi::Event, back: Hop) {
+    fn hop_to_sender(&self, event: &abi::Event) -> Hop {
+        let sender = event.tuple.source().ip();
+        match self.program.local_delivery.endpoints.contains(&sender) {
+            true => Path::local(sender).hop,
+            false => self.program.kernel.routes.hop_back(event.ifindex, sender),
+        }
+    }
+
+    pub(super) fn refuse(&mut self, inputs: &Inputs, event: &abi::Event) {
         let counter = Counter::ALL.get(event.value as usize).map(|(counter, _)| *counter);
         let Some((counter, service)) = counter.zip(inputs.service(&event.tuple)) else {
             return;
@@ -76,7 +82,7 @@ impl Running {
             Counter::ConnectionLimit if event.tuple.protocol == abi::UDP => (Reason::FlowLimit, false, None),
             Counter::ConnectionLimit => (Reason::ConnectionLimit, true, None),
             Counter::EndpointLimit => (Reason::EndpointLimit, true, None),
-            Counter::NoEndpoint => (Reason::NoEndpoint, true, None),
+            Counter::NoEndpoint | Counter::NoLease => (Reason::NoEndpoint, true, None),
             Counter::RejectedShare => (Reason::RejectedShare, true, None),
             Counter::PortsExhausted => (Reason::PortsExhausted, false, Some(Cause::NatPortsExhausted)),
             Counter::TableFull | Counter::HalfOpenFull => (Reason::Overload, false, Some(Cause::FlowTableFull)),
@@ -89,6 +95,7 @@ impl Running {
                 0,
                 Some(event.sequence.wrapping_add(1)),
             );
+            let back = self.hop_to_sender(event);
             self.program.kernel.inject(&reset, back);
         }
         if let Some(cause) = shortage {

@@ -324,6 +324,7 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         limits: limits.map(|limit| limit.unwrap_or(0)),
         cluster_limits,
         cluster_rates,
+        leased: inputs.lease_of(service).map_or(0, |_| abi::LEASED.into()),
         affinity_seconds: service.affinity_seconds(),
         connect_ms: connect_timeout.map_or(0, |timeout| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
         mode: if service.mode == ForwardingMode::Nat {

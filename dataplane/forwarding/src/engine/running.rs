@@ -12,6 +12,7 @@ use super::bypass::BypassProbes;
 use super::endpoint_probes::EndpointProbes;
 use super::findings::Shortages;
 use super::flow_table::{FlowTable, Import};
+use super::leases::HeldSyns;
 use super::listeners::{Listeners, has_cluster_scope};
 use super::probes::Probes;
 use super::traces::Traces;
@@ -43,6 +44,7 @@ pub(crate) struct Running {
     pub(super) return_paths: ReturnPaths,
     pub(super) shortages: Shortages,
     pub(super) traces: Traces,
+    pub(super) held_syns: HeldSyns,
     /// Why the maps or filters could not be updated.
     pub(super) update_error: Option<String>,
     has_cluster_limits: bool,
@@ -64,6 +66,7 @@ impl Running {
             return_paths: ReturnPaths::default(),
             shortages: Shortages::default(),
             traces: Traces::default(),
+            held_syns: HeldSyns::default(),
             update_error: None,
             has_cluster_limits: false,
         })
@@ -113,6 +116,7 @@ impl Running {
         if self.program.has_table() {
             self.listeners
                 .program_listeners(&mut self.program, &mut self.flows.floods, inputs)?;
+            self.program_leases(inputs)?;
         }
         if self
             .addresses

@@ -452,6 +452,7 @@ impl Inputs {
             terms.max_duration = client
                 .and_then(|client| client.max_connection_duration)
                 .map(nanoseconds);
+            terms.gone = self.is_deposed(flow, service).then_some(Reason::EndpointDown);
             terms.follows_table = flow.mapping.mode == mode::DIRECT_RETURN
                 && !flow.is_assured()
                 && service.is_some_and(|service| self.follows_table(flow, service));

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 
 use super::mapped::{Atomic, MappedArray};
-use crate::abi::{Flow, Mapping};
+use crate::abi::{Flow, LEASED, Mapping};
 
 /// A [`Flow`] in the table.
 #[repr(C)]
@@ -34,6 +34,17 @@ impl Slot {
             .iter()
             .zip(words)
             .for_each(|(word, value)| word.store(value, Relaxed));
+    }
+
+    /// Inverts the mapping's bit [`LEASED`].
+    pub(crate) fn toggle_leased(&self) {
+        let bit = Mapping {
+            why: LEASED,
+            ..Mapping::default()
+        };
+        for (word, bits) in self.mapping.iter().zip(bytemuck::cast::<_, [u64; 12]>(bit)) {
+            word.fetch_xor(bits, Relaxed);
+        }
     }
 
     #[inline]

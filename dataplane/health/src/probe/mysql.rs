@@ -1,4 +1,4 @@
-//! Probes of MySQL and MariaDB (MySQL documentation, "Connection Phase").
+//! Probes of MySQL, MariaDB and Galera (MySQL documentation, "Connection Phase").
 //!
 //! ```text
 //!   server: greeting ─▶ user `guideway`, no password ─▶ server: OK ─▶ QUIT
@@ -22,6 +22,13 @@ const OK: u8 = 0;
 const ERROR: u8 = 0xff;
 const MORE: u8 = 1;
 const SWITCH: u8 = 0xfe;
+/// Ends the columns of a result set, and then its rows.
+const EOF: u8 = 0xfe;
+
+/// `COM_QUERY`. The statement needs no privilege, and also works on a server that has lost its peers.
+const GALERA_QUERY: &[u8] = b"\x03SHOW GLOBAL STATUS LIKE 'wsrep_local_state_comment'";
+/// Its result has a column count, two columns, a row and two EOFs.
+const MAX_RESULT_PACKETS: usize = 6;
 
 /// `ER_CON_COUNT_ERROR` and `ER_SERVER_SHUTDOWN`, which real clients would get too.
 const NOT_SERVING: [u16; 2] = [1040, 1053];
@@ -41,7 +48,44 @@ fn handshake_response() -> Vec<u8> {
 }
 
 /// Attempts to log in. The user need not exist.
-pub(super) async fn log_in(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
+pub(super) async fn check_login(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
+    match log_in(stream, target).await? {
+        Login::Accepted => quit(stream, target).await,
+        Login::Denied => Ok(()),
+    }
+}
+
+/// Passes if the server is synced with a primary component. One that is cut off from its peers admits logins, and fails every write.
+pub(super) async fn check_galera(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
+    if log_in(stream, target).await? == Login::Denied {
+        return Err(Failure::GaleraLogin { target });
+    }
+    send(stream, target, u8::MAX, GALERA_QUERY).await?;
+    let (mut ends, mut state) = (0, "off".to_owned());
+    for _ in 0..MAX_RESULT_PACKETS {
+        let packet = read(stream, target).await?;
+        match packet.kind() {
+            Some(ERROR) => return Err(packet.error(target)),
+            Some(EOF) if ends == 1 => break,
+            Some(EOF) => ends += 1,
+            _ if ends == 1 => state = packet.second_column().ok_or(Failure::NotMySql { target })?,
+            _ => {}
+        }
+    }
+    quit(stream, target).await?;
+    match state.as_str() {
+        "Synced" => Ok(()),
+        _ => Err(Failure::GaleraState { target, state }),
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Login {
+    Accepted,
+    Denied,
+}
+
+async fn log_in(stream: &mut TcpStream, target: SocketAddr) -> Result<Login, Failure> {
     let greeting = read(stream, target).await?;
     match greeting.kind() {
         Some(VERSION) => {}
@@ -52,22 +96,21 @@ pub(super) async fn log_in(stream: &mut TcpStream, target: SocketAddr) -> Result
     for _ in 0..MAX_ROUND_TRIPS {
         let reply = read(stream, target).await?;
         match reply.kind() {
-            Some(OK) => {
-                send(stream, target, u8::MAX, &[1]).await?;
-                // Wait for the server to close, or our reset could overtake the QUIT.
-                stream
-                    .read(&mut [0])
-                    .await
-                    .map_err(|source| Failure::Broken { target, source })?;
-                return Ok(());
-            }
+            Some(OK) => return Ok(Login::Accepted),
             Some(ERROR) if NOT_SERVING.contains(&reply.code()) => return Err(reply.error(target)),
-            Some(ERROR) => return Ok(()),
+            Some(ERROR) => return Ok(Login::Denied),
             Some(MORE | SWITCH) => send(stream, target, reply.sequence_id, &[]).await?,
             _ => return Err(Failure::NotMySql { target }),
         }
     }
     Err(Failure::NotMySql { target })
+}
+
+async fn quit(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
+    send(stream, target, u8::MAX, &[1]).await?;
+    // Wait for the server to close, or our reset could overtake the QUIT.
+    let closed = stream.read(&mut [0]).await;
+    closed.map(drop).map_err(|source| Failure::Broken { target, source })
 }
 
 /// A MySQL protocol packet.
@@ -80,6 +123,13 @@ struct Packet {
 impl Packet {
     fn kind(&self) -> Option<u8> {
         self.payload.first().copied()
+    }
+
+    /// The second value of a row whose values are shorter than 251 bytes.
+    fn second_column(&self) -> Option<String> {
+        let (first, rest) = self.payload.split_first()?;
+        let (length, rest) = rest.get(usize::from(*first)..)?.split_first()?;
+        Some(String::from_utf8_lossy(rest.get(..usize::from(*length))?).into_owned())
     }
 
     /// The error code of an ERR packet.

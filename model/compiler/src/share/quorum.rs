@@ -16,8 +16,8 @@ use guideway_status::index::backend_key;
 use super::{Share, checks};
 use crate::view::CompilerView;
 
-/// Finds the first endpoint that is up and has its quorum, and gives it a weight if it has none. Returns all other addresses,
-/// which become the standby endpoints; `None` if no endpoint is elected.
+/// Finds the first endpoint that is up and has its quorum, and gives it a weight if it has none. Returns all other addresses;
+/// `None` if no endpoint is elected.
 pub(super) fn elect(
     state: &dyn CompilerView,
     route: &AnyRoute<'_>,
@@ -51,7 +51,12 @@ pub(super) fn elect(
 }
 
 /// The voters that are up. `None` if the route does not check them.
-fn votes(state: &dyn CompilerView, route: &AnyRoute<'_>, backend: &Backend, quorum: &EndpointQuorum) -> Option<usize> {
+pub(super) fn votes(
+    state: &dyn CompilerView,
+    route: &AnyRoute<'_>,
+    backend: &Backend,
+    quorum: &EndpointQuorum,
+) -> Option<usize> {
     let voters = Name::new(&backend.metadata.namespace, &quorum.backend).key(Kind::Backend);
     let mut references = route.spec.backend_refs().iter();
     let reference = references.find(|one| backend_key(one, &route.metadata.namespace).as_ref() == Some(&voters))?;

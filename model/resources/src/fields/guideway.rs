@@ -21,6 +21,7 @@ pub(super) const BACKEND: &[Row] = &[
         "has no effect without an endpoint that has backup: true",
     ),
     applies("standby", "mode"),
+    applies("singleWriter", "leaseDuration holdNewSessions"),
     noted(
         "standby",
         "overflow",

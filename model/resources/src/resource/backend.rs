@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::reference::weight_one;
 use super::rules::{Rules, check_endpoint_address, repeated};
-use super::{EndpointHealthCheck, HealthCheck};
+use super::{EndpointHealthCheck, HealthCheck, SingleWriter, WriterStatus};
 use crate::format::{self, is_label_value, labels_fit};
 use crate::meta::{Condition, ObjectMeta, is_default};
 use crate::srv;
@@ -40,6 +40,9 @@ pub struct BackendSpec {
     /// How the endpoints with `backup: true` are used.
     #[serde(default, skip_serializing_if = "is_default")]
     pub standby: BackendStandby,
+    /// Sends all connections to one endpoint at a time. Its routes then need a quorum of nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub single_writer: Option<SingleWriter>,
 }
 
 /// How the standby endpoints of a Backend are used.
@@ -109,7 +112,7 @@ pub struct BackendEndpoint {
     /// Health check settings that differ for this endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<EndpointHealthCheck>,
-    /// While this quorum holds and the endpoint is up, it takes all new sessions, and the others are standby endpoints.
+    /// While this quorum holds and the endpoint is up, it takes all new sessions, and the others take none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<EndpointQuorum>,
 }
@@ -157,6 +160,9 @@ pub struct BackendStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+    /// The writer, with `spec.singleWriter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writer: Option<WriterStatus>,
 }
 
 impl Rules for Backend {
@@ -185,6 +191,15 @@ impl Rules for Backend {
         }
         if let Some(health) = &self.spec.health_check {
             health.check("spec.healthCheck", errors);
+        }
+        if let Some(single_writer) = &self.spec.single_writer {
+            single_writer.check("spec.singleWriter", errors);
+            if !is_default(&self.spec.standby) {
+                errors.forbidden(
+                    "spec.standby",
+                    "must not be set together with singleWriter, which uses one endpoint and never fails back; remove it",
+                );
+            }
         }
     }
 

@@ -89,6 +89,20 @@ impl DurationBounds {
         whole_seconds: false,
         rule: "must be between 1s and 168h; leave it out for 60s",
     };
+    /// For a writer's lease: its safety margin is a tenth of it, and must exceed the resolution of the kernel's coarse clock.
+    pub(in crate::resource) const LEASE: DurationBounds = DurationBounds {
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(60),
+        whole_seconds: false,
+        rule: "must be between 1s and 1m; leave it out for 3s",
+    };
+    /// For connections that wait for a writer.
+    pub(in crate::resource) const HOLD: DurationBounds = DurationBounds {
+        min: Duration::ZERO,
+        max: Duration::from_secs(300),
+        whole_seconds: false,
+        rule: "must be at most 5m; leave it out for 10s",
+    };
     /// For dashboard sessions, which the API ends after 12 hours in any case.
     pub(in crate::resource) const SESSION: DurationBounds = DurationBounds {
         min: Duration::from_secs(1),

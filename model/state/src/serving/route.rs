@@ -170,6 +170,14 @@ fn is_unreachable(state: &State, frontend: &Frontend) -> bool {
 }
 
 fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Problem> {
+    if let Some((backend, writer)) = state.writer_of_route(key)
+        && let Some(vacancy) = writer.vacancy()
+    {
+        return Some(Problem {
+            is_observed: true,
+            ..Problem::down("NoWriter", format!("{backend} has no writer: {vacancy}"))
+        });
+    }
     let targets = state.pool(key).map_or(&[][..], |pool| pool.wanted());
     let watched = state.check_targets_of(key);
     let down = watched.iter().filter(|watched| state.is_down(watched));

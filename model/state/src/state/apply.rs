@@ -282,6 +282,18 @@ impl State {
                 self.place_addresses(batch, placements, events);
                 Ok(Effect::Nothing)
             }
+            Command::ReleaseLeases {
+                backend,
+                uid,
+                epoch,
+                nodes,
+            } => self
+                .release_leases(batch, (&backend, &uid), epoch, &nodes)
+                .map(|()| Effect::Nothing),
+            Command::Switchover { backend, name, step } => {
+                self.switch_over(batch, &backend, name, step)?;
+                Ok(Effect::Object(backend))
+            }
             Command::Finalize { level } => {
                 self.finalize(level, batch, events);
                 Ok(Effect::Nothing)

@@ -12,7 +12,7 @@ use guideway_plan::node::NodeId;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::CheckTarget;
-use guideway_resources::resource::{FloatingAddress, Rebalance};
+use guideway_resources::resource::{Backend, FloatingAddress, Rebalance};
 use imbl::{OrdMap, Vector};
 
 use super::quotas::charged_namespace;
@@ -99,6 +99,8 @@ pub enum Happening {
     AddressMoved(Arc<FloatingAddress>),
     /// A Rebalance has started or ended.
     Rebalance(RebalanceEvent, Arc<Rebalance>),
+    /// A Backend has a new writer, or has lost its writer; its `status.writer` has the details.
+    Writer(Arc<Backend>),
 }
 
 impl Happening {
@@ -179,6 +181,7 @@ impl EventRing {
             }
             Happening::Found(sighting) | Happening::Over(sighting) => &sighting.about.namespace,
             Happening::Rebalance(_, rebalance) => &rebalance.metadata.namespace,
+            Happening::Writer(backend) => &backend.metadata.namespace,
             Happening::PassedOver { .. }
             | Happening::NodeLive { .. }
             | Happening::NodeLost { .. }
@@ -298,6 +301,7 @@ mod tests {
                 | Happening::Health { .. }
                 | Happening::AddressMoved(_)
                 | Happening::Rebalance(..)
+                | Happening::Writer(_)
                 | Happening::Renamed(_) => "",
             })
             .collect();

@@ -10,7 +10,7 @@ use guideway_plan::node::NodeInfo;
 use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::quota::RuntimeMeasure;
-use guideway_resources::resource::AddressSharing;
+use guideway_resources::resource::{ActiveHealthCheckType, AddressSharing};
 use guideway_resources::settings::ForwardingMode;
 
 use super::State;
@@ -55,6 +55,9 @@ impl State {
 
     /// The level from which a client-IP key has one pin, which changes by compare-and-set.
     pub const VERSIONED_PINS: u32 = 9;
+
+    /// The level that introduced `singleWriter` in a Backend, and the Galera health check.
+    pub const SINGLE_WRITER: u32 = level::SINGLE_WRITER;
 
     /// The level that introduced standby endpoints, `loadBalancer`, affinity groups and per-datagram balancing.
     pub const BALANCING: u32 = 7;
@@ -214,6 +217,7 @@ impl Command {
                 State::BGP_STATE
             }
             Command::Pins(batch) if !batch.replaces.is_empty() => State::VERSIONED_PINS,
+            Command::ReleaseLeases { .. } | Command::Switchover { .. } => State::SINGLE_WRITER,
             Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object_level(object),
@@ -246,6 +250,8 @@ impl Command {
 /// The lowest cluster level whose binaries store this object without dropping or ignoring a field.
 fn object_level(object: &Object) -> u32 {
     match object {
+        Object::Backend(backend) if backend.spec.single_writer.is_some() => State::SINGLE_WRITER,
+        _ if has_galera_check(object) => State::SINGLE_WRITER,
         _ if has_extended_check(object) => State::EXTENDED_CHECKS,
         _ if has_quic(object) => State::QUIC,
         _ if has_imported_setting(object) => State::IMPORTED_SETTINGS,
@@ -310,6 +316,16 @@ fn has_quic(object: &Object) -> bool {
 
 fn has_quic_affinity(object: &Object) -> bool {
     matches!(object, Object::BackendTrafficPolicy(policy) if policy.spec.affinity.quic_settings().is_some())
+}
+
+fn has_galera_check(object: &Object) -> bool {
+    let health = match object {
+        Object::Backend(backend) => backend.spec.health_check.as_ref(),
+        Object::BackendTrafficPolicy(policy) => policy.spec.health_check.as_ref(),
+        _ => None,
+    };
+    let active = health.and_then(|health| health.active.as_ref());
+    active.is_some_and(|active| active.check_type == ActiveHealthCheckType::Galera)
 }
 
 fn has_extended_check(object: &Object) -> bool {

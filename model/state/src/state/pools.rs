@@ -149,9 +149,17 @@ impl Pools {
 
     /// Sets a pool's health-check targets.
     pub(super) fn watch(&self, cx: &mut Context<'_>, route: &ObjectKey, desired: &DesiredPool) {
-        let known = self.get(route);
-        let is_new = |endpoint| known.is_none_or(|record| !record.knows(endpoint));
-        cx.health.watch_new(route, desired.check_targets(), cx.now, is_new);
+        let (known, targets) = (self.get(route), desired.check_targets());
+        // A voter has one check for each endpoint that it can elect, and must not vote for a writer before that check has passed.
+        let replaced = (desired.has_quorum && desired.candidates.is_some()).then(|| {
+            let before = cx.health.check_targets_of(route);
+            BTreeSet::from_iter(before.difference(&targets).map(|old| old.endpoint))
+        });
+        let is_new = |endpoint| match &replaced {
+            Some(replaced) => !replaced.contains(&endpoint),
+            None => known.is_none_or(|record| !record.knows(endpoint)),
+        };
+        cx.health.watch_new(route, targets, cx.now, is_new);
     }
 
     pub(super) fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
@@ -164,6 +172,10 @@ impl Pools {
         changed.draining = Arc::clone(&desired.draining);
         changed.idle_ms = desired.idle_ms;
         let wanted = self.apply_health(cx, route, changed, &desired);
+        // No session keeps the previous writer, so there is nothing to pin first.
+        if desired.candidates.is_some() && changed.prepared.is_none() && changed.active != wanted {
+            (changed.active, changed.since) = (wanted.clone(), cx.generation);
+        }
         self.set_desired(route, changed, wanted, cx.generation);
         self.store(route, record, cx.pins);
     }

@@ -152,6 +152,7 @@ impl State {
             work.affected.routes.extend(self.routes_of_target(watched).cloned());
         }
         work.affected.routes.extend(events.damped.iter().cloned());
+        self.reconcile_writers(batch, &changed, events.members, &mut work.affected.routes);
         self.reconcile_pools(&work.affected.routes);
     }
 

@@ -31,3 +31,4 @@ mod status;
 pub(crate) mod strategies;
 mod tenancy;
 mod together;
+mod writers;

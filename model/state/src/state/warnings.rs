@@ -5,8 +5,8 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::quota::RuntimeMeasure;
 use guideway_resources::resource::{
-    AnyPolicy, AnyRoute, BackendTrafficPolicy, ClientTrafficPolicy, Gateway, IpProtocol, Listener, OidcProvider,
-    SessionAffinity,
+    AnyPolicy, AnyRoute, BackendEndpoint, BackendTrafficPolicy, ClientTrafficPolicy, Failback, Gateway, IpProtocol,
+    Listener, OidcProvider, SessionAffinity,
 };
 use guideway_status::index::{backend_key, parent_key, parent_of_set, target_key};
 use guideway_status::listener::terminates;
@@ -73,6 +73,7 @@ impl State {
                     warnings.extend(context.missing_voters(&route));
                 }
             }
+            Object::BackendTrafficPolicy(policy) => warnings.extend(context.unused_without_quic(policy)),
             Object::ClientTrafficPolicy(policy) => warnings.extend(context.unused_by_listeners(policy)),
             Object::ResourceQuota(quota)
                 if self.level < State::TENANT_ISOLATION && quota.runtime_limit(RuntimeMeasure::Flows).is_some() =>
@@ -88,9 +89,7 @@ impl State {
             context.route(&route, &mut warnings);
             warnings.extend(context.missing_voters(&route));
         }
-        if let Object::BackendTrafficPolicy(policy) = object {
-            warnings.extend(context.unused_without_quic(policy));
-        }
+        warnings.extend(swap_warning(self.get(&object.key()), object));
         if let Some(policy) = object.as_policy() {
             context.policy(&policy, &mut warnings);
         }
@@ -385,6 +384,33 @@ impl Context<'_> {
             .map(|(field, _, (needed, _))| format!("spec.{field} has no effect: the targets have no {needed} listener"))
             .collect()
     }
+}
+
+/// For a change that makes a primary endpoint a standby endpoint, and a standby endpoint a primary one.
+fn swap_warning(before: Option<&Object>, after: &Object) -> Option<String> {
+    let (Object::Backend(before), Object::Backend(after)) = (before?, after) else {
+        return None;
+    };
+    let has_other_role = |new: &BackendEndpoint| {
+        let is_same =
+            |old: &&BackendEndpoint| (old.ip, old.lookup_key(), old.port) == (new.ip, new.lookup_key(), new.port);
+        (before.spec.endpoints.iter().find(is_same)).is_some_and(|old| old.backup != new.backup)
+    };
+    let find = |backup: bool| (after.spec.endpoints.iter()).position(|one| one.backup == backup && has_other_role(one));
+    let (demoted, promoted) = (find(true)?, find(false)?);
+    let name = &after.metadata.name;
+    if before.spec.single_writer.is_some() && after.spec.single_writer.is_some() {
+        return Some(format!(
+            "spec.endpoints[{promoted}]: the order of the endpoints applies only to the next writer; to change the writer now, run \
+             `guideway switchover backend/{name}`"
+        ));
+    }
+    (after.spec.single_writer.is_none() && after.spec.standby.failback == Failback::Keep).then(|| {
+        format!(
+            "spec.endpoints[{demoted}] is now a standby endpoint, but its sessions stay on it, so two servers have clients; drain it, \
+             or for a database set spec.singleWriter (`guideway expose --single-writer`)"
+        )
+    })
 }
 
 fn passthrough_warning(policy: &ObjectKey, route: &AnyRoute<'_>) -> String {

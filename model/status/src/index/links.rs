@@ -8,8 +8,8 @@ use guideway_resources::meta::UnixMillis;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
-    AnyPolicy, AnyRoute, BackendRef, ClientCertificate, Drain, DrainPhase, Drained, Listener, ListenerSet,
-    ParentReference, PolicyTarget, ReferentReference, SecretReference,
+    AnyPolicy, AnyRoute, Backend, BackendRef, ClientCertificate, Drain, DrainPhase, Drained, Listener, ListenerSet,
+    ParentReference, PolicyTarget, ReferentReference, SecretReference, WriterStatus,
 };
 
 use super::{Index, Precedence};
@@ -32,6 +32,8 @@ enum Edge {
     DrainedBackend(Name, Precedence),
     DrainedNode(String, Precedence),
     DrainDue(UnixMillis, ObjectKey),
+    SingleWriter(ObjectKey),
+    WriterDue(UnixMillis, ObjectKey),
 }
 
 impl Index {
@@ -68,6 +70,8 @@ impl Index {
             Edge::DrainedBackend(backend, drain) => self.drains_of_backend.insert(backend, drain),
             Edge::DrainedNode(node, drain) => self.drains_of_node.insert(node, drain),
             Edge::DrainDue(due, drain) => self.drains_due.insert(due, drain),
+            Edge::SingleWriter(backend) => self.single_writers.insert((), backend),
+            Edge::WriterDue(due, backend) => self.writers_due.insert(due, backend),
         };
     }
 
@@ -88,6 +92,8 @@ impl Index {
             Edge::DrainedBackend(backend, drain) => self.drains_of_backend.remove(backend, drain),
             Edge::DrainedNode(node, drain) => self.drains_of_node.remove(node, drain),
             Edge::DrainDue(due, drain) => self.drains_due.remove(due, drain),
+            Edge::SingleWriter(backend) => self.single_writers.remove((), backend),
+            Edge::WriterDue(due, backend) => self.writers_due.remove(due, backend),
         };
     }
 }
@@ -161,6 +167,7 @@ fn edges_of(object: &Object) -> Vec<Edge> {
             let addresses = backend.spec.endpoints.iter().filter_map(|endpoint| endpoint.ip);
             let key = object.key();
             edges.extend(addresses.map(|ip| Edge::Address(ip.to_canonical(), key.clone())));
+            edges.extend(writer_edges(backend, &key));
         }
         Object::Service(service) => {
             let hostname = service.external_hostname();
@@ -202,6 +209,13 @@ fn authority_edges<'a>(references: impl Iterator<Item = &'a ReferentReference>, 
         }
     }
     edges
+}
+
+fn writer_edges(backend: &Backend, key: &ObjectKey) -> impl Iterator<Item = Edge> {
+    let due = backend.status.writer.as_ref().and_then(WriterStatus::next_timer);
+    let is_single_writer = backend.spec.single_writer.is_some();
+    (is_single_writer.then(|| Edge::SingleWriter(key.clone())).into_iter())
+        .chain(due.map(|due| Edge::WriterDue(due, key.clone())))
 }
 
 fn drain_edges(drain: &Drain) -> Vec<Edge> {

@@ -3,13 +3,14 @@
 use serde_json::{Value, json};
 
 /// Values of `healthCheck.active.type` that need no settings.
-const PLAIN: [&str; 10] = [
+const PLAIN: [&str; 11] = [
     "TCP",
     "HTTP",
     "GRPC",
     "DNS",
     "PostgreSQL",
     "MySQL",
+    "Galera",
     "Redis",
     "MQTT",
     "SMTP",
@@ -57,7 +58,7 @@ pub(super) fn parse(text: &str) -> Result<Check, String> {
             .find(|known| known.eq_ignore_ascii_case(name))
             .map(Check::Plain),
     };
-    let rule = "must be tcp, tls, http, http:/PATH, https, https:/PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, redis, mqtt, smtp, quic, passive or none";
+    let rule = "must be tcp, tls, http, http:/PATH, https, https:/PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, galera, redis, mqtt, smtp, quic, passive or none";
     check.ok_or_else(|| rule.to_owned())
 }
 

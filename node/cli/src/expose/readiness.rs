@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use guideway_client::addresses::GROUP;
 use guideway_client::list::matching;
 use guideway_client::{Client, RequestError};
+use guideway_model::resource::WriterStatus;
 use serde_json::Value;
 
 use super::ExposeArgs;
@@ -71,6 +72,13 @@ async fn poll(client: &Client, args: &ExposeArgs, probed_by: Instant) -> Result<
     let backend = client.get(&manifest::path(&args.backend())).await?;
     let resolved = condition(&backend["status"], "ResolvedRefs");
     let unresolved = format!("{}: {}", reference(&backend), message(resolved));
+    let writer: Option<WriterStatus> = serde_json::from_value(backend["status"]["writer"].clone()).unwrap_or_default();
+    if let Some(vacancy) = writer.as_ref().and_then(WriterStatus::vacancy) {
+        return Ok(Progress::Pending(format!(
+            "{} has no writer: {vacancy}",
+            reference(&backend)
+        )));
+    }
     let pools = of_route(client, args, "pools").await?;
     if pools.is_empty() || pools.iter().any(|pool| !pool["status"]["preparedGeneration"].is_null()) {
         return Ok(Progress::Pending(
@@ -98,7 +106,9 @@ async fn poll(client: &Client, args: &ExposeArgs, probed_by: Instant) -> Result<
                 .join("; ");
             return Ok(Progress::Pending(format!("no endpoint is healthy: {first}")));
         }
-        if probes.passed == 0 || (probes.unknown > 0 && Instant::now() < probed_by) {
+        // The endpoints of a single writer begin down.
+        let may_be_unprobed = probes.unknown > 0 || (writer.is_some() && !probes.failures.is_empty());
+        if probes.passed == 0 || (may_be_unprobed && Instant::now() < probed_by) {
             return Ok(Progress::Pending("waiting for the first health checks".to_owned()));
         }
         warnings = probes.failures;

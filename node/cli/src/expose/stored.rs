@@ -38,6 +38,8 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
         let standbys = items(&backend["spec"]["endpoints"]).filter(|one| one["backup"] == true && !is_promoted(one));
         args.standbys = standbys.cloned().collect();
     }
+    args.single_writer |=
+        own_spec(&backend)["singleWriter"].is_object() && !args.reset.contains(&Setting::SingleWriter);
     if args.addresses.is_empty() && !args.reset.contains(&Setting::Address) {
         args.addresses = strings(items(&own_spec(&gateway)["addresses"]).map(|address| &address["value"]));
     }

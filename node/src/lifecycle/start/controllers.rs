@@ -19,7 +19,7 @@ use crate::controllers::leader::LeaderTask;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
-use crate::controllers::{acme, bans, change_log, cluster_limits, confirmations, flow_replication, forwarding};
+use crate::controllers::{acme, bans, change_log, cluster_limits, confirmations, flow_replication, forwarding, leases};
 use crate::rpc::{Phase, RpcClient};
 
 pub(super) fn start(
@@ -47,6 +47,7 @@ pub(super) fn start(
         planes.data_path.clone(),
         telemetry.metrics.clone(),
     ));
+    servers.spawn(leases::run(consensus.clone(), planes.data_path.clone()));
     workers.spawn(confirmations::run(consensus.clone()));
     workers.spawn(change_log::run(consensus.watch(), telemetry.readiness.clone()));
     let reporter = BindReporter {

@@ -122,7 +122,7 @@ async fn start_planner(
     let planner = Planner::new(
         (consensus.clone(), decryptable.clone(), planes.own_verdicts.subscribe()),
         planes.data_plane.clone(),
-        planes.pins.clone(),
+        (planes.pins.clone(), planes.data_path.leases().clone()),
         member.plan.clone(),
         telemetry.metrics.clone(),
         (

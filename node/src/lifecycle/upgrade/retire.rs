@@ -1,17 +1,24 @@
 //! The old process after the commit: it relays the sessions that could not move until they end.
 
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::path::Path;
 use std::process::Child;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_admin::control;
+use guideway_admin::control::{self, LeaseRequest};
+use guideway_dataplane::DataPlane;
 use guideway_system::text::duration;
 
+use crate::data_path::LeasePublisher;
 use crate::lifecycle::{Node, stop};
 use crate::system::old_processes::Registration;
 
-/// How often the remaining sessions are counted.
+/// How often the remaining sessions are counted, and their leases renewed.
 const INTERVAL: Duration = Duration::from_millis(250);
+
+const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Ends everything but the data plane. That ends with its last session, at `upgrade.deadline`, when the node stops,
@@ -31,6 +38,11 @@ impl Node {
             self.servers.end(stop::SERVERS_DEADLINE, "servers"),
             stop::close_consensus(self.consensus),
         );
+        let leases = self.data_path.leases().clone();
+        let routes = self.data_path.block_on_sessions(routes_with_sessions).await;
+        let request = Arc::new(LeaseRequest {
+            routes: routes.unwrap_or_default(),
+        });
         self.data_path.release_data_plane().await;
         self.forwarding.forwarder.stop();
         let relayed = async {
@@ -50,11 +62,33 @@ impl Node {
         };
         tokio::select! {
             () = relayed => {}
+            never = renew_leases(data_dir, &request, &leases) => match never {},
             () = interrupted => {}
         }
         let report = stop::drain(data_plane, Duration::ZERO).await;
         self.syslog.flush().await;
         tracing::info!(sessions_closed = report.closed, "the old process exits");
+    }
+}
+
+fn routes_with_sessions(data_plane: &DataPlane) -> BTreeSet<String> {
+    let sessions = data_plane.sessions(|_| true).found;
+    sessions.iter().map(|row| row.route.to_string()).collect()
+}
+
+/// This process has left Raft, so its leases on single writers come from the one that runs the node.
+async fn renew_leases(data_dir: &Path, request: &Arc<LeaseRequest>, leases: &LeasePublisher) -> Infallible {
+    loop {
+        let (asked, request) = (Instant::now(), Arc::clone(request));
+        let connected = control::connect(data_dir, LEASE_TIMEOUT).await;
+        let ask = move || {
+            let channel = connected.ok()?;
+            channel.send(&*request).ok()?;
+            Some(channel.receive().ok()?.message)
+        };
+        let response = tokio::task::spawn_blocking(ask).await.unwrap_or_default();
+        leases.adopt(asked, response.unwrap_or_default());
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 

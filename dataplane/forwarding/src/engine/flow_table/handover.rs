@@ -100,7 +100,9 @@ impl FlowTable {
             .hops
             .set(abi::address(endpoint.peer.ip()), Some(path.hop)))
         .map_err(|_| HandoverError::Failed(HandoverFailure::SystemError))?;
-        let mapping = offsets::mapping(connection, [of_client.timestamp, of_endpoint.timestamp], random());
+        let mut mapping = offsets::mapping(connection, [of_client.timestamp, of_endpoint.timestamp], random());
+        let service = (inputs.services.as_ref()).and_then(|services| services.labeled(&connection.labels));
+        mapping.why |= (service.and_then(|service| inputs.lease_of(service))).map_or(0, |_| abi::LEASED);
         let mut operations = vec![Operation::with(Code::Install, 0, mapping)];
         program.operate(&mut operations);
         let slot = operations[0].slot;

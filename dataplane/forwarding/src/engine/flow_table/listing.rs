@@ -47,7 +47,7 @@ pub(in crate::engine) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Op
         peer: None,
         endpoint,
         why: WHYS
-            .get(usize::from(flow.mapping.why))
+            .get(flow.mapping.why_index())
             .copied()
             .filter(|_| endpoint.is_some()),
         sni: None,

@@ -272,6 +272,7 @@ impl FlowTable {
             .handovers
             .service(inputs, &flow)
             .filter(|_| !flow.is_affinity_entry() && !flow.is_quic());
+        inputs.mark_leased(cell, &mut flow, service);
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
         if flow.is_affinity_entry() {

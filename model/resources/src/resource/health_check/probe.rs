@@ -41,6 +41,8 @@ pub enum ActiveHealthCheckType {
     GRPC,
     /// A QUIC packet of a reserved version. A Version Negotiation packet that offers version 1 or 2 passes.
     QUIC,
+    /// A Galera server: a login as the user `guideway`, who must exist without a password, and a query of its state. Only `Synced` passes.
+    Galera,
 }
 
 /// A call of `grpc.health.v1.Health/Check`, which must return `SERVING`.
@@ -190,6 +192,7 @@ impl ActiveHealthCheck {
             ActiveHealthCheckType::TLS => Probe::Tls(self.tls.clone().unwrap_or_default().probe()),
             ActiveHealthCheckType::MySQL => Probe::MySql,
             ActiveHealthCheckType::QUIC => Probe::Quic,
+            ActiveHealthCheckType::Galera => Probe::Galera,
         }
     }
 
@@ -252,9 +255,9 @@ impl ActiveHealthCheck {
 
     /// Rejects TLS and PROXY settings that the probe's protocol cannot use.
     fn check_transport(&self, path: &str, errors: &mut FieldErrors) {
-        use ActiveHealthCheckType::{DNS, MySQL, PostgreSQL, QUIC, UDP};
+        use ActiveHealthCheckType::{DNS, Galera, MySQL, PostgreSQL, QUIC, UDP};
         let shown = ShownVariant(self.check_type);
-        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | QUIC | PostgreSQL | MySQL) {
+        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | QUIC | PostgreSQL | MySQL | Galera) {
             errors.forbidden(
                 format!("{path}.tls"),
                 format_args!(

@@ -114,7 +114,7 @@ fn standby_endpoints_take_over_in_order() {
 
 #[test]
 fn quorum_elects_one_endpoint() {
-    use EndpointPhase::{Down, Ready, Standby};
+    use EndpointPhase::{Down, Draining, Ready};
     let mut main = with_standby(json!({}));
     let quorum = json!({"backend": "voters", "minUp": 2});
     main["spec"]["endpoints"] = json!([{"ip": "10.0.0.1", "port": 80}, {"ip": "10.0.0.2", "port": 80, "quorum": quorum}, {"ip": "10.0.0.3", "port": 80}]);
@@ -136,13 +136,39 @@ fn quorum_elects_one_endpoint() {
     vote(&mut world, 7, true);
     assert_eq!(standings(&world), [Ready; 3]);
     vote(&mut world, 9, true);
-    assert_eq!(standings(&world), [Standby, Ready, Standby]);
+    assert_eq!(standings(&world), [Draining, Ready, Draining]);
     vote(&mut world, 2, false);
     assert_eq!(standings(&world), [Ready, Down, Ready]);
     vote(&mut world, 2, true);
-    assert_eq!(standings(&world), [Standby, Ready, Standby]);
+    assert_eq!(standings(&world), [Draining, Ready, Draining]);
     vote(&mut world, 7, false);
     assert_eq!(standings(&world), [Ready; 3]);
+}
+
+#[test]
+fn deposed_endpoint_gets_no_redispatch_and_loses_its_sessions() {
+    let quorum = json!({"backend": "voters", "minUp": 1});
+    let mut main = backend(
+        "b",
+        json!([{"ip": "10.0.0.1", "port": 80}, {"ip": "10.0.0.2", "port": 80, "quorum": quorum}]),
+    );
+    main["spec"]["healthCheck"] = json!({"active": {}, "sessionsOnDown": "Close"});
+    let mut voters = backend("voters", json!([{"ip": "10.0.0.7", "port": 80}]));
+    voters["spec"]["healthCheck"] = json!({"active": {"initialState": "Down"}});
+    let mut world = world_with(main);
+    world.create(voters);
+    let reference = json!({"group": "guideway.dev", "kind": "Backend", "name": "voters", "weight": 0});
+    world.create(route("t", "g", json!([refs(80)[0], reference])));
+    vote(&mut world, 7, true);
+    let found = reviewed(&world, Protocol::Tcp, 99, 1);
+    assert_eq!(found.endpoint, Some(server(2)));
+    assert!(
+        !found.steps.concat().contains("redispatches to 10.0.0.1"),
+        "{:#?}",
+        found.steps
+    );
+    let record = world.state.pool(&crate::fixture::key(Kind::TcpRoute, "default", "t"));
+    assert_eq!(*record.expect("a pool").health.closing, [server(1)]);
 }
 
 #[test]

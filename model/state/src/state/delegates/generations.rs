@@ -87,7 +87,7 @@ impl State {
             .pins
             .orphans()
             .map(|(pool, _, lost)| self.pools.orphan_until(pool, lost));
-        let others = self.next_drain_due().into_iter();
+        let others = self.next_drain_due().into_iter().chain(self.next_writer_due());
         let others = others.chain(self.next_health()).chain(self.names.next_departed());
         graces.chain(orphans).chain(others).min()
     }

@@ -1,0 +1,217 @@
+//! `guideway switchover`: changes the writer of a Backend with `singleWriter`, while new connections wait.
+
+use std::ffi::OsString;
+use std::io;
+use std::net::SocketAddr;
+use std::process::ExitStatus;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use guideway_client::addresses::GROUP;
+use guideway_client::{self as client, Client, RequestError};
+use guideway_model::resource::{Backend, SingleWriter, WriterPhase, WriterStatus};
+use guideway_system::signals::Stop;
+use guideway_system::text::duration;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::expose::dns_label;
+use super::wait::{self, Progress, WaitError, report};
+
+/// How long connections that have just reached the writer have to log in, before they are closed.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// The cluster abandons a switchover after five seconds without a step.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Clients wait meanwhile, so it is shorter than that of other commands.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+#[derive(Debug, Args)]
+pub(super) struct SwitchoverArgs {
+    /// The Backend, as backend/NAME
+    #[arg(value_parser = backend)]
+    backend: String,
+    /// The next writer. Default: the first eligible endpoint other than the current writer
+    #[arg(long, value_name = "HOST:PORT")]
+    to: Option<String>,
+    /// Namespace of the Backend
+    #[arg(short, long, default_value = "default", value_parser = dns_label)]
+    namespace: String,
+    /// How long to wait for the nodes to give up the old writer, and after the command for a new one
+    #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = wait::positive_duration)]
+    timeout: Duration,
+    /// A command to run on this machine while no endpoint gets clients' data, such as one that promotes a replica
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+/// Why the writer did not change as asked.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SwitchoverError {
+    #[error("{}", .0.message())]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Wait(#[from] WaitError),
+    #[error("backend/{0} has no single writer; set spec.singleWriter, or run `guideway expose` with --single-writer")]
+    NoSingleWriter(String),
+    #[error("--to {0}: must be HOST:PORT, with a host that resolves on this machine")]
+    Unresolved(String),
+    #[error(
+        "{0} is not eligible; give a command that promotes it, or see `guideway get endpointhealths`. Nothing was changed"
+    )]
+    NotEligible(SocketAddr),
+    #[error("no other endpoint is eligible; give a command that promotes one, after `--`. Nothing was changed")]
+    NoSuccessor,
+    #[error("cannot handle signals: {0}")]
+    Signals(io::Error),
+    #[error("interrupted by {0}")]
+    Interrupted(&'static str),
+    #[error("cannot run the command: {0}")]
+    Spawn(io::Error),
+    #[error("the command failed ({0})")]
+    Command(ExitStatus),
+    #[error("{wanted} did not become eligible in time, so the writer is {writer}")]
+    OtherWriter { wanted: String, writer: SocketAddr },
+}
+
+struct Switchover<'a> {
+    client: &'a Client,
+    args: &'a SwitchoverArgs,
+    name: String,
+}
+
+/// Returns the line that names the new writer.
+pub(super) async fn execute(client: &Client, args: &SwitchoverArgs) -> Result<String, SwitchoverError> {
+    let name = uuid::Uuid::new_v4().to_string();
+    let switchover = Switchover { client, args, name };
+    let found = switchover.backend().await?;
+    let (spec, before) = found.ok_or_else(|| SwitchoverError::NoSingleWriter(args.backend.clone()))?;
+    let to = resolve(args.to.as_deref(), &before).await?;
+    match to {
+        _ if !args.command.is_empty() => {}
+        Some(to) if before.endpoint == Some(to) => return Ok(format!("{to} is already the writer\n")),
+        Some(to) if !before.eligible.contains(&to) => return Err(SwitchoverError::NotEligible(to)),
+        None if before.eligible.iter().all(|one| Some(*one) == before.endpoint) => {
+            return Err(SwitchoverError::NoSuccessor);
+        }
+        Some(_) | None => {}
+    }
+    let (mut signals, start) = (Stop::listen().map_err(SwitchoverError::Signals)?, Instant::now());
+    switchover.step("Start", to).await?;
+    let result = tokio::select! {
+        result = switchover.run() => result,
+        signal = signals.next() => Err(SwitchoverError::Interrupted(signal)),
+    };
+    if let Err(error) = result {
+        // Without it the switchover expires.
+        drop(timeout(RENEW_INTERVAL, switchover.step("Cancel", None)).await);
+        report("cancelled; the cluster takes whichever endpoint is eligible");
+        return Err(error);
+    }
+    let (writer, epoch) = tokio::select! {
+        found = switchover.next_writer() => found?,
+        signal = signals.next() => return Err(SwitchoverError::Interrupted(signal)),
+    };
+    let (elapsed, hold) = (start.elapsed(), spec.hold_new_sessions());
+    if elapsed > hold {
+        let hold = duration::format(hold);
+        client::warn(&[format!(
+            "connections that waited for {hold} were refused; raise singleWriter.holdNewSessions"
+        )]);
+    }
+    if to.map_or(before.endpoint == Some(writer), |to| to != writer) {
+        let wanted = to.map_or_else(|| "another endpoint".to_owned(), |to| to.to_string());
+        return Err(SwitchoverError::OtherWriter { wanted, writer });
+    }
+    let seconds = elapsed.as_secs_f64();
+    Ok(format!(
+        "{writer} is the writer of epoch {epoch}; new connections waited up to {seconds:.1} s\n"
+    ))
+}
+
+impl Switchover<'_> {
+    /// Fences the writer, runs the command, and lets the next epoch open.
+    async fn run(&self) -> Result<(), SwitchoverError> {
+        report("holding new connections");
+        sleep(GRACE).await;
+        if !self.args.command.is_empty() {
+            self.step("Fence", None).await?;
+            tokio::select! {
+                result = self.run_command() => result?,
+                never = self.renew() => match never {},
+            }
+        }
+        let finish = || async { self.step("Finish", None).await.map(Progress::Done) };
+        Ok(wait::until(Some(self.args.timeout), finish).await?)
+    }
+
+    async fn run_command(&self) -> Result<(), SwitchoverError> {
+        self.until(|writer| match (writer.phase, &writer.switchover) {
+            (WriterPhase::Vacant, Some(switchover)) if switchover.name == self.name => Progress::Done(()),
+            _ => Progress::Pending("waiting for the nodes to close the writer's connections".to_owned()),
+        })
+        .await?;
+        let Some((program, arguments)) = self.args.command.split_first() else {
+            return Ok(());
+        };
+        let status = tokio::process::Command::new(program).args(arguments).status().await;
+        match status.map_err(SwitchoverError::Spawn)? {
+            status if status.success() => Ok(()),
+            status => Err(SwitchoverError::Command(status)),
+        }
+    }
+
+    /// A failure does not stop the command, which may be half done. The next step reports it.
+    async fn renew(&self) -> std::convert::Infallible {
+        loop {
+            sleep(RENEW_INTERVAL).await;
+            drop(timeout(RENEW_INTERVAL, self.step("Fence", None)).await);
+        }
+    }
+
+    async fn next_writer(&self) -> Result<(SocketAddr, u64), WaitError> {
+        self.until(|writer| match writer.endpoint {
+            Some(endpoint) => Progress::Done((endpoint, writer.epoch)),
+            None => Progress::Pending("waiting for the next writer".to_owned()),
+        })
+        .await
+    }
+
+    async fn until<T>(&self, look: impl Fn(WriterStatus) -> Progress<T>) -> Result<T, WaitError> {
+        let poll = || async { Ok(look(self.backend().await?.unwrap_or_default().1)) };
+        wait::until_every(POLL_INTERVAL, Some(self.args.timeout), poll).await
+    }
+
+    async fn backend(&self) -> Result<Option<(SingleWriter, WriterStatus)>, RequestError> {
+        let path = format!(
+            "{GROUP}/namespaces/{}/backends/{}",
+            self.args.namespace, self.args.backend
+        );
+        let backend: Option<Backend> = serde_json::from_value(self.client.get(&path).await?).ok();
+        Ok(backend.and_then(|backend| backend.spec.single_writer.zip(backend.status.writer)))
+    }
+
+    async fn step(&self, step: &str, to: Option<SocketAddr>) -> Result<(), RequestError> {
+        let spec = json!({"backend": self.args.backend, "step": step, "to": to});
+        let path = format!("{GROUP}/namespaces/{}/switchovers", self.args.namespace);
+        let body = json!({"metadata": {"name": self.name}, "spec": spec});
+        self.client.post(&path, &body).await.map(drop)
+    }
+}
+
+/// Of a name's addresses, an eligible one comes first.
+async fn resolve(to: Option<&str>, writer: &WriterStatus) -> Result<Option<SocketAddr>, SwitchoverError> {
+    let Some(to) = to else { return Ok(None) };
+    let found = tokio::net::lookup_host(to).await.into_iter().flatten();
+    let best = found.min_by_key(|address| !writer.eligible.contains(address));
+    best.map(Some).ok_or_else(|| SwitchoverError::Unresolved(to.to_owned()))
+}
+
+fn backend(text: &str) -> Result<String, String> {
+    let is_name = |name: &str| name.split('.').all(|label| dns_label(label).is_ok());
+    match text.split_once('/') {
+        Some((kind, name)) if kind.eq_ignore_ascii_case("backend") && is_name(name) => Ok(name.to_owned()),
+        _ => Err("must be backend/NAME".to_owned()),
+    }
+}
