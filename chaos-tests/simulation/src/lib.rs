@@ -21,6 +21,7 @@ pub mod rebalance;
 pub mod seeds;
 pub mod shrink;
 pub mod sticky;
+pub mod writer;
 
 mod flows;
 mod manifests;

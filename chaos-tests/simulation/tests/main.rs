@@ -5,3 +5,4 @@ mod ownership;
 mod rebalance;
 mod simulation;
 mod sticky;
+mod writer;
