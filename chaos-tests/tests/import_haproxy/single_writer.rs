@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use guideway_chaos_tests::redis::{self, Redis};
 use guideway_chaos_tests::workload::traffic::{Answer, Session};
-use guideway_chaos_tests::{Cluster, Endpoint, healths, mesh};
+use guideway_chaos_tests::{Cluster, Endpoint, healths, manifest, mesh};
 
 use super::{Pair, backend_for, count_by_label, endpoints};
 
@@ -60,7 +60,6 @@ pub(crate) fn stick_on_dst_track_and_overflow_agree(cluster: &Cluster) {
 
     expect(tracking, "green");
     expect(first, "red");
-    // A client that came before red is up on its node would make all stick to blue.
     let nodes: Vec<usize> = (0..cluster.size()).collect();
     for port in [first, sticky] {
         cluster.wait_traffic(&nodes, port, "red", |answer| *answer == Answer::Label("red".to_owned()));
@@ -139,7 +138,9 @@ fn sentinel_quorum_agrees() {
         });
     };
     vote(&sentinels[0], 1);
-    expect(&[0, 1]);
+    // Before an election HAProxy balances over both servers, and Guideway has no writer.
+    let backend = cluster.api(0).read(&manifest::backend("redis", &[]));
+    assert_eq!(backend["status"]["writer"]["phase"], "Vacant");
     vote(&sentinels[1], 1);
     vote(&sentinels[2], 0);
     expect(&[1]);

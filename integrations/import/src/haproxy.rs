@@ -12,6 +12,7 @@ mod quorum;
 mod routing;
 mod rules;
 mod server;
+mod single_writer;
 mod switch;
 mod syntax;
 mod tls;

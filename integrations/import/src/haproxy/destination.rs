@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::haproxy::Context;
 use crate::haproxy::backend::Backend;
 use crate::haproxy::units::Time;
+use crate::haproxy::{Context, single_writer};
 use crate::report::Problem;
 use crate::service;
 
@@ -84,6 +84,7 @@ impl Destination<'_> {
             }
             merged.spec["standby"]["mode"] = json!(if is_ordered { "First" } else { "All" });
         }
+        single_writer::apply(context, &mut merged);
         Ok(merged)
     }
 }

@@ -1,5 +1,6 @@
 //! Idioms that keep all clients on one server.
 
+use guideway_import::Import;
 use serde_json::json;
 
 use crate::{complete, listen, spec, translate};
@@ -33,6 +34,10 @@ fn with_use_backend(default: &str, check_of_second: &str) -> String {
     )
 }
 
+fn mentions_quorum(import: &Import) -> bool {
+    (import.diagnostics.iter()).any(|found| found.message.contains("without a quorum of Guideway nodes"))
+}
+
 #[test]
 fn sentinel_rules_become_quorums() {
     let by_server = with_use_server(
@@ -53,6 +58,8 @@ fn sentinel_rules_become_quorums() {
             endpoint
         });
         assert_eq!(spec(&import, "Backend", name)["endpoints"], json!(expected), "{text}");
+        assert_eq!(spec(&import, "Backend", name)["singleWriter"], json!({}), "{text}");
+        assert!(mentions_quorum(&import), "{text}");
         assert_eq!(
             spec(&import, "TCPRoute", name)["rules"][0]["backendRefs"][2],
             json!({"group": "guideway.dev", "kind": "Backend", "name": "votes2", "weight": 0})
@@ -80,22 +87,47 @@ fn other_uses_of_a_quorum_omit_the_service() {
     }
 }
 
+const STICKY: &str =
+    "stick-table type ip size 1\nstick on dst\nserver a 10.0.0.1:1 check backup\nserver b 10.0.0.2:1 check";
+
 #[test]
-fn stick_on_dst_shares_one_entry() {
-    let import = complete(&listen(
-        "stick-table type ip size 1\nstick on dst\nserver a 10.0.0.1:1 check backup\nserver b 10.0.0.2:1 check",
-    ));
+fn stick_on_dst_becomes_a_single_writer() {
+    let import = complete(&listen(STICKY));
     let backend = spec(&import, "Backend", "db");
     assert_eq!(
         backend["endpoints"],
         json!([{"ip": "10.0.0.2", "port": 1}, {"ip": "10.0.0.1", "port": 1, "backup": true}])
     );
-    assert_eq!(backend["standby"], json!({"mode": "First"}));
-    let client = json!({"ipv4PrefixLength": 0, "ipv6PrefixLength": 0, "timeout": "8784h"});
     assert_eq!(
-        spec(&import, "BackendTrafficPolicy", "db")["affinity"],
-        json!({"type": "ClientIP", "clientIP": client, "replication": "Always"})
+        (&backend["singleWriter"], &backend["standby"]),
+        (&json!({}), &json!(null))
     );
+    assert_eq!(spec(&import, "BackendTrafficPolicy", "db")["affinity"], json!(null));
+    assert!(mentions_quorum(&import));
+}
+
+#[test]
+fn stick_on_dst_shares_one_entry_without_checks_or_with_a_shared_table() {
+    let follower =
+        "listen admin\nbind :5433\nstick on dst table db\nserver a 10.0.0.1:2 check backup\nserver b 10.0.0.2:2 check";
+    for text in [listen(&STICKY.replace(" check", "")), listen(STICKY) + follower] {
+        let import = complete(&text);
+        let backend = spec(&import, "Backend", "db");
+        assert_eq!(
+            (&backend["singleWriter"], &backend["standby"]),
+            (&json!(null), &json!({"mode": "First"}))
+        );
+        let affinity = &spec(&import, "BackendTrafficPolicy", "db")["affinity"];
+        assert_eq!(affinity["replication"], "Always");
+        assert_eq!(
+            [
+                &affinity["clientIP"]["ipv4PrefixLength"],
+                &affinity["clientIP"]["ipv6PrefixLength"]
+            ],
+            [0, 0]
+        );
+        assert!(!mentions_quorum(&import));
+    }
 }
 
 #[test]

@@ -1,0 +1,41 @@
+//! Gives `singleWriter` to backends whose source keeps all clients on one server: by a `stick` rule on a constant, or by quorums.
+
+use serde_json::{Value, json};
+
+use crate::haproxy::Context;
+use crate::service::Backend;
+
+pub(crate) fn apply(context: &Context<'_>, backend: &mut Backend) {
+    let is_elected = !backend.voters.is_empty() && backend.endpoints.iter().all(|endpoint| endpoint.quorum.is_some());
+    // A writer changes only on a verdict, whereas an unchecked sticky server changes on a redispatch.
+    let is_checked = !backend.spec["healthCheck"]["active"].is_null();
+    let is_sticky = backend.policy["affinity"]["clientIP"]["ipv4PrefixLength"] == 0 && !shares_table(context, backend);
+    if !(is_elected || (is_sticky && is_checked)) || backend.depends_on_dialed_port() {
+        return;
+    }
+    remove(&mut backend.spec, "standby");
+    remove(&mut backend.policy, "affinity");
+    backend.affinity_table = None;
+    backend.spec["singleWriter"] = json!({});
+    let message = if is_elected {
+        "this backend gets `singleWriter`, so its route stops while no server is elected, and on a node without a quorum of Guideway nodes"
+    } else {
+        "this backend gets `singleWriter`, so its route stops on a node without a quorum of Guideway nodes"
+    };
+    context.warn(backend.line, message);
+}
+
+/// Whether another section follows the same stick table, which only an affinity group can express.
+fn shares_table(context: &Context<'_>, backend: &Backend) -> bool {
+    let users = context.config.proxies().filter(|proxy| {
+        let (rules, own) = (proxy.all("stick"), proxy.section.name.as_str());
+        (rules.iter()).any(|rule| Some(rule.after("table").unwrap_or(own)) == backend.affinity_table.as_deref())
+    });
+    users.count() > 1
+}
+
+fn remove(object: &mut Value, field: &str) {
+    if let Some(fields) = object.as_object_mut() {
+        fields.remove(field);
+    }
+}
