@@ -77,6 +77,20 @@ test("a failing route comes first, and its error count opens the failed sessions
   await expect(closed).toHaveCount(3);
 });
 
+test("the health page shows a single writer, and its loss", async ({ page }) => {
+  const server = await greeter(host);
+  const endpoint = `${host}:${portOf(server)}`;
+  demo.guideway(["expose", "ledger", "--port", `${await freePort(host)}`, "--to", endpoint, "--single-writer"]);
+  await signIn(page, demo);
+  await open(page, "health");
+  const cells = page.getByRole("table", { name: "Single writers" }).getByRole("cell");
+  await expect(cells).toContainText(["default/ledger", endpoint, "1"]);
+  server.close();
+  await expect(cells).toContainText(["default/ledger", "no endpoint is eligible", "1"]);
+  await inspect(page, "single-writer");
+  demo.guideway(["delete", "ledger"]);
+});
+
 test("the charts have history at the first load, also for a tenant", async ({ page }) => {
   await page.addInitScript(() => localStorage.setItem("guideway.namespace", "shop"));
   await signIn(page, demo, viewerToken("-n", "shop"));

@@ -3,6 +3,7 @@ import { Fragment, useState } from "react";
 import type { EndpointHealth } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, type Tone, Warnings } from "../parts/basics";
 import { HealthBadge, objections } from "../parts/health-badge";
+import { Writers } from "../parts/writers";
 import { counted, duration, moment } from "../state/format";
 import { useHealth, useHealths } from "../state/live";
 import { useNamespace } from "../state/objects";
@@ -46,6 +47,7 @@ export function HealthPage() {
         <Segments label="Show" options={SHOWN} value={shown} onChange={(show) => replaceQuery({ show })} />
       </PageHead>
       <Fault error={healths.error} what="Failed to load endpoint health." />
+      <Writers />
       {healths.isPending && <Loading what="endpoints" />}
       {healths.data && all.length === 0 && (
         <section className="card">
