@@ -13,7 +13,7 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # Programs of these packages run as a test's own processes; a service that a package brings is neither started nor used.
 packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr haproxy iproute2 keepalived libnginx-mod-stream mariadb-server mosquitto mosquitto-clients netcat-openbsd nftables nginx openssl
-  ngtcp2-client ngtcp2-server
+  galera-4 ngtcp2-client ngtcp2-server patroni python3-etcd rsync
   postfix postgresql prometheus python3 python3-grpcio python3-venv redis-server rsyslog rsyslog-gnutls shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
   busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
@@ -30,11 +30,12 @@ declare -A programs=(
   [FRR]=vtysh
   [HAProxy]=haproxy
   [keepalived]=keepalived
-  [MariaDB]='mariadb mariadb-install-db mariadbd'
+  [MariaDB]='mariadb mariadb-install-db mariadbd rsync'
   [Mosquitto]='mosquitto mosquitto_pub mosquitto_sub'
   [nginx]=nginx
   [ngtcp2]='gtlsclient gtlsserver'
   [packaging]='dpkg-shlibdeps lintian mmdebstrap systemd-nspawn'
+  [Patroni]='patroni patronictl'
   [Python]=python3
   [Postfix]=postconf
   [PostgreSQL]='postgres pgbench psql'

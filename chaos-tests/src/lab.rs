@@ -4,6 +4,7 @@
 //! API are on a second one (`eth1`), so either can be cut alone. The calling thread moves into a fourth box, with the clients and
 //! endpoints. Kernel forwarding needs endpoints in boxes of their own: see [`site`].
 
+pub mod arrivals;
 pub mod bgp;
 mod binaries;
 mod endpoint_link;
@@ -412,14 +413,19 @@ impl Lab {
 
     /// The Raft leader.
     pub fn leader(&self) -> u8 {
+        self.leader_among(&self.running())
+    }
+
+    /// Waits until the first of these nodes reports one of them as the leader.
+    pub fn leader_among(&self, among: &[u8]) -> u8 {
         wait::until("a leader", || {
-            let nodes = self.api(*self.running.keys().next().ok_or("no node runs")?).nodes()?;
+            let nodes = self.api(*among.first().ok_or("no node runs")?).nodes()?;
             let leads = |node: &u8| {
                 nodes
                     .iter()
                     .any(|seen| seen.name == name(*node) && seen.role == "leader")
             };
-            NODES.into_iter().find(leads).ok_or_else(|| format!("{nodes:?}"))
+            among.iter().copied().find(leads).ok_or_else(|| format!("{nodes:?}"))
         })
     }
 

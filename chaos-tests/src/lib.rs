@@ -40,6 +40,7 @@ pub mod named;
 pub mod namespace;
 pub mod nginx;
 pub mod page;
+pub mod patroni;
 pub mod pebble;
 pub mod postfix;
 pub mod postgres;

@@ -20,6 +20,21 @@ pub struct MariaDb {
 impl MariaDb {
     /// Creates a data directory and serves it on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> MariaDb {
+        MariaDb::start_with(address, port, Vec::new())
+    }
+
+    /// Starts an empty Galera server that replicates on `own`. It joins the cluster of `peer`, or else founds one.
+    pub fn start_galera(address: Ipv4Addr, port: u16, own: Ipv4Addr, peer: Option<Ipv4Addr>) -> MariaDb {
+        let peer = peer.map(|peer| peer.to_string()).unwrap_or_default();
+        let options = [
+            "--wsrep-on --wsrep-provider=/usr/lib/galera/libgalera_smm.so --binlog-format=ROW",
+            "--wsrep-provider-options=gcache.size=8M",
+            &format!("--wsrep-node-address={own} --wsrep-cluster-address=gcomm://{peer}"),
+        ];
+        MariaDb::start_with(address, port, options.join(" ").split(' ').map(str::to_owned).collect())
+    }
+
+    fn start_with(address: Ipv4Addr, port: u16, options: Vec<String>) -> MariaDb {
         let folder = tempfile::Builder::new()
             .prefix("guideway-mariadb-")
             .tempdir()
@@ -46,6 +61,7 @@ impl MariaDb {
             "--max-connect-errors=2".to_owned(),
             "--skip-log-bin".to_owned(),
         ]);
+        arguments.extend(options);
         let mut server = Process::start("setpriv", arguments);
         let user = "create user if not exists app@'%' identified by 'guideway'";
         wait::until("MariaDB answers", || {

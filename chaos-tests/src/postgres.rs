@@ -325,7 +325,7 @@ impl PsqlSession {
 }
 
 /// Debian keeps server programs of each version in a directory that is not on PATH.
-fn newest_binaries() -> PathBuf {
+pub(crate) fn newest_binaries() -> PathBuf {
     let mut found: Vec<(u32, PathBuf)> = std::fs::read_dir("/usr/lib/postgresql")
         .into_iter()
         .flatten()

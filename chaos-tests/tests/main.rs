@@ -125,6 +125,7 @@ mod session_tickets;
 mod session_watch;
 mod sessions_stay;
 mod shared_host;
+mod single_writer;
 mod slow_hardware;
 mod slow_start;
 mod sni;

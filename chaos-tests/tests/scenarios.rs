@@ -7,3 +7,4 @@ mod power_cuts;
 mod real_servers;
 mod shared_cluster;
 mod whole_cluster;
+mod writers;
