@@ -158,10 +158,7 @@ pub(crate) fn one_survivor_serves_everything_also_after_a_cold_start(lab: &mut L
     scene.served_by(&[3]);
     wait::until("the survivor lists itself as the owner", || {
         let table = scene.lab.guideway(3, "address list")?;
-        let owners = table.lines().map(|row| row.split_whitespace().nth(3));
-        (owners.filter(|owner| *owner == Some("box-3")).count() == 2)
-            .then_some(())
-            .ok_or(table)
+        (table.matches(" box-3 ").count() == 2).then_some(()).ok_or(table)
     });
 
     scene.lab.cut_power(3);
