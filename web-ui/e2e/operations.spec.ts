@@ -88,7 +88,7 @@ test("the health page shows a single writer, and its loss", async ({ page }) => 
   server.close();
   await expect(cells).toContainText(["default/ledger", "no endpoint is eligible", "1"]);
   await inspect(page, "single-writer");
-  demo.guideway(["delete", "ledger"]);
+  demo.kubectl(["delete", "gateway/ledger", "tcproute/ledger", "backends.guideway.dev/ledger"]);
 });
 
 test("the charts have history at the first load, also for a tenant", async ({ page }) => {
