@@ -80,15 +80,15 @@ test("a failing route comes first, and its error count opens the failed sessions
 test("the health page shows a single writer, and its loss", async ({ page }) => {
   const server = await greeter(host);
   const endpoint = `${host}:${portOf(server)}`;
-  demo.guideway(["expose", "ledger", "--port", `${await freePort(host)}`, "--to", endpoint, "--single-writer"]);
+  demo.guideway(["expose", "orders-db", "--port", `${await freePort(host)}`, "--to", endpoint, "--single-writer"]);
   await signIn(page, demo);
   await open(page, "health");
   const cells = page.getByRole("table", { name: "Single writers" }).getByRole("cell");
-  await expect(cells).toContainText(["default/ledger", endpoint, "1"]);
+  await expect(cells).toContainText(["default/orders-db", endpoint, "1"]);
   server.close();
-  await expect(cells).toContainText(["default/ledger", "no endpoint is eligible", "1"]);
+  await expect(cells).toContainText(["default/orders-db", "no endpoint is eligible", "1"]);
   await inspect(page, "single-writer");
-  demo.kubectl(["delete", "gateway/ledger", "tcproute/ledger", "backends.guideway.dev/ledger"]);
+  demo.kubectl(["delete", "gateway/orders-db", "tcproute/orders-db", "backends.guideway.dev/orders-db"]);
 });
 
 test("the charts have history at the first load, also for a tenant", async ({ page }) => {

@@ -112,7 +112,7 @@ pub(crate) fn leader_contact(context: &Context) -> LeaderContact {
     })
 }
 
-/// What a node tells its peers. When all nodes lose the leader, this ends before any of them counts it as lost.
+/// The leader flag in heartbeats. When all nodes lose the leader, it clears before any of them counts the leader as lost.
 pub(crate) fn has_recent_contact(context: &Context) -> bool {
     let confirmed = context.contact.times().confirmed;
     confirmed.is_some_and(|(at, _)| at.elapsed() < timeout(context) / 2)

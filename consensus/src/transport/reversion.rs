@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// What each follower has acknowledged to this leader. Clones share it.
+/// The log position that each follower has acknowledged to this leader. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reversions(Arc<Mutex<Followers>>);
 

@@ -89,11 +89,11 @@ pub struct View {
     pub hook_calls: BTreeMap<IpAddr, HookCall>,
 }
 
-/// What a node knows of its peers from their heartbeats.
+/// The state of a node's peers, from their heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Peers {
-    /// Those with which heartbeats pass in both directions.
+    /// The peers with which heartbeats pass in both directions.
     pub heard: BTreeSet<NodeId>,
     /// Whether the node has no leader, and leaves its addresses to a peer that has one.
     pub is_cut_off: bool,
@@ -244,7 +244,7 @@ impl Announcer {
         self.shared.mailbox().has_leader = has_leader;
     }
 
-    /// What the heartbeats say of the peers. Does not block.
+    /// The peers' state, from their heartbeats. Does not block.
     pub fn peers(&self) -> Peers {
         self.shared.mailbox().peers.clone()
     }

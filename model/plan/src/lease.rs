@@ -25,7 +25,7 @@ pub struct WriterLease {
     pub hold: Duration,
 }
 
-/// What happens to a client's data.
+/// The action that a lease requires for a client's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// It goes to the endpoint.
@@ -42,7 +42,7 @@ impl WriterLease {
         self.writer.filter(|_| self.admits && now < self.until)
     }
 
-    /// What happens to data for an endpoint at this time.
+    /// The action for data to an endpoint at this time.
     pub fn access(&self, endpoint: SocketAddr, now: Instant) -> Access {
         if self.writer != Some(endpoint) || now >= self.until + MAX_PAUSE {
             Access::Close

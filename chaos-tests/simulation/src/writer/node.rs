@@ -27,9 +27,9 @@ pub(super) struct Node {
     rate: u64,
     leases: Leases,
     messages: Vec<(u64, Message)>,
-    /// What its data paths enforce.
+    /// The leases that its data paths enforce.
     published: WriterLeases,
-    /// What the data paths of its earlier processes still enforce.
+    /// The leases that the data paths of its earlier processes still enforce.
     inherited: Vec<WriterLease>,
 }
 

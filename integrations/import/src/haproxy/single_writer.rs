@@ -7,7 +7,7 @@ use crate::service::Backend;
 
 pub(crate) fn apply(context: &Context<'_>, backend: &mut Backend) {
     let is_elected = !backend.voters.is_empty() && backend.endpoints.iter().all(|endpoint| endpoint.quorum.is_some());
-    // A writer changes only on a verdict, whereas an unchecked sticky server changes on a redispatch.
+    // A writer changes only when it is marked down, whereas an unchecked sticky server changes on a redispatch.
     let is_checked = !backend.spec["healthCheck"]["active"].is_null();
     let is_sticky = backend.policy["affinity"]["clientIP"]["ipv4PrefixLength"] == 0 && !shares_table(context, backend);
     if !(is_elected || (is_sticky && is_checked)) || backend.depends_on_dialed_port() {
