@@ -228,6 +228,7 @@ impl Shared {
 
     /// Records a request to move a pinned client.
     pub(crate) fn replace_pin(&self, replacement: Replacement) {
+        self.desired_pins.prefer(&replacement);
         let mut replacements = self.pin_replacements.lock().unwrap_or_else(PoisonError::into_inner);
         if replacements.insert(replacement.key, replacement).is_none() && replacements.len() == 1 {
             drop(replacements);

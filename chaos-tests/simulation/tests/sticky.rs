@@ -63,6 +63,12 @@ fn nodes_agree_after_any_fault() {
     assert!(failed.is_empty(), "{failed:#?}");
 }
 
+/// The mode changes between a redispatch and its proposal, and the other data path follows the old pin.
+#[test]
+fn redispatch_is_committed_after_a_change_of_mode() {
+    check_agreement(3657, &Product).expect("agreement");
+}
+
 #[test]
 fn choices_that_are_never_committed_are_detected() {
     let mutant = MUTANTS

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_plan::pin::PinKey;
+use guideway_plan::pin::{PinKey, Replacement};
 
 use crate::core::time::Micros;
 
@@ -37,8 +37,8 @@ pub struct Move {
 
 #[derive(Debug, Default)]
 struct Need {
-    /// Reference counts per endpoint; of UDP flows the oldest wins, and of affinity entries the newest. Two flows
-    /// share a key if a client sends to two addresses of a node, and two entries after a change of mode.
+    /// Reference counts per endpoint; the oldest wins, unless a redispatch replaces it. Two flows share a key if a
+    /// client sends to two addresses of a node, and two affinity entries after a change of mode.
     wanted: Wanted,
     reported: Option<SocketAddr>,
 }
@@ -64,25 +64,29 @@ impl Needs {
         if change.from == change.to {
             return;
         }
-        let need = self.keys.entry(change.key).or_default();
+        self.update(change.key, |wanted| {
+            change.to.into_iter().for_each(|endpoint| wanted.add(endpoint));
+            change.from.into_iter().for_each(|endpoint| wanted.remove(endpoint));
+        });
+    }
+
+    /// Gives the endpoint of a replacement precedence over the key's other references.
+    pub fn prefer(&mut self, replacement: &Replacement) {
+        self.update(replacement.key, |wanted| wanted.prefer(replacement.endpoint));
+    }
+
+    fn update(&mut self, key: PinKey, change: impl FnOnce(&mut Wanted)) {
+        let need = self.keys.entry(key).or_default();
         let before = need.wanted.endpoint();
-        if let Some(endpoint) = change.to {
-            need.wanted.add(endpoint);
-            if change.key.flow.is_client_ip() {
-                need.wanted.prefer(endpoint);
-            }
-        }
-        if let Some(endpoint) = change.from {
-            need.wanted.remove(endpoint);
-        }
+        change(&mut need.wanted);
         let after = need.wanted.endpoint();
         if after == need.reported {
-            self.unreported.remove(&change.key);
+            self.unreported.remove(&key);
         } else {
-            self.unreported.insert(change.key);
+            self.unreported.insert(key);
         }
         if after.is_none() && need.reported.is_none() {
-            self.keys.remove(&change.key);
+            self.keys.remove(&key);
         }
         self.needed = self.needed + usize::from(after.is_some()) - usize::from(before.is_some());
     }

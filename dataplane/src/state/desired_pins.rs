@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use guideway_plan::pin::PinKey;
+use guideway_plan::pin::{PinKey, Replacement};
 
 use crate::core::desired_pins::{Move, Needs as Shard};
 
@@ -38,6 +38,11 @@ impl Needs {
         let mut shard = self.shard(shard_index(&change.key));
         shard.change(change);
         shard.untold() > 0 && !self.notified.load(Ordering::Acquire) && !self.notified.swap(true, Ordering::AcqRel)
+    }
+
+    /// See [`Shard::prefer`].
+    pub(crate) fn prefer(&self, replacement: &Replacement) {
+        self.shard(shard_index(&replacement.key)).prefer(replacement);
     }
 
     /// Takes up to `max` changes. A shorter result means that none are left.

@@ -176,6 +176,9 @@ impl Process {
         for change in self.dormant.moves.drain(..).chain(self.entries.moves.drain(..)) {
             self.needs.change(change);
         }
+        for replacement in self.dormant.replacements.iter().chain(&self.entries.replacements) {
+            self.needs.prefer(replacement);
+        }
     }
 }
 

@@ -84,7 +84,12 @@ impl Pins {
 
     /// Whether a key changes by compare-and-set.
     pub fn is_versioned(&self, key: &PinKey) -> bool {
-        key.flow.is_client_ip() && self.client_pools.pools.contains_key(&key.pool)
+        key.flow.is_client_ip() && self.has_versions(key.pool)
+    }
+
+    /// Whether the pins of a pool's clients change by compare-and-set.
+    pub fn has_versions(&self, pool: PoolNumber) -> bool {
+        self.client_pools.pools.contains_key(&pool)
     }
 
     /// Holds a client's pin at `endpoint`, unless that is not eligible, or the client has another endpoint with a version after `replaces`.
