@@ -17,6 +17,8 @@ pub(crate) struct SessionSettings {
     pub(crate) proxy: Option<ProxyOut>,
     /// Whether the route asks for NAT or Auto.
     pub(crate) may_hand_over: bool,
+    /// Whether it asks for Auto, where a handover must not slow the connection.
+    pub(crate) is_auto: bool,
     /// Whether the socket toward the endpoint has the client's address.
     pub(crate) preserves_client_address: bool,
     /// The route's pool; 0 before the session has a route.
@@ -44,6 +46,7 @@ impl SessionSettings {
             },
             proxy: backend.proxy,
             may_hand_over: matches!(backend.forwarding, ForwardingMode::Nat | ForwardingMode::Auto),
+            is_auto: backend.forwarding == ForwardingMode::Auto,
             preserves_client_address: backend.preserves_client_address,
             pool: PoolNumber::default(),
         }

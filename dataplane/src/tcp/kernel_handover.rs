@@ -10,7 +10,7 @@ use std::time::Duration;
 use guideway_accounting::handover::{KernelForwarding, Source};
 use guideway_plan::session::{Handover, HandoverFailure};
 
-use crate::core::handover_schedule::{self, Schedule, Step};
+use crate::core::handover_schedule::{self, Allowed, Sample, Schedule, Step};
 use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
@@ -150,6 +150,25 @@ impl Record {
         })
     }
 
+    fn allowed(&self, now: Micros) -> Allowed {
+        if !self.session_settings.is_auto {
+            return Allowed::AnyPause;
+        }
+        let rtt = self.socket_pair().into_iter().flatten().map(tcp_info::min_rtt).max();
+        Allowed::in_auto(
+            rtt.unwrap_or_default(),
+            now.since(self.stats.opened),
+            self.stats.bytes.iter().sum(),
+        )
+    }
+
+    fn lift_send_limits(&self) {
+        self.socket_pair()
+            .into_iter()
+            .flatten()
+            .for_each(repair::lift_send_limit);
+    }
+
     fn resume(&mut self) {
         self.socket_pair().into_iter().flatten().for_each(repair::resume);
         self.handover.is_due = false;
@@ -199,12 +218,25 @@ impl Sessions {
                 Err(failure) => return self.give_up(key, failure),
             }
         }
-        if record.uring.is_some() {
+        let allowed = record.allowed(now);
+        if allowed == Allowed::Nothing && record.handover.status != Some(Handover::Failed(HandoverFailure::TooFar)) {
+            record.lift_send_limits();
+            record.fail_handover(HandoverFailure::TooFar, &self.shared);
+        }
+        if record.uring.is_some() && allowed != Allowed::Nothing {
             record.handover.is_due = true;
             self.streams.demote(&mut self.records, key, None);
             return HandoverStep::Again(now.after(Duration::from_millis(1)));
         }
-        match progress.schedule.step(now, record.queued()) {
+        let (queued, relayed) = (record.queued(), record.stats.bytes);
+        match progress.schedule.step(
+            now,
+            Sample {
+                queued,
+                relayed,
+                allowed,
+            },
+        ) {
             Step::Wait => {}
             Step::Pause(side) => {
                 record.handover.is_due = true;
@@ -238,11 +270,7 @@ impl Sessions {
     fn give_up(&mut self, key: Key, failure: HandoverFailure) -> HandoverStep {
         if let Some(record) = self.records.get_mut(key) {
             record.resume();
-            record
-                .socket_pair()
-                .into_iter()
-                .flatten()
-                .for_each(repair::lift_send_limit);
+            record.lift_send_limits();
             record.fail_handover(failure, &self.shared);
         }
         HandoverStep::Over

@@ -307,7 +307,7 @@ metric!(
     Counter,
     Count,
     &["reason"],
-    "Connections that stayed in the proxy although their route is handed over; reason is no_source_address, options_differ, mss_differs, not_drained, flow_table_full, path_not_supported or system_error."
+    "Connections that stayed in the proxy although their route is handed over; reason is no_source_address, options_differ, mss_differs, not_drained, too_far, flow_table_full, path_not_supported or system_error."
 );
 metric!(
     RING_CONNECTS_DECLINED,

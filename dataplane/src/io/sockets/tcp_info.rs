@@ -1,6 +1,7 @@
 //! Reads `TCP_INFO` and queue lengths of a connection.
 
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
 
 use guideway_plan::session::TcpStats;
 
@@ -24,6 +25,15 @@ pub(crate) fn segments_received(socket: &OwnedFd) -> Option<u32> {
     let (info, length) = tcp_info(socket)?;
     let end = std::mem::offset_of!(libc::tcp_info, tcpi_segs_in) + size_of_val(&info.tcpi_segs_in);
     (length >= end).then_some(info.tcpi_segs_in)
+}
+
+/// The shortest round-trip time that the connection has measured lately.
+pub(crate) fn min_rtt(socket: &OwnedFd) -> Duration {
+    Duration::from_micros(
+        tcp_info(socket)
+            .map_or(0, |(info, _)| info.tcpi_min_rtt.min(info.tcpi_rtt))
+            .into(),
+    )
 }
 
 /// A connection's TCP statistics, for session details.

@@ -28,6 +28,8 @@ pub enum HandoverFailure {
     FlowTableFull,
     /// The packets of client or endpoint do not pass an Ethernet interface of the node.
     PathNotSupported,
+    /// In mode Auto: the client or the endpoint is far away, and the connection is young or busy. The node keeps trying.
+    TooFar,
     /// A system call failed. A reason that only a newer peer knows also decodes as this.
     #[serde(other)]
     SystemError,
@@ -43,6 +45,7 @@ impl HandoverFailure {
         HandoverFailure::FlowTableFull,
         HandoverFailure::PathNotSupported,
         HandoverFailure::SystemError,
+        HandoverFailure::TooFar,
     ];
 
     /// The reason as a metric label.
@@ -54,6 +57,7 @@ impl HandoverFailure {
             HandoverFailure::NotDrained => "not_drained",
             HandoverFailure::FlowTableFull => "flow_table_full",
             HandoverFailure::PathNotSupported => "path_not_supported",
+            HandoverFailure::TooFar => "too_far",
             HandoverFailure::SystemError => "system_error",
         }
     }
@@ -69,6 +73,9 @@ impl HandoverFailure {
             }
             HandoverFailure::FlowTableFull => "the node's flow table was full (forwarding.max_flows)",
             HandoverFailure::PathNotSupported => "client or endpoint is not reached through an Ethernet interface",
+            HandoverFailure::TooFar => {
+                "client or endpoint is far away, so mode Auto waits until the connection is old and has moved little"
+            }
             HandoverFailure::SystemError => "a system call failed on the node",
         }
     }
