@@ -305,7 +305,8 @@ impl Flows {
             if record.learn_from_replies(self.sender.outbox.bytes(), &range, segment) {
                 record.publish(&self.state.shared, self.state.worker_index, key);
             }
-            if let Some(range) = record.limit_reply(range, segment, &mut self.state.stats) {
+            let bytes = self.sender.outbox.bytes();
+            if let Some(range) = record.filter_replies(bytes, (range, segment), &mut self.state.stats, now) {
                 self.sender.outbox.push(Reply {
                     flow: key,
                     listener: record.listener,
@@ -505,7 +506,8 @@ impl Flows {
         if record.learn_from_replies(reactor.ring.bytes(), &received.bytes, segment) {
             record.publish(&self.state.shared, self.state.worker_index, key);
         }
-        if let Some(range) = record.limit_reply(received.bytes, segment, &mut self.state.stats) {
+        let replies = (received.bytes, segment);
+        if let Some(range) = record.filter_replies(reactor.ring.bytes(), replies, &mut self.state.stats, now) {
             self.sender.outbox.push_external(Reply {
                 flow: key,
                 listener: record.listener,

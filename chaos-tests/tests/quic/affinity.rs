@@ -9,7 +9,7 @@ use guideway_chaos_tests::mesh::wait_settled;
 use guideway_chaos_tests::{Addresses, Cluster, manifest, wait};
 use serde_json::json;
 
-use super::fixture::{Client, NODES, Server, expose, list, wait_replicated};
+use super::fixture::{Client, DROPPED, NODES, Server, expose, list, wait_replicated};
 
 const CONNECTIONS: usize = 15;
 
@@ -48,7 +48,7 @@ fn servers(addresses: &Addresses, certificate: &Certificate, has_server_id: bool
         let option = if has_server_id {
             format!(" server-id=5e7{number}")
         } else {
-            String::new()
+            " resets".to_owned()
         };
         Server::start(addresses.endpoint(number), certificate, &format!("s{number}{option}"))
     });
@@ -93,6 +93,12 @@ fn unchanged_servers_survive_rebinding_drain_and_node_loss() {
         label, connections.labels[0],
         "a new connection avoids a draining endpoint, also on the same socket"
     );
+    // Both endpoints get the new ID, and one answers it with a stateless reset.
+    assert_eq!(connections.client.run("switch new"), "switched");
+    assert_eq!([(); 3].map(|()| connections.client.run("ask new")), [&*label; 3]);
+    cluster.wait_sample(&[0, 1], DROPPED, &[("reason", "unknown_connection_id")], |dropped| {
+        dropped > 0.0
+    });
 
     // Node 0 has flows with one and with two IDs, and node 1 flows with one.
     wait_replicated(&cluster, 2, (2 + 3 + 2) * CONNECTIONS);

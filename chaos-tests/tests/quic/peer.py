@@ -1,6 +1,6 @@
 """A QUIC server and a scripted QUIC client, on aioquic.
 
-    peer.py serve HOST CERTIFICATE KEY LABEL [retry] [server-id=HEX]
+    peer.py serve HOST CERTIFICATE KEY LABEL [retry] [resets] [server-id=HEX]
     peer.py client
 
 The server prints its port, and answers every stream with its label. The client reads one command a line, which
@@ -18,6 +18,7 @@ import types
 
 import aioquic.quic.connection
 from aioquic.asyncio import QuicConnectionProtocol, serve
+from aioquic.asyncio.server import QuicServer
 from aioquic.quic import events
 from aioquic.quic.configuration import QuicConfiguration
 from aioquic.quic.connection import QuicConnection
@@ -30,6 +31,8 @@ DEADLINE_SECONDS = 45
 SERVER_CONNECTION_ID_BYTES = 13
 # The client's library must not see its paths change.
 PEER = ("server", 1)
+# The token that all servers with the option `resets` have for every connection, as if they shared a reset key.
+RESET_TOKEN = b"shared reset key"
 
 
 def use_server_id(server_id: bytes) -> None:
@@ -41,6 +44,19 @@ def use_server_id(server_id: bytes) -> None:
         return bytes([count - 1]) + server_id + os.urandom(count - 1 - len(server_id))
 
     aioquic.quic.connection.os = types.SimpleNamespace(urandom=urandom)
+
+
+def send_stateless_resets(server: QuicServer) -> None:
+    """Makes the server answer short headers with an unknown ID, which aioquic ignores."""
+    receive = server.datagram_received
+
+    def receive_or_reset(data: bytes, address: tuple[str, int]) -> None:
+        if data[0] & 0x80 or data[1 : 1 + SERVER_CONNECTION_ID_BYTES] in server._protocols:
+            receive(data, address)
+        else:
+            server._transport.sendto(b"\x40" + os.urandom(8) + RESET_TOKEN, address)
+
+    server.datagram_received = receive_or_reset
 
 
 async def run_server(host: str, certificate: str, key: str, label: str, *options: str) -> None:
@@ -69,6 +85,8 @@ async def run_server(host: str, certificate: str, key: str, label: str, *options
         session_ticket_fetcher=tickets.get,
         session_ticket_handler=lambda ticket: tickets.update({ticket.ticket: ticket}),
     )
+    if "resets" in options:
+        send_stateless_resets(server)
     print(server._transport.get_extra_info("sockname")[1], flush=True)
     await asyncio.Future()
 
@@ -168,6 +186,8 @@ class Client:
                     return event
             if select.select([self.sockets[sock]], [], [], 0.05)[0]:
                 datagram = self.sockets[sock].recv(65536)
+                if datagram.endswith(RESET_TOKEN):
+                    raise ConnectionResetError(key)
                 for other, _ in (pair for pair in self.connections.values() if pair[1] == sock):
                     other.receive_datagram(datagram, PEER, time.monotonic())
             elif connection.get_timer() <= time.monotonic():

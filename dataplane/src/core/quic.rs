@@ -4,6 +4,7 @@ mod flow_ids;
 mod handshakes;
 mod header;
 mod initial;
+pub(crate) mod reset_filter;
 
 pub use self::flow_ids::FlowIds;
 pub use self::handshakes::{Abandoned, Handshakes, Progress};

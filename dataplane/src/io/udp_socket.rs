@@ -133,6 +133,27 @@ fn allow_fragmentation(socket: &OwnedFd, family_of: SocketAddr) -> Result<(), Er
     }
 }
 
+/// Forbids or allows fragmentation. QUIC finds its path MTU by the loss of larger datagrams (RFC 9000, 14), so they leave at their size
+/// whatever path MTU the host has learned.
+pub(crate) fn set_dont_fragment(socket: &OwnedFd, family_of: SocketAddr, is_set: bool) {
+    let result = match (family_of, is_set) {
+        (SocketAddr::V4(_), true) => set(socket, libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE),
+        (SocketAddr::V4(_), false) => allow_fragmentation(socket, family_of),
+        (SocketAddr::V6(_), _) => {
+            let discovery = if is_set {
+                libc::IPV6_PMTUDISC_PROBE
+            } else {
+                libc::IPV6_PMTUDISC_WANT
+            };
+            set(socket, libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, discovery)
+                .and_then(|()| set(socket, libc::IPPROTO_IPV6, libc::IPV6_DONTFRAG, is_set.into()))
+        }
+    };
+    if let Err(error) = result {
+        tracing::debug!(%error, "failed to set path MTU discovery on a UDP socket");
+    }
+}
+
 /// Enables `UDP_GRO` where supported.
 pub(crate) fn enable_gro(socket: &OwnedFd) {
     // Without GRO, datagrams are received individually.

@@ -25,8 +25,8 @@ use crate::core::slab::Key;
 use crate::core::stale::QUIET;
 use crate::core::time::Micros;
 use crate::core::wheel::Link;
-use crate::io::sockets;
 use crate::io::uring::reactor::Reactor;
+use crate::io::{sockets, udp_socket};
 use crate::listener::Selection;
 use crate::state::Admission;
 use crate::state::flows::directory::Owner;
@@ -346,6 +346,9 @@ impl Flows {
     /// Stores a new flow, reports it, and starts receiving its replies.
     fn insert(&mut self, ring: &mut Option<Reactor>, record: Record) -> Key {
         self.state.stats.opened(&record);
+        if record.quic.is_some() {
+            udp_socket::set_dont_fragment(&record.socket, record.endpoint.address, true);
+        }
         let key = self.state.records.insert(record, None);
         if let Some(record) = self.state.records.get_mut(key) {
             record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);

@@ -13,6 +13,7 @@ use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{Entry, ListenerService, OpaqueListener};
 
 use crate::core::flow::FlowSettings;
+use crate::io::udp_socket;
 use crate::listener::ListenerState;
 use crate::state::Shared;
 use crate::state::flows::counts::{FlowCounts, Limits};
@@ -64,6 +65,11 @@ impl ListenerSocket {
     #[inline]
     pub(super) fn reads_quic(&self) -> bool {
         self.quic_port.is_some() || self.listener_state.base.pool().is_some_and(|pool| pool.quic.is_some())
+    }
+
+    /// Call when [`ListenerSocket::reads_quic`] may have changed.
+    pub(super) fn update_fragmentation(&self) {
+        udp_socket::set_dont_fragment(&self.socket, self.address, self.reads_quic());
     }
 
     /// The state of the route with this pool, for an existing QUIC connection to `name`.

@@ -36,13 +36,14 @@ impl Flows {
             if !change.touches(listener.key) {
                 continue;
             }
-            match service(plan, listener.key) {
+            match service(plan, listener.key).filter(|_| !change.closes(listener.key)) {
                 Some(service) => {
                     let (listener_state, quic_port) =
                         ListenerSocket::routing(&self.state.shared, listener.key, service, plan.seed, Some(listener));
                     changed |= !Rc::ptr_eq(&listener_state, &listener.listener_state)
                         || quic_port.as_ref().map(Rc::as_ptr) != listener.quic_port.as_ref().map(Rc::as_ptr);
                     (listener.listener_state, listener.quic_port) = (listener_state, quic_port);
+                    listener.update_fragmentation();
                 }
                 None => {
                     changed = true;
@@ -64,14 +65,16 @@ impl Flows {
         let (listener_state, quic_port) = ListenerSocket::routing(&self.state.shared, key, service, plan.seed, None);
         for socket in sockets {
             let address = sockets::local_address(&socket);
-            let listener = self.state.listeners.insert(ListenerSocket {
+            let listener = ListenerSocket {
                 key,
                 address,
                 send_queue: SendQueue::of(&socket),
                 socket,
                 listener_state: Rc::clone(&listener_state),
                 quic_port: quic_port.clone(),
-            });
+            };
+            listener.update_fragmentation();
+            let listener = self.state.listeners.insert(listener);
             self.driver.register_listener(&mut self.state, ring, listener, address);
         }
     }

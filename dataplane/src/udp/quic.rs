@@ -27,14 +27,17 @@ use crate::core::client_hello::Version;
 use crate::core::close_reason::CloseReason;
 use crate::core::drops::DropReason;
 use crate::core::flow_id::FlowId;
+use crate::core::quic::reset_filter::ResetFilter;
 use crate::core::quic::{FlowIds, Header};
 use crate::core::slab::Key;
-use crate::io::send_batch;
+use crate::core::time::Micros;
 use crate::io::uring::reactor::Reactor;
+use crate::io::{send_batch, udp_socket};
 use crate::state::Shared;
 use crate::state::flows::replicas::QuicState;
 use crate::udp::listener_socket::{ListenerSocket, UdpListenerState};
 use crate::udp::record::Record;
+use crate::udp::stats::UdpStats;
 
 /// Flows of one client socket. Beyond it, connections to further routes or endpoints are refused.
 const MAX_FLOWS_PER_SOCKET: u16 = 16;
@@ -47,6 +50,7 @@ pub(super) struct QuicFlow {
     port: Option<Rc<QuicPort>>,
     /// `None` unless its route was in mode NAT when it opened.
     pub(super) handover: Option<Box<QuicHandover>>,
+    reset_filter: ResetFilter,
 }
 
 /// A QUIC flow that is about to open.
@@ -122,7 +126,7 @@ impl Flows {
         let flows = self.current_flows(ring, arrival);
         let known = self.flows_where(&flows, |ids| ids.matches(header));
         if !known.is_empty() {
-            self.count_copies(known.len());
+            self.note_copies(&known, 0);
             if matches!(header, Header::Short(_)) {
                 let handovers = known.iter().filter_map(|key| self.state.records.get(*key)?.handover());
                 handovers.for_each(QuicHandover::confirm);
@@ -240,14 +244,18 @@ impl Flows {
         }
     }
 
-    /// Counts a datagram that goes to this many flows.
-    fn count_copies(&self, flows: usize) {
-        if flows > 1 {
-            self.state
-                .shared
-                .metrics
-                .quic_datagrams_copied
-                .increment(flows as u64 - 1);
+    /// Call before a datagram goes to `flows`, and to this many `new` ones.
+    fn note_copies(&mut self, flows: &[Key], new: usize) {
+        let Some(copies @ 1..) = (flows.len() + new).checked_sub(1) else {
+            return;
+        };
+        self.state.shared.metrics.quic_datagrams_copied.increment(copies as u64);
+        let now = self.state.clock.now();
+        for key in flows {
+            if let Some(record) = self.state.records.get_mut(*key) {
+                record.quic.iter_mut().for_each(|quic| quic.reset_filter.on_copy(now));
+                record.offer_connection_ids(false, now);
+            }
         }
     }
 }
@@ -258,6 +266,7 @@ impl QuicFlow {
             state,
             port: listener.quic_port.clone(),
             handover: None,
+            reset_filter: ResetFilter::default(),
         }
     }
 
@@ -310,6 +319,31 @@ impl Record {
         has_changed
     }
 
+    /// The part of the endpoint's datagrams in `range` that goes to the client.
+    #[inline]
+    pub(super) fn filter_replies(
+        &mut self,
+        bytes: &[u8],
+        (range, segment): (Range<usize>, Option<u16>),
+        stats: &mut UdpStats,
+        now: Micros,
+    ) -> Option<Range<usize>> {
+        if let Some(filter) = self.quic.as_mut().map(|quic| &mut quic.reset_filter) {
+            let datagrams = || send_batch::datagrams(range.clone(), segment).map(|range| &bytes[range]);
+            datagrams().for_each(|datagram| filter.on_reply(datagram, now));
+            if filter.is_active(now) && datagrams().any(|datagram| filter.is_suspect(datagram)) {
+                stats.dropped_in(
+                    &self.listener_state,
+                    self.id,
+                    DropReason::UnknownConnectionId,
+                    datagrams().count(),
+                );
+                return None;
+            }
+        }
+        self.limit_reply(range, segment, stats)
+    }
+
     /// The state that a listener socket now has for this flow. On a QUIC port the flow keeps its route, even if its name
     /// would select another.
     pub(super) fn route_on(&self, listener: &ListenerSocket, shared: &Shared) -> Option<Rc<UdpListenerState>> {
@@ -322,6 +356,9 @@ impl Record {
 
     /// Follows the listener socket's current port, and whether it reads QUIC.
     pub(super) fn update_quic(&mut self, listener: &ListenerSocket) {
+        if self.quic.is_some() != listener.reads_quic() {
+            udp_socket::set_dont_fragment(&self.socket, self.endpoint.address, listener.reads_quic());
+        }
         match &mut self.quic {
             _ if !listener.reads_quic() => {
                 self.close_kernel_flow();
@@ -339,6 +376,7 @@ impl Record {
             state: quic.state.clone(),
             port: quic.port.clone(),
             handover: None,
+            reset_filter: ResetFilter::default(),
         };
         flow.state.ids.forget_server_id();
         Some(Box::new(Opening {

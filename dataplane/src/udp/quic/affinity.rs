@@ -60,7 +60,7 @@ impl Flows {
             }
         }
         let (count, now) = (existing.len() + new.len(), self.state.clock.now());
-        self.count_copies(count);
+        self.note_copies(&existing, new.len());
         for key in existing {
             if let Some(record) = self.state.records.get_mut(key)
                 && record

@@ -142,7 +142,7 @@ impl Flows {
         let record = self.state.records.get_mut(key)?;
         let interval = record.try_handover(shared, now);
         let step = record.count_forwarded(shared, &mut self.state.stats, now);
-        record.offer_connection_ids(is_only_flow);
+        record.offer_connection_ids(is_only_flow, now);
         record.handover_mut()?.due = Some(now.after(interval));
         (step == Step::DeliverLast).then_some(CloseReason::RepliesDone)
     }
@@ -259,10 +259,12 @@ impl Record {
         Some(Traffic { bytes, datagrams })
     }
 
-    /// A flow that has lost its endpoint offers none, because its client's next datagram must select another.
-    fn offer_connection_ids(&mut self, is_only_flow: bool) {
-        let is_offered = is_only_flow && matches!(self.flow.state(), State::Answering { .. });
+    /// A flow that has lost its endpoint offers none, because its client's next datagram must select another. Neither does one whose
+    /// replies must pass its reset filter.
+    pub(super) fn offer_connection_ids(&mut self, is_only_flow: bool, now: Micros) {
+        let is_answering = matches!(self.flow.state(), State::Answering { .. });
         let Some(quic) = self.quic.as_deref_mut() else { return };
+        let is_offered = is_only_flow && is_answering && !quic.reset_filter.is_active(now);
         if let Some(kernel_flow) = quic
             .handover
             .as_mut()
