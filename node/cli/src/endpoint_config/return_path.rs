@@ -36,6 +36,16 @@ return_path() {
 }
 "#;
 
+/// Routing rules match an ICMP error's type and code as its destination port.
+const UNREACHABLE_FUNCTION: &str = r#"# return_unreachable FAMILY ADDRESS PROTOCOL TYPE_AND_CODE TABLE: the nodes must see that a UDP port is closed
+return_unreachable() {
+  [ -n "$(ip "$1" -o address show to "$2")" ] || return 0
+  rule="priority 26 from $2 iif lo ipproto $3 dport $4 table $5 protocol kernel"
+  # shellcheck disable=SC2086
+  { ip "$1" rule del $rule 2>/dev/null || true; ip "$1" rule add $rule; }
+}
+"#;
+
 /// An item of a Pool's `spec.returnPaths`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -90,10 +100,26 @@ impl ReturnPaths {
             // The kernel takes no range that includes port 65535.
             let (last, table) = ((*last).min(u16::MAX - 1), FIRST_TABLE + u32::from(*first));
             let gateways: String = rule.gateways.iter().map(|gateway| format!(" {gateway}")).collect();
-            format!("return_path {family} {address} {from} {first}-{last} {table}{gateways}\n")
+            let unreachable = if address.is_ipv4() { "1 771" } else { "58 260" };
+            let unreachable = rule
+                .has_udp
+                .then(|| format!("return_unreachable {family} {address} {unreachable} {table}\n"));
+            format!(
+                "return_path {family} {address} {from} {first}-{last} {table}{gateways}\n{}",
+                unreachable.unwrap_or_default()
+            )
         });
-        let function = (!self.is_empty()).then(|| FUNCTION.to_owned());
-        function.into_iter().chain(calls).collect()
+        let has_udp = self.0.values().any(|rule| rule.has_udp);
+        let functions = [
+            (!self.is_empty()).then_some(FUNCTION),
+            has_udp.then_some(UNREACHABLE_FUNCTION),
+        ];
+        functions
+            .into_iter()
+            .flatten()
+            .map(str::to_owned)
+            .chain(calls)
+            .collect()
     }
 
     /// A unit and not a network file, which would replace the one that configures the interface.
