@@ -45,6 +45,8 @@ pub(crate) struct Control {
     workers: Vec<JoinHandle<u64>>,
     watchdog: Watchdog,
     groups: BTreeMap<SocketKey, Group>,
+    /// The listeners of the latest plan that get no socket, and count as bound.
+    socketless: BTreeSet<SocketKey>,
     /// The result per socket group. Published results have one entry per port range.
     results: BTreeMap<SocketKey, BindResult>,
     /// The plan that was sent to the workers and is not yet applied by all.
@@ -79,6 +81,7 @@ impl Control {
             observer,
             workers,
             groups: BTreeMap::new(),
+            socketless: BTreeSet::new(),
             results: BTreeMap::new(),
             awaited: None,
             next: None,
@@ -141,7 +144,10 @@ impl Control {
         self.shared.guards.fair_share.adopt(&plan);
         self.shared.affinity.adopt(&plan);
         self.shared.guards.cluster.adopt(&plan, &self.shared.schedulers);
-        let change = Arc::new(PlanChange::between(self.current.as_deref(), Arc::clone(&plan)));
+        self.socketless = self.observer.listeners_without_socket();
+        let mut change = PlanChange::between(self.current.as_deref(), Arc::clone(&plan));
+        change.socketless.clone_from(&self.socketless);
+        let change = Arc::new(change);
         self.shared.broadcast(|| WorkerCommand::Plan(Arc::clone(&change)));
         self.plans_sent += 1;
         self.awaited = Some(Arc::clone(&plan));
@@ -177,6 +183,7 @@ impl Control {
             .groups
             .keys()
             .ne(plan.listeners.iter().map(|listener| &listener.socket))
+            || !self.socketless.is_empty()
             // The same sockets may form other ranges.
             || before.iter().chain([&plan]).any(|plan| port_ranges::are_in(plan))
         {
@@ -201,11 +208,14 @@ impl Control {
             return;
         }
         let wanted: BTreeSet<SocketKey> = plan.listeners.iter().map(|listener| listener.socket).collect();
-        self.groups.retain(|key, _| wanted.contains(key));
+        self.groups
+            .retain(|key, _| wanted.contains(key) && !self.socketless.contains(key));
         let mut results = std::mem::take(&mut self.results);
         results.retain(|key, _| wanted.contains(key));
         for key in wanted {
-            if !self.groups.contains_key(&key) {
+            if self.socketless.contains(&key) {
+                results.insert(key, BindResult::Bound);
+            } else if !self.groups.contains_key(&key) {
                 let result = self.open(key, RETRY_FIRST);
                 results.insert(key, result);
             }

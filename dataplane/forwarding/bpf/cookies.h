@@ -184,10 +184,7 @@ GLOBAL int finish_handshakes(struct __sk_buff *skb, u32 slot)
 	s->window = client_scale(m->id) == NO_SCALE ? FIRST_WINDOW : FIRST_WINDOW >> client_scale(m->id) ?: 1;
 	if (write_segment(skb) || send(skb, slot, FROM_CLIENT) != TC_ACT_REDIRECT)
 		return TC_ACT_SHOT;
-	u32 mark = skb->mark;
-	skb->mark = MARK_COPY;
-	clone_redirect(skb, LOOPBACK, 0);
-	skb->mark = mark;
+	transmit_clone(skb, MARK_COPY);
 
 	reverse(&p->tuple, &m->reply);
 	turn_around(s);

@@ -55,13 +55,8 @@ INLINE int is_other_traffic(const struct scratch *s, const int is_ipv6)
 		return 0;
 	if (s->buffer.shorts[IP_HEADER(is_ipv6) / 2 + 1] == config.port)
 		return 0;
-	if (!config.address_filter[source])
-		return 1;
-	/* See `is_from_peer`. */
-	const struct sources *own = map_lookup(&local_endpoints, is_ipv6 ? &key_1 : &key_0);
-	if (!own)
-		return 0;
-	return !own->count;
+	/* See `is_from_peer` and `is_local_martian`. */
+	return !config.address_filter[source];
 }
 
 /* Sets the tuple and the length of `scratch.packet`, and returns its flow. */
@@ -226,6 +221,8 @@ INLINE long translate_plain(struct __sk_buff *skb, struct scratch *s, const stru
 /* `direction` and `is_ipv6` must be constants. */
 INLINE int forward_data(struct __sk_buff *skb, struct scratch *s, struct flow *f, const u32 direction, const int is_ipv6)
 {
+	if (direction == FROM_ENDPOINT && f->flags & SLOW_REPLIES)
+		return SLOW_PATH;
 	if (!is_plain_data(skb, s, f, direction, is_ipv6) || wire_length(skb, &s->packet) > config.min_mtu)
 		return SLOW_PATH;
 	reload();

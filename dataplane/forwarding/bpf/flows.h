@@ -198,6 +198,31 @@ INLINE void note_destination(const union address *address)
 		*is_used = 1;
 }
 
+/* Whether a client is the node itself. */
+INLINE int is_local_client(const union address *client)
+{
+	if (map_lookup(&own_addresses, client))
+		return 1;
+	const struct floating *address = map_lookup(&addresses, client);
+	if (!address)
+		return 0;
+	return address->flags & HELD;
+}
+
+/* SLOW_REPLIES or 0, for the flow of `scratch.mapping`. */
+GLOBAL int reply_flags(u32 context)
+{
+	SCRATCH(context, 0);
+	if (s->mapping.mode != MODE_NAT)
+		return 0;
+	if (is_local_client(&s->mapping.client.source))
+		return SLOW_REPLIES;
+	const struct path_mtu *path = map_lookup(&path_mtus, &s->mapping.client.source);
+	if (!path)
+		return 0;
+	return coarse_now_ns() < path->until ? SLOW_REPLIES : 0;
+}
+
 INLINE int fill_slot(u32 context, struct scratch *s, const struct config *c, u32 carrier, u32 flags)
 {
 	int slot = allocate_slot(context);
@@ -236,7 +261,7 @@ GLOBAL int install(u32 context, u32 carrier, u32 flags)
 	const struct config *c = &config;
 	int slot = -HALF_OPEN_FULL;
 	if (!(flags & HALF_OPEN) || __sync_fetch_and_add(&state.half_open, 1) < c->max_half_open || cookie_flags(&s->mapping))
-		slot = fill_slot(context, s, c, carrier, flags);
+		slot = fill_slot(context, s, c, carrier, flags | reply_flags(context));
 	if (slot < 0 && flags & HALF_OPEN)
 		release_half_open();
 	return slot;

@@ -1,52 +1,20 @@
 /* Kernel forwarding. `forward` runs at tc ingress, `transmit` at the egress of loopback, and `egress` at that of other interfaces.
+ * `forward` continues with `open_flow`, `receive_record` or `split_reply` by a tail call.
  * User space calls `control`, `inject`, `probe` and `retransmit` with BPF_PROG_TEST_RUN. scripts/bpf.sh builds the object.
  *
  * Lookup order: flow table, local socket, second chance, then drop (forwarded listener) or the host's stack (proxied listener). */
 #include "fast_path.h"
-#include "local.h"
+#include "held_fragments.h"
+#include "local_clients.h"
 #include "open.h"
 #include "parse.h"
 #include "probes.h"
 #include "quic.h"
+#include "records.h"
 #include "second_chance.h"
+#include "split.h"
 #include "syn_options.h"
 #include "trace.h"
-
-static const u64 FRAGMENT_PERIOD_NS = 100000000;
-
-/* Keeps the ports of a flow's first fragment where a flood on another listener cannot evict them. */
-GLOBAL int reserve_fragment(u32 slot)
-{
-	SCRATCH(PACKET, 0);
-	const struct flow *f = element(&flows, slot);
-	if (!f || !load_listener(s, &f->mapping.client))
-		return 0;
-	const struct allowance *allowance = map_lookup(&allowances, &s->listener.id);
-	if (!allowance)
-		return 0;
-	u64 interval_ns = allowance->fragment_interval_ns;
-	struct usage *usage = map_lookup(&usages, &s->listener.id);
-	if (!usage || !keeps_pace(&usage->fragments, interval_ns, FRAGMENT_PERIOD_NS))
-		return 0;
-	fragment_key(s);
-	return map_update(&reserved_fragments, &s->wanted, &s->packet.tuple.source_port, BPF_ANY);
-}
-
-GLOBAL int track_and_send(struct __sk_buff *skb, u32 slot, u32 direction)
-{
-	SCRATCH(PACKET, TC_ACT_SHOT);
-	struct flow *f = element(&flows, slot);
-	if (!f)
-		return TC_ACT_SHOT;
-	if (s->packet.kind != ICMP_ERROR && !(direction == FROM_CLIENT ? track(skb, s, f, slot, FROM_CLIENT) : track(skb, s, f, slot, FROM_ENDPOINT)))
-		return TC_ACT_SHOT;
-	/* Its number would mean nothing to the client, which user space resets. */
-	if (direction == FROM_ENDPOINT && is_pending(&f->mapping))
-		return TC_ACT_SHOT;
-	if (s->packet.kind == FIRST_FRAGMENT)
-		reserve_fragment(slot);
-	return send(skb, slot, direction);
-}
 
 INLINE int forward_known(struct __sk_buff *skb, struct scratch *s, const struct flow *f)
 {
@@ -54,17 +22,8 @@ INLINE int forward_known(struct __sk_buff *skb, struct scratch *s, const struct 
 	u32 flags = f->flags, is_udp = p->tuple.protocol == UDP;
 	volatile s64 direction = s->slot & 1, slot = s->slot >> 1;
 	if (direction == FROM_CLIENT && (p->tcp_flags == TCP_SYN || (is_udp && flags & REFUSED && p->kind <= FIRST_FRAGMENT))) {
-		int old = slot;
-		slot = reopen(skb, old);
-		/* The listener is proxied now. */
-		if (slot == NONE) {
-			unlink_flow(PACKET, old);
-			return TC_ACT_UNSPEC;
-		}
-		if (slot == -CHALLENGE_ACKS)
-			return send_challenge_ack(skb, old);
-		if (slot < 0)
-			return refuse(skb, -slot);
+		s->old_slot = slot;
+		return CONTINUE_WITH(OPEN_FLOW);
 	} else if (flags & ABORTED && !(p->tcp_flags & TCP_RST)) {
 		if (p->tcp_flags & TCP_ACK)
 			report(skb, EVENT_ABORTED, slot);
@@ -77,10 +36,7 @@ INLINE int forward_known(struct __sk_buff *skb, struct scratch *s, const struct 
 	return track_and_send(skb, slot, direction);
 }
 
-/* Results of `forward_unknown` besides tc actions. Its caller creates the flow, which keeps the call chain short. */
-enum { NEW_FLOW = -2 };
-
-/* A packet without a flow. Loads `scratch.listener` for NEW_FLOW. */
+/* A packet without a flow. Loads `scratch.listener` for the stage OPEN_FLOW. */
 GLOBAL int forward_unknown(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, TC_ACT_UNSPEC);
@@ -89,7 +45,7 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 	int is_tcp = p->tuple.protocol == TCP;
 	if (p->tuple.destination_port == c->port && p->kind == PLAIN && !is_tcp && p->payload == sizeof(struct record) &&
 	    same_address(&p->tuple.destination, &c->own))
-		return receive_record(skb);
+		return CONTINUE_WITH(RECEIVE_RECORD);
 	if (p->tcp_flags > TCP_ACK && p->tcp_flags & (TCP_SYN | TCP_RST) && is_probe_answer(skb)) {
 		report(skb, EVENT_PROBE, 0);
 		return TC_ACT_SHOT;
@@ -101,6 +57,8 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 		note_segment(skb);
 		return deliver(skb, address->flags);
 	}
+	if (address->flags & SOURCE && has_connection(skb))
+		return deliver(skb, address->flags);
 	/* Another node's proxy may have connected from it. */
 	if (address->flags & SOURCE)
 		return c->flags & HAS_HANDOVERS && address->candidates && p->ttl > 1 ? pass_on(skb, s, address) : drop(NO_MAPPING);
@@ -113,12 +71,15 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 		return TC_ACT_UNSPEC;
 	if (is_forwarded && is_opening && is_tcp && s->listener.mode == MODE_NAT && c->flags & HAS_COOKIES && is_due_cookie(skb))
 		return send_cookie(skb);
+	/* The proxy has answered this SYN before the listener's mode changed, and the client must not get two SYN-ACKs. */
+	if (is_forwarded && is_opening && is_tcp && socket_state(skb) == BPF_TCP_NEW_SYN_RECV)
+		return deliver(skb, address->flags);
 	if (is_forwarded && is_opening)
-		return NEW_FLOW;
+		return CONTINUE_WITH(OPEN_FLOW);
 	if (!is_tcp)
 		return is_forwarded ? forward_stray(skb) : address->flags & HANDS_OVER ? follow_proxied_datagram(skb) : TC_ACT_UNSPEC;
 	if (is_forwarded && has_valid_cookie(skb) && !has_connection(skb))
-		return restore_syn(skb) ? drop(MALFORMED) : NEW_FLOW;
+		return restore_syn(skb) ? drop(MALFORMED) : CONTINUE_WITH(OPEN_FLOW);
 	int may_pass_on = address->candidates && p->ttl > 1;
 	/* It may be an endpoint's reply whose record is late, and the host's stack would reset it. */
 	if (!is_opening && !is_forwarded && !may_pass_on && address->nat_ports.count && !socket_state(skb))
@@ -136,47 +97,72 @@ INLINE int is_ours(const struct packet *p)
 	return address && address->flags & (FORWARDED | SOURCE);
 }
 
-INLINE int classify(struct __sk_buff *skb, const struct config *c)
+/* Handles the parsed packet in `scratch.packet`. */
+INLINE int dispatch(struct __sk_buff *skb, struct scratch *s, const struct config *c)
 {
-	SCRATCH(PACKET, TC_ACT_UNSPEC);
-	if (coarse_now_ns() > c->lease_until + ABANDONED_NS)
-		return TC_ACT_UNSPEC;
 	const struct packet *p = &s->packet;
-	int parsed = parse(skb, s);
-	if (parsed != GOOD)
-		return parsed == BAD && is_ours(p) ? drop(MALFORMED) : TC_ACT_UNSPEC;
 	if (p->kind == FIRST_FRAGMENT || p->kind == LATER_FRAGMENT) {
 		if (!is_ours(p) && !is_from_transparent_host())
 			return accept_from_peer(skb);
 		if (!follow_fragments())
-			return drop(ORPHAN_FRAGMENT);
+			return drop(hold_fragment(skb));
+		if (p->kind == FIRST_FRAGMENT)
+			release_fragments(skb);
 	}
 	s->cookie_flags = 0;
+	s->old_slot = NONE;
 	const struct flow *f = lookup(c, s, &p->tuple);
-	if (f && cookie_flags(&f->mapping) && !(f->flags & ABORTED)) {
+	if (!f) {
+		int action = accept_from_peer(skb);
+		if (action != TC_ACT_UNSPEC)
+			return action;
+		action = c->flags & HAS_RETURN_PATHS ? follow_return_path(skb) : ORDINARY;
+		return action == ORDINARY ? forward_unknown(skb) : action;
+	}
+	if (p->mtu && (s->slot & 1) == FROM_CLIENT && learn_path_mtu(skb, s->slot >> 1))
+		return drop(PATH_MTU_ERRORS);
+	if ((s->slot & 1) == FROM_ENDPOINT && is_from_time_wait(p, f)) {
+		int action = reset_time_wait(skb, s->slot >> 1);
+		if (action != TC_ACT_UNSPEC)
+			return action;
+	}
+	if (cookie_flags(&f->mapping) && !(f->flags & ABORTED)) {
 		if (p->tuple.protocol == UDP)
 			return is_for_proxy(skb, s->slot >> 1, s->slot & 1) ? TC_ACT_UNSPEC : track_and_send(skb, s->slot >> 1, s->slot & 1);
 		int action = follow_cookie_flow(skb, s->slot >> 1, s->slot & 1);
 		if (action != TC_ACT_UNSPEC)
 			return action;
 	}
-	if (f)
-		return forward_known(skb, s, f);
-	int action = accept_from_peer(skb);
-	if (action != TC_ACT_UNSPEC)
-		return action;
-	action = c->flags & HAS_RETURN_PATHS ? follow_return_path(skb) : ORDINARY;
-	if (action == ORDINARY)
-		action = forward_unknown(skb);
-	if (action != NEW_FLOW)
-		return action;
-	int slot = create(skb, NONE, 1);
-	return slot < 0 ? refuse(skb, -slot) : track_and_send(skb, slot, FROM_CLIENT);
+	return forward_known(skb, s, f);
+}
+
+INLINE int classify(struct __sk_buff *skb, const struct config *c, u32 is_looped)
+{
+	SCRATCH(PACKET, TC_ACT_UNSPEC);
+	if (coarse_now_ns() > c->lease_until + ABANDONED_NS)
+		return TC_ACT_UNSPEC;
+	int parsed = parse(skb, s);
+	if (parsed != GOOD)
+		return parsed == BAD && is_ours(&s->packet) ? drop(MALFORMED) : TC_ACT_UNSPEC;
+	int action = dispatch(skb, s, c);
+	return action == TC_ACT_UNSPEC && (is_looped || is_local_martian(skb)) ? redirect_to_host(skb) : action;
+}
+
+/* The last step of the ingress program, in whichever stage. */
+INLINE int finish(struct __sk_buff *skb, int action)
+{
+	const struct config *c = &config;
+	if (action == TC_ACT_UNSPEC) {
+		skb->cb[2] = c->first_turn;
+		skb->cb[3] = skb->ifindex;
+	}
+	return c->trace_until ? end_trace(action) : action;
 }
 
 SECTION("classifier") int forward(struct __sk_buff *skb)
 {
-	if (skb->mark == MARK_LOCAL_REPLY) {
+	volatile u64 is_looped = skb->mark == MARK_LOOPED;
+	if (is_looped) {
 		skb->mark = 0;
 	} else if (skb->pkt_type != PACKET_HOST && skb->mark != MARK_RETRANSMITTED) {
 		u64 ifindex = skb->ifindex;
@@ -197,38 +183,62 @@ SECTION("classifier") int forward(struct __sk_buff *skb)
 	else
 		action = skb->protocol == swap16(ETH_P_IP) ? fast_path_ipv4(skb) : fast_path_ipv6(skb);
 	if (action == SLOW_PATH)
-		action = classify(skb, c);
-	if (action == TC_ACT_UNSPEC) {
-		skb->cb[2] = c->first_turn;
-		skb->cb[3] = skb->ifindex;
-	}
-	return c->trace_until ? end_trace(action) : action;
+		action = classify(skb, c, is_looped);
+	if (action > CONTINUE_WITH(0))
+		return finish(skb, action);
+	tail_call(skb, &stages, CONTINUE_WITH(0) - action);
+	return TC_ACT_SHOT;
+}
+
+SECTION("classifier") int open_flow(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, TC_ACT_SHOT);
+	return finish(skb, open_or_reopen(skb, s));
+}
+
+SECTION("classifier") int receive_record(struct __sk_buff *skb)
+{
+	return finish(skb, accept_record(skb));
+}
+
+SECTION("classifier") int split_reply(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, TC_ACT_SHOT);
+	int action = split(skb, s);
+	if (action != WAS_SPLIT)
+		return finish(skb, action);
+	finish(skb, TC_ACT_REDIRECT);
+	return TC_ACT_SHOT;
 }
 
 /* Any packet on loopback that `transmit` does not have to send. */
 INLINE int pass_loopback(struct __sk_buff *skb)
 {
-	if (!count_local_endpoints(skb))
-		return TC_ACT_UNSPEC;
-	/* It is on its way to an endpoint, and the scratch area may be in use. */
+	/* The program has sent it to the host, and the scratch area may be in use. */
 	if (skb->mark == MARK_LOCAL) {
 		skb->mark = 0;
 		return TC_ACT_UNSPEC;
 	}
 	const struct config *c = &config;
-	return coarse_now_ns() > c->lease_until + ABANDONED_NS ? TC_ACT_UNSPEC : take_local_reply(skb);
+	return coarse_now_ns() > c->lease_until + ABANDONED_NS ? TC_ACT_UNSPEC : take_looped(skb);
 }
 
 SECTION("classifier") int transmit(struct __sk_buff *skb)
 {
 	u32 mark = skb->mark;
-	if (mark != MARK_RECORD && mark != MARK_INJECTED && mark != MARK_COPY)
+	if (mark != MARK_RECORD && mark != MARK_INJECTED && mark != MARK_COPY && mark != MARK_PART && mark != MARK_HELD)
 		return pass_loopback(skb);
 	SCRATCH(mark == MARK_INJECTED ? CONTROL : PACKET, TC_ACT_SHOT);
 	const struct config *c = &config;
 	skb->mark = 0;
 	if (mark == MARK_RECORD)
 		return is_ipv4(&s->peer.address) ? transmit_record(skb, s, c, 1) : transmit_record(skb, s, c, 0);
+	if (mark == MARK_HELD)
+		return transmit_held(skb);
+	if (mark == MARK_PART) {
+		PART(TC_ACT_SHOT);
+		return store_part(skb, part) ? TC_ACT_SHOT : redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+	}
 	if (s->hop.ifindex == LOOPBACK)
 		return redirect_to_host(skb);
 	if (s->hop.next.family)
@@ -269,7 +279,7 @@ SECTION("classifier") int probe(struct __sk_buff *skb)
 	return receive(skb, MARK_PROBE);
 }
 
-/* Receives a SYN that user space repeats for a client that was answered with a cookie, or a fragment of a local endpoint's reply. */
+/* Receives a SYN that user space repeats for a client that was answered with a cookie, or that was held for a lease. */
 SECTION("classifier") int retransmit(struct __sk_buff *skb)
 {
 	return receive(skb, MARK_RETRANSMITTED);

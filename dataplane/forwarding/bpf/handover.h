@@ -2,8 +2,6 @@
 #pragma once
 #include "second_chance.h"
 
-enum { BPF_TCP_TIME_WAIT = 6 };
-
 /* Notes the segment in `scratch.packet`, which is for a local socket. No socket option tells the peer's timestamp. */
 GLOBAL int note_segment(struct __sk_buff *skb)
 {

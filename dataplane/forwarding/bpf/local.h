@@ -7,7 +7,8 @@
 #include "parse.h"
 #include "probes.h"
 
-enum { MARK_LOCAL_REPLY = 0x67770031 };
+/* A packet that `transmit` has moved from loopback to the ingress. */
+enum { MARK_LOOPED = 0x67770031 };
 enum { IPV4_DESTINATION = ETH_HLEN + 16, IPV6_DESTINATION = ETH_HLEN + 24, WILDCARD_TRIES = 8 };
 
 /* The node's own addresses that are endpoints, for IPv4 and IPv6. */
@@ -55,7 +56,7 @@ GLOBAL int is_from_peer(struct __sk_buff *skb)
 		return 0;
 	/* The address may move here later. */
 	if (p->tcp_flags == TCP_SYN)
-		clamp_mss(skb);
+		clamp_mss(skb, config.min_mtu);
 	return is_held;
 }
 
@@ -91,7 +92,8 @@ GLOBAL int find_wildcard_reply(void)
 		return NONE;
 	/* It is the proxy's reply to a client on the node. */
 	s->key = (struct key){ .address = p->tuple.source, .port = p->tuple.source_port, .kind = UDP };
-	if (map_lookup(&listeners, &s->key))
+	const struct listener *listener = map_lookup(&listeners, &s->key);
+	if (listener && !(listener->flags & KERNEL_ONLY))
 		return NONE;
 #pragma unroll
 	for (u32 index = 0; index < WILDCARD_TRIES; index++) {
@@ -110,8 +112,8 @@ GLOBAL int correct_source(struct __sk_buff *skb)
 	return translate(skb, s) != 0;
 }
 
-/* Whether a packet on loopback goes to an address that may be a NAT source. */
-GLOBAL int is_for_source(struct __sk_buff *skb)
+/* Whether a packet on loopback goes to a floating address. */
+GLOBAL int is_for_floating_address(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, 0);
 	set_ipv4(&s->looped, 0);
@@ -121,10 +123,12 @@ GLOBAL int is_for_source(struct __sk_buff *skb)
 	} else if (skb->protocol != swap16(ETH_P_IPV6) || load_bytes(skb, IPV6_DESTINATION, &s->looped, 16)) {
 		return 0;
 	}
+	if (!config.address_filter[swap32(s->looped.word[3]) & 255])
+		return 0;
 	const struct floating *address = map_lookup(&addresses, &s->looped);
 	if (!address)
 		return 0;
-	return address->flags & (FORWARDED | SOURCE);
+	return address->flags | address->candidates;
 }
 
 GLOBAL int parse_looped(struct __sk_buff *skb)
@@ -133,7 +137,7 @@ GLOBAL int parse_looped(struct __sk_buff *skb)
 	return parse(skb, s);
 }
 
-/* Moves a reply with the tuple `scratch.wanted` to the ingress of the interface of its flow's client. */
+/* Moves a reply to the ingress of the interface of its flow's client. */
 GLOBAL int redirect_reply(struct __sk_buff *skb, u32 slot)
 {
 	SCRATCH(PACKET, TC_ACT_SHOT);
@@ -153,30 +157,20 @@ GLOBAL int redirect_reply(struct __sk_buff *skb, u32 slot)
 	}
 	if (!ifindex)
 		return drop(NO_ROUTE);
-	s->hop.ifindex = ifindex;
-	if (divert_oversized(skb))
-		return TC_ACT_SHOT;
-	allow_fragmentation(skb);
-	skb->mark = MARK_LOCAL_REPLY;
+	skb->mark = MARK_LOOPED;
 	return redirect(ifindex, BPF_F_INGRESS);
 }
 
-/* Handles a packet that the host sends to itself. Unless it is the reply of a flow, it passes unchanged. */
-GLOBAL int take_local_reply(struct __sk_buff *skb)
+/* Returns a tc action, or TC_ACT_UNSPEC if `scratch.packet` is no reply of a local endpoint after all. It has no flow under its own tuple. */
+GLOBAL int take_stray_reply(struct __sk_buff *skb)
 {
 	SCRATCH(PACKET, TC_ACT_UNSPEC);
 	const struct packet *p = &s->packet;
-	if (!is_for_source(skb) || parse_looped(skb) != GOOD)
+	if (!count_local_endpoints(skb))
 		return TC_ACT_UNSPEC;
-	if ((p->kind == FIRST_FRAGMENT || p->kind == LATER_FRAGMENT) && !follow_fragments())
-		return TC_ACT_UNSPEC;
-	s->wanted = p->tuple;
-	volatile s64 slot = find_by_reply(s);
-	if (slot != NONE)
-		return redirect_reply(skb, slot);
 	if (p->tcp_flags > TCP_ACK && p->tcp_flags & (TCP_SYN | TCP_RST) && is_local_endpoint() && is_probe_answer(skb) && !has_connection(skb))
 		report(skb, EVENT_PROBE, 0);
-	slot = find_wildcard_reply();
+	volatile s64 slot = find_wildcard_reply();
 	if (slot == NONE)
 		return TC_ACT_UNSPEC;
 	return correct_source(skb) ? drop(MALFORMED) : redirect_reply(skb, slot);

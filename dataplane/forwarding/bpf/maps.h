@@ -12,11 +12,11 @@ struct tuple {
 	union address source, destination;
 	be16 source_port, destination_port;
 	u8 protocol;
-	/* No part of the tuple's identity. In a mapping it holds the offsets of offsets.h, and elsewhere it is zero. */
+	/* No part of the tuple's identity. It is zero, except in a mapping, where only offsets.h reads and writes it. */
 	u8 padding[3];
 };
 
-enum mode { MODE_NAT = 1, MODE_DIRECT_RETURN, MODE_AFFINITY };
+enum mode { MODE_NAT = 1, MODE_DIRECT_RETURN, MODE_AFFINITY, MODE_PATH_MTU };
 enum direction { FROM_CLIENT, FROM_ENDPOINT };
 enum why { WHY_TABLE, WHY_LEAVING, WHY_GRACE, WHY_REDISPATCH, WHY_PIN, WHY_AFFINITY, WHY_ROUND_ROBIN, WHY_LEAST_CONNECTIONS, WHY_STANDBY };
 
@@ -48,6 +48,7 @@ enum flow_flag {
 	REDISPATCHED = 1 << 19,
 	/* Four flags, shifted left by `enum scope_kind`. */
 	COUNTED = 1 << 20,
+	EXPIRED = 1 << 24,
 	UNVERIFIED_ACK = 1 << 25,
 	INCONCLUSIVE = 1 << 26,
 	STRAY_SYN = 1 << 27,
@@ -55,6 +56,9 @@ enum flow_flag {
 	GAP = 1 << 29,
 	UNREPLICATED = 1 << 30,
 };
+
+/* The client has a small path MTU or is this node, so replies take the slow path. */
+#define SLOW_REPLIES (1U << 31)
 
 struct flow {
 	struct mapping mapping;
@@ -77,7 +81,7 @@ struct port_span {
 };
 
 enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16, UNBOUND = 32, PRESERVES_CLIENT = 64 };
-enum { HAS_ACTIVE_CHECK = 128 };
+enum { HAS_ACTIVE_CHECK = 128, KERNEL_ONLY = 256, ENTRY_BEFORE_PIN = 512 };
 enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
 struct listener {
@@ -85,9 +89,9 @@ struct listener {
 	u64 reserve_interval_ns;
 	u32 id, route, scope, table, acl, limits[3], affinity_seconds, connect_ms;
 	be16 key_port;
-	u8 key_protocol, mode, flags, algorithm, client_prefix, affinity_prefix;
+	u8 key_protocol, mode, padding, algorithm, client_prefix, affinity_prefix;
 	struct port_span reserved_ports;
-	u32 cluster_limits, cluster_rates, leased, padding;
+	u32 cluster_limits, cluster_rates, leased, flags;
 };
 
 enum budget { FOR_SLOTS, FOR_HALF_OPEN };
@@ -191,15 +195,15 @@ struct route_key {
 };
 
 enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2, HAS_COOKIES = 4, ODD_EPOCH = 8, HAS_RETURN_PATHS = 16, HAS_HANDOVERS = 64 };
-enum { SPREADS_RECORDS = 32, HAS_CLUSTER_LIMITS = 128 };
+enum { SPREADS_RECORDS = 32, HAS_CLUSTER_LIMITS = 128, SHARES_PATH_MTUS = 256 };
 
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];
 	union address own;
 	u32 node, peers, max_half_open, min_mtu;
 	be16 port;
-	u8 max_tries, flags;
-	u32 first_turn, default_ifindex[2];
+	u16 max_tries;
+	u32 flags, first_turn, padding, default_ifindex[2];
 	struct port_span home_ports, borrowed_ports;
 	u64 trace_until;
 	u8 address_filter[256];
@@ -233,7 +237,8 @@ enum counter {
 	NO_MAPPING, MALFORMED, ORPHAN_FRAGMENT, TABLE_FULL, HALF_OPEN_FULL, PORTS_EXHAUSTED, NO_SOURCE, NO_ROUTE, TOO_BIG, TTL_EXPIRED,
 	ACL_DENIED, BANNED, RATE_LIMITED, CONNECTION_LIMIT, ENDPOINT_LIMIT, NO_ENDPOINT, REJECTED_SHARE, CONFLICT,
 	RECORDS_SENT, RECORDS_ACCEPTED, RECORDS_FORGED, RECORDS_REPLAYED, SECOND_CHANCES, EVENTS_LOST,
-	COOKIES_SENT, COOKIES_ACCEPTED, STATELESS, CLIENT_PORT_CONFLICT, CHALLENGE_ACKS, NO_LEASE, COUNTERS
+	COOKIES_SENT, COOKIES_ACCEPTED, STATELESS, CLIENT_PORT_CONFLICT, CHALLENGE_ACKS, NO_LEASE,
+	PATH_MTU_ERRORS, FRAGMENTS_HELD, PACKETS_SPLIT, PORTS_RECLAIMED, TIME_WAIT_RESETS, COUNTERS
 };
 
 enum packet_kind { PLAIN, FIRST_FRAGMENT, LATER_FRAGMENT, ICMP_ERROR };
@@ -243,6 +248,8 @@ struct packet {
 	struct tuple tuple;
 	union address icmp_source;
 	u32 kind, is_ipv6, length, l4, quoted_l4, payload, fragment_id, fragment_id_offset, sequence, ack;
+	/* The MTU that an ICMP error names, or 0. */
+	u32 mtu;
 	u8 tcp_flags, ttl, may_fragment, is_unreachable;
 	u16 ipv4_checksum;
 };
@@ -250,6 +257,15 @@ struct packet {
 /* The options of a TCP segment. */
 struct options {
 	u32 mss, scale, has_sack, has_timestamps, timestamp, echo;
+};
+
+/* What is added to the numbers of a segment, and the window scale that it has and gets (offsets.h). */
+struct offsets {
+	u32 sequence, ack, timestamp, echo, scale_from, scale_to;
+};
+
+struct path_mtu {
+	u64 until, mtu;
 };
 
 struct operation {
@@ -274,9 +290,13 @@ struct scratch {
 	struct table_header table;
 	struct port_span ports;
 	struct options options;
+	struct offsets offsets;
+	struct path_mtu path_mtu;
 	u32 cookie, cookie_flags, window, is_quiet, is_unreplicated, is_diverted, leaves_server;
-	u64 hash, index_key, best_count, tick, now;
-	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero, difference, array_key;
+	/* The input of a stage: the slot of the flow that a first packet has met or NONE, and the MTU that a reply must fit. */
+	u32 old_slot, mtu;
+	u64 hash, index_key, best_count, tick, now, reclaimable_since;
+	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero, difference, array_key, reclaimable;
 	union address failed, looped;
 	be16 failed_port;
 	union {
@@ -297,9 +317,19 @@ u8 flow_destinations[256] SECTION(".data.flows");
 /* Keys that need not be stored on the stack first. */
 const u32 key_0 SECTION(".rodata") = 0, key_1 SECTION(".rodata") = 1;
 
+/* The programs that `forward` continues with by a tail call, each with a call stack of its own. The kernel empties the map when the process
+ * has ended. */
+enum stage { OPEN_FLOW, RECEIVE_RECORD, SPLIT_REPLY, STAGES };
+MAP(stages, MAP_PROG_ARRAY, u32, u32, STAGES, 0);
+
+/* A function that returns a tc action may return this instead. */
+#define CONTINUE_WITH(stage) (-16 - (stage))
+
 MAP(scratches, MAP_PERCPU_ARRAY, u32, struct scratch, 2, 0);
 MAP(counters, MAP_PERCPU_ARRAY, u32, u64, COUNTERS, 0);
 MAP(addresses, MAP_HASH, union address, struct floating, 2048, BPF_F_NO_PREALLOC);
+/* The addresses of the host itself, without floating ones. */
+MAP(own_addresses, MAP_HASH, union address, u8, 4096, BPF_F_NO_PREALLOC);
 MAP(hops, MAP_HASH, union address, struct hop, 65536, BPF_F_NO_PREALLOC);
 MAP(mtus, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
 MAP(routes, MAP_LPM_TRIE, struct route_key, u32, MAX_ROUTES, BPF_F_NO_PREALLOC);
@@ -334,6 +364,8 @@ MAP(reserved_rates, MAP_LRU_HASH, struct key, u64, 1, 0);
 MAP(last_segments, MAP_LRU_HASH, struct tuple, struct last_segment, 1, 0);
 /* The sockets that the proxy did not find in `last_segments` or `recent_clients`. Only user space adds to it, so no packet evicts one. */
 MAP(watched_sockets, MAP_LRU_HASH, struct tuple, struct last_segment, 1, 0);
+/* By the client's address (path_mtu.h). */
+MAP(path_mtus, MAP_LRU_HASH, union address, struct path_mtu, 1, 0);
 /* From the addresses and identification of a fragmented packet to its ports. */
 MAP(fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
 /* Copies of those entries, which each listener adds only at its own pace. */

@@ -3,8 +3,10 @@
 #include "admission.h"
 #include "floods.h"
 #include "handover.h"
+#include "relay.h"
 #include "sources.h"
 #include "syn.h"
+#include "time_wait.h"
 #include "tracking.h"
 #include "transparent.h"
 
@@ -76,6 +78,8 @@ GLOBAL int create(struct __sk_buff *skb, int old, u32 tries)
 		return -refusal;
 	}
 	charge(slot);
+	if (p->tuple.protocol == TCP && s->mapping.mode == MODE_NAT)
+		save_syn(skb, slot);
 	/* A flow that began with a cookie is of no use to a peer before it has its offsets, unless the SYN-ACK may arrive there. */
 	if (!s->is_unreplicated && (!s->cookie_flags || s->is_retry || c->flags & SHARES_SOURCES))
 		replicate(skb);
@@ -160,6 +164,9 @@ GLOBAL int is_stale(struct __sk_buff *skb, u32 slot)
 	return flags & AVOIDED || !(flags & (READY | DRAINING));
 }
 
+/* The result of `reopen` if the listener is proxied now. */
+enum { NOT_FORWARDED = -COUNTERS };
+
 enum syn_kind { SAME_CONNECTION, NEW_CONNECTION, UNANSWERED, CHALLENGED };
 
 /* What the SYN in `scratch.packet` means for the flow that has its tuple.
@@ -188,9 +195,8 @@ GLOBAL int classify_syn(struct __sk_buff *skb, u32 slot)
 }
 
 /* A SYN, or a datagram after an ICMP error, has arrived for an existing flow. Returns the slot to use, or the negated counter. */
-GLOBAL int reopen(struct __sk_buff *skb, u32 slot)
+INLINE int reopen(struct __sk_buff *skb, struct scratch *s, u32 slot)
 {
-	SCRATCH(PACKET, slot);
 	const struct config *c = &config;
 	const struct flow *f = element(&flows, slot);
 	if (!f)
@@ -201,8 +207,10 @@ GLOBAL int reopen(struct __sk_buff *skb, u32 slot)
 	if (kind == CHALLENGED)
 		return -CHALLENGE_ACKS;
 	if (kind == NEW_CONNECTION)
-		return load_listener(s, &s->packet.tuple) ? create(skb, slot, 1) : NONE;
-	if (!has_tries_left(c, s, f) || (!(f->flags & REFUSED) && now_ns() - f->created < connect_timeout(c, s, f)))
+		return load_listener(s, &s->packet.tuple) ? create(skb, slot, 1) : NOT_FORWARDED;
+	/* The endpoint has ignored the reset of its TIME-WAIT (RFC 1337), so the connection needs another port. */
+	volatile u64 needs_port = !(f->flags & REFUSED) && saved_syn_flags(slot) & WAS_REPEATED && load_listener(s, &f->mapping.client);
+	if (!needs_port && (!has_tries_left(c, s, f) || (!(f->flags & REFUSED) && now_ns() - f->created < connect_timeout(c, s, f))))
 		return slot;
 	s->cookie = f->mapping.id;
 	s->cookie_flags = cookie_flags(&f->mapping);
@@ -210,8 +218,21 @@ GLOBAL int reopen(struct __sk_buff *skb, u32 slot)
 	s->is_unreplicated = f->flags & UNREPLICATED;
 	s->failed = f->mapping.reply.source;
 	s->failed_port = f->mapping.reply.source_port;
-	int next = create(skb, slot, f->mapping.tries + 1);
+	int next = create(skb, slot, f->mapping.tries + !needs_port);
 	return next >= 0 || f->flags & UNLINKED ? next : (int)slot;
+}
+
+/* Handles a first packet, in place of or for the flow in `scratch.old_slot`. Returns a tc action. */
+INLINE int open_or_reopen(struct __sk_buff *skb, struct scratch *s)
+{
+	int slot = (int)s->old_slot == NONE ? create(skb, NONE, 1) : reopen(skb, s, s->old_slot);
+	if (slot == -CHALLENGE_ACKS)
+		return send_challenge_ack(skb, s->old_slot);
+	if (slot == NOT_FORWARDED) {
+		unlink_flow(PACKET, s->old_slot);
+		return TC_ACT_UNSPEC;
+	}
+	return slot < 0 ? refuse(skb, -slot) : track_and_send(skb, slot, FROM_CLIENT);
 }
 
 /* The endpoint has refused a flow. Returns whether to hide that from the client, because its next packet goes to another endpoint. */

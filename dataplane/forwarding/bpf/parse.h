@@ -6,6 +6,7 @@
 enum parsed { OTHER, GOOD, BAD };
 
 enum { HOP_BY_HOP = 0, ROUTING = 43, FRAGMENT = 44, DESTINATION_OPTIONS = 60, EXTENSION_HEADERS = 6 };
+enum { MIN_IPV4_MTU = 576, MIN_IPV6_MTU = 1280 };
 
 INLINE void set_ipv4(union address *address, be32 value)
 {
@@ -107,6 +108,8 @@ GLOBAL int parse_icmp(struct __sk_buff *skb)
 	u8 type = s->buffer.bytes[0], code = s->buffer.bytes[1];
 	u32 quote = p->l4 + 8;
 	p->icmp_source = p->tuple.source;
+	u32 mtu = swap32(s->buffer.words[1]) & (p->is_ipv6 ? ~0 : 0xffff), least = p->is_ipv6 ? MIN_IPV6_MTU : MIN_IPV4_MTU;
+	p->mtu = !(p->is_ipv6 ? type == 2 : type == 3 && code == 4) ? 0 : mtu < least ? least : mtu;
 	if (p->is_ipv6) {
 		if (type < 1 || type > 4)
 			return OTHER;
@@ -148,6 +151,7 @@ INLINE int parse(struct __sk_buff *skb, struct scratch *s)
 	struct packet *p = &s->packet;
 	p->is_ipv6 = skb->protocol == swap16(ETH_P_IPV6);
 	p->tcp_flags = 0;
+	p->mtu = 0;
 	int parsed = p->is_ipv6 ? parse_ipv6(skb, s) : parse_ipv4(skb, s);
 	if (parsed != GOOD)
 		return parsed;

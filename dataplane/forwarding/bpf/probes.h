@@ -18,6 +18,6 @@ GLOBAL int is_probe_answer(struct __sk_buff *skb)
 	const struct floating *address = map_lookup(&addresses, &p->tuple.destination);
 	if (!address)
 		return 0;
-	/* On a listener's address, the port may be a listener's. */
-	return address->flags & SOURCE || (address->nat_ports.count && !socket_state(skb));
+	/* The port may be that of a health check, or on a listener's address a listener's. */
+	return (address->flags & SOURCE && !has_connection(skb)) || (address->nat_ports.count && !socket_state(skb));
 }

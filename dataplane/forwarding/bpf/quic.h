@@ -6,8 +6,6 @@
 #include "local.h"
 #include "transparent.h"
 
-/* In `client.padding[2]` of a UDP mapping. */
-enum { QUIC_FLOW = 2 };
 enum { LONG_HEADER = 0x80, QUIC_IDS = 4, QUIC_ID_WORDS = 6, RECENT_CLIENTS = 1 << 16 };
 
 struct quic_ids {
@@ -69,15 +67,21 @@ GLOBAL int has_known_id(struct __sk_buff *skb, u32 slot)
 }
 
 /* Whether the proxy takes the endpoint's packet in `scratch.packet`; if so, marks it for delivery. It learns connection IDs from long
- * headers, and leaves an endpoint after ICMP errors. Writes `scratch.buffer` and `scratch.wanted`. */
-GLOBAL int take_quic_reply(struct __sk_buff *skb)
+ * headers, and leaves an endpoint after ICMP errors. It lists no IDs for a flow whose replies it filters. Writes `scratch.buffer` and
+ * `scratch.wanted`. */
+GLOBAL int take_quic_reply(struct __sk_buff *skb, u32 slot)
 {
 	SCRATCH(PACKET, 0);
 	const struct packet *p = &s->packet;
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return 0;
 	if (p->kind == ICMP_ERROR) {
 		if (!p->is_unreachable)
 			return 0;
-	} else if (p->kind != PLAIN || load_bytes(skb, p->l4 + 8, s->buffer.bytes, 1) || !(s->buffer.bytes[0] & LONG_HEADER)) {
+	} else if (p->kind != PLAIN || load_bytes(skb, p->l4 + 8, s->buffer.bytes, 1)) {
+		return 0;
+	} else if (!(s->buffer.bytes[0] & LONG_HEADER) && map_lookup(&connection_ids, &f->mapping.id)) {
 		return 0;
 	}
 	/* The host would drop a packet from its own address as a martian. */
@@ -100,7 +104,7 @@ GLOBAL int is_for_proxy(struct __sk_buff *skb, u32 slot, u32 direction)
 {
 	SCRATCH(PACKET, 0);
 	if (direction == FROM_ENDPOINT)
-		return take_quic_reply(skb);
+		return take_quic_reply(skb, slot);
 	if (s->packet.kind == ICMP_ERROR || has_known_id(skb, slot))
 		return 0;
 	note_client(skb);

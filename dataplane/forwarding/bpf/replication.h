@@ -1,4 +1,4 @@
-/* Sends each new mapping to the other nodes before its first packet is forwarded, and installs theirs.
+/* Sends each new mapping to the other nodes before its first packet is forwarded. records.h installs theirs.
  *
  * A tc program cannot allocate a packet, but it can clone one to an interface, whose egress program runs before the call returns.
  * So the first packet is cloned to loopback once for each peer, and `transmit` turns the clone into a UDP datagram. */
@@ -10,7 +10,7 @@
 /* "GWM1" on the wire; the digit is the record's version. */
 #define RECORD_MAGIC 0x314d5747
 enum { MARK_RECORD = 0x67770001, MARK_INJECTED = 0x67770002, MARK_PROBE = 0x67770004 };
-enum { MARK_COPY = 0x67770011, MARK_RETRANSMITTED = 0x67770012 };
+enum { MARK_COPY = 0x67770011, MARK_RETRANSMITTED = 0x67770012, MARK_PART = 0x67770013, MARK_HELD = 0x67770014 };
 /* The client's tuple selects one of 256 source ports, so that a peer's NIC spreads the records over its receive queues, and keeps those of
  * one tuple in order. */
 enum { FIRST_RECORD_PORT = 0xc000 };
@@ -27,6 +27,15 @@ GLOBAL int authenticate(u64 k0, u64 k1)
 	return 0;
 }
 
+/* Passes a clone of the packet to `transmit`, which tells by the mark what to make of it. */
+INLINE void transmit_clone(struct __sk_buff *skb, u32 mark)
+{
+	u32 before = skb->mark;
+	skb->mark = mark;
+	clone_redirect(skb, LOOPBACK, 0);
+	skb->mark = before;
+}
+
 /* Returns whether another peer follows. */
 GLOBAL int send_record(struct __sk_buff *skb, u32 index)
 {
@@ -35,10 +44,7 @@ GLOBAL int send_record(struct __sk_buff *skb, u32 index)
 	if (!peer)
 		return 0;
 	s->peer = *peer;
-	u32 mark = skb->mark;
-	skb->mark = MARK_RECORD;
-	clone_redirect(skb, LOOPBACK, 0);
-	skb->mark = mark;
+	transmit_clone(skb, MARK_RECORD);
 	return index + 1 < config.peers;
 }
 
@@ -108,35 +114,4 @@ INLINE int transmit_record(struct __sk_buff *skb, struct scratch *s, const struc
 		return TC_ACT_SHOT;
 	count(RECORDS_SENT);
 	return redirect_neigh(s->peer.hop.ifindex, &s->peer.hop.next, sizeof(s->peer.hop.next), 0);
-}
-
-/* Each sender has its own key and numbers its records. A number is accepted once, and only above the floor: up to there the
- * user-space stream has taken over, and may have deleted the mapping. The number 0 marks a probe (src/engine/peer_probes.rs). */
-GLOBAL int receive_record(struct __sk_buff *skb)
-{
-	SCRATCH(PACKET, TC_ACT_UNSPEC);
-	if (load_bytes(skb, s->packet.l4 + 8, &s->record, sizeof(s->record)) || s->record.magic != RECORD_MAGIC)
-		return TC_ACT_UNSPEC;
-	const struct sender *sender = map_lookup(&senders, &s->record.node);
-	/* Probes do not count as forged: a peer sends them before this node has its key. */
-	if (!sender)
-		return s->record.sequence ? drop(RECORDS_FORGED) : TC_ACT_SHOT;
-	authenticate(sender->key[0], sender->key[1]);
-	if (!s->record.sequence) {
-		s->packet.ack = s->record.mapping.initial;
-		if (s->hash == s->record.mac)
-			report(skb, EVENT_PEER_PROBE, s->record.node);
-		return TC_ACT_SHOT;
-	}
-	struct window *window = map_lookup(&windows, &s->record.node);
-	if (!window || s->hash != s->record.mac)
-		return drop(RECORDS_FORGED);
-	u64 sequence = s->record.sequence, *last = &window->sequences[sequence % WINDOW], before = *last;
-	if (sequence <= sender->floor || sequence <= before || __sync_val_compare_and_swap(last, before, sequence) != before)
-		return drop(RECORDS_REPLAYED);
-	s->mapping = s->record.mapping;
-	int slot = install_replica(PACKET, s->record.node, s->mapping.client.protocol == TCP ? HALF_OPEN | KNOWN : 0);
-	if (count_replica(PACKET, slot))
-		charge_replica();
-	return drop(slot < 0 ? -slot : RECORDS_ACCEPTED);
 }

@@ -1,8 +1,8 @@
 /* Address translation, and the way out of the node. */
 #pragma once
 #include "leases.h"
-#include "local_mtu.h"
-#include "segments.h"
+#include "path_mtu.h"
+#include "translation.h"
 
 enum { IPV4_ID = ETH_HLEN + 4, IPV4_TTL = ETH_HLEN + 8, IPV4_CHECKSUM = ETH_HLEN + 10, IPV4_SOURCE = ETH_HLEN + 12, IPV6_HOP_LIMIT = ETH_HLEN + 7 };
 
@@ -182,6 +182,48 @@ INLINE int redirect_to_host(struct __sk_buff *skb)
 	return redirect_neigh(LOOPBACK, NULL, 0, 0);
 }
 
+/* Whether the reply in `scratch.packet` exceeds the MTU toward its client, and can be split for `scratch.mtu`. QUIC must not be fragmented
+ * (RFC 9000, section 14), and finds the MTU by the loss of its probes. */
+GLOBAL int needs_split(struct __sk_buff *skb, u32 slot)
+{
+	SCRATCH(PACKET, 0);
+	const struct packet *p = &s->packet;
+	const struct flow *f = element(&flows, slot);
+	if (!f || p->kind == ICMP_ERROR || is_quic(&f->mapping) || p->l4 != ETH_HLEN + (p->is_ipv6 ? p->kind == PLAIN ? 40 : 48 : 20))
+		return 0;
+	const u32 *of_interface = map_lookup(&mtus, &s->hop.ifindex);
+	if (!of_interface)
+		return 0;
+	u32 mtu = mtu_toward_client(slot, *of_interface);
+	s->mtu = mtu < MAX_SPLIT_MTU ? mtu : MAX_SPLIT_MTU;
+	return wire_length(skb, p) > mtu;
+}
+
+/* Sets `scratch.hop` for a flow's reply, whose new tuple is `scratch.translated`. Its interface is 0 without a route. */
+GLOBAL int route_reply(struct __sk_buff *skb, u32 slot)
+{
+	SCRATCH(PACKET, 0);
+	const struct config *c = &config;
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return 0;
+	if (f->flags & SLOW_REPLIES && is_local_client(&f->mapping.client.source)) {
+		s->hop.ifindex = LOOPBACK;
+		return 0;
+	}
+	/* A node that has taken over a flow may see replies before any packet of the client. */
+	s->hop.ifindex = f->ifindex;
+	if (!s->hop.ifindex) {
+		const struct floating *address = map_lookup(&addresses, &f->mapping.client.destination);
+		s->hop.ifindex = skb->ifindex;
+		if (address && address->ifindex)
+			s->hop.ifindex = address->ifindex;
+	}
+	if (c->flags & HAS_ROUTES && s->hop.ifindex != c->default_ifindex[s->packet.is_ipv6 & 1])
+		s->hop.ifindex = reply_interface(s->hop.ifindex);
+	return 0;
+}
+
 /* Sends the packet of a flow on its way. */
 GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 {
@@ -201,17 +243,15 @@ GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 		s->hop = *hop;
 		reverse(&s->translated, &f->mapping.reply);
 	} else {
-		/* A node that has taken over a flow may see replies before any packet of the client. */
-		const struct floating *address = f->ifindex ? NULL : map_lookup(&addresses, &f->mapping.client.destination);
-		s->hop.ifindex = f->ifindex ?: address && address->ifindex ? address->ifindex : skb->ifindex;
 		reverse(&s->translated, &f->mapping.client);
-		if (c->flags & HAS_ROUTES && s->hop.ifindex != c->default_ifindex[s->packet.is_ipv6 & 1])
-			s->hop.ifindex = reply_interface(s->hop.ifindex);
+		route_reply(skb, s->slot);
 		if (!s->hop.ifindex)
 			return drop(NO_ROUTE);
 	}
 	untag(skb);
-	if (!fits(skb, s, c, s->hop.ifindex))
+	volatile u64 is_split = direction == FROM_ENDPOINT && (f->flags & SLOW_REPLIES || wire_length(skb, &s->packet) > c->min_mtu) &&
+				needs_split(skb, s->slot);
+	if (!is_split && !fits(skb, s, c, s->hop.ifindex))
 		return drop(TOO_BIG);
 	if (f->mapping.mode == MODE_NAT) {
 		if (s->packet.ttl <= 1)
@@ -224,11 +264,13 @@ GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 		if (!is_atomic && translate_fragment_id(skb, f->mapping.id))
 			return drop(MALFORMED);
 	}
-	if (direction == FROM_CLIENT && s->hop.ifindex == LOOPBACK) {
-		if (s->packet.tcp_flags == TCP_SYN)
-			clamp_mss(skb);
+	if (is_split)
+		return CONTINUE_WITH(SPLIT_REPLY);
+	/* An endpoint on this node would send segments for loopback's MTU. */
+	if (s->packet.tcp_flags == TCP_SYN && (s->hop.ifindex == LOOPBACK || f->flags & SLOW_REPLIES))
+		clamp_mss(skb, mtu_toward_client(s->slot, c->min_mtu));
+	if (s->hop.ifindex == LOOPBACK)
 		return redirect_to_host(skb);
-	}
 	if (direction == FROM_CLIENT)
 		return redirect_neigh(s->hop.ifindex, &s->hop.next, sizeof(s->hop.next), 0);
 	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);

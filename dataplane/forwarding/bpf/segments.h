@@ -1,4 +1,4 @@
-/* Reads, writes and changes TCP headers with their options. */
+/* Reads and writes TCP headers with their options. */
 #pragma once
 #include "replication.h"
 
@@ -8,9 +8,6 @@ enum { TCP_ECN_FLAGS = 0x1c0 };
 
 enum { OPTION_END, OPTION_NOP, OPTION_MSS, OPTION_WINDOW_SCALE, OPTION_SACK_PERMITTED, OPTION_SACK, OPTION_TIMESTAMPS = 8 };
 enum { OPTION_MPTCP = 30, OPTION_FAST_OPEN = 34 };
-
-/* The window scale that a SYN cookie announces, before the endpoint's is known. It allows a window of 8 MiB. */
-enum { COOKIE_SCALE = 7 };
 
 INLINE u64 sum_words(const u32 *words, const int count)
 {
@@ -194,166 +191,33 @@ GLOBAL int write_segment(struct __sk_buff *skb)
 	return store_headers(skb) ?: store_checksum(skb);
 }
 
-INLINE void add_to(void *field, u32 offset)
-{
-	*(u32 *)field = swap32(swap32(*(u32 *)field) + offset);
-}
-
-/* Adds offsets to the option at `scratch.low`: to SACK blocks, to the timestamp and to its echo. Returns whether to go on. */
-GLOBAL int shift_option(u32 sack, u32 timestamp, u32 echo)
-{
-	SCRATCH(PACKET, 0);
-	u8 *option = current_option(s);
-	u32 length = pass_option(s, option);
-	if (option[0] == OPTION_TIMESTAMPS && length == 10) {
-		add_to(&option[2], timestamp);
-		add_to(&option[6], echo);
-	} else if (option[0] == OPTION_SACK) {
-#pragma unroll
-		for (u32 edge = 2; edge < 34; edge += 4)
-			add_to(&option[edge], edge + 4 <= length ? sack : 0);
-	}
-	return length && s->low < s->high;
-}
-
-GLOBAL int shift_options(u32 sack, u32 timestamp, u32 echo)
-{
-#pragma unroll
-	for (int option = 0; option < TCP_OPTIONS && shift_option(sack, timestamp, echo); option++) {}
-	return 0;
-}
-
 GLOBAL int sum_tcp_header(void)
 {
 	SCRATCH(PACKET, 0);
 	return fold(sum_words(s->buffer.words, MAX_TCP_HEADER / 4));
 }
 
-INLINE void rescale_window(struct scratch *s, u32 from, u32 to)
-{
-	u32 window = (u32)swap16(s->buffer.shorts[7]) << from >> to;
-	s->buffer.shorts[7] = swap16(window < MAX_WINDOW ? window : MAX_WINDOW);
-}
-
-/* An endpoint ignores an ICMP error unless the quoted sequence number is one of its own. */
-GLOBAL int shift_quote(struct __sk_buff *skb, u32 offset)
+/* Writes the changed TCP header in `scratch.buffer` back. `before` is what `sum_tcp_header` returned for the old one. Returns 0 on success. */
+GLOBAL int store_tcp_header(struct __sk_buff *skb, u32 before)
 {
 	SCRATCH(PACKET, 1);
-	u32 *words = s->buffer.words;
-	if (load_bytes(skb, s->packet.quoted_l4 + 4, words, 4))
-		return 1;
-	words[1] = words[0];
-	add_to(words, offset);
-	return store_bytes(skb, s->packet.quoted_l4 + 4, words, 4, 0) || l4_csum_replace(skb, s->packet.l4 + 2, words[1], words[0], 4);
-}
-
-/* Each side has negotiated ECN with the proxy, or has not, and would misread the other's signals. So a congestion mark becomes a loss, and
- * later routers see a packet that they must not mark. `translate` writes the IPv4 checksum. Returns whether to drop the packet. */
-GLOBAL int hide_ecn(struct __sk_buff *skb)
-{
-	SCRATCH(PACKET, 1);
-	struct packet *p = &s->packet;
-	if (load_bytes(skb, ETH_HLEN, s->buffer.bytes, 2))
-		return 1;
-	u32 mask = p->is_ipv6 ? 0x30 : 3, ecn = s->buffer.bytes[1] & mask;
-	if (!ecn || ecn == mask)
-		return ecn != 0;
-	s->buffer.bytes[1] &= ~mask;
-	p->ipv4_checksum = ~fold((u64)(u16)~p->ipv4_checksum + (u16)~swap16(ecn));
-	return store_bytes(skb, ETH_HLEN, s->buffer.bytes, 2, 0) != 0;
-}
-
-/* Longer than an endpoint accepts its SYN cookie; Linux does for up to two minutes. */
-#define COOKIE_LIFETIME_NS 150000000000ULL
-/* Linux accepts a cookie that is off by up to 3, and the proxy's figure may be off by its SYN and a FIN. */
-enum { COOKIE_MARGIN = 8, COOKIE_SHIFT = 2 * COOKIE_MARGIN };
-
-/* Keeps the client's translated header in `scratch.buffer` from completing the proxy's handshake a second time.
- *
- * If the endpoint answered the proxy with a SYN cookie and has lost the connection since, it takes any segment whose acknowledgement and
- * sequence number differ as in that handshake for a new connection. Such a segment acknowledges a little less instead, or, if it has
- * nothing to deliver, is numbered a little higher. An open connection accepts both. Returns whether to drop the packet. */
-GLOBAL int prevent_cookie_replay(struct __sk_buff *skb, u32 slot)
-{
-	SCRATCH(PACKET, 1);
-	const struct packet *p = &s->packet;
-	const struct flow *f = element(&flows, slot);
-	if (!f)
-		return 1;
-	u32 *words = s->buffer.words, segment = skb->gso_size;
-	u32 distance = swap32(words[2]) - swap32(words[1]) - handshake_difference(&f->mapping) + COOKIE_MARGIN;
-	/* Each segment of a GSO packet has a number of its own. */
-	if (segment && distance < p->payload + COOKIE_SHIFT)
-		distance %= segment;
-	if (distance > COOKIE_SHIFT || p->tcp_flags & TCP_RST || now_ns() - f->created > COOKIE_LIFETIME_NS)
-		return 0;
-	/* The shift would move the match to another of them. */
-	if (segment && segment <= 2 * COOKIE_SHIFT)
-		return 1;
-	u32 is_empty = !p->payload && p->tcp_flags == TCP_ACK && p->kind == PLAIN;
-	opaque(is_empty);
-	add_to(&words[1], is_empty * COOKIE_SHIFT);
-	add_to(&words[2], (is_empty - 1) * COOKIE_SHIFT);
-	return 0;
-}
-
-/* Translates the header in `scratch.buffer` of a connection that was handed over. */
-INLINE int shift_handed_over(struct scratch *s, const struct mapping *m, u32 direction)
-{
-	if (cookie_flags(m) & HIDES_ECN)
-		s->buffer.shorts[6] &= ~swap16(TCP_ECN_FLAGS);
-	u32 has_ack = s->packet.tcp_flags & TCP_ACK, scales = m->id;
-	if (direction == FROM_CLIENT) {
-		add_to(&s->buffer.words[1], m->initial);
-		add_to(&s->buffer.words[2], has_ack ? -sequence_offset(m) : 0);
-		rescale_window(s, scales & 15, scales >> 4 & 15);
-		return shift_options(-sequence_offset(m), client_timestamp_offset(m), -timestamp_offset(m));
-	}
-	add_to(&s->buffer.words[1], sequence_offset(m));
-	add_to(&s->buffer.words[2], has_ack ? -m->initial : 0);
-	rescale_window(s, scales >> 8 & 15, scales >> 12 & 15);
-	return shift_options(-m->initial, timestamp_offset(m), -client_timestamp_offset(m));
-}
-
-/* Translates between the numbers and window scales that the client knows and those of the endpoint. Returns 0 on success. */
-GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
-{
-	SCRATCH(PACKET, 1);
-	const struct packet *p = &s->packet;
-	const struct flow *f = element(&flows, slot);
-	if (!f)
-		return 1;
-	const struct mapping *m = &f->mapping;
-	if (p->kind == ICMP_ERROR && direction == FROM_CLIENT)
-		return shift_quote(skb, -sequence_offset(m));
-	if (p->kind == ICMP_ERROR && is_handed_over(m))
-		return shift_quote(skb, -m->initial);
-	if (p->kind > FIRST_FRAGMENT || (direction == FROM_CLIENT && !(p->tcp_flags & TCP_ACK) && !is_handed_over(m)))
-		return 0;
-	/* Both handshakes were the proxy's, and the flow must not carry another. */
-	if (is_handed_over(m) && (p->tcp_flags & TCP_SYN || (cookie_flags(m) & HIDES_ECN && hide_ecn(skb))))
-		return 1;
-	if (load_tcp_header(skb, s))
-		return 1;
-	volatile u64 difference = (u16)~sum_tcp_header();
-	if (is_handed_over(m)) {
-		shift_handed_over(s, m, direction);
-		if (direction == FROM_CLIENT && prevent_cookie_replay(skb, slot))
-			return 1;
-	} else if (direction == FROM_CLIENT) {
-		add_to(&s->buffer.words[2], -sequence_offset(m));
-		if (client_scale(m->id) != NO_SCALE && endpoint_scale(m) == NO_SCALE)
-			rescale_window(s, client_scale(m->id), 0);
-		shift_options(-sequence_offset(m), 0, -timestamp_offset(m));
-	} else {
-		add_to(&s->buffer.words[1], sequence_offset(m));
-		if (client_scale(m->id) != NO_SCALE)
-			rescale_window(s, endpoint_scale(m) == NO_SCALE ? 0 : endpoint_scale(m), COOKIE_SCALE);
-		shift_options(0, timestamp_offset(m), 0);
-	}
+	volatile u64 difference = (u16)~before;
 	difference += sum_tcp_header();
 	u64 rest = s->high - TCP_HEADER;
 	opaque(rest);
-	return store_bytes(skb, p->l4, s->buffer.bytes, TCP_HEADER + (rest & 63), 0) ||
-	       l4_csum_replace(skb, p->l4 + TCP_CHECKSUM, 0, fold(difference), 0);
+	return store_bytes(skb, s->packet.l4, s->buffer.bytes, TCP_HEADER + (rest & 63), 0) ||
+	       l4_csum_replace(skb, s->packet.l4 + TCP_CHECKSUM, 0, fold(difference), 0);
+}
+
+/* Whether the sender has left the checksum at this offset to an offload, as on veth and virtio. No helper tells, but then the kernel does
+ * not apply a change of the payload to the field. */
+GLOBAL int has_checksum_offload(struct __sk_buff *skb, u32 offset)
+{
+	SCRATCH(PACKET, 0);
+	u16 *field = &s->buffer.shorts[MAX_TCP_HEADER / 2];
+	if (load_bytes(skb, offset, field, 2) || l4_csum_replace(skb, offset, 0, 1, 2))
+		return 0;
+	load_bytes(skb, offset, field + 1, 2);
+	l4_csum_replace(skb, offset, 1, 0, 2);
+	return field[0] == field[1];
 }

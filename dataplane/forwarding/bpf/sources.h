@@ -1,9 +1,49 @@
 /* Allocates the source address and port of a NAT flow. All of a client's flows get one address (RFC 4787, REQ-2). */
 #pragma once
-#include "flows.h"
+#include "tracking.h"
 
 enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64, RESERVE_TRIES = 16 };
 enum port_choice { IN_ORDER, AT_RANDOM, FROM_RESERVE };
+
+/* How long a flow must be idle before its port is reclaimed: one that is finished or was a single exchange, and any other UDP flow. */
+#define SHORT_IDLE_NS 1000000000ULL
+#define LONG_IDLE_NS 10000000000ULL
+
+/* Keeps a flow in `scratch.reclaimable` if its port has been reclaimable for the longest. That needs a finished connection, or a UDP flow
+ * with a reply for each datagram. Only the carrier knows how long a flow has been idle. */
+GLOBAL int compare_idle(u32 slot)
+{
+	SCRATCH(PACKET, 0);
+	const struct flow *f = element(&flows, slot);
+	if (!f || f->carrier != config.node || f->listener != s->listener.id)
+		return 0;
+	u64 requests = f->packets[FROM_CLIENT], since = f->seen + SHORT_IDLE_NS;
+	if (!is_finished(f->flags)) {
+		if (f->mapping.client.protocol == TCP || f->packets[FROM_ENDPOINT] < requests)
+			return 0;
+		since += requests > 2 ? LONG_IDLE_NS - SHORT_IDLE_NS : 0;
+	}
+	if (since < s->reclaimable_since) {
+		s->reclaimable_since = since;
+		s->reclaimable = slot;
+	}
+	return 0;
+}
+
+/* Ends the flow in `scratch.reclaimable`, and gives its source to `scratch.mapping`. Returns 0 if there is none. */
+GLOBAL int reclaim_port(void)
+{
+	SCRATCH(PACKET, 0);
+	struct flow *f = element(&flows, s->reclaimable);
+	if (!f)
+		return 0;
+	s->mapping.reply.destination = f->mapping.reply.destination;
+	s->mapping.reply.destination_port = f->mapping.reply.destination_port;
+	set_flags(f, EXPIRED);
+	unlink_flow(PACKET, s->reclaimable);
+	count(PORTS_RECLAIMED);
+	return 1;
+}
 
 /* Tries one of `scratch.ports` on the source address of `scratch.mapping`. A cursor for each endpoint and address hands them out in turn,
  * so that the one which has rested longest after TIME_WAIT comes first. Random tries get past a long run of ports that are still in use.
@@ -27,7 +67,8 @@ GLOBAL int try_port(u32 choice)
 	}
 	reply->destination_port = swap16(first + turn % count);
 	s->wanted = *reply;
-	return find(PACKET) == NONE;
+	int slot = find(PACKET);
+	return slot == NONE || compare_idle(slot);
 }
 
 /* Makes one of this node's addresses the source of `scratch.mapping`. */
@@ -45,11 +86,14 @@ GLOBAL int use_own_source(u32 choice)
 
 GLOBAL int allocate_port(void)
 {
+	SCRATCH(PACKET, 0);
+	s->reclaimable = NONE;
+	s->reclaimable_since = coarse_now_ns();
 #pragma unroll
 	for (int attempt = 0; attempt < PORT_TRIES; attempt++)
 		if (try_port(attempt < PORTS_IN_ORDER ? IN_ORDER : attempt < PORT_TRIES - RESERVE_TRIES ? AT_RANDOM : FROM_RESERVE))
 			return 1;
-	return 0;
+	return reclaim_port();
 }
 
 /* Sets `scratch.ports` for the address that the client's affinity entry has left in `scratch.mapping`, which may be another node's.

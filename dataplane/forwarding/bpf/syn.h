@@ -29,19 +29,6 @@ GLOBAL int skip_option(void)
 	return s->low < s->high;
 }
 
-/* Whether the sender has left the TCP checksum to an offload, as on veth and virtio. No helper tells, but then the kernel does not apply
- * a change of the payload to the field. */
-GLOBAL int has_checksum_offload(struct __sk_buff *skb)
-{
-	SCRATCH(PACKET, 0);
-	u16 *field = &s->buffer.shorts[MAX_TCP_HEADER / 2];
-	if (l4_csum_replace(skb, s->packet.l4 + TCP_CHECKSUM, 0, 1, 2))
-		return 0;
-	load_bytes(skb, s->packet.l4 + TCP_CHECKSUM, field, 2);
-	l4_csum_replace(skb, s->packet.l4 + TCP_CHECKSUM, 1, 0, 2);
-	return *field == s->buffer.shorts[TCP_CHECKSUM / 2];
-}
-
 /* Loads the TCP header of a segment without payload into `scratch.buffer`, and its length into `scratch.high`. */
 GLOBAL int has_valid_checksums(struct __sk_buff *skb)
 {
@@ -59,7 +46,7 @@ GLOBAL int has_valid_checksums(struct __sk_buff *skb)
 	u64 pseudo_header = sum_words((const u32 *)&p->tuple, 8) + swap16(TCP) + swap16(s->high);
 	if (fold(pseudo_header + sum_words(s->buffer.words, MAX_TCP_HEADER / 4)) == 0xffff)
 		return 1;
-	return fold(pseudo_header) == s->buffer.shorts[TCP_CHECKSUM / 2] && has_checksum_offload(skb);
+	return fold(pseudo_header) == s->buffer.shorts[TCP_CHECKSUM / 2] && has_checksum_offload(skb, p->l4 + TCP_CHECKSUM);
 }
 
 /* Whether a working endpoint answers the SYN in `scratch.packet`. One without payload and IP options fits every MTU. */

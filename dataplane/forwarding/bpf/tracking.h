@@ -96,13 +96,9 @@ GLOBAL int note_end(u32 slot, u32 flag)
 
 /* The client of a half-open flow has sent the ACK in `scratch.packet`. A spoofed client does not know the endpoint's sequence number. If
  * the SYN-ACK has not passed this node, user space compares the two once a peer has reported it (src/lifetime.rs). */
-GLOBAL int verify_handshake(u32 slot)
+INLINE int verify_handshake(const struct scratch *s, struct flow *f, u32 slot)
 {
-	SCRATCH(PACKET, 0);
 	const struct config *c = &config;
-	struct flow *f = element(&flows, slot);
-	if (!f)
-		return 0;
 	u32 flags = f->flags, unacknowledged = f->sequence[FROM_ENDPOINT] - s->packet.ack;
 	if (f->mapping.mode == MODE_DIRECT_RETURN || (flags & KNOWN << FROM_ENDPOINT && unacknowledged <= f->bytes[FROM_ENDPOINT]))
 		return establish(slot);
@@ -172,7 +168,7 @@ GLOBAL int track_client(u32 slot)
 	if (!(flags & FIN << FROM_CLIENT && f->mapping.mode == MODE_NAT))
 		f->ack = p->ack;
 	if (flags & HALF_OPEN)
-		verify_handshake(slot);
+		verify_handshake(s, f, slot);
 	volatile s64 bytes = advance(f, FROM_CLIENT, end, fin);
 	if (fin && end == f->sequence[FROM_CLIENT])
 		note_end(slot, FIN << FROM_CLIENT);

@@ -98,8 +98,11 @@ GLOBAL int follow_return_path(struct __sk_buff *skb)
 	const struct config *c = &config;
 	const struct packet *p = &s->packet;
 	volatile u64 destination = host_flags(s, &p->tuple.destination);
-	if (destination & OWN_HOST || !is_from_transparent_port())
+	if (destination & OWN_HOST)
 		return ORDINARY;
+	/* The rule for "port unreachable" cannot tell the ports apart. */
+	if (!is_from_transparent_port())
+		return p->kind == ICMP_ERROR && p->is_unreachable && is_from_transparent_host() ? route_onward(skb) : ORDINARY;
 	if (destination & PEER_HOST)
 		return route_onward(skb);
 	if (destination & PROBE_HOST) {

@@ -51,7 +51,7 @@ shared! {
         source_port: Port,
         destination_port: Port,
         protocol: u8,
-        /// In a mapping, the offsets of a flow that began with a SYN cookie (`bpf/offsets.h`); otherwise zero.
+        /// In a mapping, the offsets of a flow that began with a SYN cookie or in the proxy (`bpf/offsets.h`); otherwise zero.
         padding: [u8; 3],
     }
 
@@ -125,7 +125,7 @@ shared! {
         key_port: Port,
         key_protocol: u8,
         mode: u8,
-        flags: u8,
+        padding: u8,
         algorithm: u8,
         /// Prefix lengths of 128-bit addresses.
         client_prefix: u8,
@@ -138,7 +138,7 @@ shared! {
         cluster_rates: u32,
         /// [`LEASED`] if its route has a single writer, and otherwise 0.
         leased: u32,
-        padding: u32,
+        flags: u32,
     }
 
     /// How far a listener's [`Usage::taken`] may rise: without borrowing, and at all. Arrays are indexed by budget.
@@ -284,10 +284,11 @@ shared! {
         max_half_open: u32,
         min_mtu: u32,
         port: Port,
-        max_tries: u8,
-        flags: u8,
+        max_tries: u16,
+        flags: u32,
         /// Where the cursors of NAT ports begin, so that a restarted node does not reuse its last ports first.
         first_turn: u32,
+        padding: u32,
         /// The interfaces of the IPv4 and IPv6 default routes, through which replies need no route lookup.
         default_ifindex: [u32; 2],
         /// The ports for clients with affinity: on this node's source addresses, and on those of other nodes.
@@ -462,7 +463,7 @@ pub(crate) mod flag {
     pub(crate) const REDISPATCHED: u32 = 1 << 19;
     /// Any of the four flags that say which connection limits count it.
     pub(crate) const COUNTED: u32 = 15 << 20;
-    /// It was closed for being idle, which a node that has seen later packets overrules. Only user space uses this.
+    /// It was closed for being idle, which a node that has seen later packets overrules; or its port was reclaimed.
     pub(crate) const EXPIRED: u32 = 1 << 24;
     /// The client of a half-open flow has sent an ACK, but the SYN-ACK had not passed this node.
     pub(crate) const UNVERIFIED_ACK: u32 = 1 << 25;
@@ -502,35 +503,41 @@ pub(crate) mod allowance_flag {
 }
 
 pub(crate) mod listener_flag {
-    pub(crate) const SAME_PORT: u8 = 1;
-    pub(crate) const DROP_REFUSED: u8 = 2;
-    pub(crate) const HAS_PINS: u8 = 4;
-    pub(crate) const HAS_PROXIED: u8 = 8;
-    pub(crate) const ANY_PORT: u8 = 16;
+    pub(crate) const SAME_PORT: u32 = 1;
+    pub(crate) const DROP_REFUSED: u32 = 2;
+    pub(crate) const HAS_PINS: u32 = 4;
+    pub(crate) const HAS_PROXIED: u32 = 8;
+    pub(crate) const ANY_PORT: u32 = 16;
     /// The proxy has no socket on the port, so a service of the host may have one.
-    pub(crate) const UNBOUND: u8 = 32;
+    pub(crate) const UNBOUND: u32 = 32;
     /// NAT keeps the client's address and port.
-    pub(crate) const PRESERVES_CLIENT: u8 = 64;
+    pub(crate) const PRESERVES_CLIENT: u32 = 64;
     /// A redispatch does not move the client's affinity entry.
-    pub(crate) const HAS_ACTIVE_CHECK: u8 = 128;
+    pub(crate) const HAS_ACTIVE_CHECK: u32 = 128;
+    /// A service of the host has the port on the wildcard address, so the program takes the packets of local clients too.
+    pub(crate) const KERNEL_ONLY: u32 = 256;
+    /// Pins have no versions yet, and an affinity entry comes first.
+    pub(crate) const ENTRY_BEFORE_PIN: u32 = 512;
 }
 
 pub(crate) mod config_flag {
     /// The map of routes is complete.
-    pub(crate) const HAS_ROUTES: u8 = 1;
+    pub(crate) const HAS_ROUTES: u32 = 1;
     /// Other nodes hold this node's NAT source addresses too.
-    pub(crate) const SHARES_SOURCES: u8 = 2;
+    pub(crate) const SHARES_SOURCES: u32 = 2;
     /// The keys of SYN cookies are set.
-    pub(crate) const HAS_COOKIES: u8 = 4;
-    pub(crate) const ODD_EPOCH: u8 = 8;
+    pub(crate) const HAS_COOKIES: u32 = 4;
+    pub(crate) const ODD_EPOCH: u32 = 8;
     /// The proxy connects from NAT source addresses too.
-    pub(crate) const HAS_HANDOVERS: u8 = 64;
+    pub(crate) const HAS_HANDOVERS: u32 = 64;
     /// Some endpoints route their replies through the nodes.
-    pub(crate) const HAS_RETURN_PATHS: u8 = 16;
+    pub(crate) const HAS_RETURN_PATHS: u32 = 16;
     /// Records have varying source ports. Version 0.2.0 sends them from the port to which they go.
-    pub(crate) const SPREADS_RECORDS: u8 = 32;
+    pub(crate) const SPREADS_RECORDS: u32 = 32;
     /// Some listener or endpoint counts other nodes' flows.
-    pub(crate) const HAS_CLUSTER_LIMITS: u8 = 128;
+    pub(crate) const HAS_CLUSTER_LIMITS: u32 = 128;
+    /// Every peer takes records of path MTUs.
+    pub(crate) const SHARES_PATH_MTUS: u32 = 256;
 }
 
 pub(crate) mod endpoint_flag {
@@ -644,11 +651,16 @@ pub(crate) enum Counter {
     ClientPortConflict,
     ChallengeAcks,
     NoLease,
+    PathMtuErrors,
+    FragmentsHeld,
+    PacketsSplit,
+    PortsReclaimed,
+    TimeWaitResets,
 }
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 30] = [
+    pub(crate) const ALL: [(Counter, &str); 35] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -679,6 +691,11 @@ impl Counter {
         (Counter::ClientPortConflict, "client_port_conflict"),
         (Counter::ChallengeAcks, "syn_on_open_connection"),
         (Counter::NoLease, "no_writer_lease"),
+        (Counter::PathMtuErrors, "path_mtu_learned"),
+        (Counter::FragmentsHeld, "fragment_held"),
+        (Counter::PacketsSplit, ""),
+        (Counter::PortsReclaimed, ""),
+        (Counter::TimeWaitResets, ""),
     ];
 }
 

@@ -21,6 +21,7 @@ mod probes;
 mod problems;
 mod program;
 mod proxy_sources;
+mod refusals;
 mod routes;
 mod running;
 mod second_chance;
@@ -77,6 +78,10 @@ pub(crate) struct Inputs {
     pub(crate) local: BTreeSet<IpAddr>,
     /// Listeners whose ports the proxy could not bind. They get no new flows.
     pub(crate) unbound: BTreeSet<SocketKey>,
+    /// Listeners that leave their port's socket to a service of the host, and so have no proxy.
+    pub(crate) kernel_only: BTreeSet<SocketKey>,
+    /// The endpoints whose server refuses a NAT source address, with that address and the server's message.
+    pub(crate) refusals: BTreeMap<SocketAddr, (IpAddr, String)>,
     /// The peers whose version sends and takes probes.
     pub(crate) probing_peers: BTreeSet<NodeId>,
     /// From which the keys of SYN cookies are derived; `None` while a peer may not know their offsets.
@@ -87,6 +92,7 @@ pub(crate) struct Inputs {
     /// Whether every peer can continue a flow whose source is its listener's address.
     pub(crate) allows_listener_sources: bool,
     pub(crate) spreads_records: bool,
+    pub(crate) shares_path_mtus: bool,
     /// Whether the cluster has source addresses for IPv6, and for IPv4.
     has_source_pool: [bool; 2],
     /// Counts a session that the proxy of another node or process has admitted.
@@ -113,6 +119,8 @@ pub(crate) struct Engine {
     pub(crate) inherited: Option<Slots>,
     /// The record key of the previous process, until the program is loaded.
     inherited_key: Option<RecordKey>,
+    /// The floating addresses that have left the node since the last tick.
+    pub(crate) lost_addresses: BTreeSet<IpAddr>,
     /// As of the last tick.
     pub(crate) problems: BTreeMap<HostProblem, String>,
     /// Read by the proxy's workers without the lock.
@@ -157,12 +165,15 @@ impl Engine {
                 proxied: BTreeSet::new(),
                 local: BTreeSet::new(),
                 unbound: BTreeSet::new(),
+                kernel_only: BTreeSet::new(),
+                refusals: BTreeMap::new(),
                 probing_peers: BTreeSet::new(),
                 cookie_secret: None,
                 flooded: BTreeSet::new(),
                 are_bgp_sessions_down: false,
                 allows_listener_sources: false,
                 spreads_records: false,
+                shares_path_mtus: false,
                 has_source_pool: [false; 2],
                 readmit: None,
                 auto_nat: BTreeSet::new(),
@@ -176,6 +187,7 @@ impl Engine {
             is_standing_by: false,
             inherited: None,
             inherited_key: None,
+            lost_addresses: BTreeSet::new(),
             problems: BTreeMap::new(),
             proxy_sources: Arc::default(),
             tracer: None,
@@ -198,11 +210,21 @@ impl Engine {
         inputs.peers.retain(|node, _| cluster.peers.contains_key(node));
         inputs.local.retain(|address| cluster.addresses.contains_key(address));
         inputs.local.extend(&cluster.held);
+        self.lost_addresses
+            .extend(inputs.cluster.held.difference(&cluster.held));
+        self.lost_addresses.retain(|address| !cluster.held.contains(address));
         let sources = cluster.addresses.iter().filter(|(_, floating)| floating.home.is_some());
         inputs.has_source_pool =
             [false, true].map(|is_ipv4| sources.clone().any(|(source, _)| source.is_ipv4() == is_ipv4));
         inputs.cluster = cluster;
         self.is_stale = true;
+    }
+
+    pub(crate) fn set_pins(&mut self, pins: Arc<Pins>) {
+        // The listeners' flags say whether the pins have versions.
+        let has_versions = |pins: &Pins| pins.client_pools().next().is_some();
+        self.is_stale |= has_versions(&pins) != has_versions(&self.inputs.pins);
+        self.inputs.pins = pins;
     }
 
     pub(crate) fn set_bans(&mut self, bans: Arc<BanTable>) {
@@ -344,6 +366,11 @@ impl Engine {
             running
                 .return_paths
                 .probe_return_paths(&mut running.program, &self.inputs);
+            running.flows.lost_endpoints = running
+                .endpoint_probes
+                .lost()
+                .chain(running.return_paths.lost())
+                .collect();
             self.metrics.order_repairs.increment(running.bypass.probe_interfaces(
                 &mut running.program,
                 &mut running.attachments,

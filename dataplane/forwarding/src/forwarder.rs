@@ -106,7 +106,8 @@ impl Forwarder {
     /// and `namespace/name`. The proxy must refuse their sessions.
     pub fn apply(&self, plan: &Plan) -> BTreeSet<(SocketKey, String)> {
         let allows_handover = self.shared.engine().inputs.allows_listener_sources;
-        let services = Services::of(plan, allows_handover);
+        let kernel_only = self.shared.engine().inputs.kernel_only.clone();
+        let services = Services::of(plan, allows_handover, &kernel_only);
         let mut refused: BTreeSet<_> = (services.refused.keys())
             .map(|(socket, subject)| (*socket, subject.route.clone()))
             .collect();
@@ -146,6 +147,11 @@ impl Forwarder {
         self.shared.engine().inputs.spreads_records = true;
     }
 
+    /// From the next sweep on, tells the peers of the path MTUs that this node learns. Call it only when every peer takes such records.
+    pub fn share_path_mtus(&self) {
+        self.shared.engine().inputs.shares_path_mtus = true;
+    }
+
     /// Replaces the members and addresses. Blocks while the program is loaded, if they make it needed.
     pub fn set_cluster(&self, cluster: Cluster) {
         let mut engine = self.shared.engine();
@@ -177,7 +183,7 @@ impl Forwarder {
 
     /// Replaces the pins that new flows follow, from the next sweep on.
     pub fn set_pins(&self, pins: Arc<Pins>) {
-        self.shared.engine().inputs.pins = pins;
+        self.shared.engine().set_pins(pins);
     }
 
     /// Replaces the endpoints that get no new flow from this node while their pool has others.
@@ -200,6 +206,22 @@ impl Forwarder {
         if engine.inputs.unbound != sockets {
             (engine.inputs.unbound, engine.is_stale) = (sockets, true);
         }
+    }
+
+    /// Replaces the listeners that have no socket, because a service of the host has their port on the wildcard address. From the next plan
+    /// on they are forwarded even in mode Auto, and for clients on the node too.
+    pub fn set_kernel_only(&self, sockets: BTreeSet<SocketKey>) {
+        self.shared.engine().inputs.kernel_only = sockets;
+    }
+
+    /// The MySQL endpoints of NAT and Auto routes, each with a source address of this node and a port that no flow uses.
+    pub fn mysql_paths(&self) -> BTreeMap<(SocketAddr, IpAddr), u16> {
+        self.shared.engine().inputs.mysql_paths()
+    }
+
+    /// Replaces the endpoints whose server refuses a NAT source address, with that address and the server's message.
+    pub fn set_refusals(&self, refusals: BTreeMap<SocketAddr, (IpAddr, String)>) {
+        self.shared.engine().inputs.refusals = refusals;
     }
 
     /// Replaces the peers whose version sends and takes probes. Older ones would count them as replayed records.

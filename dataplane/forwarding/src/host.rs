@@ -15,7 +15,7 @@ pub(crate) use self::delivery::LocalDelivery;
 pub(crate) use self::transparent::{Selector, TransparentDelivery};
 use crate::abi::{Hop, MAX_ROUTES};
 
-/// An Ethernet interface with an IP address. The ports of a bond or bridge have none.
+/// An Ethernet interface that has an IP address, or that an address pool names. The ports of a bond or bridge have none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Interface {
     pub(crate) name: String,
@@ -67,11 +67,11 @@ impl Path {
 /// # Errors
 /// The interfaces cannot be listed.
 pub fn interfaces_with_lro() -> io::Result<Vec<String>> {
-    Ok(Host::scan(&Netlink::open()?)?.lro)
+    Ok(Host::scan(&Netlink::open()?, &BTreeSet::new())?.lro)
 }
 
 impl Host {
-    pub(crate) fn scan(netlink: &Netlink) -> io::Result<Host> {
+    pub(crate) fn scan(netlink: &Netlink, pool_interfaces: &BTreeSet<&str>) -> io::Result<Host> {
         let (addresses, links) = (netlink.addresses()?, netlink.links()?);
         let mut interfaces = BTreeMap::new();
         for link in links.iter().filter(|link| link.is_ethernet) {
@@ -83,7 +83,8 @@ impl Host {
                 has_carrier: link.has_carrier,
                 addresses: lasting.map(|own| own.address).collect(),
             };
-            if !interface.addresses.is_empty() || (link.controller.is_none() && own().next().is_some()) {
+            let is_used = own().next().is_some() || pool_interfaces.contains(link.name.as_str());
+            if !interface.addresses.is_empty() || (link.controller.is_none() && is_used) {
                 interfaces.insert(link.index, interface);
             }
         }

@@ -19,7 +19,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aya::maps::{Array, ArrayOfMaps, Map, MapData, MapError, PerCpuArray, RingBuf};
+use aya::maps::{Array, ArrayOfMaps, Map, MapData, MapError, PerCpuArray, ProgramArray, RingBuf};
 use aya::programs::{ProgramError, SchedClassifier, TestRun as _, TestRunOptions};
 use aya::{Ebpf, EbpfError, EbpfLoader, VerifierLogLevel};
 use rustix::thread::{CapabilitySet, capabilities};
@@ -38,8 +38,14 @@ use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Ope
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.o"));
 
-const PROGRAMS: [&str; 7] = [
+/// The programs that `forward` continues with, in the order of `enum stage`.
+const STAGES: [&str; 3] = ["open_flow", "receive_record", "split_reply"];
+
+const PROGRAMS: [&str; 10] = [
     "forward",
+    STAGES[0],
+    STAGES[1],
+    STAGES[2],
     "transmit",
     "egress",
     "inject",
@@ -54,15 +60,19 @@ const MAX_TCP_OPTIONS: usize = 40;
 const INNER_MAP: u32 = 1 << 12;
 /// Ports of all forwarded listeners together; a listener beyond that is refused.
 pub(crate) const MAX_PORTS: u32 = 131_072;
-/// Clients whose rate is tracked, and sockets that may be handed over. The least recently used is forgotten.
+/// Clients whose rate or path MTU is tracked, and sockets that may be handed over. The least recently used is forgotten.
 const RECENT: u32 = 65_536;
 /// Fragmented packets in flight. As many again are divided between namespaces.
 pub(crate) const FRAGMENTS: u32 = 8192;
+/// Fragments that wait for their first; the least recently used is dropped.
+const HELD_FRAGMENTS: u32 = 1024;
 /// Further clients whose rate is tracked, divided between namespaces.
 pub(crate) const RESERVED_RATES: u32 = 16_384;
 /// Endpoint addresses of all forwarded routes together. The map `hops` has that many entries.
 pub(crate) const MAX_HOPS: usize = 65_536;
-/// QUIC flows whose connection IDs the program has. The proxy relays the client's datagrams of further ones.
+/// The host's own addresses that the program knows. Clients on further ones are treated as remote.
+pub(crate) const MAX_OWN_ADDRESSES: usize = 4096;
+/// QUIC flows whose connection IDs the program has. The proxy relays the datagrams of further ones.
 const MAX_QUIC_FLOWS: u32 = 32_768;
 
 pub(crate) type Chunk = [u8; CHUNK_BYTES];
@@ -160,6 +170,7 @@ pub(crate) struct Kernel {
     pub(crate) local_endpoints: Array<MapData, abi::Sources>,
     pub(crate) peers: Array<MapData, abi::Peer>,
     pub(crate) addresses: Mirror<abi::Address, abi::Floating>,
+    pub(crate) own_addresses: Mirror<abi::Address, u8>,
     pub(crate) hops: Hops,
     pub(crate) return_paths: Mirror<abi::Key, abi::Floating>,
     pub(crate) mtus: Mirror<u32, u32>,
@@ -177,11 +188,12 @@ pub(crate) struct Kernel {
     pub(crate) cookie_keys: Array<MapData, abi::CookieKey>,
     pub(crate) lookups: Arc<Lookups>,
     pub(crate) events: RingBuf<MapData>,
-    pub(crate) oversized: RingBuf<MapData>,
     pub(crate) traces: TraceMaps,
     tables: ArrayOfMaps<MapData, Array<MapData, Chunk>>,
     state: Array<MapData, abi::State>,
     counters: PerCpuArray<MapData, u64>,
+    /// The kernel empties the map when its last descriptor is closed.
+    _stages: ProgramArray<MapData>,
 }
 
 impl Kernel {
@@ -190,32 +202,10 @@ impl Kernel {
         if let Some(missing) = missing_prerequisite() {
             return Err(LoadError::Prerequisite(missing));
         }
-        let scaled = |entries: u32| if slots > 1 { entries } else { 1 };
-        let mut object = EbpfLoader::new()
-            .btf(None)
-            .verifier_log_level(VerifierLogLevel::STATS)
-            .map_max_entries("flows", slots)
-            .map_max_entries("dirty_slots", slots.div_ceil(DirtySlots::WORD))
-            .map_max_entries("flow_index", 2 * slots)
-            .map_max_entries("pins", slots)
-            .map_max_entries("counts", slots)
-            .map_max_entries("listeners", scaled(MAX_PORTS))
-            .map_max_entries("ban_scopes", scaled(MAX_PORTS))
-            .map_max_entries("allowances", scaled(abi::MAX_TABLES))
-            .map_max_entries("writer_leases", scaled(2 * abi::MAX_TABLES))
-            .map_max_entries("usages", scaled(abi::MAX_TABLES))
-            .map_max_entries("rates", scaled(RECENT))
-            .map_max_entries("reserved_rates", scaled(RESERVED_RATES))
-            .map_max_entries("last_segments", scaled(RECENT))
-            .map_max_entries("connection_ids", scaled(MAX_QUIC_FLOWS))
-            .map_max_entries("recent_clients", scaled(abi::RECENT_CLIENTS))
-            .map_max_entries("watched_sockets", scaled(RECENT / 4))
-            .map_max_entries("fragments", FRAGMENTS)
-            .map_max_entries("reserved_fragments", scaled(FRAGMENTS))
-            .load(OBJECT)
-            .map_err(Box::new)?;
-        for name in PROGRAMS {
-            program(&mut object, name)?.load()?;
+        let mut object = load_object(slots)?;
+        let mut stages = ProgramArray::try_from(object.take_map("stages").ok_or(LoadError::Missing("stages"))?)?;
+        for (index, name) in (0..).zip(STAGES) {
+            stages.set(index, program(&mut object, name)?.fd()?, 0)?;
         }
         let mut take = |name| object.take_map(name).ok_or(LoadError::Missing(name));
         let mut take_array = |name| match take(name)? {
@@ -232,6 +222,7 @@ impl Kernel {
             local_endpoints: take("local_endpoints")?.try_into()?,
             peers: take("peers")?.try_into()?,
             addresses: Mirror::new(take("addresses")?)?,
+            own_addresses: Mirror::new(take("own_addresses")?)?,
             hops: Hops::new(take("hops")?, take(".data.hops")?)?,
             return_paths: Mirror::new(take("return_paths")?)?,
             mtus: Mirror::new(take("mtus")?)?,
@@ -248,11 +239,11 @@ impl Kernel {
             cookie_keys: take("cookie_keys")?.try_into()?,
             lookups: Arc::new(Lookups::new(slots, dirty, &mut take)?),
             events: take("events")?.try_into()?,
-            oversized: take("oversized")?.try_into()?,
             traces: TraceMaps::new(take("trace_filters")?, take("trace_counts")?, take("trace_events")?)?,
             tables: take("tables")?.try_into()?,
             state: take(".data.state")?.try_into()?,
             counters: take("counters")?.try_into()?,
+            _stages: stages,
             object,
         })
     }
@@ -322,6 +313,40 @@ impl Kernel {
             duration: result.duration,
         })
     }
+}
+
+fn load_object(slots: u32) -> Result<Ebpf, LoadError> {
+    let scaled = |entries: u32| if slots > 1 { entries } else { 1 };
+    let mut object = EbpfLoader::new()
+        .btf(None)
+        .verifier_log_level(VerifierLogLevel::STATS)
+        .map_max_entries("flows", slots)
+        .map_max_entries("saved_syns", slots)
+        .map_max_entries("dirty_slots", slots.div_ceil(DirtySlots::WORD))
+        .map_max_entries("flow_index", 2 * slots)
+        .map_max_entries("pins", slots)
+        .map_max_entries("counts", slots)
+        .map_max_entries("listeners", scaled(MAX_PORTS))
+        .map_max_entries("ban_scopes", scaled(MAX_PORTS))
+        .map_max_entries("allowances", scaled(abi::MAX_TABLES))
+        .map_max_entries("writer_leases", scaled(2 * abi::MAX_TABLES))
+        .map_max_entries("usages", scaled(abi::MAX_TABLES))
+        .map_max_entries("rates", scaled(RECENT))
+        .map_max_entries("reserved_rates", scaled(RESERVED_RATES))
+        .map_max_entries("last_segments", scaled(RECENT))
+        .map_max_entries("path_mtus", scaled(RECENT))
+        .map_max_entries("connection_ids", scaled(MAX_QUIC_FLOWS))
+        .map_max_entries("recent_clients", scaled(abi::RECENT_CLIENTS))
+        .map_max_entries("watched_sockets", scaled(RECENT / 4))
+        .map_max_entries("fragments", FRAGMENTS)
+        .map_max_entries("reserved_fragments", scaled(FRAGMENTS))
+        .map_max_entries("held_fragments", scaled(HELD_FRAGMENTS))
+        .load(OBJECT)
+        .map_err(Box::new)?;
+    for name in PROGRAMS {
+        program(&mut object, name)?.load()?;
+    }
+    Ok(object)
 }
 
 fn program<'a>(object: &'a mut Ebpf, name: &'static str) -> Result<&'a mut SchedClassifier, LoadError> {

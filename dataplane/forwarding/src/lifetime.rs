@@ -18,10 +18,13 @@ pub(crate) const SECOND: i64 = 1_000_000_000;
 const HALF_OPEN: i64 = 10 * SECOND;
 /// How long the mapping of a closed connection stays, for a retransmitted FIN.
 const LINGER: i64 = 5 * SECOND;
+/// A UDP flow that has all its replies ends after this silence. A resolver may use its socket again, and a query that met the end of
+/// the flow would lose its reply.
+const AFTER_REPLIES: i64 = SECOND / 2;
 /// With DirectReturn only the client's FIN is seen. The session ends after [`LINGER`] of silence, but the endpoint may yet reply.
 const HALF_CLOSED_LINGER: i64 = 60 * SECOND;
-/// A client whose data was dropped for lack of a lease may miss its reset. Its next retransmission, at most two minutes later, gets another.
-const FENCED_LINGER: i64 = 125 * SECOND;
+/// Longer than any gap between two retransmissions. A client whose data was dropped for lack of a lease may miss its reset, and gets another.
+const LONGEST_LINGER: i64 = 125 * SECOND;
 /// The half-open timeout and the linger while the table or the half-open budget is nearly full.
 const UNDER_PRESSURE: i64 = 2 * SECOND;
 /// The timeout under pressure of a DirectReturn connection that has sent nothing but its handshake, and cannot go on without its flow.
@@ -55,6 +58,7 @@ pub(crate) struct Situation {
     pub(crate) now: i64,
     pub(crate) is_carrier: bool,
     pub(crate) is_table_crowded: bool,
+    pub(crate) is_table_half_full: bool,
     /// Whether the listener's share of the half-open budget is nearly full.
     pub(crate) are_half_open_crowded: bool,
     pub(crate) is_under_pressure: bool,
@@ -84,6 +88,12 @@ fn is_half_closed(flow: &Flow) -> bool {
     flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT])
 }
 
+/// Whether it is a UDP flow of a request or two, each with its reply. `compare_idle` in `bpf/sources.h` has the same rule for ports.
+fn is_single_exchange(flow: &Flow) -> bool {
+    let [requests, replies] = flow.packets;
+    !flow.is_tcp() && !flow.is_quic() && (1..=2).contains(&requests) && replies >= requests
+}
+
 /// Whether the client has sent an ACK, and only another node can have seen the SYN-ACK.
 fn awaits_verification(flow: &Flow) -> bool {
     flow.has(flag::HALF_OPEN) && flow.has(flag::UNVERIFIED_ACK) && !flow.has(flag::SEEN[FROM_ENDPOINT])
@@ -103,13 +113,15 @@ pub(crate) fn completes_handshake(flow: &Flow, now: i64, may_miss_replies: impl 
     is_plausible && now >= flow.created + REPORT_DELAY && may_miss_replies()
 }
 
-/// When the mapping of a closed flow is removed.
-pub(crate) fn end_of_linger(flow: &Flow, is_table_crowded: bool) -> i64 {
+/// When the mapping of a flow that was `closed` at that time is removed. During an outage, data and FINs are retransmitted at intervals
+/// that double.
+pub(crate) fn end_of_linger(flow: &Flow, closed: i64, is_table_crowded: bool) -> i64 {
     let linger = match (is_table_crowded, is_half_closed(flow)) {
         (true, _) => UNDER_PRESSURE,
-        (false, _) if flow.has(flag::ABORTED) && flow.mapping.is_leased() => FENCED_LINGER,
+        (false, _) if flow.has(flag::ABORTED) && flow.mapping.is_leased() => LONGEST_LINGER,
         (false, true) => HALF_CLOSED_LINGER,
-        (false, false) => LINGER,
+        (false, false) if flow.has(flag::ABORTED) => LINGER,
+        (false, false) => (LINGER + 2 * (flow.seen - closed).max(0)).min(LONGEST_LINGER),
     };
     flow.seen + linger
 }
@@ -123,7 +135,10 @@ pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) ->
         }
     };
     if flow.has(flag::CLOSED) {
-        return until(end_of_linger(flow, situation.is_table_crowded), Verdict::Forget);
+        return until(
+            end_of_linger(flow, flow.seen, situation.is_table_crowded),
+            Verdict::Forget,
+        );
     }
     let is_half_closed = is_half_closed(flow);
     let makes_room = situation.are_half_open_crowded && !flow.is_assured() && !flow.is_affinity_entry();
@@ -152,7 +167,7 @@ pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) ->
     let is_answered =
         |replies: u32| flow.packets[FROM_ENDPOINT] >= flow.packets[FROM_CLIENT].max(1) * u64::from(replies);
     if terms.replies.is_some_and(is_answered) {
-        return Verdict::Close(Reason::RepliesDone);
+        return until(flow.seen + AFTER_REPLIES, Verdict::Close(Reason::RepliesDone));
     }
     let timeout = match (flow.has(flag::HALF_OPEN), is_half_closed) {
         (true, _) => Reason::ConnectFailed,
@@ -177,6 +192,9 @@ fn silence(flow: &Flow, terms: &FlowSettings, situation: &Situation, makes_room:
         _ if flow.is_affinity_entry() && situation.is_table_crowded => terms.idle.min(AFFINITY_UNDER_PRESSURE),
         _ if is_half_closed(flow) => LINGER.min(terms.idle),
         _ if makes_room && !flow.is_tcp() => UNDER_PRESSURE.min(idle),
+        _ if situation.is_table_half_full && situation.is_carrier && is_single_exchange(flow) => {
+            UNDER_PRESSURE.min(idle)
+        }
         _ if situation.is_under_pressure && terms.follows_table => UNDER_PRESSURE.min(idle),
         _ if situation.is_under_pressure && makes_room => UNASSURED_UNDER_PRESSURE.min(idle),
         _ => idle,
@@ -239,10 +257,43 @@ mod tests {
             flags: flag::CLOSED | flag::ABORTED,
             ..Flow::default()
         };
-        assert_eq!(end_of_linger(&flow, false), LINGER);
+        assert_eq!(end_of_linger(&flow, 0, false), LINGER);
         flow.mapping.why = crate::abi::LEASED;
-        assert!(end_of_linger(&flow, false) > 120 * SECOND);
-        assert_eq!(end_of_linger(&flow, true), UNDER_PRESSURE);
+        assert!(end_of_linger(&flow, 0, false) > 120 * SECOND);
+        assert_eq!(end_of_linger(&flow, 0, true), UNDER_PRESSURE);
+    }
+
+    #[test]
+    fn linger_outlasts_the_next_retransmission() {
+        let mut flow = Flow {
+            flags: flag::CLOSED,
+            ..Flow::default()
+        };
+        for gap in (0..12).map(|tries| (SECOND << tries).min(120 * SECOND)) {
+            assert!(end_of_linger(&flow, 0, false) > flow.seen + gap, "{gap}");
+            flow.seen += gap;
+        }
+    }
+
+    #[test]
+    fn single_exchanges_make_room_in_a_half_full_table() {
+        let situation = Situation {
+            now: 3 * SECOND,
+            is_carrier: true,
+            is_table_half_full: true,
+            ..Situation::default()
+        };
+        let ends = |packets| {
+            judge(
+                &Flow {
+                    packets,
+                    ..Flow::default()
+                },
+                &TERMS,
+                &situation,
+            ) == Verdict::Close(Reason::IdleTimeout)
+        };
+        assert_eq!([[1, 1], [2, 2], [2, 1], [3, 3]].map(ends), [true, true, false, false]);
     }
 
     #[test]

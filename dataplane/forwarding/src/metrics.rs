@@ -7,6 +7,7 @@ use crate::problem::HostProblem;
 
 /// Describes every metric to the recorder.
 pub fn describe_metrics() {
+    describe_stack_counters();
     describe_gauge!(
         "guideway_forwarding_flows",
         "Used slots of the flow table: carried by this node, replica, closed or affinity. New flows are dropped when it is full (labels: state)"
@@ -77,6 +78,30 @@ pub fn describe_metrics() {
     );
 }
 
+/// What the program does for a client or an endpoint, as the host's stack does for the proxy.
+fn describe_stack_counters() {
+    describe_counter!(
+        "guideway_forwarding_path_mtu_errors_total",
+        "ICMP errors from which the node learned the path MTU toward a NAT client"
+    );
+    describe_counter!(
+        "guideway_forwarding_packets_split_total",
+        "NAT replies that the node split into smaller segments or fragments for their client's path MTU"
+    );
+    describe_counter!(
+        "guideway_forwarding_fragments_held_total",
+        "Fragments that arrived before their first, and waited for it"
+    );
+    describe_counter!(
+        "guideway_forwarding_nat_ports_reclaimed_total",
+        "Idle flows that ended early, because a new flow needed their NAT source port"
+    );
+    describe_counter!(
+        "guideway_forwarding_time_wait_resets_total",
+        "New NAT connections whose source port was still in TIME-WAIT at the endpoint"
+    );
+}
+
 pub(crate) struct Metrics {
     /// Carried, replica, closed, affinity.
     pub(crate) flows: [Gauge; 4],
@@ -106,6 +131,11 @@ impl Metrics {
                     counter!("guideway_forwarding_syn_cookies_total", "result" => label)
                 }
                 abi::Counter::Stateless => counter!("guideway_forwarding_stateless_packets_total"),
+                abi::Counter::PathMtuErrors => counter!("guideway_forwarding_path_mtu_errors_total"),
+                abi::Counter::PacketsSplit => counter!("guideway_forwarding_packets_split_total"),
+                abi::Counter::FragmentsHeld => counter!("guideway_forwarding_fragments_held_total"),
+                abi::Counter::PortsReclaimed => counter!("guideway_forwarding_nat_ports_reclaimed_total"),
+                abi::Counter::TimeWaitResets => counter!("guideway_forwarding_time_wait_resets_total"),
                 _ if (abi::Counter::RecordsSent..=abi::Counter::RecordsReplayed).contains(&source) => {
                     counter!("guideway_forwarding_records_total", "result" => label)
                 }

@@ -3,9 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use etherparse::icmpv4::DestUnreachableHeader;
-use etherparse::{
-    Icmpv4Type, Icmpv6Type, IpHeaders, IpNumber, Ipv4Header, PacketBuilder, PacketBuilderStep, TcpOptionElement,
-};
+use etherparse::{Icmpv4Type, Icmpv6Type, IpHeaders, PacketBuilder, PacketBuilderStep, TcpOptionElement};
 
 use crate::abi;
 
@@ -56,35 +54,6 @@ pub(crate) fn datagram(from: SocketAddr, to: SocketAddr, payload: &[u8]) -> Vec<
     datagram
         .write_to_vec(&mut frame, payload)
         .map_or(Vec::new(), |()| frame)
-}
-
-/// A datagram in fragments that fit the minimum MTU of IPv6.
-pub(crate) fn fragments(from: SocketAddr, to: SocketAddr, payload: &[u8], id: u32) -> Option<Vec<Vec<u8>>> {
-    const ETHERNET: usize = 14;
-    const FRAGMENT: usize = 1232;
-    let whole = datagram(from, to, payload);
-    let (headers, data) = whole.split_at_checked(ETHERNET + if from.is_ipv4() { 20 } else { 40 })?;
-    let fragment = |(index, part): (usize, &[u8])| {
-        let (mut frame, offset) = (headers.to_vec(), u16::try_from(index * FRAGMENT).ok()?);
-        let has_more = u16::from((index + 1) * FRAGMENT < data.len());
-        let (header, length) = (&mut frame[ETHERNET..], u16::try_from(part.len()).ok()?);
-        if from.is_ipv4() {
-            header[2..4].copy_from_slice(&(20 + length).to_be_bytes());
-            header[4..6].copy_from_slice(&id.to_be_bytes()[2..]);
-            header[6..8].copy_from_slice(&((has_more << 13) | (offset / 8)).to_be_bytes());
-            let checksum = Ipv4Header::from_slice(header).ok()?.0.calc_header_checksum();
-            header[10..12].copy_from_slice(&checksum.to_be_bytes());
-        } else {
-            header[4..6].copy_from_slice(&(8 + length).to_be_bytes());
-            header[6] = IpNumber::IPV6_FRAGMENTATION_HEADER.0;
-            frame.extend([abi::UDP, 0]);
-            frame.extend((offset | has_more).to_be_bytes());
-            frame.extend(id.to_be_bytes());
-        }
-        frame.extend(part);
-        Some(frame)
-    };
-    data.chunks(FRAGMENT).enumerate().map(fragment).collect()
 }
 
 /// ICMP "fragmentation needed" or ICMPv6 "packet too big", quoting the start of the packet.

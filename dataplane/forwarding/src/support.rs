@@ -55,6 +55,19 @@ pub fn obstacle(listener: &Listener, route: &Route) -> Option<String> {
     }
 }
 
+/// The route of a listener whose every session the kernel can forward from its first packet.
+pub fn route_without_proxy(listener: &Listener) -> Option<&Route> {
+    let ListenerService::Opaque(opaque) = &listener.service else {
+        return None;
+    };
+    let route = opaque
+        .route
+        .as_ref()
+        .filter(|route| mode(route) != ForwardingMode::Proxy)?;
+    let front = (&*opaque.settings, None);
+    (!starts_in_proxy(listener, front, route) && obstacle_on(listener, front, route).is_none()).then_some(route)
+}
+
 /// A listener's settings, and how it handles TLS if it is a TLS listener.
 pub(crate) type Front<'a> = (&'a ClientSettings, Option<&'a TlsHandling>);
 

@@ -408,7 +408,8 @@ fn an_icmp_error_quotes_the_sequence_number_of_the_endpoint() {
     let syn = ack.through(&node);
     let update = segment(syn.back(), "S", (ISN, Some(101)), 64_000, &[]).through(&node);
     let mut error = Vec::new();
-    let builder = ip(host(false, 254), vip(false).ip(), IN).icmpv6(etherparse::Icmpv6Type::PacketTooBig { mtu: 1280 });
+    let unreachable = etherparse::Icmpv6Type::DestinationUnreachable(etherparse::icmpv6::DestUnreachableCode::NoRoute);
+    let builder = ip(host(false, 254), vip(false).ip(), IN).icmpv6(unreachable);
     builder
         .write_to_vec(&mut error, &update.frame()[14..])
         .expect("a frame");
@@ -419,4 +420,16 @@ fn an_icmp_error_quotes_the_sequence_number_of_the_endpoint() {
     let addresses: [[u8; 16]; 2] = bytemuck::pod_read_unaligned(&error[22..54]);
     assert!(icmp.is_checksum_valid(addresses[0], addresses[1]));
     assert_eq!(icmp.payload()[44..48], (ISN + 1).to_be_bytes());
+}
+
+#[test]
+fn a_cookie_flow_resets_time_wait_and_not_its_client() {
+    let node = flooded(true);
+    let (answer, ack) = get_cookie(&node, true);
+    let syn = ack.through(&node);
+    let repeated = segment(syn.back(), "", (4444, Some(9999)), 500, &[]).through(&node);
+    assert_eq!((repeated.path, repeated.flags, repeated.sequence), (syn.path, "S", 100));
+    node.sent(|frame| Segment::of(frame) == Some(segment(syn.path, "R", (9999, None), 0, &[])));
+    let update = segment(syn.back(), "S", (ISN, Some(101)), 64_000, &[]).through(&node);
+    assert_eq!((update.path, update.flags), (answer.path, ""));
 }

@@ -11,7 +11,7 @@ use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState;
 
 use crate::bed::frames::{IN, OUT, ends, ip, syn, tcp, udp};
-use crate::bed::{DROP, Node, PASS, client, host, mode, pool, socket, vip};
+use crate::bed::{DROP, Node, PASS, REDIRECT, client, host, mode, pool, socket, vip};
 
 const FAMILIES: [bool; 2] = [true, false];
 
@@ -165,7 +165,7 @@ fn too_big((router, to, ttl): (IpAddr, IpAddr, u8), about: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn icmp_errors_are_translated_with_their_quote_in_both_directions() {
+fn too_big_errors_are_translated_for_the_client_and_kept_from_the_endpoint() {
     for is_ipv4 in FAMILIES {
         let (node, client, vip) = (
             serving(is_ipv4, Protocol::Tcp, ForwardingMode::Nat),
@@ -174,14 +174,20 @@ fn icmp_errors_are_translated_with_their_quote_in_both_directions() {
         );
         let (source, endpoint) = connect(&node, client, vip);
         let segment = |from, to| tcp((from, to, IN), "", (1, Some(1)), &[0; 1400]);
-        for ((near, far), (new_near, new_far)) in
-            [((vip, client), (source, endpoint)), ((source, endpoint), (vip, client))]
-        {
-            let error = too_big((host(is_ipv4, 254), near.ip(), IN), &segment(near, far));
+        let error = too_big((host(is_ipv4, 254), source.ip(), IN), &segment(source, endpoint));
+        assert_eq!(
+            node.forward(&error),
+            too_big((vip.ip(), client.ip(), OUT), &segment(client, vip))
+        );
+        // The endpoint would apply it to all clients. The first error is forged, and the second lowers the MTU.
+        let reply = tcp((endpoint, source, IN), "", (501, Some(101)), &[0; 1400]);
+        for (sequence, is_whole) in [(2_000_000_000, true), (501, false)] {
+            let quote = tcp((vip, client, IN), "", (sequence, Some(101)), &[0; 1400]);
             assert_eq!(
-                node.forward(&error),
-                too_big((new_near.ip(), new_far.ip(), OUT), &segment(new_far, new_near))
+                node.run(&too_big((host(is_ipv4, 254), vip.ip(), IN), &quote)).action,
+                DROP
             );
+            assert_eq!(node.run(&reply).action == REDIRECT, is_whole, "{sequence}");
         }
     }
 }
@@ -232,7 +238,7 @@ pub(crate) fn fragments(whole: &[u8], id: u32) -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn fragments_follow_their_first_and_are_dropped_before_it() {
+fn fragments_follow_their_first() {
     for is_ipv4 in FAMILIES {
         let (node, client, vip) = (
             serving(is_ipv4, Protocol::Udp, ForwardingMode::Nat),
@@ -245,7 +251,6 @@ fn fragments_follow_their_first_and_are_dropped_before_it() {
             ((endpoint, source, IN), (vip, client, OUT)),
         ] {
             let parts = fragments(&udp(before, &[7; 40]), 77);
-            assert_eq!(node.run(&parts[1]).action, DROP);
             let forwarded = parts.map(|part| node.forward(&part));
             assert_eq!(forwarded, fragments(&udp(after, &[7; 40]), fragment_id(&forwarded[0])));
         }

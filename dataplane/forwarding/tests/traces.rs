@@ -160,8 +160,9 @@ fn the_program_stops_tracing_without_its_process() {
     let counts = maps.find(|map| map.info().is_ok_and(|info| info.name() == b"trace_counts"));
     let counts = Array::<_, [u64; 2]>::try_from(Map::Array(counts.expect("the map"))).expect("an array");
     let _trace = Trace::start(&node, client(true, 1), None);
-    drop(node.forwarder);
     let frame = udp((client(true, 1), vip(true), IN), b"x");
+    node.forward(&frame);
+    drop(node.forwarder);
     let is_traced = || {
         let before = counts.get(&0, 0).expect("the first trace");
         let options = TestRunOptions {

@@ -27,7 +27,7 @@ mod probe;
 mod prober;
 
 pub use credentials::Credentials;
-pub use probe::Sources;
 #[doc(hidden)]
 pub use probe::parse_responses;
+pub use probe::{Sources, mysql_refusal};
 pub use prober::{Config, Prober};

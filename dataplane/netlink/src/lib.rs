@@ -23,7 +23,7 @@ pub use self::conntrack::forget_connections;
 pub use self::link::{Filter, Link};
 pub use self::monitor::Monitor;
 pub use self::routes::RouteEntry;
-pub use self::sockets::TcpSocket;
+pub use self::sockets::{TcpSocket, abort_looped_connections};
 
 /// The index of the loopback interface in every network namespace.
 pub const LOOPBACK: u32 = 1;

@@ -1,6 +1,7 @@
-//! Finds TCP sockets of any process by their port, with sock_diag(7).
+//! Finds and aborts TCP sockets of any process, with sock_diag(7).
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
@@ -8,8 +9,10 @@ use rustix::net::netlink::{self, SocketAddrNetlink};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const SOCK_DESTROY: u16 = 21;
 const IPPROTO_TCP: u8 = 6;
 const TCP_ESTABLISHED: u8 = 1;
+const TCP_TIME_WAIT: u8 = 6;
 const TCP_LISTEN: u8 = 10;
 /// The sizes of `nlmsghdr` and `inet_diag_sockid`.
 const HEADER_BYTES: usize = 16;
@@ -46,37 +49,92 @@ impl TcpSocket {
 
     /// The first socket in the response. An error in it means that the socket is gone, or that the kernel lacks `tcp_diag`.
     fn request(&self, flags: u16) -> io::Result<Option<TcpSocket>> {
-        let socket: OwnedFd = rustix::net::socket_with(
-            AddressFamily::NETLINK,
-            SocketType::RAW,
-            SocketFlags::CLOEXEC,
-            Some(netlink::SOCK_DIAG),
-        )?;
+        let socket = open()?;
+        self.send(&socket, (SOCK_DIAG_BY_FAMILY, flags), 1 << self.state)?;
+        // The rest of the datagram is discarded.
+        let mut response = [0; HEADER_BYTES + 4 + ID_BYTES];
+        rustix::net::recv(&socket, &mut response[..], RecvFlags::empty())?;
+        Ok(TcpSocket::parse(&response))
+    }
+
+    /// `states` has one bit for each.
+    fn send(&self, socket: &OwnedFd, (kind, flags): (u16, u16), states: u32) -> io::Result<()> {
         let message = [
             &72_u32.to_ne_bytes()[..],
-            &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+            &kind.to_ne_bytes(),
             &(NLM_F_REQUEST | flags).to_ne_bytes(),
             &[0; 8],
             &[self.family, IPPROTO_TCP, 0, 0],
-            &(1_u32 << self.state).to_ne_bytes(),
+            &states.to_ne_bytes(),
             &self.id,
         ];
         rustix::net::sendto(
-            &socket,
+            socket,
             &message.concat(),
             SendFlags::empty(),
             &SocketAddrNetlink::new(0, 0),
         )?;
-        // The rest of the datagram is discarded.
-        let mut response = [0; HEADER_BYTES + 4 + ID_BYTES];
-        rustix::net::recv(&socket, &mut response[..], RecvFlags::empty())?;
-        if matches!(u16::from_ne_bytes([response[4], response[5]]), NLMSG_DONE | NLMSG_ERROR) {
-            return Ok(None);
-        }
-        Ok(response.last_chunk().map(|id| TcpSocket {
-            family: response[HEADER_BYTES],
-            state: response[HEADER_BYTES + 1],
-            id: *id,
-        }))
+        Ok(())
     }
+
+    /// `None` for the end of a dump, and for an error.
+    fn parse(message: &[u8]) -> Option<TcpSocket> {
+        let (header, rest) = message.split_first_chunk::<HEADER_BYTES>()?;
+        let ([family, state, ..], rest) = rest.split_first_chunk::<4>()?;
+        let is_socket = !matches!(u16::from_ne_bytes([header[4], header[5]]), NLMSG_DONE | NLMSG_ERROR);
+        let id = *rest.first_chunk().filter(|_| is_socket)?;
+        Some(TcpSocket {
+            family: *family,
+            state: *state,
+            id,
+        })
+    }
+
+    /// Whether both ends have this address. An IPv6 socket has it IPv4-mapped.
+    fn is_looped(&self, address: Ipv4Addr) -> bool {
+        let (plain, mapped) = (address.octets(), address.to_ipv6_mapped().octets());
+        let wanted = if u16::from(self.family) == AddressFamily::INET.as_raw() {
+            &plain[..]
+        } else {
+            &mapped
+        };
+        self.id[4..].starts_with(wanted) && self.id[20..].starts_with(wanted)
+    }
+}
+
+/// Aborts the TCP connections that have `address` at both ends. Needs `CAP_NET_ADMIN` and `CONFIG_INET_DIAG_DESTROY`. The kernel walks its
+/// whole socket table.
+pub fn abort_looped_connections(address: Ipv4Addr) -> io::Result<()> {
+    let (dump, destroy, mut buffer) = (open()?, open()?, vec![0; 1 << 16]);
+    for family in [AddressFamily::INET, AddressFamily::INET6] {
+        let (family, state, id) = (family.as_raw().to_le_bytes()[0], 0, [0; ID_BYTES]);
+        let states = !(1 << TCP_LISTEN | 1 << TCP_TIME_WAIT);
+        TcpSocket { family, state, id }.send(&dump, (SOCK_DIAG_BY_FAMILY, NLM_F_DUMP), states)?;
+        'dump: loop {
+            let (length, _) = rustix::net::recv(&dump, &mut buffer[..], RecvFlags::empty())?;
+            let mut rest = &buffer[..length];
+            while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length) as usize) {
+                let Some(socket) = TcpSocket::parse(rest) else {
+                    break 'dump;
+                };
+                if socket.is_looped(address) {
+                    socket.send(&destroy, (SOCK_DESTROY, 0), states)?;
+                }
+                rest = rest
+                    .get(length.max(HEADER_BYTES).next_multiple_of(4)..)
+                    .unwrap_or_default();
+            }
+        }
+    }
+    Ok(())
+}
+
+fn open() -> io::Result<OwnedFd> {
+    let (family, flags) = (AddressFamily::NETLINK, SocketFlags::CLOEXEC);
+    Ok(rustix::net::socket_with(
+        family,
+        SocketType::RAW,
+        flags,
+        Some(netlink::SOCK_DIAG),
+    )?)
 }

@@ -69,6 +69,10 @@ pub trait Observer: Send + Sync {
     fn bind_refusal(&self, _listener: &Listener) -> Option<BindFailure> {
         None
     }
+    /// Asked for each plan: the listeners that something else serves, and whose port the proxy must leave free. They count as bound.
+    fn listeners_without_socket(&self) -> BTreeSet<SocketKey> {
+        BTreeSet::new()
+    }
     /// An attempt to bind has failed.
     fn bind_failed(&self, _listener: &Listener, _failure: &BindFailure) {}
 }

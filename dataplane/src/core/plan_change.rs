@@ -15,6 +15,8 @@ pub(crate) struct PlanChange {
     pub(crate) plan: Arc<Plan>,
     /// Existing sockets whose listener was changed or removed.
     touched: BTreeSet<SocketKey>,
+    /// The listeners that get no socket.
+    pub(crate) socketless: BTreeSet<SocketKey>,
 }
 
 impl PlanChange {
@@ -29,17 +31,22 @@ impl PlanChange {
                 !new.is_some_and(|new| is_same(&old.service, new))
             });
         let touched = touched.map(|old| old.socket).collect();
-        PlanChange { plan, touched }
+        let socketless = BTreeSet::new();
+        PlanChange {
+            plan,
+            touched,
+            socketless,
+        }
     }
 
     /// Whether an open socket's listener was changed or removed.
     pub(crate) fn touches(&self, socket: SocketKey) -> bool {
-        self.touched.contains(&socket)
+        self.touched.contains(&socket) || self.socketless.contains(&socket)
     }
 
-    /// Whether a socket that is open has no listener any more.
+    /// Whether a socket that is open must be closed.
     pub(crate) fn closes(&self, socket: SocketKey) -> bool {
-        self.touches(socket) && service(&self.plan, socket).is_none()
+        self.socketless.contains(&socket) || (self.touches(socket) && service(&self.plan, socket).is_none())
     }
 }
 

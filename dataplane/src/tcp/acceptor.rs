@@ -179,7 +179,9 @@ impl Acceptors {
                 continue;
             }
             sessions.flush_undecided();
-            match Service::of(plan, acceptor.key, Some(&acceptor.service), &self.shared) {
+            match Service::of(plan, acceptor.key, Some(&acceptor.service), &self.shared)
+                .filter(|_| !change.closes(acceptor.key))
+            {
                 Some(service) => {
                     let previous = std::mem::replace(&mut acceptor.service, service);
                     acceptor.tune(Some(&previous));

@@ -39,6 +39,8 @@ const SYN_COOKIE_LEVEL: u32 = 8;
 
 /// Before this cluster level, replication records are exactly those of version 0.2.0.
 const SPREAD_RECORDS_LEVEL: u32 = 8;
+/// Before this cluster level, a peer would take the record of a path MTU for a flow.
+const PATH_MTU_LEVEL: u32 = 9;
 
 pub(crate) fn forwarder_config(config: &Config, node: NodeId, replicates: bool) -> guideway_forwarding::Config {
     guideway_forwarding::Config {
@@ -134,6 +136,9 @@ pub(crate) async fn follow(
             allow_listener_sources(&own, &state);
             if state.level() >= SPREAD_RECORDS_LEVEL {
                 own.forwarder.spread_records();
+            }
+            if state.level() >= PATH_MTU_LEVEL {
+                own.forwarder.share_path_mtus();
             }
             if let Some(cluster) = cluster {
                 own.forwarder.set_cluster(cluster);

@@ -7,6 +7,7 @@
 mod closing;
 mod failback;
 mod leaderless;
+mod nat_sources;
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,7 @@ impl HealthTask {
             () = self.watch_isolation() => {}
             () = closer.run() => {}
             () = self.fail_back() => {}
+            () = nat_sources::check(self.data_path.forwarding()) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }

@@ -3,17 +3,20 @@
 //! The data plane retries a failed bind, and would win the port whenever that service restarts. So a node that has found a service on a
 //! listener's port stops binding it until the listener changes. The list is kept in a file, because after a reboot the node may start
 //! before the service.
+//!
+//! A floating address is not the host's. So if the service is on the wildcard address, a listener there is forwarded without a socket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use guideway_model::node::{BindFailure, SocketKey};
-use guideway_model::plan::{Listener, ListenerName, ListenerService};
+use guideway_forwarding::support;
+use guideway_model::node::{BindFailure, BindResult, SocketKey};
+use guideway_model::plan::{Listener, ListenerName, ListenerService, Route};
 use guideway_model::state::Applied;
-use guideway_model::{Object, State};
+use guideway_model::{Object, Plan, State};
 use guideway_system::private_file::write_private_bytes;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -34,6 +37,8 @@ const SERVICES_LIFETIME: Duration = Duration::from_secs(1);
 pub(crate) struct HostPorts {
     path: PathBuf,
     ports: BTreeMap<SocketKey, HostPort>,
+    /// The listeners of the latest plan that only the kernel serves.
+    pub(crate) kernel_only: BTreeSet<SocketKey>,
     is_saved: bool,
     services: (Instant, HostServices),
 }
@@ -63,6 +68,7 @@ impl HostPorts {
         HostPorts {
             path,
             ports: ports.into_iter().collect(),
+            kernel_only: BTreeSet::new(),
             is_saved: true,
             services: (Instant::now(), HostServices::default()),
         }
@@ -91,6 +97,39 @@ impl HostPorts {
         })
     }
 
+    /// Selects the listeners that leave their port to a server on the wildcard address. Blocks.
+    pub(crate) fn update_kernel_only(
+        &mut self,
+        plan: &Plan,
+        applied: &Applied,
+        binds: &BTreeMap<SocketKey, BindResult>,
+    ) {
+        let (before, services) = (std::mem::take(&mut self.kernel_only), HostServices::default());
+        for listener in plan.listeners.iter().filter(|listener| listener.port_range().is_none()) {
+            let socket = listener.socket;
+            let address = socket
+                .address
+                .resolve(None)
+                .filter(|ip| applied.state.address_pool_of(*ip).is_some());
+            let Some((ip, route)) = address.and_then(|ip| Some((ip, support::route_without_proxy(listener)?))) else {
+                continue;
+            };
+            let address = SocketAddr::new(ip, socket.port);
+            let has_socket = binds.get(&socket) == Some(&BindResult::Bound) && !before.contains(&socket);
+            if self.refusal(listener, applied).is_none()
+                && !has_socket
+                && let Some(service) = services.on(socket.protocol, address)
+            {
+                self.insert(listener, [address, service], applied);
+            }
+            let is_kernel_only = match self.ports.get(&socket) {
+                Some(port) => port.service.ip().is_unspecified(),
+                None => awaits_server(socket, route, &services),
+            };
+            self.kernel_only.extend(is_kernel_only.then_some(socket));
+        }
+    }
+
     /// Remembers the port if a service of the host is the cause. Blocks.
     pub(crate) fn note_failure(&mut self, listener: &Listener, failure: &BindFailure, applied: &Applied) {
         let (true, Ok(address)) = (
@@ -102,9 +141,12 @@ impl HostPorts {
         if self.services.0.elapsed() > SERVICES_LIFETIME {
             self.services = (Instant::now(), HostServices::default());
         }
-        let Some(service) = self.services.1.on(listener.socket.protocol, address) else {
-            return;
-        };
+        if let Some(service) = self.services.1.on(listener.socket.protocol, address) {
+            self.insert(listener, [address, service], applied);
+        }
+    }
+
+    fn insert(&mut self, listener: &Listener, [address, service]: [SocketAddr; 2], applied: &Applied) {
         let listeners: Vec<ListenerName> = names(listener).cloned().collect();
         let port = HostPort {
             address,
@@ -142,6 +184,17 @@ impl HostPort {
     fn is_current(&self, applied: &Applied) -> bool {
         applied.index < self.index || definitions(&applied.state, &self.listeners) == self.definitions
     }
+}
+
+/// Whether a route has an endpoint on this host and on the listener's port, whose server has not bound that address. It may want the
+/// wildcard address when it starts, which any socket of the proxy on that port would deny it.
+fn awaits_server(socket: SocketKey, route: &Route, services: &HostServices) -> bool {
+    let endpoints = (0..)
+        .take(route.pool.entries.len())
+        .filter_map(|entry| route.pool.address(entry));
+    let mut local =
+        endpoints.filter(|endpoint| endpoint.port() == socket.port && services.is_own_address(endpoint.ip()));
+    local.any(|endpoint| services.on(socket.protocol, endpoint) != Some(endpoint))
 }
 
 /// The Gateway API listeners that share a socket.

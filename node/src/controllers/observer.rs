@@ -1,7 +1,7 @@
 //! Turns the data plane's notifications into wake-ups for tasks, and answers its questions about binds.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_dataplane::Observer;
 use guideway_model::node::{BindFailure, BindResult, SocketKey};
@@ -14,7 +14,7 @@ use crate::controllers::host_ports::HostPorts;
 /// Called on the data plane's control thread. The counter values have no meaning.
 pub(crate) struct WakeUps {
     applied: watch::Receiver<Applied>,
-    host_ports: Mutex<HostPorts>,
+    host_ports: Arc<Mutex<HostPorts>>,
     binds: watch::Sender<u64>,
     plans: watch::Sender<u64>,
     pins: watch::Sender<u64>,
@@ -34,7 +34,7 @@ pub(crate) struct Wakes {
 }
 
 impl WakeUps {
-    pub(crate) fn new(applied: watch::Receiver<Applied>, host_ports: HostPorts) -> (WakeUps, Wakes) {
+    pub(crate) fn new(applied: watch::Receiver<Applied>, host_ports: Arc<Mutex<HostPorts>>) -> (WakeUps, Wakes) {
         let (binds, binds_changed) = watch::channel(0);
         let (plans, activated) = watch::channel(0);
         let (pins, pins_changed) = watch::channel(0);
@@ -47,7 +47,7 @@ impl WakeUps {
         };
         let wake_ups = WakeUps {
             applied,
-            host_ports: Mutex::new(host_ports),
+            host_ports,
             binds,
             plans,
             pins,
@@ -74,6 +74,10 @@ impl Observer for WakeUps {
 
     fn bind_refusal(&self, listener: &Listener) -> Option<BindFailure> {
         self.host_ports().refusal(listener, &self.applied())
+    }
+
+    fn listeners_without_socket(&self) -> BTreeSet<SocketKey> {
+        self.host_ports().kernel_only.clone()
     }
 
     fn bind_failed(&self, listener: &Listener, failure: &BindFailure) {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use guideway_config::Config;
 use guideway_dataplane::DataPlane;
@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
-use crate::controllers::host_ports::names;
+use crate::controllers::host_ports::{HostPorts, names};
 use crate::data_path::forwarding::{Forwarding, proxied_ports};
 use crate::parts::Parts;
 use crate::system::host_services::overlap;
@@ -36,6 +36,7 @@ pub(crate) struct ListenerFilter {
     applied: watch::Receiver<Applied>,
     data_plane: Arc<DataPlane>,
     forwarding: Arc<Forwarding>,
+    host_ports: Arc<Mutex<HostPorts>>,
     next: Arc<dyn Parts>,
     refused: watch::Sender<Refused>,
 }
@@ -72,6 +73,7 @@ impl ListenerFilter {
         config: &Config,
         applied: watch::Receiver<Applied>,
         (data_plane, forwarding): (Arc<DataPlane>, Arc<Forwarding>),
+        host_ports: Arc<Mutex<HostPorts>>,
         next: Arc<dyn Parts>,
     ) -> ListenerFilter {
         ListenerFilter {
@@ -79,6 +81,7 @@ impl ListenerFilter {
             applied,
             data_plane,
             forwarding,
+            host_ports,
             next,
             refused: watch::Sender::default(),
         }
@@ -234,12 +237,18 @@ impl Parts for ListenerFilter {
             *known = refused;
             has_changed
         });
-        let state = self.applied.borrow().state.clone();
-        super::forwarding::allow_listener_sources(&self.forwarding, &state);
+        let (applied, binds) = (self.applied.borrow().clone(), self.data_plane.binds());
+        let state = &applied.state;
+        super::forwarding::allow_listener_sources(&self.forwarding, state);
         // A plan must not overtake the pins, or after a restart the first clients would go by the table.
         let pins = Arc::new(state.pins().clone());
         self.forwarding.forwarder.set_pins(pins);
-        self.forwarding.apply(self.next.serve(plan), &self.data_plane)
+        let mut host_ports = self.host_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        host_ports.update_kernel_only(&plan, &applied, &binds);
+        let kernel_only = host_ports.kernel_only.clone();
+        drop(host_ports);
+        self.forwarding
+            .apply(self.next.serve(plan), &kernel_only, &self.data_plane)
     }
 }
 

@@ -80,7 +80,12 @@ impl Forwarding {
     /// Gives a plan to the kernel, and returns the plan for the proxy. That keeps the forwarded listeners, for the
     /// sessions that it has and for clients on the node itself. It refuses the sessions of routes that cannot be
     /// forwarded as they ask. Blocks.
-    pub(crate) fn apply(&self, mut plan: Arc<Plan>, data_plane: &DataPlane) -> Arc<Plan> {
+    pub(crate) fn apply(
+        &self,
+        mut plan: Arc<Plan>,
+        kernel_only: &BTreeSet<SocketKey>,
+        data_plane: &DataPlane,
+    ) -> Arc<Plan> {
         let (mut pools, mut udp_listeners, mut subjects) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         let (mut listeners, mut auto_udp) = (Vec::new(), BTreeMap::new());
         for listener in &plan.listeners {
@@ -95,7 +100,7 @@ impl Forwarding {
                     .as_ref()
                     .filter(|route| support::mode(route) != ForwardingMode::Proxy)
             {
-                listeners.push(&**listener);
+                listeners.extend((!kernel_only.contains(&listener.socket)).then_some(&**listener));
                 pools.push(Arc::clone(&route.pool));
                 // QUIC flows reach the proxy in any mode.
                 let is_plain_udp = listener.socket.protocol == Protocol::Udp && route.pool.quic.is_none();
@@ -123,6 +128,7 @@ impl Forwarding {
         drop(forwarded);
         self.update_unbound(data_plane);
         self.update_proxied_flows(data_plane);
+        self.forwarder.set_kernel_only(kernel_only.clone());
         let refused = self.forwarder.apply(&plan);
         self.update_auto(data_plane);
         self.update_failures();

@@ -12,6 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use guideway_model::node::Protocol;
+use guideway_netlink::Netlink;
 
 /// The states `TCP_LISTEN` and, for a UDP socket that is not connected, `TCP_CLOSE`.
 const LISTENING: &str = "0A";
@@ -24,6 +25,7 @@ pub(crate) struct HostServices {
     udp: OnceCell<Vec<Socket>>,
     /// The inodes of the sockets that other programs hold, as far as this user may see them.
     foreign: OnceCell<BTreeSet<u64>>,
+    addresses: OnceCell<BTreeSet<IpAddr>>,
 }
 
 struct Socket {
@@ -33,6 +35,19 @@ struct Socket {
 }
 
 impl HostServices {
+    /// Whether an interface of the host has this address. Blocks.
+    pub(crate) fn is_own_address(&self, address: IpAddr) -> bool {
+        let read = || {
+            Netlink::open()
+                .and_then(|netlink| netlink.addresses())
+                .unwrap_or_default()
+        };
+        (self
+            .addresses
+            .get_or_init(|| read().iter().map(|own| own.address).collect()))
+        .contains(&address)
+    }
+
     /// The address of a service that keeps a socket from binding `wanted`. Blocks.
     pub(crate) fn on(&self, protocol: Protocol, wanted: SocketAddr) -> Option<SocketAddr> {
         let sockets = match protocol {

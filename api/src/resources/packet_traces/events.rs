@@ -12,7 +12,7 @@ use crate::resources::types::{ChoiceReason, ListenerRef};
 const TCP_FLAGS: [(u8, &str); 4] = [(2, "SYN"), (1, "FIN"), (4, "RST"), (16, "ACK")];
 
 /// The reasons whose name does not say enough.
-const EXPLANATIONS: [(&str, &str); 16] = [
+const EXPLANATIONS: [(&str, &str); 18] = [
     ("banned", "a Ban covers the client"),
     ("acl_denied", "the listener's ACL denies the client"),
     (
@@ -31,6 +31,8 @@ const EXPLANATIONS: [(&str, &str); 16] = [
     ("table_full", "the listener's share of the flow table is full"),
     ("half_open_full", "the listener's budget of half-open flows is used up"),
     ("too_big", "it exceeds the MTU of the outgoing interface"),
+    ("path_mtu_learned", "the node applies this client's path MTU itself"),
+    ("fragment_held", "it waits for the first fragment of its datagram"),
     (
         "conflict",
         "it lost a race for a port or a limit; a retransmission may succeed",

@@ -148,8 +148,14 @@ fn obstacle(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool
             path_problem(routes, service, endpoint)?
         ))
     };
+    let refusal = || {
+        inputs
+            .refusal(service, pool)
+            .map(|(endpoint, detail)| format!("endpoint {endpoint}: {detail}"))
+    };
     inputs
         .source_problem(service)
+        .or_else(refusal)
         .or_else(|| same.into_iter().find_map(unreachable))
 }
 

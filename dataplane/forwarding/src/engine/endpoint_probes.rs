@@ -19,10 +19,10 @@ use crate::packets;
 
 /// Endpoints probed from source addresses in one round; the others wait for the next.
 const AT_ONCE: usize = 256;
-const UNANSWERED_INTERVAL: i64 = SECOND;
+pub(super) const UNANSWERED_INTERVAL: i64 = SECOND;
 const ANSWERED_INTERVAL: i64 = 10 * SECOND;
 /// Probes in a row without an answer, while the endpoint answers the node's own address, after which a source counts as blocked.
-const MISSES: u32 = 4;
+pub(super) const MISSES: u32 = 4;
 /// The same for each node, if ECMP spreads the answers over all of them.
 const MISSES_PER_NODE: u32 = 12;
 
@@ -82,6 +82,14 @@ impl EndpointProbes {
             .iter()
             .filter(|((_, listener), probe)| listener.is_none() && probe.is_required && probe.is_blocked);
         blocked.map(|((endpoint, _), probe)| (*endpoint, probe.from.ip()))
+    }
+
+    /// The endpoints that have answered, and now answer no address of the node.
+    pub(super) fn lost(&self) -> impl Iterator<Item = SocketAddr> {
+        let is_lost = |probe: &SourceProbe| {
+            probe.evidence == Evidence::Answered && probe.unanswered >= MISSES && probe.misses == 0
+        };
+        (self.nat.iter()).filter_map(move |((endpoint, _), probe)| is_lost(probe).then_some(*endpoint))
     }
 
     /// The endpoints whose probes have a result, and whether they answer the source address.
@@ -233,7 +241,7 @@ impl SourceProbe {
 
     /// Takes the result of the endpoint's own node, if that has one.
     fn follow(&mut self, endpoint: SocketAddr, has_answered: Option<bool>) {
-        (self.is_pending, self.is_blocked) = (false, false);
+        (self.is_pending, self.is_blocked, self.unanswered) = (false, false, 0);
         self.evidence = match has_answered {
             Some(true) => Evidence::Answered,
             Some(false) => Evidence::Blocked(endpoint, self.from.ip()),
@@ -245,10 +253,11 @@ impl SourceProbe {
         self.evidence = Evidence::Answered;
         self.turn = self.turn.wrapping_add(self.is_pending.into());
         (self.is_pending, self.is_blocked, self.due) = (false, false, now + ANSWERED_INTERVAL);
+        self.unanswered = 0;
     }
 }
 
-fn reserved_port() -> u16 {
+pub(super) fn reserved_port() -> u16 {
     let first = u16::try_from(FIRST_PORT).unwrap_or(u16::MAX);
     first / 2 + random::<u16>() % (first / 2)
 }
@@ -265,7 +274,11 @@ fn wanted_probes(inputs: &Inputs) -> BTreeMap<ProbeKey, bool> {
     wanted
 }
 
-fn keys<'a>(inputs: &Inputs, service: &'a Service, pool: &'a Pool) -> impl Iterator<Item = ProbeKey> + use<'a> {
+pub(super) fn keys<'a>(
+    inputs: &Inputs,
+    service: &'a Service,
+    pool: &'a Pool,
+) -> impl Iterator<Item = ProbeKey> + use<'a> {
     let source = Some(service.address).filter(|address| inputs.is_listener_source(*address));
     let ready = endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry));
     ready.map(move |(_, endpoint)| (endpoint, source))

@@ -1,6 +1,6 @@
 //! Answers and counts the packets that the program reports, and resets closed connections.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_plan::diagnosis::Cause;
@@ -8,7 +8,7 @@ use guideway_plan::resource::ForwardingMode;
 
 use super::flow_table::listing;
 use super::{Engine, Inputs, Program, Running, now};
-use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, event, flag, mode};
+use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, address_flag, event, flag, mode};
 use crate::host::Path;
 use crate::session::{Event, Reason, Report};
 use crate::{cookies, offsets, packets};
@@ -30,7 +30,6 @@ impl Engine {
                 running.handle(&self.inputs, &event);
             }
         }
-        running.program.fragment_replies();
     }
 }
 
@@ -61,11 +60,7 @@ impl Running {
     }
 
     fn hop_to_sender(&self, event: &abi::Event) -> Hop {
-        let sender = event.tuple.source().ip();
-        match self.program.local_delivery.endpoints.contains(&sender) {
-            true => Path::local(sender).hop,
-            false => self.program.kernel.routes.hop_back(event.ifindex, sender),
-        }
+        self.program.hop_back(event.ifindex, event.tuple.source().ip())
     }
 
     pub(super) fn refuse(&mut self, inputs: &Inputs, event: &abi::Event) {
@@ -121,6 +116,16 @@ impl Running {
 }
 
 impl Program {
+    /// The way back to a sender whose packet arrived on an interface. It may be the node itself.
+    fn hop_back(&self, ifindex: u32, sender: IpAddr) -> Hop {
+        let floating = self.kernel.addresses.get(&abi::address(sender));
+        let is_held = floating.is_some_and(|floating| floating.flags & address_flag::HELD != 0);
+        match is_held || self.routes.host.addresses.contains(&sender) {
+            true => Path::local(sender).hop,
+            false => self.kernel.routes.hop_back(ifindex, sender),
+        }
+    }
+
     /// A number that a peer has reported may be out of date, and a reset below the window is ignored. So a keepalive follows it, whose
     /// answer gets an exact reset.
     pub(super) fn reset_both_sides(&mut self, flow: &Flow) {
@@ -137,7 +142,7 @@ impl Program {
             .filter(|ifindex| *ifindex != 0)
             .or(address.map(|address| address.ifindex));
         let reset = packets::reset(client.destination(), client.source(), sequence, None);
-        let back = self.kernel.routes.hop_back(ifindex.unwrap_or(0), client.source().ip());
+        let back = self.hop_back(ifindex.unwrap_or(0), client.source().ip());
         self.kernel.inject(&reset, back);
         if !is_current {
             let keepalive = packets::keepalive(

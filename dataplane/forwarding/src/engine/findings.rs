@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
-use guideway_plan::node::SocketKey;
+use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
 
 use super::auto::{Decision, blocked};
-use super::endpoint_probes::Evidence;
+use super::endpoint_probes::{Evidence, MISSES, UNANSWERED_INTERVAL};
 use super::listeners::{endpoints, path_problem};
 use super::services::Service;
 use super::{EndpointProbes, Engine, Inputs, Running, now};
@@ -77,11 +77,17 @@ impl Engine {
         if let Some(running) = &mut self.running {
             running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
             for (service, pool) in self.inputs.in_kernel() {
+                let refusal = self.inputs.refusal(service, pool).filter(|_| !service.is_auto);
                 let of_source = running.endpoint_probes.source_finding(&self.inputs, service, pool);
                 running
                     .findings(service, pool)
                     .into_iter()
                     .chain(of_source)
+                    .chain(
+                        refusal.map(|(endpoint, detail)| {
+                            finding(Cause::EndpointNotForwardable, Some(endpoint), Some(detail))
+                        }),
+                    )
                     .for_each(|finding| add(service.names.subject(), finding));
             }
         }
@@ -176,6 +182,16 @@ impl Running {
                     Some(endpoint),
                     Some(service.address.to_string()),
                 ));
+            } else if service.names.socket.protocol == Protocol::Udp && self.flows.lost_endpoints.contains(&endpoint) {
+                let detail = "they are the node's TCP probes, which this host used to answer".to_owned();
+                found.push(Finding {
+                    seen: MISSES.into(),
+                    of: MISSES.into(),
+                    seconds: (i64::from(MISSES) * UNANSWERED_INTERVAL / SECOND)
+                        .try_into()
+                        .unwrap_or(0),
+                    ..finding(Cause::ConnectTimeout, Some(endpoint), Some(detail))
+                });
             }
         }
         found

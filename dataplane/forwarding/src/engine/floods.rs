@@ -218,7 +218,7 @@ impl Floods {
     }
 
     /// Writes the keys of this epoch and the last. Returns the flags of the program's settings that go with them.
-    pub(super) fn program_cookie_keys(&mut self, program: &mut Program, inputs: &Inputs) -> Result<u8, MapError> {
+    pub(super) fn program_cookie_keys(&mut self, program: &mut Program, inputs: &Inputs) -> Result<u32, MapError> {
         let Some(secret) = inputs.cookie_secret else {
             return Ok(0);
         };
@@ -229,7 +229,7 @@ impl Floods {
             }
             self.keys = Some((secret, epoch));
         }
-        Ok(config_flag::HAS_COOKIES + u8::from(epoch % 2 == 1) * config_flag::ODD_EPOCH)
+        Ok(config_flag::HAS_COOKIES + u32::from(epoch % 2 == 1) * config_flag::ODD_EPOCH)
     }
 }
 

@@ -8,6 +8,8 @@ pub(super) mod quic;
 mod sweep;
 pub(super) mod tracked;
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(crate) use self::handover::{Handovers, Readmit};
@@ -28,6 +30,9 @@ pub(crate) struct FlowTable {
     needs_full_sweep: bool,
     /// Whether the table is nearly full.
     is_crowded: bool,
+    is_half_full: bool,
+    /// The endpoints that have stopped answering probes.
+    pub(super) lost_endpoints: BTreeSet<SocketAddr>,
     pub(super) stream: StreamSource,
     pub(super) floods: Floods,
     pub(crate) affinity_pins: AffinityPins,
@@ -42,6 +47,8 @@ impl FlowTable {
             carried: 0,
             needs_full_sweep: true,
             is_crowded: false,
+            is_half_full: false,
+            lost_endpoints: BTreeSet::new(),
             stream: StreamSource::new(),
             floods: Floods::default(),
             affinity_pins: AffinityPins::default(),

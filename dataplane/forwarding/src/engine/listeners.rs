@@ -304,18 +304,6 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
             binding(settings.max_flows_per_client.unwrap_or(config.udp_max_flows_per_client)),
         ],
     };
-    let flags = [
-        (service.range.is_some(), listener_flag::SAME_PORT),
-        (guard.refusal == Refusal::Drop, listener_flag::DROP_REFUSED),
-        (follows_pins(service, pool), listener_flag::HAS_PINS),
-        (!inputs.proxied.is_empty(), listener_flag::HAS_PROXIED),
-        (pool.group.is_some(), listener_flag::ANY_PORT),
-        (
-            service.affinity_seconds() > 0 && pool.has_active_check(),
-            listener_flag::HAS_ACTIVE_CHECK,
-        ),
-        (service.preserves_client_address, listener_flag::PRESERVES_CLIENT),
-    ];
     abi::Listener {
         rate: encode_rate(guard.rate),
         client_rate: encode_rate(guard.rate_per_client),
@@ -332,11 +320,7 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         } else {
             mode::DIRECT_RETURN
         },
-        flags: flags
-            .into_iter()
-            .filter(|(is_set, _)| *is_set)
-            .map(|(_, flag)| flag)
-            .sum(),
+        flags: listener_flags(inputs, service, pool),
         algorithm: match pool.balancing.algorithm {
             Algorithm::Maglev => 0,
             Algorithm::RoundRobin => 1,
@@ -351,6 +335,37 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         },
         ..abi::Listener::default()
     }
+}
+
+fn listener_flags(inputs: &Inputs, service: &Service, pool: &Pool) -> u32 {
+    let flags = [
+        (service.range.is_some(), listener_flag::SAME_PORT),
+        (
+            service.settings.guard.refusal == Refusal::Drop,
+            listener_flag::DROP_REFUSED,
+        ),
+        (follows_pins(service, pool), listener_flag::HAS_PINS),
+        (!inputs.proxied.is_empty(), listener_flag::HAS_PROXIED),
+        (pool.group.is_some(), listener_flag::ANY_PORT),
+        (
+            service.affinity_seconds() > 0 && pool.has_active_check(),
+            listener_flag::HAS_ACTIVE_CHECK,
+        ),
+        (service.preserves_client_address, listener_flag::PRESERVES_CLIENT),
+        (
+            inputs.kernel_only.contains(&service.names.socket),
+            listener_flag::KERNEL_ONLY,
+        ),
+        (
+            inputs.pins.client_pools().next().is_none(),
+            listener_flag::ENTRY_BEFORE_PIN,
+        ),
+    ];
+    flags
+        .into_iter()
+        .filter(|(is_set, _)| *is_set)
+        .map(|(_, flag)| flag)
+        .sum()
 }
 
 fn encode_rate(rate: Option<plan::Rate>) -> abi::Rate {

@@ -5,13 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use aya::maps::MapError;
 
-use super::{EndpointProbes, Inputs, Program, random};
+use super::{EndpointProbes, Inputs, Program};
 use crate::abi::{self, MAX_SOURCES};
-use crate::packets;
 use crate::stream::Status;
-
-/// Oversized replies handled in one call; as many as the program's buffer holds.
-const REPLIES: usize = 64;
 
 impl Program {
     /// Tells the program the node's own addresses that are endpoints, and routes its packets for them.
@@ -32,22 +28,6 @@ impl Program {
         self.local_delivery.set_endpoints(&self.routes.netlink, wanted);
         Ok(())
     }
-
-    /// Fragments the UDP replies that the host has sent with loopback's MTU, and passes them to the program as any endpoint's.
-    pub(super) fn fragment_replies(&mut self) {
-        for _ in 0..REPLIES {
-            let Some(item) = self.kernel.oversized.next() else {
-                return;
-            };
-            let frames = fragments_of(&item);
-            drop(item);
-            for frame in frames.unwrap_or_default() {
-                if let Err(error) = self.kernel.run("retransmit", &frame) {
-                    tracing::debug!(%error, "failed to pass on a fragment");
-                }
-            }
-        }
-    }
 }
 
 impl EndpointProbes {
@@ -61,18 +41,6 @@ impl EndpointProbes {
         }
         results
     }
-}
-
-/// Takes a `struct datagram` with its payload. Each frame ends with the index of the interface that receives it.
-fn fragments_of(item: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (tuple, rest) = item.split_at_checked(size_of::<abi::Tuple>())?;
-    let tuple: abi::Tuple = bytemuck::pod_read_unaligned(tuple);
-    let (ifindex, rest) = rest.split_first_chunk::<4>()?;
-    let (length, rest) = rest.split_first_chunk::<4>()?;
-    let payload = rest.get(..u32::from_ne_bytes(*length) as usize)?;
-    let mut frames = packets::fragments(tuple.source(), tuple.destination(), payload, random())?;
-    frames.iter_mut().for_each(|frame| frame.extend(ifindex));
-    Some(frames)
 }
 
 impl Inputs {

@@ -33,7 +33,7 @@ impl Program {
     pub(super) fn load(slots: u32) -> Result<Program, LoadError> {
         Ok(Program {
             kernel: Kernel::load(slots)?,
-            routes: Routes::open()?,
+            routes: Routes::open(&[].into())?,
             local_delivery: LocalDelivery::default(),
             index_key: random(),
             record_key: random(),

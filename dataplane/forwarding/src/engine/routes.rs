@@ -23,10 +23,10 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    pub(crate) fn open() -> io::Result<Routes> {
+    pub(crate) fn open(pool_interfaces: &BTreeSet<&str>) -> io::Result<Routes> {
         let netlink = Netlink::open()?;
         Ok(Routes {
-            host: Host::scan(&netlink)?,
+            host: Host::scan(&netlink, pool_interfaces)?,
             netlink,
             paths: BTreeMap::new(),
             local_endpoints: BTreeSet::new(),
@@ -107,7 +107,7 @@ impl Routes {
         let addresses: Vec<IpAddr> = self.paths.keys().copied().collect();
         let floating: Vec<(IpAddr, Option<String>)> = self.client_interfaces.keys().cloned().collect();
         move || {
-            let mut routes = Routes::open()?;
+            let mut routes = Routes::open(&floating.iter().filter_map(|(_, named)| named.as_deref()).collect())?;
             for address in addresses {
                 routes.path(address);
             }

@@ -19,7 +19,7 @@ use super::traces::Traces;
 use super::transparent::ReturnPaths;
 use super::{Inputs, PeerProbes, Program, Routes, now, number};
 use crate::abi::{self, FIRST_PORT, PortSpan, config_flag};
-use crate::kernel::{Attachments, LoadError};
+use crate::kernel::{Attachments, LoadError, MAX_OWN_ADDRESSES};
 use crate::lifetime::SECOND;
 use crate::problem::ProbeResults;
 
@@ -103,6 +103,8 @@ impl Running {
             .kernel
             .mtus
             .replace(mtus.map(|(index, interface)| (*index, interface.mtu)).collect())?;
+        let own = self.program.routes.host.addresses.iter().take(MAX_OWN_ADDRESSES);
+        (self.program.kernel.own_addresses).replace(own.map(|own| (abi::address(*own), 1)).collect())?;
         self.program.kernel.routes.replace(&self.program.routes.host.routes)?;
         self.program.program_peers(&self.peer_probes, inputs)?;
         self.program.program_sources(inputs)?;
@@ -153,16 +155,18 @@ impl Running {
             max_half_open: self.program.max_half_open(),
             min_mtu: mtus.min().unwrap_or(u32::MAX),
             port: inputs.config.port.to_be_bytes(),
-            max_tries: inputs.config.max_tries.min(MAX_TRIES),
-            flags: u8::from(!self.program.kernel.routes.is_empty()) * config_flag::HAS_ROUTES
-                + u8::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES
-                + u8::from(self.flows.handovers.is_used) * config_flag::HAS_HANDOVERS
-                + u8::from(!self.return_paths.is_empty()) * config_flag::HAS_RETURN_PATHS
-                + u8::from(self.has_cluster_limits) * config_flag::HAS_CLUSTER_LIMITS
-                + u8::from(inputs.spreads_records) * config_flag::SPREADS_RECORDS
+            max_tries: inputs.config.max_tries.min(MAX_TRIES).into(),
+            flags: u32::from(!self.program.kernel.routes.is_empty()) * config_flag::HAS_ROUTES
+                + u32::from(inputs.shares_sources()) * config_flag::SHARES_SOURCES
+                + u32::from(self.flows.handovers.is_used) * config_flag::HAS_HANDOVERS
+                + u32::from(!self.return_paths.is_empty()) * config_flag::HAS_RETURN_PATHS
+                + u32::from(self.has_cluster_limits) * config_flag::HAS_CLUSTER_LIMITS
+                + u32::from(inputs.spreads_records) * config_flag::SPREADS_RECORDS
+                + u32::from(inputs.shares_path_mtus) * config_flag::SHARES_PATH_MTUS
                 + cookie_flags,
             default_ifindex: self.program.kernel.routes.default_interfaces(),
             first_turn: (self.flows.stream.session >> 32) as u32,
+            padding: 0,
             home_ports,
             borrowed_ports,
             trace_until: self.traces.until,

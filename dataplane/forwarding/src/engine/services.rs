@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use guideway_accounting::handover::SessionLabels;
 use guideway_plan::diagnosis::Subject;
+use guideway_plan::health::Probe;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{
@@ -161,6 +162,14 @@ impl Service {
         }
     }
 
+    /// The active health check of an endpoint, which tells what its protocol is.
+    pub(super) fn probe(&self, entry: u16) -> Option<&Probe> {
+        match self.pool.as_ref()?.entries.get(usize::from(entry))? {
+            Entry::Endpoint { upstream, .. } => Some(&upstream.check.as_ref()?.probe),
+            Entry::Reject { .. } => None,
+        }
+    }
+
     /// The timeout of client-IP affinity in seconds; 0 without it.
     pub(crate) fn affinity_seconds(&self) -> u32 {
         match self.pool.as_ref().map(|pool| pool.affinity.kind) {
@@ -172,7 +181,7 @@ impl Service {
 
 impl Services {
     /// Without `allows_handover`, a peer may not be able to continue a connection that was handed over.
-    pub(crate) fn of(plan: &Plan, allows_handover: bool) -> Services {
+    pub(crate) fn of(plan: &Plan, allows_handover: bool, kernel_only: &BTreeSet<SocketKey>) -> Services {
         let mut services = Services {
             seed: plan.seed.0,
             all: BTreeMap::new(),
@@ -191,7 +200,12 @@ impl Services {
         // Namespaces take turns, so that the limits of the program cut the largest.
         for listener in fair::interleave(&plan.listeners, |listener| forwarding_namespace(listener)) {
             for attachment in attachments(listener) {
-                let mode = services.grant(listener, attachment, allows_handover, &mut used);
+                let mut mode = services.grant(listener, attachment, allows_handover, &mut used);
+                let has_proxy =
+                    listener.ports().len() <= PortRange::MAX_PROXIED && !kernel_only.contains(&listener.socket);
+                if mode == ForwardingMode::Auto && !has_proxy {
+                    mode = ForwardingMode::Nat;
+                }
                 services.add(listener, attachment, mode);
             }
         }
@@ -260,6 +274,9 @@ impl Services {
             route: route_name(route),
         };
         match (mode, attachment.tls) {
+            _ if listener.ports().len() > PortRange::MAX_PROXIED => {
+                self.refused.insert((listener.socket, subject), obstacle)
+            }
             // The status says so without a report, of which a shared port would need thousands.
             (ForwardingMode::Auto, Some(TlsHandling::Terminate { .. })) => None,
             (ForwardingMode::Auto, _) => self.proxied.insert(subject, obstacle),
@@ -464,6 +481,7 @@ impl Inputs {
             );
             terms.replies = udp
                 .and_then(|udp| udp.expected_replies)
+                .or_else(|| matches!(service?.probe(entry?)?, Probe::Dns(_)).then_some(1))
                 .filter(|_| flow.mapping.mode == mode::NAT);
             let acl = client.and_then(|client| client.guard.sources.as_ref());
             terms.gone = match service.and_then(|service| service.pool.as_ref()) {
@@ -534,7 +552,7 @@ mod tests {
                 service: ListenerService::Opaque(OpaqueListener { name, settings, route }),
             }
         });
-        let services = Services::of(&Plan::new(1, seed, listeners.collect()), true);
+        let services = Services::of(&Plan::new(1, seed, listeners.collect()), true, &BTreeSet::new());
         services.refused.keys().map(|(socket, _)| socket.port).collect()
     }
 

@@ -69,6 +69,7 @@ pub(super) struct ReturnPaths {
 struct Probe {
     due: i64,
     misses: u8,
+    has_answered: bool,
 }
 
 impl TransparentRoute {
@@ -138,6 +139,15 @@ impl Inputs {
 impl ReturnPaths {
     pub(super) fn hosts(&self) -> impl Iterator<Item = IpAddr> {
         self.endpoints().map(|endpoint| endpoint.address.ip())
+    }
+
+    /// The endpoints that have answered, and no longer do.
+    pub(super) fn lost(&self) -> impl Iterator<Item = SocketAddr> {
+        let lost = self
+            .probes
+            .iter()
+            .filter(|(_, probe)| probe.has_answered && probe.misses >= MISSES);
+        lost.map(|(endpoint, _)| *endpoint)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -242,7 +252,7 @@ impl ReturnPaths {
             && answer.ack.wrapping_sub(1) == program.probe_sequence(to, endpoint)
             && let Some(probe) = self.probes.get_mut(&endpoint)
         {
-            (probe.due, probe.misses) = (now() + ANSWERED_INTERVAL, 0);
+            (probe.due, probe.misses, probe.has_answered) = (now() + ANSWERED_INTERVAL, 0, true);
         }
     }
 

@@ -4,6 +4,7 @@
 //! on the kernel's rtnl lock, and repairs the host. They and all callers share one lock, which is held for a slice of the table at most.
 //! Packets never wait for it.
 
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -101,7 +102,16 @@ impl Shared {
         (self.problems.lock().unwrap_or_else(PoisonError::into_inner)).clone_from(&engine.problems);
         let stale =
             (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.handovers.stale_conntrack));
+        let lost_addresses = std::mem::take(&mut engine.lost_addresses);
         drop(engine);
+        // A client on the node has an IPv4 address that it connects to as its source too, and can send nothing once that has left.
+        for address in lost_addresses {
+            if let IpAddr::V4(address) = address
+                && let Err(error) = guideway_netlink::abort_looped_connections(address)
+            {
+                tracing::debug!(%error, %address, "failed to abort the connections of local clients");
+            }
+        }
         // They would stay established for five days, and fill the table.
         if let Err(error) = guideway_netlink::forget_connections(&stale.unwrap_or_default()) {
             tracing::debug!(%error, "failed to delete conntrack entries");

@@ -1,7 +1,7 @@
 //! Keeps kernel forwarding off the ports of the host's own services.
 //!
 //! The program runs before the socket lookup, so it would take any port. The proxy's socket is what reserves one: a listener is forwarded
-//! only if the proxy has bound it, or could.
+//! only if the proxy has bound it, or could. `controllers/host_ports.rs` makes an exception for floating addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};

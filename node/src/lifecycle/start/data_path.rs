@@ -1,6 +1,6 @@
 //! Startup phase 3: the proxy and kernel forwarding, both still without a plan.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use guideway_config::{AccessLogTarget, Config};
 use guideway_consensus::Consensus;
@@ -43,7 +43,8 @@ pub(super) fn start(
     predecessor: Option<&mut Predecessor<'_>>,
 ) -> Result<(Planes, Option<Import>), StartError> {
     let (config, parts, consensus) = (startup.config, &startup.parts, &member.consensus);
-    let (observer, wakes) = WakeUps::new(consensus.watch(), HostPorts::load(&config.data_dir));
+    let host_ports = Arc::new(Mutex::new(HostPorts::load(&config.data_dir)));
+    let (observer, wakes) = WakeUps::new(consensus.watch(), Arc::clone(&host_ports));
     let mut settings = data_plane_config(config, (consensus.node_id(), startup.incarnation));
     settings.access_log.sink = (telemetry.syslog.access.clone()).map(|sink| -> Arc<dyn AccessLogSink> { sink });
     let (data_plane, import) = match predecessor.as_deref().map(Predecessor::clock_origin) {
@@ -69,6 +70,7 @@ pub(super) fn start(
         config,
         consensus.watch(),
         (data_plane.clone(), forwarding),
+        host_ports,
         parts.clone(),
     );
     let planes = Planes {

@@ -74,12 +74,10 @@ pub(super) async fn start(
         .take(FORWARDING_LABELS)
         .map(|section| section.payload);
     let activated = activate_forwarding(&planes.data_path, &floating, labels.unwrap_or_default());
-    let confirmed = async {
-        // The confirmation ends the old process's heartbeats.
-        floating.wait_until_resumed().await;
-        predecessor.confirm();
-    };
-    tokio::join!(activated, confirmed).0?;
+    // The confirmation ends the old process: its heartbeats, and its program's ability to open flows.
+    let (activated, ()) = tokio::join!(activated, floating.wait_until_resumed());
+    predecessor.confirm();
+    activated?;
     Ok(Traffic {
         floating,
         loops,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::tracked::{Tracked, state};
+use super::tracked::{Tracked, state, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, cookie, flag, mode};
 use crate::engine::{FlowTable, Program, now};
 use crate::lifetime::SECOND;
@@ -128,6 +128,7 @@ impl FlowTable {
         if remote.has(flag::CLOSED) {
             added |= remote.flags & (flag::CLOSED | flag::ABORTED);
             cell.seen.store(now(), Relaxed);
+            tracked.reported = tenths(now());
             let lingers = remote.is_tcp() && !remote.has(flag::HALF_OPEN);
             if !lingers || own.has(flag::COUNTED) {
                 operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));

@@ -110,8 +110,7 @@ impl Engine {
             running.program.kernel.slots.len(),
             running.program.kernel.state().half_open,
         );
-        let is_crowded = u64::from(sweep.counts.iter().sum::<u32>()) * 4 > u64::from(capacity) * 3;
-        running.flows.needs_full_sweep |= std::mem::replace(&mut running.flows.is_crowded, is_crowded) != is_crowded;
+        running.flows.set_usage(sweep.counts.iter().sum(), capacity);
         running
             .flows
             .floods
@@ -164,6 +163,13 @@ impl SlotUsage {
 }
 
 impl FlowTable {
+    fn set_usage(&mut self, used: u32, capacity: u32) {
+        let quarters = u64::from(used) * 4;
+        let usage = (quarters > u64::from(capacity) * 2, quarters > u64::from(capacity) * 3);
+        self.needs_full_sweep |= usage != (self.is_half_full, self.is_crowded);
+        (self.is_half_full, self.is_crowded) = usage;
+    }
+
     /// The slots up to `end` that have changed or are due. The others are counted by their cached [`Kind`].
     fn slots_to_read(&mut self, program: &Program, sweep: &mut Sweep, end: u32, now: i64) -> Vec<u32> {
         let (reads_all, now, mut slots) = (sweep.is_full || sweep.census.is_some(), tenths(now), Vec::new());
@@ -256,7 +262,7 @@ impl FlowTable {
         let tracked = Tracked::of(&mut self.tracked, slot);
         if flow.flags & (flag::CLOSED | flag::UNLINKED) == flag::CLOSED && tracked.is_settled(&flow) {
             // Most visits are of this kind, and need nothing from the plan.
-            let end = lifetime::end_of_linger(&flow, self.is_crowded);
+            let end = lifetime::end_of_linger(&flow, tracked.reported_at().unwrap_or(flow.seen), self.is_crowded);
             return linger(tracked, slot, end, now, operations);
         }
         // The visit may change the cached `Kind`, so the next sweep must recompute it.
@@ -275,6 +281,13 @@ impl FlowTable {
         inputs.mark_leased(cell, &mut flow, service);
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
+        // A host without power sends no ICMP error, and neither does this node for a packet that the program has redirected.
+        if before & ACTIVE == flag::ACTIVE[FROM_CLIENT]
+            && !flow.is_tcp()
+            && self.lost_endpoints.contains(&flow.mapping.reply.source())
+        {
+            cell.flags.fetch_or(flag::REFUSED, Relaxed);
+        }
         if flow.is_affinity_entry() {
             let is_new = Tracked::of(&mut self.tracked, slot).due == 0;
             self.affinity_pins.update(inputs, (slot, cell), &mut flow, is_new);
@@ -328,6 +341,7 @@ impl FlowTable {
             now,
             is_carrier,
             is_table_crowded: self.is_crowded,
+            is_table_half_full: self.is_half_full,
             are_half_open_crowded: is_crowded,
             is_under_pressure,
         }
@@ -427,6 +441,7 @@ impl FlowTable {
     ) {
         let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
             (true, true) => Reason::ConnectFailed,
+            (false, false) if flow.has(flag::EXPIRED) => Reason::IdleTimeout,
             (_, false) => Reason::EndpointGone,
             (false, true) if flow.has(flag::FIN[FROM_CLIENT]) => lifetime::ending(flow).unwrap_or(Reason::ClientFin),
             (false, true) => lifetime::ending(flow).unwrap_or(Reason::ClientRst),
@@ -475,6 +490,7 @@ impl FlowTable {
             !has_ended && matches!(reason, Reason::IdleTimeout | Reason::ClientFin | Reason::ConnectFailed);
         let flags = flag::CLOSED | if aborts { flag::ABORTED } else { 0 } | if has_expired { flag::EXPIRED } else { 0 };
         cell.seen.store(now(), Relaxed);
+        Tracked::of(&mut self.tracked, slot).reported = tenths(now());
         cell.flags.fetch_or(flags | flag::CHANGED, Relaxed);
         program.kernel.dirty.mark(slot);
         if !flow.has(flag::UNREPLICATED) {
@@ -562,6 +578,7 @@ fn failure(flow: &Flow, reason: Reason) -> Option<Failure> {
     }
     // Otherwise the answer may have passed a node that is lost.
     let is_silent = flow.term == 0 && !flow.has(flag::KNOWN[FROM_ENDPOINT] | flag::UNVERIFIED_ACK);
+    let is_refused_datagram = !flow.is_tcp() && flow.has(flag::REFUSED) && flow.packets[FROM_ENDPOINT] == 0;
     let is_unanswered =
         reason == Reason::ConnectFailed && flow.mapping.mode == mode::NAT && (is_silent || flow.has(flag::REFUSED));
     let kind = if flow.has(flag::REFUSED) {
@@ -569,5 +586,5 @@ fn failure(flow: &Flow, reason: Reason) -> Option<Failure> {
     } else {
         Failure::TimedOut
     };
-    (flow.has(flag::REDISPATCHED) || is_unanswered).then_some(kind)
+    (flow.has(flag::REDISPATCHED) || is_unanswered || is_refused_datagram).then_some(kind)
 }

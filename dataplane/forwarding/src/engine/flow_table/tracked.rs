@@ -43,6 +43,7 @@ pub(crate) struct Tracked {
     /// The bytes that some node's metrics include.
     pub(super) accounted: [u64; 2],
     pub(super) due: u32,
+    /// When the peers were last told of it; of a closed flow, when it was closed. 0 for never.
     pub(super) reported: u32,
     /// The ID of the listener whose share it counts toward, or 0.
     pub(in crate::engine) listener: u32,
@@ -71,6 +72,10 @@ impl Tracked {
             all.resize_with(slot + 1, Tracked::default);
         }
         &mut all[slot]
+    }
+
+    pub(super) fn reported_at(&self) -> Option<i64> {
+        (self.reported > 0).then(|| i64::from(self.reported) * (SECOND / 10))
     }
 
     /// Whether the node has nothing left to count of a flow: no open session, and no bytes.

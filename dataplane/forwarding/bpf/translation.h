@@ -1,0 +1,130 @@
+/* Translates the TCP headers of a flow with offsets, whether it began with a SYN cookie or in the proxy. */
+#pragma once
+#include "segments.h"
+
+INLINE void add_to(void *field, u32 offset)
+{
+	*(u32 *)field = swap32(swap32(*(u32 *)field) + offset);
+}
+
+/* Adds `scratch.offsets` to the option at `scratch.low`. Returns whether to go on. */
+GLOBAL int shift_option(void)
+{
+	SCRATCH(PACKET, 0);
+	u8 *option = current_option(s);
+	u32 length = pass_option(s, option), ack = s->offsets.ack;
+	if (option[0] == OPTION_TIMESTAMPS && length == 10) {
+		add_to(&option[2], s->offsets.timestamp);
+		add_to(&option[6], s->offsets.echo);
+	} else if (option[0] == OPTION_SACK) {
+#pragma unroll
+		for (u32 edge = 2; edge < 34; edge += 4)
+			add_to(&option[edge], edge + 4 <= length ? ack : 0);
+	}
+	return length && s->low < s->high;
+}
+
+/* Adds `scratch.offsets` to the TCP header in `scratch.buffer`. */
+GLOBAL int shift_header(void)
+{
+	SCRATCH(PACKET, 0);
+	const struct offsets *o = &s->offsets;
+	add_to(&s->buffer.words[1], o->sequence);
+	add_to(&s->buffer.words[2], s->packet.tcp_flags & TCP_ACK ? o->ack : 0);
+	u32 window = (u32)swap16(s->buffer.shorts[7]) << o->scale_from >> o->scale_to;
+	s->buffer.shorts[7] = swap16(window < MAX_WINDOW ? window : MAX_WINDOW);
+#pragma unroll
+	for (int option = 0; option < TCP_OPTIONS && shift_option(); option++) {}
+	return 0;
+}
+
+/* An endpoint ignores an ICMP error unless the quoted sequence number is one of its own. */
+GLOBAL int shift_quote(struct __sk_buff *skb, u32 offset)
+{
+	SCRATCH(PACKET, 1);
+	u32 *words = s->buffer.words;
+	if (load_bytes(skb, s->packet.quoted_l4 + 4, words, 4))
+		return 1;
+	words[1] = words[0];
+	add_to(words, offset);
+	return store_bytes(skb, s->packet.quoted_l4 + 4, words, 4, 0) || l4_csum_replace(skb, s->packet.l4 + 2, words[1], words[0], 4);
+}
+
+/* Each side has negotiated ECN with the proxy, or has not, and would misread the other's signals. So a congestion mark becomes a loss, and
+ * later routers see a packet that they must not mark. `translate` writes the IPv4 checksum. Returns whether to drop the packet. */
+GLOBAL int hide_ecn(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 1);
+	struct packet *p = &s->packet;
+	if (load_bytes(skb, ETH_HLEN, s->buffer.bytes, 2))
+		return 1;
+	u32 mask = p->is_ipv6 ? 0x30 : 3, ecn = s->buffer.bytes[1] & mask;
+	if (!ecn || ecn == mask)
+		return ecn != 0;
+	s->buffer.bytes[1] &= ~mask;
+	p->ipv4_checksum = ~fold((u64)(u16)~p->ipv4_checksum + (u16)~swap16(ecn));
+	return store_bytes(skb, ETH_HLEN, s->buffer.bytes, 2, 0) != 0;
+}
+
+/* Longer than an endpoint accepts its SYN cookie; Linux does for up to two minutes. */
+#define COOKIE_LIFETIME_NS 150000000000ULL
+/* Linux accepts a cookie that is off by up to 3, and the proxy's figure may be off by its SYN and a FIN. */
+enum { COOKIE_MARGIN = 8, COOKIE_SHIFT = 2 * COOKIE_MARGIN };
+
+/* Keeps the client's translated header in `scratch.buffer` from completing the proxy's handshake a second time.
+ *
+ * If the endpoint answered the proxy with a SYN cookie and has lost the connection since, it takes any segment whose acknowledgement and
+ * sequence number differ as in that handshake for a new connection. Such a segment acknowledges a little less instead, or, if it has
+ * nothing to deliver, is numbered a little higher. An open connection accepts both. Returns whether to drop the packet. */
+GLOBAL int prevent_cookie_replay(struct __sk_buff *skb, u32 slot)
+{
+	SCRATCH(PACKET, 1);
+	const struct packet *p = &s->packet;
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return 1;
+	u32 *words = s->buffer.words, segment = skb->gso_size;
+	u32 distance = swap32(words[2]) - swap32(words[1]) - handshake_difference(&f->mapping) + COOKIE_MARGIN;
+	/* Each segment of a GSO packet has a number of its own. */
+	if (segment && distance < p->payload + COOKIE_SHIFT)
+		distance %= segment;
+	if (distance > COOKIE_SHIFT || p->tcp_flags & TCP_RST || now_ns() - f->created > COOKIE_LIFETIME_NS)
+		return 0;
+	/* The shift would move the match to another of them. */
+	if (segment && segment <= 2 * COOKIE_SHIFT)
+		return 1;
+	u32 is_empty = !p->payload && p->tcp_flags == TCP_ACK && p->kind == PLAIN;
+	opaque(is_empty);
+	add_to(&words[1], is_empty * COOKIE_SHIFT);
+	add_to(&words[2], (is_empty - 1) * COOKIE_SHIFT);
+	return 0;
+}
+
+/* Translates between the numbers and window scales that the client knows and those of the endpoint. Returns 0 on success. */
+GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
+{
+	SCRATCH(PACKET, 1);
+	const struct packet *p = &s->packet;
+	const struct flow *f = element(&flows, slot);
+	if (!f)
+		return 1;
+	const struct mapping *m = &f->mapping;
+	load_offsets(slot, direction);
+	if (p->kind == ICMP_ERROR)
+		return shift_quote(skb, s->offsets.ack);
+	if (p->kind == LATER_FRAGMENT)
+		return 0;
+	/* After a handover both handshakes were the proxy's, and the flow must not carry another. */
+	if (p->tcp_flags & TCP_SYN && (is_handed_over(m) || p->tcp_flags == TCP_SYN))
+		return is_handed_over(m);
+	volatile u64 hides_ecn = is_handed_over(m) && cookie_flags(m) & HIDES_ECN;
+	if ((hides_ecn && hide_ecn(skb)) || load_tcp_header(skb, s))
+		return 1;
+	volatile u64 before = sum_tcp_header();
+	if (hides_ecn)
+		s->buffer.shorts[6] &= ~swap16(TCP_ECN_FLAGS);
+	shift_header();
+	if (is_handed_over(m) && direction == FROM_CLIENT && prevent_cookie_replay(skb, slot))
+		return 1;
+	return store_tcp_header(skb, before);
+}
