@@ -13,7 +13,7 @@ pub struct PortRange {
     /// The first port, which must be the listener's `port`.
     #[schemars(range(min = 1))]
     pub start: u16,
-    /// The last port. A range has at most 1000 ports, or 10000 if its route is forwarded in the kernel.
+    /// The last port. A range has at most 1000 ports, or 32768 if its route is forwarded in the kernel.
     #[schemars(range(min = 1))]
     pub end: u16,
 }
@@ -22,7 +22,7 @@ impl PortRange {
     /// The most ports of a proxied range. Each has a socket per worker and address.
     pub const MAX_PROXIED: usize = 1_000;
     /// The most ports of a range that is forwarded in the kernel.
-    pub const MAX_FORWARDED: usize = 10_000;
+    pub const MAX_FORWARDED: usize = 32_768;
 
     /// Its ports, both ends included.
     pub fn ports(self) -> RangeInclusive<u16> {

@@ -252,6 +252,11 @@ fn object_level(object: &Object) -> u32 {
     match object {
         Object::Backend(backend) if backend.spec.single_writer.is_some() => State::SINGLE_WRITER,
         _ if has_galera_check(object) => State::SINGLE_WRITER,
+        Object::ClientTrafficPolicy(policy)
+            if policy.spec.port_range.is_some_and(|range| range.ports().len() > 10_000) =>
+        {
+            State::LONG_PORT_RANGES
+        }
         _ if has_extended_check(object) => State::EXTENDED_CHECKS,
         _ if has_quic(object) => State::QUIC,
         _ if has_imported_setting(object) => State::IMPORTED_SETTINGS,

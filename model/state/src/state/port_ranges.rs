@@ -25,6 +25,9 @@ impl State {
     /// The cluster level that introduced port ranges.
     pub const PORT_RANGES: u32 = 7;
 
+    /// The cluster level from which a forwarded range may have more than 10 000 ports, and mode Auto counts as forwarded.
+    pub const LONG_PORT_RANGES: u32 = 9;
+
     /// Re-evaluates every range. Returns the Gateways and ListenerSets whose result changed.
     pub(super) fn evaluate_port_ranges(&mut self) -> BTreeSet<ObjectKey> {
         let verdicts = self.wanted_ranges(None).map(|(point, range)| {
@@ -58,7 +61,11 @@ impl State {
         let is_forwarded = || {
             let key = &self.index.carried.first(&(listener.clone(), HostKey::any()))?.key;
             let modes = backend_traffic::modes(self, &self.route(key)?);
-            Some(!modes.is_empty() && modes.is_disjoint(&[ForwardingMode::Proxy, ForwardingMode::Auto].into()))
+            let is_proxied = |mode: &ForwardingMode| {
+                *mode == ForwardingMode::Proxy
+                    || (*mode == ForwardingMode::Auto && self.level < State::LONG_PORT_RANGES)
+            };
+            Some(!modes.is_empty() && !modes.iter().any(is_proxied))
         };
         if is_forwarded() == Some(true) {
             PortRange::MAX_FORWARDED

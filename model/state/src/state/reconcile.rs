@@ -105,6 +105,7 @@ impl State {
         }
         if events.finalized {
             self.queue_all(&mut work);
+            work.port_ranges |= self.level >= State::LONG_PORT_RANGES;
         }
         readdress(events, &mut work);
         let (lost, freed) = self.update_claims(&mut work, Some(events));
