@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui docs package check test test-long test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible soak chaos simulate bench bench-micro bench-bans bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package check test test-long test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -52,6 +52,9 @@ bench: ## As root: benchmark beside HAProxy and nginx; takes FIGURES, PEERS, RUN
 
 bench-micro: ## Microbenchmarks of the pure cores
 	@cargo bench --package guideway-bench -- --warm-up-time 0.3 --measurement-time 1 --sample-size 10
+
+bench-auto: ## As root: compare mode Auto with the proxy, for distant clients and short sessions
+	@scripts/bench-auto.sh
 
 bench-bans: ## As root: measure the cost of 100 000 ban entries
 	@scripts/bench-bans.sh

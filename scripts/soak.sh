@@ -38,6 +38,8 @@ GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promis
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 chaos::
 # Forwarded connections through twenty power cuts.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- --test-threads=1 scenarios::power_cuts::
+# The whole matrix of mode Auto against the proxy.
+GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- scenarios::forwarding::transparency
 # Patroni through thirty random faults.
 GUIDEWAY_SOAK=1 cargo test --package guideway-chaos-tests --locked --test promises -- scenarios::writers::ecmp
 # Every wrong edit.

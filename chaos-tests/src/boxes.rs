@@ -143,8 +143,9 @@ impl Boxes {
         self.delay_port(("switch", &format!("port{number}")), delay_ms);
     }
 
-    /// Delays the frames of a port of the bridge `switch` or `second`, each way.
+    /// Delays the frames of a port of a bridge, each way, in place of any earlier delay.
     pub fn delay_port(&mut self, port: (&'static str, &str), delay_ms: u32) {
+        self.cables.retain(|cable| cable.port != port.1);
         let cable = Cable::lay(&self.switch, port, self.folder.path(), delay_ms);
         self.cables.push(cable);
     }

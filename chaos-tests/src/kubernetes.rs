@@ -55,11 +55,13 @@ fn directory(variable: &str) -> PathBuf {
     PathBuf::from(path.unwrap_or_else(|| panic!("{variable} is not set; run this with `make test-kubernetes`")))
 }
 
-fn start(program: &str, arguments: &[String]) -> Process {
+/// Starts one of Kubernetes' programs in the calling thread's network namespace.
+pub fn start(program: &str, arguments: &[String]) -> Process {
     Process::start(directory("KUBERNETES_BIN").join(program), arguments)
 }
 
-fn words(line: &str) -> Vec<String> {
+/// The arguments in a command line without quotes.
+pub fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 

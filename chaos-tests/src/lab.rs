@@ -20,6 +20,7 @@ pub mod routed;
 pub mod service;
 pub mod site;
 mod stopwatch;
+pub mod transparency;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

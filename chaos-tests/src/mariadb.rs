@@ -20,7 +20,17 @@ pub struct MariaDb {
 impl MariaDb {
     /// Creates a data directory and serves it on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> MariaDb {
-        MariaDb::start_with(address, port, Vec::new())
+        MariaDb::start_with((address, port), Vec::new(), &[])
+    }
+
+    /// The same for a network without a name server, as root. MariaDB counts a host's errors only once its name lookup has a final result.
+    pub fn start_without_dns(address: Ipv4Addr, port: u16) -> MariaDb {
+        let script = "file=$(mktemp); echo 'hosts: files' >$file; chmod 644 $file; mount --bind $file /etc/nsswitch.conf; rm $file; exec \"$@\"";
+        MariaDb::start_with(
+            (address, port),
+            Vec::new(),
+            &["unshare", "--mount", "sh", "-ec", script, "sh"],
+        )
     }
 
     /// Starts an empty Galera server that replicates on `own`. It joins the cluster of `peer`, or else founds one.
@@ -31,10 +41,14 @@ impl MariaDb {
             "--wsrep-provider-options=gcache.size=8M",
             &format!("--wsrep-node-address={own} --wsrep-cluster-address=gcomm://{peer}"),
         ];
-        MariaDb::start_with(address, port, options.join(" ").split(' ').map(str::to_owned).collect())
+        MariaDb::start_with(
+            (address, port),
+            options.join(" ").split(' ').map(str::to_owned).collect(),
+            &[],
+        )
     }
 
-    fn start_with(address: Ipv4Addr, port: u16, options: Vec<String>) -> MariaDb {
+    fn start_with((address, port): (Ipv4Addr, u16), options: Vec<String>, wrapper: &[&str]) -> MariaDb {
         let folder = tempfile::Builder::new()
             .prefix("guideway-mariadb-")
             .tempdir()
@@ -62,7 +76,14 @@ impl MariaDb {
             "--skip-log-bin".to_owned(),
         ]);
         arguments.extend(options);
-        let mut server = Process::start("setpriv", arguments);
+        let words = Vec::from_iter(
+            wrapper
+                .iter()
+                .copied()
+                .chain(["setpriv"])
+                .chain(arguments.iter().map(String::as_str)),
+        );
+        let mut server = Process::start(words[0], &words[1..]);
         let user = "create user if not exists app@'%' identified by 'guideway'";
         wait::until("MariaDB answers", || {
             assert!(server.exited().is_none(), "MariaDB ended:\n{}", server.tail());

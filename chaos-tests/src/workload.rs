@@ -5,7 +5,10 @@
 //! | [`endpoint`], [`fleet`] | [`traffic`] | its label, as a line that real clients can show too |
 //! | [`datagrams`], [`flow_group`] | the same modules | nothing, or its label |
 //! | [`servers`] | [`clients`] | its box, and the addresses that it sees |
+//! | [`transfer`] | the same module | nothing |
+//! | real ones | [`churn`] | nothing |
 
+pub mod churn;
 pub mod clients;
 pub mod datagrams;
 pub mod endpoint;
@@ -18,3 +21,4 @@ pub mod record;
 pub mod servers;
 pub mod stream;
 pub mod traffic;
+pub mod transfer;

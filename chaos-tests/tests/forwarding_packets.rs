@@ -88,16 +88,20 @@ pub(crate) fn add_router(site: &Site) {
     }
 }
 
-/// The router's ICMP error goes to a node, which must pass it to the sender.
+/// The router's ICMP error goes to a node, which must pass it to the sender unless that is an endpoint of NAT.
 fn path_mtu_discovery(site: &Site) {
     let downloads = Mode::FORWARDED.map(|mode| Route::served(site, "TCP", mode));
     let mut upload = Route::without_servers(site, "TCP", Mode::Nat);
     let _server = upload.start_server(site, REMOTE, upload.port);
     upload.endpoints = remote(REMOTE).map(|address| (address, 1)).into();
     upload.serve(site);
-    let assert_learned = |sender: u8, destination: IpAddr| {
+    let assert_learned = |sender: u8, destination: IpAddr, is_expected: bool| {
         let route = site.lab.boxes().ip(sender, &format!("route get {destination}"));
-        assert!(route.contains(&format!("mtu {SMALL_MTU}")), "box {sender}: {route}");
+        assert_eq!(
+            route.contains(&format!("mtu {SMALL_MTU}")),
+            is_expected,
+            "box {sender}: {route}"
+        );
     };
     for family in FAMILIES {
         // All are opened first: a host that has learned the path MTU announces a smaller MSS.
@@ -116,9 +120,10 @@ fn path_mtu_discovery(site: &Site) {
                 clients::receive(&mut connection.stream, number, BULK.bytes)
                     .unwrap_or_else(|error| panic!("{connection:?}: {error}"));
             }
-            assert_learned(connection.greeting.endpoint, connection.greeting.peer.ip());
+            let peer = connection.greeting.peer.ip();
+            assert_learned(connection.greeting.endpoint, peer, Mode::of(peer) == Mode::DirectReturn);
         }
         sending.assert_echoes(BULK.bytes);
-        assert_learned(OUTSIDE, site.addresses[family]);
+        assert_learned(OUTSIDE, site.addresses[family], true);
     }
 }

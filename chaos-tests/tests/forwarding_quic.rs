@@ -4,5 +4,5 @@
 //! Needs root, BIRD, Python, ngtcp2 and the tools: ip, nft, openssl, and access to PyPI once. See docs/quic.md.
 
 pub(crate) mod downloads;
-mod fixture;
+pub(crate) mod fixture;
 pub(crate) mod handover;

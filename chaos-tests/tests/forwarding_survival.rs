@@ -146,7 +146,7 @@ pub(crate) fn replies_may_pass_any_node(site: &mut Site, fault: Fault<'_, Site>)
 }
 
 pub(crate) fn no_connection_is_lost_in_power_cuts(site: &mut Site) {
-    let clients = site.add_routed_clients();
+    let clients = site.routed_clients();
     let databases = Mode::FORWARDED.map(|mode| Database::start(site, mode));
     let mut scene = Scene::start(site, TIMEOUT);
     let workloads = databases.map(Database::begin_work);

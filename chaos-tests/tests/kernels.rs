@@ -16,6 +16,8 @@ use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{FAMILIES, Site, Topology};
 use guideway_chaos_tests::lab::{Layout, Setup};
+use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::Flow;
 use guideway_chaos_tests::workload::servers::BULK;
 use serde_json::{Value, json};
 
@@ -82,6 +84,34 @@ impl GuestSite {
                 assert_eq!(carrier(connection.client), "box-3", "{}", route.name);
             }
         }
+    }
+
+    /// A sample of the transparency matrix, with replies that the guest must split.
+    fn assert_transparent(&self) {
+        let ([far, narrow, ..], site) = (self.site.routed_clients(), &self.site);
+        let nat = self.forwarded.iter().filter(|route| route.mode == Mode::Nat);
+        for (route, family) in self
+            .proxied
+            .iter()
+            .chain(nat)
+            .flat_map(|route| FAMILIES.map(|family| (route, family)))
+        {
+            for client in [far, narrow] {
+                if route.protocol == "UDP" {
+                    let open = || {
+                        Flow::open(route.target(family), client.addresses[family]).map_err(|error| error.to_string())
+                    };
+                    let mut flow = site.lab.inside(client.number, || wait::until("a reply", open));
+                    [1380, 4000].into_iter().for_each(|bytes| flow.assert_kept(bytes));
+                } else {
+                    client
+                        .connect(site, route, family)
+                        .expect("a connection")
+                        .assert_echoes(BULK.bytes);
+                }
+            }
+        }
+        site.wait_sample(&[GUEST], "guideway_forwarding_packets_split_total", &[], 4.0);
     }
 
     /// Opens long-lived sessions on the forwarded routes.
@@ -166,6 +196,7 @@ fn transaction_survives_power_cut_on_linux_6_1() {
         .for_each(|database| database.wait_until_programmed(&lab.site));
     lab.site.gather_on(GUEST);
     lab.assert_serves();
+    lab.assert_transparent();
     let workloads = databases.map(Database::begin_work);
     lab.assert_survives_power_cut();
     for workload in workloads {

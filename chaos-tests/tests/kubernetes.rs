@@ -1,8 +1,9 @@
 //! Promise: Guideway is the load balancer of a real Kubernetes cluster.
 //!
 //! Needs Kubernetes and root, which makes a network namespace, and kubectl, PostgreSQL, BIND, Chromium and the tools:
-//! ip, openssl. `make test-kubernetes` runs these tests.
+//! curl, ip, nft, openssl. `make test-kubernetes` runs these tests.
 
+mod api_servers;
 mod conditions;
 mod dashboard;
 mod external_name;

@@ -140,6 +140,7 @@ mod tenant_create;
 mod three_boxes;
 mod token_roles;
 mod traffic_stats;
+mod transparency;
 mod user_text;
 mod weights;
 mod wrong_edits;

@@ -14,7 +14,7 @@ const SOURCE: &str = include_str!("cable.c");
 pub(super) struct Cable {
     switch: String,
     bridge: &'static str,
-    port: String,
+    pub(super) port: String,
     /// Carries the packets.
     carrier: Option<Process>,
 }

@@ -43,7 +43,7 @@ impl Fixture for Lab {
     fn snapshot(&self) -> Snapshot {
         Snapshot {
             pools: self.list("ipaddresspools", "spec"),
-            tables: (1..=self.boxes.count()).map(|number| self.tables(number)).collect(),
+            tables: (1..=self.layout.boxes).map(|number| self.tables(number)).collect(),
         }
     }
 

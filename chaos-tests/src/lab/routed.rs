@@ -16,8 +16,7 @@ use super::{NODES, OUTSIDE};
 use crate::workload::clients::Connection;
 
 /// The round-trip time of [`Link::Far`].
-pub const FAR: Duration = Duration::from_millis(2 * DELAY_MS as u64);
-const DELAY_MS: u32 = 20;
+pub const FAR: Duration = Duration::from_millis(40);
 
 /// The path MTU of [`Link::Narrow`].
 pub const NARROW_MTU: u32 = 1400;
@@ -25,13 +24,15 @@ pub const NARROW_MTU: u32 = 1400;
 /// The network path between a client and the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
+    /// Nothing: the client is the outside box, on the data network.
+    Near,
     /// Distance.
     Far,
     /// A smaller MTU that only the router knows of, and no MSS clamping.
     Narrow,
     /// A link that drops 2 % of the packets in each direction.
     Lossy,
-    /// Nothing: the client runs on the last node.
+    /// Loopback: the client runs on the last node.
     OnNode,
 }
 
@@ -55,18 +56,50 @@ impl Client {
 }
 
 impl Site {
-    /// Builds the access network, and returns a client of each [`Link`].
-    pub fn add_routed_clients(&mut self) -> [Client; 4] {
-        self.lab.boxes.on_switch("ip link add access up type bridge");
-        self.lab.boxes.connect(OUTSIDE, "eth2", ("access", "router"));
-        self.address_on_access(OUTSIDE, "eth2");
+    /// The clients behind the router, and the one on a node. From now on the outside box routes, and the other boxes have a route to them.
+    pub fn routed_clients(&self) -> [Client; 4] {
         self.route_outside();
         let ([v4, v6], [via_v4, via_v6]) = (access(0), self.host(OUTSIDE));
-        for number in NODES.into_iter().chain(ENDPOINTS) {
-            let routes = format!("ip route add {v4}/24 via {via_v4}; ip route add {v6}/64 via {via_v6}");
-            self.lab.must(number, &routes);
+        for number in self.lab.members().iter().chain(&ENDPOINTS) {
+            let routes = format!("ip route replace {v4}/24 via {via_v4}; ip route replace {v6}/64 via {via_v6}");
+            self.lab.must(*number, &routes);
         }
-        [Link::Far, Link::Narrow, Link::Lossy, Link::OnNode].map(|link| self.add_client(link))
+        [Link::Far, Link::Narrow, Link::Lossy, Link::OnNode].map(|link| self.client(link))
+    }
+
+    /// The client of a link. Those behind the router need [`Site::routed_clients`].
+    pub fn client(&self, link: Link) -> Client {
+        let number = match link {
+            Link::Near => OUTSIDE,
+            Link::OnNode => NODES[2],
+            Link::Far => self.lab.layout.boxes + 1,
+            Link::Narrow => self.lab.layout.boxes + 2,
+            Link::Lossy => self.lab.layout.boxes + 3,
+        };
+        let addresses = if number > OUTSIDE {
+            access(number)
+        } else {
+            self.host(number)
+        };
+        Client {
+            link,
+            number,
+            addresses,
+        }
+    }
+
+    /// Changes the round-trip time of [`Link::Far`], in steps of 2 ms.
+    pub fn set_distance(&mut self, rtt: Duration) {
+        let port = format!("port{}", self.client(Link::Far).number);
+        let delay_ms = u32::try_from(rtt.as_millis() / 2).expect("a short delay");
+        self.lab.boxes.delay_port(("access", &port), delay_ms);
+    }
+
+    /// Changes the path MTU of [`Link::Narrow`].
+    pub fn set_narrow_mtu(&self, mtu: u32) {
+        for address in self.client(Link::Narrow).addresses {
+            (self.lab.boxes).ip(OUTSIDE, &format!("route replace {address} dev eth2 mtu lock {mtu}"));
+        }
     }
 
     /// How many packets the link of [`Link::Lossy`] has dropped.
@@ -76,41 +109,27 @@ impl Site {
         packets.and_then(|packets| packets.parse().ok()).expect("a counter")
     }
 
-    fn add_client(&mut self, link: Link) -> Client {
-        let (number, addresses) = match link {
-            Link::OnNode => (NODES[2], self.host(NODES[2])),
-            Link::Far | Link::Narrow | Link::Lossy => {
-                let number = self.lab.boxes.add("access");
-                self.address_on_access(number, "eth0");
-                for router in access(OUTSIDE) {
-                    self.lab.boxes.ip(number, &format!("route add default via {router}"));
-                }
-                (number, access(number))
+    pub(super) fn add_access_network(&mut self) {
+        self.lab.boxes.on_switch("ip link add access up type bridge");
+        self.lab.boxes.connect(OUTSIDE, "eth2", ("access", "router"));
+        self.address_on_access(OUTSIDE, "eth2");
+        for link in [Link::Far, Link::Narrow, Link::Lossy] {
+            let number = self.lab.boxes.add("access");
+            assert_eq!(number, self.client(link).number);
+            self.address_on_access(number, "eth0");
+            for router in access(OUTSIDE) {
+                self.lab.boxes.ip(number, &format!("route add default via {router}"));
             }
-        };
-        let (boxes, port) = (&mut self.lab.boxes, format!("port{number}"));
-        match link {
-            Link::Far => boxes.delay_port(("access", &port), DELAY_MS),
-            Link::Narrow => {
-                for address in addresses {
-                    boxes.ip(OUTSIDE, &format!("route add {address} dev eth2 mtu lock {NARROW_MTU}"));
-                }
-            }
-            Link::Lossy => {
-                for hook in ["ingress", "egress"] {
-                    boxes.on_switch(&format!(
-                        "nft 'add table netdev access; add counter netdev access lost; \
-                         add chain netdev access of_{hook} {{ type filter hook {hook} device {port} priority 0; }}; \
-                         add rule netdev access of_{hook} meta l4proto {{ tcp, udp }} numgen random mod 100 < 2 counter name lost drop'"
-                    ));
-                }
-            }
-            Link::OnNode => {}
         }
-        Client {
-            link,
-            number,
-            addresses,
+        self.set_distance(FAR);
+        self.set_narrow_mtu(NARROW_MTU);
+        let lossy = self.client(Link::Lossy).number;
+        for hook in ["ingress", "egress"] {
+            self.lab.boxes.on_switch(&format!(
+                "nft 'add table netdev access; add counter netdev access lost; \
+                 add chain netdev access of_{hook} {{ type filter hook {hook} device port{lossy} priority 0; }}; \
+                 add rule netdev access of_{hook} meta l4proto {{ tcp, udp }} numgen random mod 100 < 2 counter name lost drop'"
+            ));
         }
     }
 
@@ -125,7 +144,7 @@ impl Site {
 
 fn access(last: u8) -> [IpAddr; 2] {
     [
-        [198, 51, 100, last].into(),
+        [172, 30, 0, last].into(),
         [0x2001, 0xdb8, 0x100, 0, 0, 0, 0, u16::from(last)].into(),
     ]
 }

@@ -1,4 +1,5 @@
-//! A lab for kernel forwarding. Endpoints have boxes of their own, so traffic between them and the clients must pass a node.
+//! A lab for kernel forwarding. Endpoints have boxes of their own, so traffic between them and the clients must pass a node. Its
+//! clients are beside the nodes, and behind a router ([`routed`](super::routed)).
 
 use std::borrow::{Borrow, BorrowMut};
 use std::collections::BTreeMap;
@@ -162,7 +163,7 @@ impl Site {
                 (addresses, Some(bgp::start(&lab, ["bird"; 3])))
             }
         };
-        Site {
+        let mut site = Site {
             is_auto,
             addresses,
             next_port: AtomicU16::new(6000),
@@ -170,7 +171,9 @@ impl Site {
             topology,
             speakers,
             lab,
-        }
+        };
+        site.add_access_network();
+        site
     }
 
     /// Runs the output of `guideway endpoint-config` with these arguments in boxes.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::quic::fixture::{Client, list};
 
-pub(super) const QUIC: &str = "guideway.dev/QUIC";
+pub(crate) const QUIC: &str = "guideway.dev/QUIC";
 
 /// Leaves the site only its listener address of one family, since the endpoints have no other.
 pub(super) fn single_stack(site: &mut Site, family: usize) {
@@ -18,7 +18,7 @@ pub(super) fn single_stack(site: &mut Site, family: usize) {
 }
 
 /// Applies a listener with a route for each hostname and its endpoints, all with these policy fields. Returns the first route.
-pub(super) fn expose(
+pub(crate) fn expose(
     site: &Site,
     (protocol, port): (&str, u16),
     routes: &[(&str, &[SocketAddr])],

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use guideway_chaos_tests::lab::route::Route;
+use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::routed::{Client, FAR, Link, NARROW_MTU};
 use guideway_chaos_tests::lab::site::{FAMILIES, Site};
 use guideway_chaos_tests::wait;
@@ -35,7 +35,9 @@ impl Routed {
         for (name, _, connection) in routed.0.iter().filter(|(_, link, _)| *link == Link::Narrow) {
             let greeting = connection.greeting;
             let route = (site.lab.boxes()).ip(greeting.endpoint, &format!("route get {}", greeting.peer.ip()));
-            assert!(route.contains(&format!("mtu {NARROW_MTU}")), "{name}: {route}");
+            // All NAT clients share that address.
+            let is_own = Mode::of(greeting.peer.ip()) == Mode::DirectReturn;
+            assert_eq!(route.contains(&format!("mtu {NARROW_MTU}")), is_own, "{name}: {route}");
         }
         wait::until("the lossy link drops a packet", || {
             routed.assert_echoes("under loss");

@@ -1,6 +1,6 @@
 //! The features of forwarded routes, and their hosts and networks. Cases that change routes or sysctls for good come last.
 //!
-//! Needs root, BIRD, Chromium, kubectl, ngtcp2, Prometheus, Python, systemd and the tools: ethtool, ip, nft, openssl, ss.
+//! Needs root, BIND, BIRD, Chromium, kubectl, MariaDB, nginx, ngtcp2, Prometheus, Python, systemd and the tools: curl, ethtool, ip, nft, openssl, ss.
 
 use guideway_chaos_tests::lab::profile::{Feature, Profile};
 use guideway_chaos_tests::lab::site::{Site, Topology};
@@ -12,7 +12,7 @@ use crate::{
     forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis, forwarding_floods,
     forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity, forwarding_policies,
     forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions, forwarding_survival,
-    host_problems, in_place_upgrade_floating, packet_trace, shared_host, wrong_edits,
+    host_problems, in_place_upgrade_floating, packet_trace, shared_host, transparency, wrong_edits,
 };
 
 #[test]
@@ -51,6 +51,36 @@ fn mode_auto() {
     .run(forwarding_handover::conditions::streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade)
     .run(client_address::bad_combinations_are_named)
     .run(forwarding_local_endpoints::replies_fit_the_path_mtu)
+    .finish();
+}
+
+#[test]
+fn transparency() {
+    Scenario::on(Site::start_auto(
+        Topology::Layer2,
+        &Setup::unit(),
+        &Site::layout().patient(),
+    ))
+    .run(transparency::ports::short_sessions_outlast_the_nat_ports)
+    .run(transparency::ports::rtp_range_is_forwarded)
+    .together(
+        6,
+        [
+            Case::new(transparency::outages_of_ten_seconds_end_no_connection),
+            Case::new(transparency::a_failure_that_the_proxy_lacks_is_caught),
+            Case::new(transparency::paths::far_connection_is_handed_over_once_it_is_old_and_quiet),
+            Case::new(transparency::paths::handshake_of_the_proxy_outlasts_a_change_of_mode),
+            Case::new(transparency::endpoints::udp_flows_leave_a_server_without_power),
+            Case::new(transparency::endpoints::blocked_source_address_makes_auto_proxy),
+        ],
+    )
+    .run(transparency::paths::narrow_client_affects_no_other)
+    .run(transparency::paths::fragments_may_arrive_in_any_order)
+    .run(transparency::on_nodes::clients_on_the_nodes_survive_a_move_or_are_reset)
+    .run(transparency::on_nodes::wildcard_server_shares_its_port_with_the_floating_address)
+    .run(transparency::what_succeeds_in_the_proxy_succeeds_in_auto)
+    .run(transparency::endpoints::udp_flows_with_the_client_address_leave_a_stopped_server)
+    .run(transparency::on_nodes::pool_interface_needs_no_address)
     .finish();
 }
 

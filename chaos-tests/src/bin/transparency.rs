@@ -1,0 +1,6 @@
+//! Compares mode Auto with the proxy and with NAT in network namespaces; `make bench-auto` runs it. Needs root.
+#![forbid(unsafe_code)]
+
+fn main() {
+    guideway_chaos_tests::lab::transparency::benchmark::run();
+}

@@ -1,0 +1,122 @@
+//! Compares the modes Proxy, Auto and NAT side by side, and prints Markdown tables.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use super::{Served, Service, Work, many_clients};
+use crate::lab::Setup;
+use crate::lab::route::Mode;
+use crate::lab::routed::Link;
+use crate::lab::site::{ENDPOINTS, IPV4, Site, Topology};
+use crate::named::{Named, ZONE};
+use crate::nginx::Nginx;
+use crate::workload::churn;
+use crate::workload::transfer::{BLOCK_BYTES, Kind, Transfer};
+
+const RUNS: usize = 3;
+const QUERY_RATE: u32 = 20_000;
+/// Longer than the idle timeout of UDP flows.
+const QUERY_SECONDS: usize = 70;
+const REQUESTS: usize = 150_000;
+
+/// Runs all comparisons. Moves the calling thread into the lab.
+pub fn run() {
+    let layout = Site::layout().patient().with("access_log.to", "\"off\"");
+    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &layout);
+    transfers(&mut site);
+    short_sessions(&site);
+}
+
+fn transfers(site: &mut Site) {
+    site.routed_clients();
+    let start = |service| [Some(Mode::Proxy), None, Some(Mode::Nat)].map(|mode| Served::apply(site, service, mode));
+    let (tcp, sni) = (start(Service::Tcp), start(Service::Sni));
+    tcp.iter().chain(&sni).for_each(|served| served.wait(site));
+    site.gather_on(1);
+    print("| route | client | transfer | Proxy s | Auto s | NAT s |\n|---|---|---|---|---|---|");
+    let row = |site: &Site, routes: &[Served; 3], (link, client): (Link, &str), (kind, blocks, is_bbr)| {
+        let work = Work::Transfer(Transfer { kind, blocks, is_bbr });
+        let times = routes.each_ref().map(|served| {
+            let mut times = [(); RUNS].map(|()| {
+                served
+                    .run(site, (site.client(link), IPV4, 0), work)
+                    .expect("a transfer")
+            });
+            times.sort();
+            format!("{:.2}", times[RUNS / 2].as_secs_f64())
+        });
+        let (mebibytes, control) = (
+            (usize::from(blocks) * BLOCK_BYTES) >> 20,
+            if is_bbr { "BBR" } else { "CUBIC" },
+        );
+        let protocol = routes[0].route.protocol;
+        print(&format!(
+            "| {protocol} | {client} | {kind:?}, {mebibytes} MiB, {control} | {} |",
+            times.join(" | ")
+        ));
+    };
+    for routes in [&tcp, &sni] {
+        row(site, routes, (Link::Near, "near"), (Kind::Download, u16::MAX, false));
+        row(site, routes, (Link::Near, "near"), (Kind::SlowReader, 384, false));
+        row(
+            site,
+            routes,
+            (Link::Narrow, "MTU 1 400"),
+            (Kind::Download, 16_384, false),
+        );
+        row(site, routes, (Link::Lossy, "2 % loss"), (Kind::Download, 4096, false));
+    }
+    for (rtt, blocks) in [(2, 8192), (40, 384), (100, 384)] {
+        site.set_distance(Duration::from_millis(rtt));
+        for (routes, is_bbr) in [(&tcp, false), (&sni, false), (&sni, true)] {
+            row(
+                site,
+                routes,
+                (Link::Far, &format!("{rtt} ms")),
+                (Kind::Download, blocks, is_bbr),
+            );
+        }
+    }
+}
+
+fn short_sessions(site: &Site) {
+    let (clients, host, address) = (
+        many_clients(site),
+        site.lab.boxes().host(ENDPOINTS[0]),
+        site.addresses[IPV4],
+    );
+    let named = site.lab.inside(ENDPOINTS[0], || Named::start_on("a", host));
+    let nginx = site
+        .lab
+        .inside(ENDPOINTS[0], || Nginx::labelled("a", (host, 8080).into()));
+    let expose = |arguments: String| {
+        site.lab
+            .guideway(1, &format!("expose {arguments} --address {address}"))
+            .expect("a service")
+    };
+    expose(format!(
+        "dns --port 53 --udp --check dns:{ZONE} --to {}",
+        named.address()
+    ));
+    expose(format!("web --port 80 --to {}", nginx.address()));
+    print("\n| Auto, one endpoint | sessions | a second | lost, or a second late |\n|---|---|---|---|");
+    let row = |name: &str, count: usize, work: &dyn Fn() -> std::io::Result<usize>| {
+        let (start, failed) = (Instant::now(), work().expect("the clients work"));
+        print(&format!(
+            "| {name} | {count} | {:.0} | {failed} |",
+            count as f64 / start.elapsed().as_secs_f64()
+        ));
+    };
+    let queries = QUERY_RATE as usize * QUERY_SECONDS;
+    row("BIND", queries, &|| {
+        churn::query(SocketAddr::new(address, 53), &clients, queries, QUERY_RATE)
+    });
+    row("nginx", REQUESTS, &|| {
+        churn::request(SocketAddr::new(address, 80), &clients, REQUESTS, u32::MAX)
+    });
+}
+
+fn print(line: &str) {
+    writeln!(std::io::stdout(), "{line}").ok();
+}
