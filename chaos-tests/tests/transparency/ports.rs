@@ -15,8 +15,9 @@ use serde_json::{Value, json};
 /// NAT uses the longest gap between the listeners of its address.
 const PORTS: u16 = 2100;
 const SESSIONS: usize = 3 * PORTS as usize;
-/// A port is reclaimed after a second.
-const RATE: u32 = 1200;
+/// At these rates the ports would run out if closed flows kept them for their whole linger.
+const REQUEST_RATE: u32 = 900;
+const QUERY_RATE: u32 = 500;
 
 pub(crate) fn short_sessions_outlast_the_nat_ports(site: &mut Site) {
     let (clients, host, address) = (
@@ -45,7 +46,6 @@ pub(crate) fn short_sessions_outlast_the_nat_ports(site: &mut Site) {
         "dns --port 53 --udp --check dns:{ZONE} --to {}",
         named.address()
     ));
-    expose(format!("unchecked --port 54 --udp --to {}", named.address()));
     expose(format!("web --port 80 --to {}", nginx.address()));
     let retransmitted = || {
         site.lab
@@ -53,15 +53,9 @@ pub(crate) fn short_sessions_outlast_the_nat_ports(site: &mut Site) {
     };
     let (before, at) = (retransmitted(), |port| SocketAddr::new(address, port));
     std::thread::scope(|scope| {
-        let requests = scope.spawn(|| churn::request(at(80), &clients, SESSIONS, RATE));
-        for port in [53, 54] {
-            // The two listeners leave each other an eighth of the ports.
-            assert_eq!(
-                churn::query(at(port), &clients, SESSIONS / 2, RATE).ok(),
-                Some(0),
-                "lost queries to port {port}"
-            );
-        }
+        let requests = scope.spawn(|| churn::request(at(80), &clients, SESSIONS, REQUEST_RATE));
+        let lost = churn::query(at(53), &clients, SESSIONS / 2, QUERY_RATE);
+        assert_eq!(lost.ok(), Some(0));
         requests.join().expect("no panic").expect("every request is answered");
     });
     assert_eq!(retransmitted(), before);

@@ -5,24 +5,17 @@
 enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64, RESERVE_TRIES = 16 };
 enum port_choice { IN_ORDER, AT_RANDOM, FROM_RESERVE };
 
-/* How long a flow must be idle before its port is reclaimed: one that is finished or was a single exchange, and any other UDP flow. */
-#define SHORT_IDLE_NS 1000000000ULL
-#define LONG_IDLE_NS 10000000000ULL
+/* How long a finished flow must be idle before its port is reclaimed. */
+#define RECLAIM_IDLE_NS 1000000000ULL
 
-/* Keeps a flow in `scratch.reclaimable` if its port has been reclaimable for the longest. That needs a finished connection, or a UDP flow
- * with a reply for each datagram. Only the carrier knows how long a flow has been idle. */
+/* Keeps a finished flow in `scratch.reclaimable` if it has been idle for the longest. Only its carrier knows that time. */
 GLOBAL int compare_idle(u32 slot)
 {
 	SCRATCH(PACKET, 0);
 	const struct flow *f = element(&flows, slot);
-	if (!f || f->carrier != config.node || f->listener != s->listener.id)
+	if (!f || f->carrier != config.node || f->listener != s->listener.id || !is_finished(f->flags))
 		return 0;
-	u64 requests = f->packets[FROM_CLIENT], since = f->seen + SHORT_IDLE_NS;
-	if (!is_finished(f->flags)) {
-		if (f->mapping.client.protocol == TCP || f->packets[FROM_ENDPOINT] < requests)
-			return 0;
-		since += requests > 2 ? LONG_IDLE_NS - SHORT_IDLE_NS : 0;
-	}
+	u64 since = f->seen + RECLAIM_IDLE_NS;
 	if (since < s->reclaimable_since) {
 		s->reclaimable_since = since;
 		s->reclaimable = slot;
@@ -30,16 +23,15 @@ GLOBAL int compare_idle(u32 slot)
 	return 0;
 }
 
-/* Ends the flow in `scratch.reclaimable`, and gives its source to `scratch.mapping`. Returns 0 if there is none. */
+/* Ends the linger of the flow in `scratch.reclaimable`, and gives its source to `scratch.mapping`. Returns 0 if there is none. */
 GLOBAL int reclaim_port(void)
 {
 	SCRATCH(PACKET, 0);
-	struct flow *f = element(&flows, s->reclaimable);
+	const struct flow *f = element(&flows, s->reclaimable);
 	if (!f)
 		return 0;
 	s->mapping.reply.destination = f->mapping.reply.destination;
 	s->mapping.reply.destination_port = f->mapping.reply.destination_port;
-	set_flags(f, EXPIRED);
 	unlink_flow(PACKET, s->reclaimable);
 	count(PORTS_RECLAIMED);
 	return 1;

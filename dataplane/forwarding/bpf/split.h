@@ -14,7 +14,8 @@ struct split {
 	u32 fragment_offset, fragment_id, has_more;
 	/* The header of the datagram whose first fragment is next. */
 	u32 udp[2];
-	u32 sum, summed, sum_end;
+	/* `step` passes through memory, so that the verifier sees one range for it on all paths. */
+	u32 sum, summed, sum_end, step;
 	u8 buffer[SUMMED_BYTES + 8] __attribute__((aligned(8)));
 };
 
@@ -29,7 +30,9 @@ GLOBAL int sum_next_bytes(struct __sk_buff *skb)
 	u32 left = t->sum_end - t->summed;
 	if (!left)
 		return 0;
-	u64 length = bounded_length(left < SUMMED_BYTES ? left : SUMMED_BYTES, SUMMED_BYTES);
+	t->step = left < SUMMED_BYTES ? left : SUMMED_BYTES;
+	reload();
+	u64 length = bounded_length(t->step, SUMMED_BYTES);
 	if (load_bytes(skb, t->summed, t->buffer, length))
 		return 0;
 	*(u32 *)&t->buffer[length] = 0;

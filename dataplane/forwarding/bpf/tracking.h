@@ -139,7 +139,8 @@ GLOBAL int track_client(u32 slot)
 	if (!f)
 		return IGNORED;
 	const struct packet *p = &s->packet;
-	u32 tcp = p->tcp_flags, flags = f->flags, fin = tcp & TCP_FIN, end = p->sequence + p->payload + fin;
+	u32 tcp = p->tcp_flags, flags = f->flags, fin = tcp & TCP_FIN;
+	volatile u64 end = p->sequence + p->payload + fin;
 	if (tcp & TCP_RST)
 		return track_client_reset(p, f, slot);
 	if (tcp == TCP_SYN && (flags & (HALF_OPEN | UNVERIFIED_ACK)) == HALF_OPEN && p->sequence + 1 == f->mapping.initial)

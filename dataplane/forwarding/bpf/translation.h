@@ -18,8 +18,8 @@ GLOBAL int shift_option(void)
 		add_to(&option[6], s->offsets.echo);
 	} else if (option[0] == OPTION_SACK) {
 #pragma unroll
-		for (u32 edge = 2; edge < 34; edge += 4)
-			add_to(&option[edge], edge + 4 <= length ? ack : 0);
+		for (u32 edge = 2; edge < 34 && edge + 4 <= length; edge += 4)
+			add_to(&option[edge], ack);
 	}
 	return length && s->low < s->high;
 }

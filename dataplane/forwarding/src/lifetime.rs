@@ -58,7 +58,6 @@ pub(crate) struct Situation {
     pub(crate) now: i64,
     pub(crate) is_carrier: bool,
     pub(crate) is_table_crowded: bool,
-    pub(crate) is_table_half_full: bool,
     /// Whether the listener's share of the half-open budget is nearly full.
     pub(crate) are_half_open_crowded: bool,
     pub(crate) is_under_pressure: bool,
@@ -86,12 +85,6 @@ impl FlowSettings {
 
 fn is_half_closed(flow: &Flow) -> bool {
     flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT])
-}
-
-/// Whether it is a UDP flow of a request or two, each with its reply. `compare_idle` in `bpf/sources.h` has the same rule for ports.
-fn is_single_exchange(flow: &Flow) -> bool {
-    let [requests, replies] = flow.packets;
-    !flow.is_tcp() && !flow.is_quic() && (1..=2).contains(&requests) && replies >= requests
 }
 
 /// Whether the client has sent an ACK, and only another node can have seen the SYN-ACK.
@@ -192,9 +185,6 @@ fn silence(flow: &Flow, terms: &FlowSettings, situation: &Situation, makes_room:
         _ if flow.is_affinity_entry() && situation.is_table_crowded => terms.idle.min(AFFINITY_UNDER_PRESSURE),
         _ if is_half_closed(flow) => LINGER.min(terms.idle),
         _ if makes_room && !flow.is_tcp() => UNDER_PRESSURE.min(idle),
-        _ if situation.is_table_half_full && situation.is_carrier && is_single_exchange(flow) => {
-            UNDER_PRESSURE.min(idle)
-        }
         _ if situation.is_under_pressure && terms.follows_table => UNDER_PRESSURE.min(idle),
         _ if situation.is_under_pressure && makes_room => UNASSURED_UNDER_PRESSURE.min(idle),
         _ => idle,
@@ -273,27 +263,6 @@ mod tests {
             assert!(end_of_linger(&flow, 0, false) > flow.seen + gap, "{gap}");
             flow.seen += gap;
         }
-    }
-
-    #[test]
-    fn single_exchanges_make_room_in_a_half_full_table() {
-        let situation = Situation {
-            now: 3 * SECOND,
-            is_carrier: true,
-            is_table_half_full: true,
-            ..Situation::default()
-        };
-        let ends = |packets| {
-            judge(
-                &Flow {
-                    packets,
-                    ..Flow::default()
-                },
-                &TERMS,
-                &situation,
-            ) == Verdict::Close(Reason::IdleTimeout)
-        };
-        assert_eq!([[1, 1], [2, 2], [2, 1], [3, 3]].map(ends), [true, true, false, false]);
     }
 
     #[test]

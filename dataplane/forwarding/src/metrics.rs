@@ -94,7 +94,7 @@ fn describe_stack_counters() {
     );
     describe_counter!(
         "guideway_forwarding_nat_ports_reclaimed_total",
-        "Idle flows that ended early, because a new flow needed their NAT source port"
+        "Closed flows that were removed early, because a new flow needed their NAT source port"
     );
     describe_counter!(
         "guideway_forwarding_time_wait_resets_total",

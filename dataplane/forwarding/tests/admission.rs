@@ -11,7 +11,7 @@ use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, syn, tcp};
 use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};
-use crate::floods::hold_port;
+use crate::floods::exchange_datagrams;
 use crate::packets::connect;
 
 fn guarded(is_ipv4: bool, guard: GuardSettings) -> Node {
@@ -147,7 +147,7 @@ fn exhausted_ports_are_named() {
         pool(true, &[1], mode(ForwardingMode::Nat)),
         ClientSettings::default(),
     ));
-    let send = |number| hold_port(&node, client(true, number), vip(true));
+    let send = |number| exchange_datagrams(&node, client(true, number), vip(true));
     until("the last port", || {
         (0..70_000)
             .find(|number| send(*number) == DROP)

@@ -41,15 +41,6 @@ pub(crate) fn exchange_datagrams(node: &Node, client: SocketAddr, vip: SocketAdd
     run.action
 }
 
-/// Opens a UDP flow that waits for its second reply, so that its port is not reclaimed.
-pub(crate) fn hold_port(node: &Node, client: SocketAddr, vip: SocketAddr) -> i32 {
-    let action = exchange_datagrams(node, client, vip);
-    if action == REDIRECT {
-        node.forward(&udp((client, vip, IN), b"x"));
-    }
-    action
-}
-
 /// A node with a NAT listener in each of these namespaces, on consecutive ports and with the same endpoint.
 fn shared_node(max_flows: u32, protocol: Protocol, namespaces: &[&str]) -> (Node, Vec<SocketAddr>) {
     let listeners = namespaces.iter().zip(PORT..).map(|(namespace, port)| {
@@ -105,7 +96,7 @@ fn a_namespace_with_many_listeners_leaves_slots_for_another() {
 #[test]
 fn a_listener_leaves_nat_ports_for_another_with_the_same_endpoint() {
     let (node, vips) = shared_node(131_072, Protocol::Udp, &["a", "b"]);
-    let opens = |number, vip| hold_port(&node, client(true, number), vip) == REDIRECT;
+    let opens = |number, vip| exchange_datagrams(&node, client(true, number), vip) == REDIRECT;
     let taken = (0..66_000).filter(|number| opens(*number, vips[0])).count();
     assert!((50_000..=64_512 / 8 * 7).contains(&taken), "{taken}");
     wait_for_finding(&node, Cause::NatPortsExhausted);

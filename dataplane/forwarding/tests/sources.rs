@@ -14,7 +14,6 @@ use crate::bed::frames::{IN, ends, syn, udp};
 use crate::bed::{
     Node, REDIRECT, active_active, client, cluster, exchange, host, mode, plan, pool, socket, until, vip,
 };
-use crate::floods::hold_port;
 use crate::packets::connect;
 
 /// Gives node 1 further source addresses.
@@ -74,13 +73,17 @@ fn client_gets_another_address_when_its_own_has_no_port() {
     let node = Node::start(1, 131_072);
     add_sources(&node, true, &[203]);
     node.apply(&nat(true, Protocol::Udp, AffinityKind::FiveTuple));
-    let source_of = |port| {
+    let runs = (1..=65_000).map(|port| {
         let client = SocketAddr::new(client(true, 1).ip(), port);
-        let run =
-            (hold_port(&node, client, vip(true)) == REDIRECT).then(|| node.run(&udp((client, vip(true), IN), b"x")))?;
-        ends(&run.frame).map(|(source, _)| source.ip())
+        node.run(&udp((client, vip(true), IN), b"x"))
+    });
+    let forwarded = runs.filter(|run| run.action == REDIRECT);
+    // Unanswered flows would fill the half-open budget first.
+    let answer = |(source, endpoint): (SocketAddr, SocketAddr)| {
+        node.forward(&udp((endpoint, source, IN), b"y"));
+        source.ip()
     };
-    let sources: BTreeSet<IpAddr> = (1..=65_000).filter_map(source_of).collect();
+    let sources: BTreeSet<IpAddr> = forwarded.filter_map(|run| ends(&run.frame)).map(answer).collect();
     assert_eq!(sources.len(), 2);
 }
 

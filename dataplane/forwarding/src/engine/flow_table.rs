@@ -30,7 +30,6 @@ pub(crate) struct FlowTable {
     needs_full_sweep: bool,
     /// Whether the table is nearly full.
     is_crowded: bool,
-    is_half_full: bool,
     /// The endpoints that have stopped answering probes.
     pub(super) lost_endpoints: BTreeSet<SocketAddr>,
     pub(super) stream: StreamSource,
@@ -47,7 +46,6 @@ impl FlowTable {
             carried: 0,
             needs_full_sweep: true,
             is_crowded: false,
-            is_half_full: false,
             lost_endpoints: BTreeSet::new(),
             stream: StreamSource::new(),
             floods: Floods::default(),

@@ -110,7 +110,8 @@ impl Engine {
             running.program.kernel.slots.len(),
             running.program.kernel.state().half_open,
         );
-        running.flows.set_usage(sweep.counts.iter().sum(), capacity);
+        let is_crowded = u64::from(sweep.counts.iter().sum::<u32>()) * 4 > u64::from(capacity) * 3;
+        running.flows.needs_full_sweep |= std::mem::replace(&mut running.flows.is_crowded, is_crowded) != is_crowded;
         running
             .flows
             .floods
@@ -163,13 +164,6 @@ impl SlotUsage {
 }
 
 impl FlowTable {
-    fn set_usage(&mut self, used: u32, capacity: u32) {
-        let quarters = u64::from(used) * 4;
-        let usage = (quarters > u64::from(capacity) * 2, quarters > u64::from(capacity) * 3);
-        self.needs_full_sweep |= usage != (self.is_half_full, self.is_crowded);
-        (self.is_half_full, self.is_crowded) = usage;
-    }
-
     /// The slots up to `end` that have changed or are due. The others are counted by their cached [`Kind`].
     fn slots_to_read(&mut self, program: &Program, sweep: &mut Sweep, end: u32, now: i64) -> Vec<u32> {
         let (reads_all, now, mut slots) = (sweep.is_full || sweep.census.is_some(), tenths(now), Vec::new());
@@ -341,7 +335,6 @@ impl FlowTable {
             now,
             is_carrier,
             is_table_crowded: self.is_crowded,
-            is_table_half_full: self.is_half_full,
             are_half_open_crowded: is_crowded,
             is_under_pressure,
         }
@@ -441,7 +434,6 @@ impl FlowTable {
     ) {
         let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
             (true, true) => Reason::ConnectFailed,
-            (false, false) if flow.has(flag::EXPIRED) => Reason::IdleTimeout,
             (_, false) => Reason::EndpointGone,
             (false, true) if flow.has(flag::FIN[FROM_CLIENT]) => lifetime::ending(flow).unwrap_or(Reason::ClientFin),
             (false, true) => lifetime::ending(flow).unwrap_or(Reason::ClientRst),
