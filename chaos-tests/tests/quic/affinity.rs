@@ -93,6 +93,8 @@ fn unchanged_servers_survive_rebinding_drain_and_node_loss() {
         label, connections.labels[0],
         "a new connection avoids a draining endpoint, also on the same socket"
     );
+    // The older flow learns the client's ID from its second reply.
+    connections.survive(&[]);
     // Both endpoints get the new ID, and one answers it with a stateless reset.
     assert_eq!(connections.client.run("switch new"), "switched");
     assert_eq!([(); 3].map(|()| connections.client.run("ask new")), [&*label; 3]);
@@ -103,7 +105,8 @@ fn unchanged_servers_survive_rebinding_drain_and_node_loss() {
     // Node 0 has flows with one and with two IDs, and node 1 flows with one.
     wait_replicated(&cluster, 2, (2 + 3 + 2) * CONNECTIONS);
     cluster.kill(1);
-    // An ID that no node has seen leaves only the client's address.
+    // An ID that no node has seen leaves only the client's address. The new flows cannot tell a reset from their first reply.
+    connections.client.run("ignore_resets");
     connections.survive(&["switch #", &format!("via # {}", listeners[2])]);
     connections.survive(&[&format!("bind # {home} {}", listeners[0])]);
     assert_eq!(list(&cluster.api(0), "pins"), Ok(Vec::new()));

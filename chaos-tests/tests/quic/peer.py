@@ -115,6 +115,7 @@ def new_connection(name: str, options: tuple[str, ...], tickets: dict) -> QuicCo
 
 class Client:
     def __init__(self) -> None:
+        self.accepts_resets = True
         self.sockets: dict[str, socket.socket] = {}
         self.closed: list[socket.socket] = []
         self.targets: dict[str, tuple[str, int]] = {}
@@ -163,6 +164,11 @@ class Client:
         connection.change_connection_id()
         return "switched" if connection._peer_cid.cid != before else "no spare connection ID"
 
+    def ignore_resets(self) -> str:
+        """From now on the servers are taken to have a reset key each."""
+        self.accepts_resets = False
+        return "ignored"
+
     def ask(self, key: str) -> str:
         """Returns the server's label."""
         connection, _ = self.connections[key]
@@ -186,7 +192,7 @@ class Client:
                     return event
             if select.select([self.sockets[sock]], [], [], 0.05)[0]:
                 datagram = self.sockets[sock].recv(65536)
-                if datagram.endswith(RESET_TOKEN):
+                if self.accepts_resets and datagram.endswith(RESET_TOKEN):
                     raise ConnectionResetError(key)
                 for other, _ in (pair for pair in self.connections.values() if pair[1] == sock):
                     other.receive_datagram(datagram, PEER, time.monotonic())

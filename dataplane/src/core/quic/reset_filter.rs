@@ -13,6 +13,8 @@ use crate::core::time::Micros;
 const WINDOW: Duration = Duration::from_secs(2);
 /// The length of each list of IDs; the oldest is forgotten.
 const MAX_IDS: usize = 16;
+/// A flow that began after the handshake learns the client's ID from this many replies. More would make random bytes repeat.
+const FIRST_REPLIES: usize = 4;
 
 /// The start of a connection ID.
 type Prefix = [u8; 4];
@@ -24,6 +26,7 @@ pub(crate) struct ResetFilter {
     /// The client's IDs that a long header or two replies have had, newest first. If a client's are too short, it stays empty.
     confirmed: Vec<Prefix>,
     seen_once: Vec<Prefix>,
+    has_handshake: bool,
 }
 
 impl ResetFilter {
@@ -36,12 +39,19 @@ impl ResetFilter {
         now < self.active_until && !self.confirmed.is_empty()
     }
 
+    fn lacks_first_id(&self) -> bool {
+        !self.has_handshake && self.confirmed.is_empty() && self.seen_once.len() < FIRST_REPLIES
+    }
+
     /// Learns from a datagram of the endpoint.
     #[inline]
     pub(crate) fn on_reply(&mut self, datagram: &[u8], now: Micros) {
         match Header::parse(datagram) {
-            Some(Header::Long(long)) => add(&mut self.confirmed, long.destination.first_chunk()),
-            Some(Header::Short(rest)) if self.is_active(now) => {
+            Some(Header::Long(long)) => {
+                self.has_handshake = true;
+                add(&mut self.confirmed, long.destination.first_chunk());
+            }
+            Some(Header::Short(rest)) if self.is_active(now) || self.lacks_first_id() => {
                 let id = rest.first_chunk().filter(|id| !self.confirmed.contains(id));
                 match id.is_some_and(|id| self.seen_once.contains(id)) {
                     true => add(&mut self.confirmed, id),
@@ -90,6 +100,19 @@ mod tests {
             [true, false, false, true, false, true]
         );
         assert!(filter.is_active(Micros(1)) && !filter.is_active(Micros(0).after(WINDOW)));
+    }
+
+    #[test]
+    fn flow_after_a_rebinding_learns_from_its_first_replies() {
+        let learns = |ids: &[u8]| {
+            let mut filter = ResetFilter::default();
+            for id in ids {
+                filter.on_reply(&[&[0x40][..], &[*id; 30]].concat(), Micros(0));
+            }
+            filter.on_copy(Micros(0));
+            filter.is_active(Micros(1))
+        };
+        assert!(learns(&[1, 1]) && !learns(&[1, 2, 3, 4, 1]));
     }
 
     #[test]
