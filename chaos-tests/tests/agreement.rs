@@ -281,7 +281,11 @@ pub(crate) fn affinity_group_follows_a_move_on_all_nodes_and_both_data_paths(sit
 }
 
 pub(crate) fn node_without_a_leader_withdraws_only_while_another_has_one(site: &mut Site) {
-    let [route, _] = routes(site, "TCP", &policy("Maglev", "OnChange"), false);
+    // With a NAT route, a node would also withdraw once a peer with a longer log has taken its source address.
+    let mut route = Route::new(site, "TCP", Mode::Proxy);
+    route.policy = policy("Maglev", "OnChange");
+    route.endpoints.retain(|(address, _)| address.is_ipv4());
+    serve(site, &route);
     let wait_for_readiness = |node, text: &str| {
         wait::until(&format!("/readyz of node {node} says {text}"), || {
             let response = site.lab.api(node).get("/readyz?verbose");

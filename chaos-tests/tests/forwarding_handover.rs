@@ -26,7 +26,17 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A route by SNI and one with PROXY headers, with the addresses on a node.
 fn routes(site: &Site, node: u8) -> [Route; 2] {
-    let routes = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(site, preamble).with_servers(site));
+    routes_with(site, node, |_| {})
+}
+
+/// Routes that hand over a saturated stream too, which mode Auto does not.
+fn nat_routes(site: &Site, node: u8) -> [Route; 2] {
+    routes_with(site, node, |route| route.inherits_mode = false)
+}
+
+fn routes_with(site: &Site, node: u8, change: fn(&mut Route)) -> [Route; 2] {
+    let mut routes = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(site, preamble).with_servers(site));
+    routes.iter_mut().for_each(change);
     routes.iter().for_each(|route| route.apply(site));
     site.wait_for_members();
     site.gather_on(node);

@@ -144,7 +144,7 @@ fn a_range_that_cannot_be_served_says_why() {
     let cluster = Cluster::start_single();
     let ip = cluster.addresses().endpoint(0);
     let _servers = serve(ip);
-    for (policy, wanted) in [(range(5, 5), "greater than start"), (range(1, 10_001), "split it")] {
+    for (policy, wanted) in [(range(5, 5), "greater than start"), (range(1, 32_769), "split it")] {
         let response = cluster.api(0).create(&policy).expect("a response");
         assert!(
             response.status == 422 && response.text().contains(wanted),

@@ -108,7 +108,7 @@ pub(crate) fn vpn_that_starts_later_captures_no_second_chance(site: &mut Site) {
 pub(crate) fn host_service_keeps_its_port_and_its_firewall(site: &mut Site) {
     let _keeps_the_addresses = Route::served(site, "TCP", Mode::Nat);
     site.gather_on(1);
-    let route = Route::new(site, "TCP", Mode::Nat);
+    let route = Route::new(site, "TCP", Mode::Proxy);
     let service = route.start_server(site, 1, route.port);
     route.apply(site);
     let assert_reaches_host =

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use guideway_chaos_tests::workload::datagrams::{self, DatagramEndpoint};
 use guideway_chaos_tests::workload::traffic::{self, Answer};
-use guideway_chaos_tests::{Cluster, Endpoint, manifest};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 
 use super::case::HEALTHY;
@@ -47,7 +47,16 @@ pub(crate) fn forwarding_loops_are_broken_and_named(cluster: &Cluster) {
     cluster.wait_traffic(&NODES, ping, "the chain is served", |answer| {
         matches!(answer, Answer::Label(_))
     });
-    api.wait_parent_condition(&routes[2], HEALTHY, "True", "Healthy");
+    // The first tries may have been refused, and only more traffic clears that diagnosis soon.
+    wait::until("the route is healthy", || {
+        for node in NODES {
+            traffic::ask(at(node, ping), from).expect("an answer");
+        }
+        let conditions = api.read(&routes[2])["status"]["parents"][0]["conditions"].take();
+        let is_healthy = |condition: &Value| condition["type"] == HEALTHY && condition["status"] == "True";
+        let found = conditions.as_array().is_some_and(|all| all.iter().any(is_healthy));
+        found.then_some(()).ok_or_else(|| conditions.to_string())
+    });
 }
 
 /// Applies a Gateway, a Backend and a route of one name, and returns the route.

@@ -14,7 +14,7 @@ use guideway_chaos_tests::wait;
 use guideway_chaos_tests::workload::clients::{self, Connection};
 use guideway_chaos_tests::workload::servers::{BULK, block};
 
-use super::{TIMEOUT, routes};
+use super::{TIMEOUT, nat_routes};
 
 const FAILURES: &str = "guideway_dataplane_kernel_handover_failures_total";
 
@@ -116,7 +116,7 @@ fn start_stalled(site: &Site, route: &Route) -> (Stream, Arc<AtomicBool>) {
 }
 
 pub(crate) fn streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade(site: &mut Site) {
-    let routes = routes(site, 1);
+    let routes = nat_routes(site, 1);
     let [by_name, by_header] = &routes;
     hand_over_a_stream(site, by_name, IPV4, "without a pause");
 
@@ -215,7 +215,7 @@ fn half_close(site: &Site, route: &Route) {
 }
 
 pub(crate) fn peers_may_differ_in_their_options(site: &mut Site) {
-    let [route, _] = &routes(site, 1);
+    let [route, _] = &nat_routes(site, 1);
     // Checksums are verified only without offload.
     site.disable_offload([OUTSIDE].into_iter().chain(NODES).chain(ENDPOINTS));
     let sysctl = |name: &str, value| format!("echo {value} >/proc/sys/net/ipv4/tcp_{name}");

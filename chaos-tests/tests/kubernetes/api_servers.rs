@@ -43,7 +43,7 @@ fn start_server(lab: &Lab, node: u8, folder: &Path, certificate: &Certificate) -
 /// Starts a watch in a box, and returns it with the node of its server.
 fn watch(lab: &Lab, number: u8) -> (Process, u8) {
     let url = format!(
-        "https://{}:6443/api/v1/namespaces/default/configmaps?watch=1",
+        "https://{}:6443/api/v1/namespaces/default/configmaps?watch=1&resourceVersion=0",
         lab.v4(100)
     );
     let arguments = ["-siNk", "--noproxy", "*", "--oauth2-bearer", "admin", &url];

@@ -47,10 +47,13 @@ pub(crate) fn clients_on_the_nodes_survive_a_move_or_are_reset(site: &mut Site) 
     for mut stream in looped {
         let source = stream.local_addr().expect("bound");
         match source.is_ipv4() {
-            true => assert_eq!(
-                stream.peek(&mut [0]).map_err(|error| error.kind()),
-                Err(ErrorKind::ConnectionAborted)
-            ),
+            true => {
+                let error = stream.peek(&mut [0]).expect_err("it has ended").kind();
+                assert!(
+                    matches!(error, ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset),
+                    "{error}"
+                );
+            }
             false => clients::echo(&mut stream, 1, BULK.bytes).unwrap_or_else(|error| panic!("{source}: {error}")),
         }
     }

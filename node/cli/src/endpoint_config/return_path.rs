@@ -157,9 +157,10 @@ mod tests {
             pool("TCPRoute", 5432, "192.0.2.100"),
         ]);
         assert_eq!(
-            paths.sh().strip_prefix(FUNCTION),
+            paths.sh().strip_prefix(&[FUNCTION, UNREACHABLE_FUNCTION].concat()),
             Some(
                 "return_path -4 192.0.2.21 all 53-53 26400053 192.0.2.101 192.0.2.100\n\
+                 return_unreachable -4 192.0.2.21 1 771 26400053\n\
                  return_path -4 192.0.2.21 192.0.2.21 5432-5432 26405432 192.0.2.100\n"
             )
         );
