@@ -72,15 +72,14 @@ fn works(service: Service) -> Vec<Work> {
         ];
     }
     let transfer = |kind, blocks, is_bbr| Work::Transfer(Transfer { kind, blocks, is_bbr });
-    let kinds = [Kind::Download, Kind::Upload, Kind::HalfClose, Kind::SlowReader]
-        .into_iter()
-        .enumerate();
+    let kinds = [Kind::Download, Kind::Upload, Kind::HalfClose, Kind::SlowReader].into_iter();
     match is_soak() {
         true => kinds
-            .flat_map(|(_, kind)| [false, true].map(|is_bbr| transfer(kind, 256, is_bbr)))
+            .flat_map(|kind| [false, true].map(|is_bbr| transfer(kind, 256, is_bbr)))
             .collect(),
         false => kinds
-            .map(|(number, kind)| transfer(kind, 16, number % 2 == 0))
+            .zip(0..)
+            .map(|(kind, number)| transfer(kind, 16, number % 2 == 0))
             .collect(),
     }
 }

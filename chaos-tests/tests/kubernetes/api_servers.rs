@@ -22,6 +22,14 @@ fn commands(lab: &Lab) -> Vec<String> {
         .collect()
 }
 
+fn start_etcd(lab: &Lab, folder: &Path) -> Process {
+    let (root, url) = (folder.display(), format!("http://{}:2379", lab.v4(OUTSIDE)));
+    let arguments = words(&format!(
+        "--data-dir={root}/etcd --listen-client-urls={url} --advertise-client-urls={url}"
+    ));
+    lab.inside(OUTSIDE, || start("etcd", &arguments))
+}
+
 /// The `max-age` of a response tells which server has sent it.
 fn start_server(lab: &Lab, node: u8, folder: &Path, certificate: &Certificate) -> Process {
     let (root, crt, key) = (
@@ -64,18 +72,14 @@ fn watches_of_living_api_servers_survive_a_power_cut() {
         Lab::start(&Setup::Plain),
         tempfile::tempdir().expect("a temporary directory"),
     );
-    let (address, root) = (lab.v4(100), folder.path().display());
+    let address = lab.v4(100);
     let openssl = format!(
         "openssl req -x509 -nodes -days 2 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -subj /CN=kubernetes \
          -addext subjectAltName=IP:{address} -addext basicConstraints=critical,CA:FALSE -keyout $N.key -out $N.crt"
     );
     let certificate = Certificate::by_commands(folder.path(), "kubernetes", &openssl);
     std::fs::write(folder.path().join("tokens.csv"), "admin,admin,admin,system:masters\n").expect("a token file");
-    let url = format!("http://{}:2379", lab.v4(OUTSIDE));
-    let arguments = words(&format!(
-        "--data-dir={root}/etcd --listen-client-urls={url} --advertise-client-urls={url}"
-    ));
-    let _etcd = lab.inside(OUTSIDE, || start("etcd", &arguments));
+    let _etcd = start_etcd(&lab, folder.path());
 
     let [pool, expose] = &commands(&lab)[..] else {
         panic!("the guide has two commands")

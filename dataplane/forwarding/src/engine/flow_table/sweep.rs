@@ -239,6 +239,13 @@ impl FlowTable {
         }
     }
 
+    /// `REFUSED` for a UDP flow whose client has sent to a lost endpoint in vain, and otherwise 0. A host without power sends no ICMP
+    /// error, and neither does this node for a packet that the program has redirected.
+    fn refusal_flag(&self, flow: &Flow, flags: u32) -> u32 {
+        let is_unanswered = flags & ACTIVE == flag::ACTIVE[FROM_CLIENT] && !flow.is_tcp();
+        u32::from(is_unanswered && self.lost_endpoints.contains(&flow.mapping.reply.source())) * flag::REFUSED
+    }
+
     /// Brings everything that follows from a flow up to date, and sets when it is due next.
     pub(in crate::engine) fn visit(
         &mut self,
@@ -275,13 +282,7 @@ impl FlowTable {
         inputs.mark_leased(cell, &mut flow, service);
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
-        // A host without power sends no ICMP error, and neither does this node for a packet that the program has redirected.
-        if before & ACTIVE == flag::ACTIVE[FROM_CLIENT]
-            && !flow.is_tcp()
-            && self.lost_endpoints.contains(&flow.mapping.reply.source())
-        {
-            cell.flags.fetch_or(flag::REFUSED, Relaxed);
-        }
+        cell.flags.fetch_or(self.refusal_flag(&flow, before), Relaxed);
         if flow.is_affinity_entry() {
             let is_new = Tracked::of(&mut self.tracked, slot).due == 0;
             self.affinity_pins.update(inputs, (slot, cell), &mut flow, is_new);
@@ -310,10 +311,8 @@ impl FlowTable {
                 let is_active = before & ACTIVE != 0;
                 tracked.set(state::QUIET, !is_active);
                 tracked.state |= if is_active && is_live { state::UNREPORTED } else { 0 };
-                let relays = is_live
-                    && now < flow.created + YOUNG
-                    && inputs.is_lost(flow.carrier)
-                    && tracked.set(state::RELAYED, true);
+                let is_orphan = is_live && now < flow.created + YOUNG && inputs.is_lost(flow.carrier);
+                let relays = is_orphan && tracked.set(state::RELAYED, true);
                 let has_changed = is_verified || (is_active && is_live && before & flag::CHANGED != 0);
                 let is_urgent = takes_over || relays || has_changed || is_promoted;
                 due = due.min(program.retransmit_syn(&flow, now));
