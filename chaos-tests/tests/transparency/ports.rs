@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 /// NAT uses the longest gap between the listeners of its address.
 const PORTS: u16 = 2100;
 const SESSIONS: usize = 3 * PORTS as usize;
-/// At these rates the ports would run out if closed flows kept them for their whole linger.
+/// At these rates the ports would run out if connections kept them for their linger, or queries for the idle timeout.
 const REQUEST_RATE: u32 = 900;
 const QUERY_RATE: u32 = 500;
 

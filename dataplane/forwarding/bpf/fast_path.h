@@ -101,7 +101,7 @@ INLINE int is_plain_data(const struct __sk_buff *skb, struct scratch *s, const s
 	if (p->tuple.protocol == UDP) {
 		u32 length = swap16(s->buffer.shorts[l4 / 2 + 2]);
 		p->payload = segment - 8;
-		return length >= 8 && length <= segment && !(f->flags & (REFUSED | ABORTED | HALF_OPEN));
+		return length >= 8 && length <= segment && !(f->flags & (REFUSED | CLOSED | ABORTED | HALF_OPEN));
 	}
 	u32 header = (s->buffer.bytes[l4 + 12] >> 4) * 4;
 	if (header < TCP_HEADER || header > segment || (s->buffer.bytes[l4 + 13] & (TCP_FIN | TCP_SYN | TCP_RST | TCP_ACK)) != TCP_ACK)

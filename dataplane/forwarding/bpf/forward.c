@@ -21,7 +21,7 @@ INLINE int forward_known(struct __sk_buff *skb, struct scratch *s, const struct 
 	const struct packet *p = &s->packet;
 	u32 flags = f->flags, is_udp = p->tuple.protocol == UDP;
 	volatile s64 direction = s->slot & 1, slot = s->slot >> 1;
-	if (direction == FROM_CLIENT && (p->tcp_flags == TCP_SYN || (is_udp && flags & REFUSED && p->kind <= FIRST_FRAGMENT))) {
+	if (direction == FROM_CLIENT && (p->tcp_flags == TCP_SYN || (is_udp && flags & (REFUSED | CLOSED) && p->kind <= FIRST_FRAGMENT))) {
 		s->old_slot = slot;
 		return CONTINUE_WITH(OPEN_FLOW);
 	} else if (flags & ABORTED && !(p->tcp_flags & TCP_RST)) {

@@ -194,14 +194,14 @@ GLOBAL int classify_syn(struct __sk_buff *skb, u32 slot)
 	return NEW_CONNECTION;
 }
 
-/* A SYN, or a datagram after an ICMP error, has arrived for an existing flow. Returns the slot to use, or the negated counter. */
+/* A SYN, or a datagram after an ICMP error or a close, has arrived for an existing flow. Returns the slot to use, or the negated counter. */
 INLINE int reopen(struct __sk_buff *skb, struct scratch *s, u32 slot)
 {
 	const struct config *c = &config;
 	const struct flow *f = element(&flows, slot);
 	if (!f)
 		return slot;
-	int kind = s->packet.tuple.protocol == TCP ? classify_syn(skb, slot) : UNANSWERED;
+	int kind = s->packet.tuple.protocol == TCP ? classify_syn(skb, slot) : f->flags & CLOSED ? NEW_CONNECTION : UNANSWERED;
 	if (kind == SAME_CONNECTION)
 		return slot;
 	if (kind == CHALLENGED)

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::{Served, Service, Work, many_clients};
-use crate::lab::Setup;
 use crate::lab::route::Mode;
 use crate::lab::routed::Link;
 use crate::lab::site::{ENDPOINTS, IPV4, Site, Topology};
+use crate::lab::{NODES, OUTSIDE, Setup};
 use crate::named::{Named, ZONE};
 use crate::nginx::Nginx;
 use crate::workload::churn;
@@ -24,12 +24,20 @@ const REQUESTS: usize = 150_000;
 pub fn run() {
     let layout = Site::layout().patient().with("access_log.to", "\"off\"");
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &layout);
-    transfers(&mut site);
     short_sessions(&site);
+    transfers(&mut site);
 }
 
 fn transfers(site: &mut Site) {
     site.routed_clients();
+    // The proxy sends with its host's congestion control, and this is Debian's.
+    for node in NODES {
+        let router = site.lab.v4(OUTSIDE);
+        site.lab.must(
+            node,
+            &format!("ip route replace 172.30.0.0/24 via {router} congctl cubic"),
+        );
+    }
     let start = |service| [Some(Mode::Proxy), None, Some(Mode::Nat)].map(|mode| Served::apply(site, service, mode));
     let (tcp, sni) = (start(Service::Tcp), start(Service::Sni));
     tcp.iter().chain(&sni).for_each(|served| served.wait(site));
