@@ -154,7 +154,11 @@ pub(crate) fn what_succeeds_in_the_proxy_succeeds_in_auto(site: &mut Site) {
     );
     for rtt in [2, 10, 100, 300].into_iter().filter(|_| is_soak()) {
         site.set_distance(Duration::from_millis(rtt));
-        assert_matrix(site, &pairs, &[site.client(Link::Far)], &format!("at {rtt} ms"));
+        // A datagram is not repeated, so it does not share the link with the transfers.
+        let (tcp, udp) = pairs.split_at(3);
+        for pairs in [tcp, udp] {
+            assert_matrix(site, pairs, &[site.client(Link::Far)], &format!("at {rtt} ms"));
+        }
     }
 }
 
