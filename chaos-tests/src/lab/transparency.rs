@@ -32,7 +32,7 @@ pub enum Service {
     PreservingUdp,
 }
 
-/// What a client does.
+/// A client's workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     /// On a TCP connection.

@@ -19,7 +19,7 @@ pub const BLOCK_BYTES: usize = 16_384;
 /// The origin of the times in a [`Kind::SlowReader`]'s messages.
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// What the two sides do.
+/// The traffic pattern of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The server sends the blocks, and closes.

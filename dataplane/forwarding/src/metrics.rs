@@ -78,7 +78,7 @@ pub fn describe_metrics() {
     );
 }
 
-/// What the program does for a client or an endpoint, as the host's stack does for the proxy.
+/// The counters of path MTU handling, fragments and port reuse.
 fn describe_stack_counters() {
     describe_counter!(
         "guideway_forwarding_path_mtu_errors_total",

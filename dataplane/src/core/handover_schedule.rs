@@ -41,7 +41,7 @@ const AGE_FOR_PAUSE: Duration = Duration::from_millis(1500);
 /// A brief pause ends before that timeout, so the retransmission is accepted.
 const BRIEF_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a handover may do to a connection.
+/// The handover policy for a connection: whether it may be handed over, and paused for that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Allowed {
     Nothing,
