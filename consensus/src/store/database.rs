@@ -3,6 +3,8 @@
 //! Three trees: `log` (entries), `meta` (small records) and `snapshot` (chunks). What sled 0.34 needs from its user:
 //! - Its `flush` waits for `sync_file_range`, which leaves the disk's cache and the file's size out. [`Database::sync`]
 //!   calls `fdatasync` on the same file after it. The directory is synced once, when the files are made.
+//! - It never syncs its settings file, and refuses to open with a torn one. [`Database::open`] syncs the file, and removes
+//!   it if a power cut came first: sled writes it again from the constants here.
 //! - A page that is longer than a quarter of a segment goes into a file of its own that sled never syncs. Values are
 //!   therefore split into pieces, so that a page full of them stays below that.
 //! - It gives the space of removed pages back to itself, not to the file system: the file stays as large as it has
@@ -40,6 +42,9 @@ const CACHE: u64 = 16 << 20;
 /// How long [`Database::open`] waits for the lock that threads of a database closed a moment ago may still hold.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// sled's settings file: its version and segment size, and their CRC-32.
+const SETTINGS: &str = "conf";
+
 /// An open database. All calls block on the disk.
 pub(crate) struct Database {
     path: PathBuf,
@@ -58,6 +63,7 @@ struct Trees {
 impl Database {
     /// Opens the database in `path`, making it if it is not there.
     pub(crate) fn open(path: &Path) -> io::Result<Database> {
+        remove_torn_settings(&path.join(SETTINGS))?;
         let deadline = Instant::now() + LOCK_TIMEOUT;
         let trees = loop {
             // Damaged files can make sled panic. It has then no thread and no lock left that outlives the unwinding.
@@ -78,6 +84,7 @@ impl Database {
             trees: RwLock::new(Some(trees)),
         };
         database.sync()?;
+        File::open(path.join(SETTINGS))?.sync_all()?;
         File::open(path)?.sync_all()?;
         if let Some(parent) = path.parent() {
             File::open(parent)?.sync_all()?;
@@ -193,6 +200,17 @@ impl Database {
         trees
             .clone()
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the store is closed"))
+    }
+}
+
+fn remove_torn_settings(path: &Path) -> io::Result<()> {
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        read => read?,
+    };
+    match bytes.split_last_chunk() {
+        Some((settings, checksum)) if crc32fast::hash(settings) == u32::from_le_bytes(*checksum) => Ok(()),
+        _ => std::fs::remove_file(path),
     }
 }
 
@@ -327,6 +345,27 @@ mod tests {
         database.put_chunk(1, 0, chunk).expect("written");
         let file = std::fs::read(dir.path().join("db")).expect("read");
         assert!(file.windows(chunk.len()).any(|bytes| bytes == chunk));
+    }
+
+    #[test]
+    fn torn_settings_are_written_again() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let database = Database::open(dir.path()).expect("opened");
+        database.put_meta("key", b"value").expect("written");
+        database.sync().expect("synced");
+        database.close();
+        let path = dir.path().join(SETTINGS);
+        let whole = std::fs::read(&path).expect("read");
+        remove_torn_settings(&path).expect("checked");
+        assert!(path.exists());
+        let (settings, checksum) = whole.split_at(whole.len() - 4);
+        for torn in [settings, &[&vec![0; settings.len()], checksum].concat(), &[]] {
+            std::fs::write(&path, torn).expect("written");
+            let database = Database::open(dir.path()).expect("opened again");
+            assert_eq!(database.meta("key").expect("read").as_deref(), Some(&b"value"[..]));
+            database.close();
+            assert_eq!(std::fs::read(&path).expect("read"), whole);
+        }
     }
 
     #[test]
