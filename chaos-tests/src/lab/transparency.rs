@@ -113,11 +113,13 @@ impl Served {
     }
 
     /// Does the work from a port of the client, or with 0 from any.
-    pub fn run(&self, site: &Site, (client, family, port): (Client, usize, u16), work: Work) -> Outcome {
-        let (server, from) = (
-            self.route.target(family),
-            SocketAddr::new(client.addresses[family], port),
-        );
+    pub fn run(&self, site: &Site, from: (Client, usize, u16), work: Work) -> Outcome {
+        self.run_against(site, self.route.target(from.1), from, work)
+    }
+
+    fn run_against(&self, site: &Site, server: SocketAddr, from: (Client, usize, u16), work: Work) -> Outcome {
+        let (client, family, port) = from;
+        let from = SocketAddr::new(client.addresses[family], port);
         let tries = if matches!(client.link, Link::Narrow | Link::Lossy) {
             30
         } else {

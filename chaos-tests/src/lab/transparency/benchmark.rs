@@ -1,4 +1,6 @@
-//! Compares the modes Proxy, Auto and NAT side by side, and prints Markdown tables.
+//! Compares the modes Proxy, Auto and NAT side by side with a direct connection to the endpoint, and prints Markdown tables.
+//!
+//! `ONLY` selects the rows that contain its value.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -14,7 +16,7 @@ use crate::nginx::Nginx;
 use crate::workload::churn;
 use crate::workload::transfer::{BLOCK_BYTES, Kind, Transfer};
 
-const RUNS: usize = 3;
+const RUNS: usize = 5;
 const QUERY_RATE: u32 = 20_000;
 /// Longer than the idle timeout of UDP flows.
 const QUERY_SECONDS: usize = 70;
@@ -42,28 +44,7 @@ fn transfers(site: &mut Site) {
     let (tcp, sni) = (start(Service::Tcp), start(Service::Sni));
     tcp.iter().chain(&sni).for_each(|served| served.wait(site));
     site.gather_on(1);
-    print("| route | client | transfer | Proxy s | Auto s | NAT s |\n|---|---|---|---|---|---|");
-    let row = |site: &Site, routes: &[Served; 3], (link, client): (Link, &str), (kind, blocks, is_bbr)| {
-        let work = Work::Transfer(Transfer { kind, blocks, is_bbr });
-        let times = routes.each_ref().map(|served| {
-            let mut times = [(); RUNS].map(|()| {
-                served
-                    .run(site, (site.client(link), IPV4, 0), work)
-                    .expect("a transfer")
-            });
-            times.sort();
-            format!("{:.2}", times[RUNS / 2].as_secs_f64())
-        });
-        let (mebibytes, control) = (
-            (usize::from(blocks) * BLOCK_BYTES) >> 20,
-            if is_bbr { "BBR" } else { "CUBIC" },
-        );
-        let protocol = routes[0].route.protocol;
-        print(&format!(
-            "| {protocol} | {client} | {kind:?}, {mebibytes} MiB, {control} | {} |",
-            times.join(" | ")
-        ));
-    };
+    print("| route | client | transfer | direct s | Proxy s | Auto s | NAT s |\n|---|---|---|---|---|---|---|");
     for routes in [&tcp, &sni] {
         row(site, routes, (Link::Near, "near"), (Kind::Download, u16::MAX, false));
         row(site, routes, (Link::Near, "near"), (Kind::SlowReader, 384, false));
@@ -73,7 +54,6 @@ fn transfers(site: &mut Site) {
             (Link::Narrow, "MTU 1 400"),
             (Kind::Download, 16_384, false),
         );
-        row(site, routes, (Link::Lossy, "2 % loss"), (Kind::Download, 4096, false));
     }
     for (rtt, blocks) in [(2, 8192), (40, 384), (100, 384)] {
         site.set_distance(Duration::from_millis(rtt));
@@ -86,6 +66,42 @@ fn transfers(site: &mut Site) {
             );
         }
     }
+    // A real link loses frames. With offloads this one loses whole bursts, which favours the sender with the longest.
+    site.lab.must(OUTSIDE, "ethtool -K eth2 tx off");
+    for routes in [&tcp, &sni] {
+        row(site, routes, (Link::Lossy, "2 % loss"), (Kind::Download, 1024, false));
+    }
+}
+
+/// The paths take turns, so that a slow phase of the machine affects all alike.
+fn row(site: &Site, routes: &[Served; 3], (link, client): (Link, &str), (kind, blocks, is_bbr): (Kind, u16, bool)) {
+    let (route, control) = (&routes[0].route, if is_bbr { "BBR" } else { "CUBIC" });
+    let mebibytes = (usize::from(blocks) * BLOCK_BYTES) >> 20;
+    let name = format!(
+        "| {} | {client} | {kind:?}, {mebibytes} MiB, {control} |",
+        route.protocol
+    );
+    if !is_selected(&name) {
+        return;
+    }
+    let direct = SocketAddr::new(site.host(ENDPOINTS[0])[IPV4], route.port);
+    let [proxy, auto, nat] = routes.each_ref().map(|served| served.route.target(IPV4));
+    let (from, work) = (
+        (site.client(link), IPV4, 0),
+        Work::Transfer(Transfer { kind, blocks, is_bbr }),
+    );
+    let time = |server| routes[0].run_against(site, server, from, work).expect("a transfer");
+    let runs = [(); RUNS].map(|()| [direct, proxy, auto, nat].map(time));
+    let medians = [0, 1, 2, 3].map(|path| {
+        let mut times = runs.map(|times| times[path]);
+        times.sort();
+        format!("{:.2}", times[RUNS / 2].as_secs_f64())
+    });
+    print(&format!("{name} {} |", medians.join(" | ")));
+}
+
+fn is_selected(row: &str) -> bool {
+    std::env::var("ONLY").map_or(true, |only| row.contains(&only))
 }
 
 fn short_sessions(site: &Site) {
@@ -110,6 +126,9 @@ fn short_sessions(site: &Site) {
     expose(format!("web --port 80 --to {}", nginx.address()));
     print("\n| Auto, one endpoint | sessions | a second | lost, or a second late |\n|---|---|---|---|");
     let row = |name: &str, count: usize, work: &dyn Fn() -> std::io::Result<usize>| {
+        if !is_selected(name) {
+            return;
+        }
         let (start, failed) = (Instant::now(), work().expect("the clients work"));
         print(&format!(
             "| {name} | {count} | {:.0} | {failed} |",
