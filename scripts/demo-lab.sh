@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Starts three nodes in network namespaces with one floating address in NAT mode, and a client that downloads through it. Needs root,
 # ip and python3. Nothing is connected to this machine's network, and Ctrl-C removes everything. GUIDEWAY names a binary to use instead
-# of building one.
+# of building one, with `topology` from chaos-tests/netns beside it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -14,36 +14,32 @@ for program in ip python3; do
 done
 if [[ -z ${GUIDEWAY:-} ]]; then
   scripts/demo-build.sh
+  cargo build --locked --quiet --package guideway-netns --bin topology
   GUIDEWAY=${CARGO_TARGET_DIR:-target}/debug/guideway
 fi
 guideway=$(realpath "$GUIDEWAY")
-lab=guideway-lab-$$
 folder=$(mktemp -d)
 address=192.0.2.100
 
+# It removes the namespaces and their processes when its input ends, and so must outlive a Ctrl-C.
+coproc topology { trap '' INT TERM && exec "$(dirname "$guideway")/topology" port-{1=192.0.2.1,2=192.0.2.2,3=192.0.2.3,client=192.0.2.10}/24; }
+builder=$!
+builder_input=${topology[1]}
+declare -A netns
+read -r 'netns[switch]' 'netns[1]' 'netns[2]' 'netns[3]' 'netns[client]' <&"${topology[0]}"
+
 remove() {
   trap '' INT TERM
-  local box
-  for box in 1 2 3 client switch; do
-    { ip netns pids "$lab-$box" | xargs -r kill -9 && ip netns delete "$lab-$box"; } 2>/dev/null || true
-  done
+  exec {builder_input}>&-
+  wait "$builder"
   rm -rf "$folder"
 }
 trap remove EXIT
 trap 'exit 0' INT TERM
 
-# plug BOX LAST_BYTE
-plug() {
-  ip netns add "$lab-$1"
-  ip -n "$lab-$1" link set lo up
-  ip -n "$lab-$1" link add eth0 up type veth peer name "port-$1" netns "$lab-switch"
-  ip -n "$lab-$1" address add "192.0.2.$2/24" dev eth0
-  ip -n "$lab-switch" link set "port-$1" master switch up
-}
-
 # on BOX COMMAND...: runs guideway with the configuration of that box.
 on() {
-  ip netns exec "$lab-$1" "$guideway" "${@:2}" --config "$folder/$1.toml"
+  ip netns exec "${netns[$1]}" "$guideway" "${@:2}" --config "$folder/$1.toml"
 }
 
 # Repeats a command for up to a minute.
@@ -59,13 +55,9 @@ is_ready() {
   on 1 address list >"$folder/addresses" && grep -q "^$address .* box-" "$folder/addresses" && ! grep -q =False "$folder/addresses"
 }
 
-ip netns add "$lab-switch"
-ip -n "$lab-switch" link add switch up type bridge
-plug client 10
-ip netns exec "$lab-client" python3 scripts/demo_lab.py serve 192.0.2.10 8080 &
+ip netns exec "${netns[client]}" python3 scripts/demo_lab.py serve 192.0.2.10 8080 &
 disown
 for box in 1 2 3; do
-  plug "$box" "$box"
   printf '%s\n' "name = \"box-$box\"" "data_dir = \"$folder/$box\"" "peer.listen = \"192.0.2.$box:7444\"" \
     "api.listen = \"192.0.2.$box:7443\"" 'access_log.to = "off"' 'forwarding.max_flows = 16384' >"$folder/$box.toml"
   if ((box == 1)); then
@@ -117,14 +109,14 @@ cat "$folder/addresses" - <<END
 
 In another terminal, as root:
   Cut the power of box-$owner:
-    ip -n $lab-switch link set port-$owner down; ip netns pids $lab-$owner | xargs kill -9
+    ip -n ${netns[switch]} link set port-$owner down; ip netns pids ${netns[$owner]} | xargs kill -9
   Switch it on again:
-    ip -n $lab-switch link set port-$owner up; ip netns exec $lab-$owner $guideway run --config $folder/$owner.toml
+    ip -n ${netns[switch]} link set port-$owner up; ip netns exec ${netns[$owner]} $guideway run --config $folder/$owner.toml
   Look at the cluster:
-    ip netns exec $lab-$other $guideway status --config $folder/$other.toml
+    ip netns exec ${netns[$other]} $guideway status --config $folder/$other.toml
 
 A client connects to $address:80 twenty times a second, and downloads from port 81 over one connection.
 Ctrl-C removes the lab.
 END
-ip netns exec "$lab-client" python3 scripts/demo_lab.py watch "$address" 80 &
+ip netns exec "${netns[client]}" python3 scripts/demo_lab.py watch "$address" 80 &
 wait $!

@@ -11,6 +11,8 @@ from pathlib import Path
 from harness.processes import Run
 from harness.testbed import CLONE_NEWNET
 
+MANIFEST = Path(__file__).parents[2] / "chaos-tests/netns/Cargo.toml"
+BUILDER = ("cargo", "run", "--locked", "--quiet", f"--manifest-path={MANIFEST}", "--bin=topology", "--")
 SUBNET = "198.18.0.0/16"
 NODES = ("node-1", "node-2", "node-3")
 # HAProxy and nftables have hosts of their own, so that no path pays for another's tc filter or conntrack.
@@ -52,15 +54,16 @@ class Topology:
 
     def __init__(self, stack: ExitStack, directory: Path) -> None:
         self.stack, self.directory = stack, directory
-        self.add_namespace("switch")
-        self.shell("switch", "ip link add switch up type bridge")
+        builder = [*BUILDER, *(f"{host}={ADDRESS[host]}/16" for host in HOSTS)]
+        # Its own session keeps a Ctrl-C from it. It removes the hosts when its input ends.
+        process = stack.enter_context(
+            subprocess.Popen(builder, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True)
+        )
+        names = process.stdout.readline().split() if process.stdout else []
+        self.namespaces = dict(zip(("switch", *HOSTS), names, strict=True))
         # With br_netfilter loaded, every frame would go through the packet filter.
         self.shell("switch", "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f")
         for host in HOSTS:
-            self.add_namespace(host)
-            self.shell(host, f"ip link add eth0 type veth peer name {host} netns {self.namespace('switch')}")
-            self.shell("switch", f"ip link set {host} master switch up")
-            self.shell(host, f"ip link set lo up; ip link set eth0 up; ip address add {ADDRESS[host]}/16 dev eth0")
             self.sysctl(host, SYSCTLS)
         with Path("/run/netns", self.namespace("client")).open() as client:
             if ctypes.CDLL(None, use_errno=True).setns(client.fileno(), CLONE_NEWNET) != 0:
@@ -68,12 +71,7 @@ class Topology:
 
     def namespace(self, host: str) -> str:
         """The name of a host's network namespace."""
-        return f"gwb{os.getpid()}-{host}"
-
-    def add_namespace(self, host: str) -> None:
-        """Creates a host without interfaces."""
-        command("ip", "netns", "add", self.namespace(host))
-        self.stack.callback(command, "ip", "netns", "delete", self.namespace(host))
+        return self.namespaces[host]
 
     def run(self, host: str, *argv: str, text: str = "") -> str:
         """`command` on a host."""

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use guideway_netns::Namespace;
+use guideway_netns::{Namespace, Switch};
 use tempfile::TempDir;
 
 use self::cable::Cable;
@@ -27,7 +27,7 @@ pub struct Boxes {
     /// Dropped before the switch.
     cables: Vec<Cable>,
     namespaces: Vec<Namespace>,
-    switch: Namespace,
+    switch: Switch,
     folder: TempDir,
 }
 
@@ -50,10 +50,9 @@ impl Boxes {
             network,
             cables: Vec::new(),
             namespaces: Vec::new(),
-            switch: Namespace::new(),
+            switch: Switch::new(),
             folder: tempfile::tempdir().expect("a temporary folder can be made"),
         };
-        boxes.switch.ip("link add switch up type bridge");
         for _ in 0..count {
             let number = boxes.add("switch");
             boxes.add_address(number, boxes.host(number));
@@ -71,9 +70,8 @@ impl Boxes {
     }
 
     /// Gives a box another interface, with a cable to a new port of a bridge of the switch.
-    pub fn connect(&self, number: u8, interface: &str, (bridge, port): (&str, &str)) {
-        self.namespace(number).link(interface, &self.switch, port);
-        self.switch.ip(&format!("link set {port} master {bridge}"));
+    pub fn connect(&self, number: u8, interface: &str, port: (&str, &str)) {
+        self.switch.connect(self.namespace(number), interface, port);
     }
 
     /// How many there are.

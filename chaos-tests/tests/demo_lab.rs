@@ -33,7 +33,10 @@ fn download_survives_the_power_cut() {
     assert!(!line("after the last answer").starts_with(&first), "{}", lab.tail());
     line("the download continues on the same connection");
 
-    let prefix = format!("guideway-lab-{}-", lab.pid());
+    let hint = line("kill -9");
+    let switch = hint.split_whitespace().nth(2).expect("the switch's namespace");
+    let prefix = switch.trim_end_matches(|letter: char| letter.is_ascii_digit());
+    assert!(program::must(program::command("ip").arg("netns")).contains(prefix));
     lab.end(Signal::TERM);
-    assert!(!program::must(program::command("ip").arg("netns")).contains(&prefix));
+    assert!(!program::must(program::command("ip").arg("netns")).contains(prefix));
 }

@@ -1,15 +1,17 @@
-//! Network namespaces and veth pairs, from which the tests of all crates build their topologies. Needs root and `ip`.
+//! Network namespaces and veth pairs, from which all tests, the benchmarks and `make demo-lab` build their topologies.
+//! Needs root and `ip`.
 #![forbid(unsafe_code)]
 
 use std::fs::File;
+use std::ops::Deref;
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use rustix::process::{Pid, Signal, getpid, kill_process};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// A network namespace without a route to the outside. Dropping it kills the other processes in it.
+/// A network namespace without a route to the outside. Dropping it kills the processes in it, except this one and its parent.
 #[derive(Debug)]
 pub struct Namespace {
     name: String,
@@ -83,11 +85,39 @@ impl Namespace {
     }
 }
 
+/// A bridge named `switch`, in a namespace of its own.
+#[derive(Debug)]
+pub struct Switch(Namespace);
+
+impl Switch {
+    /// Makes one without ports.
+    #[expect(clippy::new_without_default, reason = "it changes the machine")]
+    pub fn new() -> Switch {
+        let namespace = Namespace::new();
+        namespace.ip("link add switch up type bridge");
+        Switch(namespace)
+    }
+
+    /// Gives a host an interface, with a cable to a new port of a bridge here.
+    pub fn connect(&self, host: &Namespace, interface: &str, (bridge, port): (&str, &str)) {
+        host.link(interface, self, port);
+        self.ip(&format!("link set {port} master {bridge}"));
+    }
+}
+
+impl Deref for Switch {
+    type Target = Namespace;
+
+    fn deref(&self) -> &Namespace {
+        &self.0
+    }
+}
+
 impl Drop for Namespace {
     fn drop(&mut self) {
         let left = ip(&["netns", "pids", &self.name]).unwrap_or_default();
         let pids = left.lines().filter_map(|line| Pid::from_raw(line.trim().parse().ok()?));
-        for pid in pids.filter(|pid| *pid != getpid()) {
+        for pid in pids.filter(|pid| *pid != getpid() && Some(*pid) != getppid()) {
             // It may have exited meanwhile.
             kill_process(pid, Signal::KILL).ok();
         }
