@@ -200,6 +200,11 @@ impl AuditLog {
         self.admit_admin_request().await
     }
 
+    /// Logs that this node has rolled back a revision that was not confirmed. `failure` says why that was not done in full.
+    pub async fn log_rollback(&self, revision: u64, index: u64, failure: Option<String>) {
+        self.log(Record::of_rollback(revision, index, failure)).await;
+    }
+
     /// Logs a rejected request. If the queue stays full, the entry is dropped and counted.
     pub(crate) async fn log(&self, record: Record) {
         let Some(inner) = self.0.as_ref().filter(|inner| inner.allows(&record)) else {

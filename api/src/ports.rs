@@ -224,3 +224,8 @@ pub struct ReadinessCheck {
     /// `Err` says why the node is not ready, and `Ok` may carry a note. Both are visible without authentication.
     pub result: Result<String, String>,
 }
+
+impl ReadinessCheck {
+    /// The name of the check whose remark lists the ports that cannot be bound. They fail only `/readyz?strict`.
+    pub const LISTENERS: &'static str = "listeners";
+}

@@ -21,6 +21,7 @@ pub mod service;
 pub mod site;
 mod stopwatch;
 pub mod transparency;
+pub mod truth;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -123,6 +124,8 @@ pub struct Lab {
     running: BTreeMap<u8, Process>,
     /// The PIDs of the processes that have taken over in an in-place upgrade.
     upgraded: BTreeMap<u8, u32>,
+    /// When a node last got SIGKILL.
+    last_kill: Option<std::time::SystemTime>,
     daemons: BTreeMap<(u8, Feature), Process>,
     guest: Option<Guest>,
     hardware: BTreeMap<u8, Hardware>,
@@ -158,6 +161,7 @@ impl Lab {
         let mut lab = Lab {
             running: BTreeMap::new(),
             upgraded: BTreeMap::new(),
+            last_kill: None,
             daemons: BTreeMap::new(),
             guest: None,
             hardware: BTreeMap::new(),
@@ -351,6 +355,9 @@ impl Lab {
 
     /// Ends the process of a node with this signal, and waits until it is gone.
     pub fn end(&mut self, node: u8, signal: Signal) {
+        if signal == Signal::KILL {
+            self.last_kill = Some(std::time::SystemTime::now());
+        }
         if let Some(pid) = self.upgraded.remove(&node) {
             process::signal(pid, signal);
             // The directory of a zombie's threads empties when the last has closed the files.

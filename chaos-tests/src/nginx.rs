@@ -29,15 +29,36 @@ impl Nginx {
         Nginx::start(address, "", label)
     }
 
-    /// Serves HTTPS with `server` to clients that present `client`. `directives` go into the `server` block.
+    /// Serves HTTPS. `directives` go into the `server` block.
+    pub fn with_tls(address: SocketAddr, server: &Certificate, directives: &str) -> Nginx {
+        Nginx::start_tls(address, server, None, directives.to_owned())
+    }
+
+    /// [`Nginx::with_tls`] for clients that present `client`.
     pub fn with_mutual_tls(address: SocketAddr, server: &Certificate, client: &Certificate, directives: &str) -> Nginx {
+        Nginx::start_tls(
+            address,
+            server,
+            Some(client),
+            format!("{directives} ssl_verify_client on;"),
+        )
+    }
+
+    fn start_tls(
+        address: SocketAddr,
+        server: &Certificate,
+        client: Option<&Certificate>,
+        mut directives: String,
+    ) -> Nginx {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
-        let mut directives = format!("{directives} ssl_verify_client on;");
-        for (directive, file) in [
+        let own = [
             ("ssl_certificate", &server.certificate),
             ("ssl_certificate_key", &server.key),
-            ("ssl_client_certificate", &client.certificate),
-        ] {
+        ];
+        for (directive, file) in own
+            .into_iter()
+            .chain(client.map(|client| ("ssl_client_certificate", &client.certificate)))
+        {
             let copy = folder.path().join(directive);
             std::fs::copy(file, &copy).expect("the file can be copied");
             directives += &format!(" {directive} {};", copy.display());

@@ -7,7 +7,7 @@ use std::borrow::BorrowMut;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 /// The lab or cluster that the cases of a scenario share.
 pub trait Fixture {
@@ -19,6 +19,9 @@ pub trait Fixture {
 
     /// Undoes what cases have done since, also if they failed.
     fn restore(&mut self, snapshot: &Self::Snapshot);
+
+    /// Asserts what must hold after any cases that began at this time.
+    fn check(&self, _since: SystemTime) {}
 
     /// Logs and metrics, printed after a failure.
     fn diagnostics(&self) -> String;
@@ -89,7 +92,8 @@ impl<F, C: Fn(&mut F, Fault<'_, F>)> FaultCase<F> for C {
 pub struct Scenario<F: Fixture> {
     fixture: F,
     snapshot: F::Snapshot,
-    is_used: bool,
+    /// When the last step began.
+    began: Option<SystemTime>,
     failed: Vec<String>,
 }
 
@@ -99,7 +103,7 @@ impl<F: Fixture> Scenario<F> {
         Scenario {
             snapshot: fixture.snapshot(),
             fixture,
-            is_used: false,
+            began: None,
             failed: Vec::new(),
         }
     }
@@ -112,9 +116,8 @@ impl<F: Fixture> Scenario<F> {
         let name = name_of::<C>();
         if is_selected(&name) {
             self.restore();
-            if !passes(&name, || case(self.fixture.borrow_mut())) {
-                self.fail(vec![name]);
-            }
+            let has_passed = passes(&name, || case(self.fixture.borrow_mut()));
+            self.end_step(&name, Vec::from_iter((!has_passed).then(|| name.clone())));
         }
         self
     }
@@ -137,6 +140,7 @@ impl<F: Fixture> Scenario<F> {
             return self;
         }
         self.restore();
+        let first = cases[0].name.clone();
         let (fixture, queue) = (&self.fixture, Mutex::new(cases.into_iter()));
         let work = || {
             let cases = std::iter::from_fn(|| queue.lock().expect("no case holds the lock").next());
@@ -150,7 +154,7 @@ impl<F: Fixture> Scenario<F> {
                 .map(|worker| worker.join().expect("panics are caught"));
             failed.flatten().collect()
         });
-        self.fail(failed);
+        self.end_step(&first, failed);
         self
     }
 
@@ -161,7 +165,7 @@ impl<F: Fixture> Scenario<F> {
             self.restore();
             let mut failed = Vec::new();
             nest(&mut self.fixture, fault, &cases, &mut failed);
-            self.fail(failed);
+            self.end_step(&cases[0].name(), failed);
         }
         self
     }
@@ -174,16 +178,22 @@ impl<F: Fixture> Scenario<F> {
     }
 
     fn restore(&mut self) {
-        if std::mem::replace(&mut self.is_used, true) {
+        if self.began.is_some() {
             self.fixture.restore(&self.snapshot);
         }
+        self.began = Some(SystemTime::now());
     }
 
-    fn fail(&mut self, names: Vec<String>) {
-        if !names.is_empty() {
+    /// Takes the failed cases of a step. If there are none, the fixture's oracles judge the step.
+    fn end_step(&mut self, step: &str, mut failed: Vec<String>) {
+        let check = || self.began.into_iter().for_each(|since| self.fixture.check(since));
+        if failed.is_empty() && catch_unwind(AssertUnwindSafe(check)).is_err() {
+            failed.push(format!("the oracles after {step}"));
+        }
+        if !failed.is_empty() {
             writeln!(std::io::stderr(), "{}", self.fixture.diagnostics()).ok();
         }
-        self.failed.extend(names);
+        self.failed.extend(failed);
     }
 }
 

@@ -14,7 +14,7 @@ pub mod datagrams;
 pub mod endpoint;
 pub mod fleet;
 pub mod flow_group;
-mod listen;
+pub mod listen;
 pub mod preamble;
 pub mod reconnecting;
 pub mod record;

@@ -141,6 +141,7 @@ mod three_boxes;
 mod token_roles;
 mod traffic_stats;
 mod transparency;
+mod truth;
 mod user_text;
 mod weights;
 mod wrong_edits;

@@ -59,7 +59,7 @@ fn systemd_is_notified_once_connections_are_accepted() {
 }
 
 #[test]
-fn a_taken_port_shows_in_the_gateway_and_not_in_readiness() {
+fn a_taken_port_shows_in_the_gateway_and_in_strict_readiness() {
     let mut cluster = Cluster::start();
     let endpoint = expose_while_down(&mut cluster);
     let _holder = TcpListener::bind(cluster.listener(0, endpoint.address().port())).expect("a free port");
@@ -68,6 +68,17 @@ fn a_taken_port_shows_in_the_gateway_and_not_in_readiness() {
         let status = cluster.api(0).read(&manifest::gateway("range", &[]))["status"].to_string();
         status.contains("EADDRINUSE").then_some(()).ok_or(status)
     });
+    let ready = |node: usize, query| cluster.api(node).get(&format!("/readyz?{query}")).expect("a response");
+    let (remark, strict) = (
+        format!("cannot serve port {}", endpoint.address().port()),
+        ready(0, "strict"),
+    );
+    assert!(
+        strict.status == 503 && strict.text().contains(&remark),
+        "{}",
+        strict.text()
+    );
+    assert!(ready(0, "").is_success() && ready(0, "verbose").text().contains(&remark));
 }
 
 /// Kills the first node, and adds a port range through the others. The endpoint serves the last port.

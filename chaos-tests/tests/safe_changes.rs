@@ -169,6 +169,18 @@ fn unconfirmed_change_is_undone_without_the_leader_and_the_client() {
         history.contains("system:rollback").then_some(()).ok_or(history)
     });
     service.wait_for(&others, "blue");
+    wait::until("the rollback is in the audit log", || {
+        let lines = service
+            .cluster
+            .api(others[0])
+            .list("/apis/guideway.dev/v1alpha1/auditrecords", 500)?;
+        let is_rollback = |line: &Value| line.to_string().contains("was not confirmed in time");
+        lines
+            .iter()
+            .any(is_rollback)
+            .then_some(())
+            .ok_or_else(|| format!("{lines:?}"))
+    });
     assert_eq!(service.cli.must(&format!("confirm {server}")).out.lines().count(), 1);
     service.cli.must(&format!("get cm kept {server}"));
 }

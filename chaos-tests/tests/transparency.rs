@@ -152,6 +152,19 @@ pub(crate) fn what_succeeds_in_the_proxy_succeeds_in_auto(site: &mut Site) {
             .must(OUTSIDE, "nft list counter inet congestion marks")
             .contains("packets 0")
     );
+    let dropped = |reason| {
+        site.sample(
+            &NODES,
+            "guideway_forwarding_packets_dropped_total",
+            &[("reason", reason)],
+        )
+    };
+    assert_eq!(
+        dropped("malformed"),
+        0.0,
+        "and {} had a congestion mark",
+        dropped("congestion_marked")
+    );
     for rtt in [2, 10, 100, 300].into_iter().filter(|_| is_soak()) {
         site.set_distance(Duration::from_millis(rtt));
         // A datagram is not repeated, so it does not share the link with the transfers.

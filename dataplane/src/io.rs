@@ -8,6 +8,7 @@ pub(crate) mod error_queue;
 pub mod host;
 pub mod memory;
 pub(crate) mod neighbors;
+pub(crate) mod port_probe;
 pub(crate) mod recv_batch;
 pub(crate) mod send_batch;
 mod sockaddr;

@@ -9,6 +9,7 @@ pub(crate) mod desired_pins;
 mod fair_set;
 pub(crate) mod flows;
 pub(crate) mod handover;
+pub(crate) mod handover_results;
 pub(crate) mod inspect;
 pub(crate) mod limits;
 pub(crate) mod schedulers;
@@ -113,6 +114,7 @@ pub(crate) struct Shared {
     pub(crate) binds: Mutex<BTreeMap<SocketKey, BindResult>>,
     pub(crate) inbox: Inbox,
     pub(crate) idle_warnings: IdleWarnings,
+    pub(crate) handover_results: handover_results::HandoverResults,
 }
 
 impl Shared {

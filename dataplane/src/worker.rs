@@ -367,7 +367,7 @@ impl Worker {
             .flush_deadline()
             .is_some_and(|deadline| deadline <= self.clock.now())
         {
-            self.sessions.stats.flush();
+            self.sessions.flush_stats();
         }
         if self.quiescing && self.shared.sessions.load(Ordering::Acquire) == 0 {
             self.shared.inbox.notify();

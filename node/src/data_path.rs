@@ -200,6 +200,11 @@ impl DataPath {
         self.forwarding.forwarder.set_bans(bans);
     }
 
+    /// The proxied TCP connections on each listener address; `None` once the data plane has been released. Does not block.
+    pub(crate) fn connections_by_address(&self) -> Option<std::collections::BTreeMap<std::net::IpAddr, u64>> {
+        Some(self.data_plane().as_ref()?.connections_by_address())
+    }
+
     /// The number of sessions that the kernel forwards for this node. Does not block.
     pub(crate) fn forwarded_sessions(&self) -> u64 {
         self.forwarding.forwarder.session_count()

@@ -4,6 +4,7 @@
 //! handled at a time; the rest queue until their callers time out. A fan-out returns the responses that arrive
 //! in time, and lists the missing nodes.
 
+pub(crate) mod addresses;
 mod client;
 pub(crate) mod diagnostics;
 mod limits;
@@ -92,6 +93,8 @@ pub(crate) enum RpcRequest {
     ClosedSessions(ClosedQuery),
     /// The faults that impair its floating addresses.
     AddressFaults,
+    /// Its connections on floating addresses, and who still sends to these.
+    AddressUse(std::collections::BTreeSet<std::net::IpAddr>),
     /// Whether it serves a change. It has no result until it does.
     Rollout(RolloutQuery),
     /// Predicts the effect of commands on the node's sessions.
@@ -137,6 +140,7 @@ pub(crate) enum RpcResponse {
     /// Session counts by predicted effect.
     Impact(EffectCounts),
     AddressFaults(AddressFaults),
+    AddressUse(addresses::AddressUse),
     /// One element for each route of the query.
     Rollout(Vec<RouteObservation>),
     /// No result: the data plane is not running, the request is from another version, or a worker timed out.

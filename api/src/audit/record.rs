@@ -82,6 +82,25 @@ impl Record {
         record
     }
 
+    /// The entry for the rollback of a revision that was not confirmed.
+    pub(super) fn of_rollback(revision: u64, index: u64, failure: Option<String>) -> Record {
+        let mut record = Record::default();
+        record.entry.event = Some(EntryType::Write);
+        record.entry.user = text("system:rollback");
+        record.entry.verb = text("create");
+        record.entry.resource = text("rollbacks.guideway.dev");
+        record.entry.name = text(revision.to_string());
+        record.entry.index = Some(index);
+        record.entry.outcome = Some(if failure.is_some() {
+            EntryOutcome::Failed
+        } else {
+            EntryOutcome::Done
+        });
+        record.entry.message =
+            text(failure.unwrap_or_else(|| format!("revision {revision} was not confirmed in time")));
+        record
+    }
+
     /// The entry for an admin RPC on the peer port.
     pub(super) fn of_admin_request(request: &AdminRequest) -> Record {
         let mut record = Record::default();

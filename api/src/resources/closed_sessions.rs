@@ -176,6 +176,7 @@ fn encode(target: &Target, state: &State, session: ClosedSession) -> Value {
         bytes_from_client: session.bytes_from_client,
         bytes_from_endpoint: session.bytes_from_endpoint,
         duration_milliseconds: session.duration_ms,
+        performance: types::performance::SessionPerformance::of(session.performance),
     };
     types::object(target, metadata, ClosedBody { spec, status })
 }

@@ -145,8 +145,8 @@ fn encode_single(event: &Event) -> Option<Value> {
             encode((&id, &uid), &about_node(*node, name), details, (1, [event.time; 2]))
         }
         Happening::NodeLost { node, name } => {
-            let message = "the leader receives no heartbeats from this node; its connections are lost, and clients that \
-                 reconnect reach the same endpoints through other nodes";
+            let message = "the leader receives no heartbeats from this node; other nodes continue its forwarded sessions, \
+                 and the clients of any proxied connections reach the same endpoints when they reconnect";
             let id = format!("lost-{time}");
             let uid = format!("event-lost-{node}-{time}");
             let details = (EventType::Warning, "NodeLost", message);

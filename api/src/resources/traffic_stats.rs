@@ -37,6 +37,7 @@ const FIELDS: &[&str] = &[
     "spec.protocol",
     "spec.endpoint",
     "status.state",
+    "status.unfiltered",
 ];
 
 /// Objects in a page. Their keys must fit into one peer request.
@@ -54,6 +55,14 @@ struct Row {
     key: Key,
     item: Item,
     problems: Vec<Problem>,
+    is_unfiltered: bool,
+}
+
+#[derive(Clone, Copy)]
+struct HistoryTimes {
+    requested: Timestamp,
+    /// When a node last became live or was lost. A node's history lives in its memory.
+    complete_since: Timestamp,
 }
 
 /// Handles `GET` on one object.
@@ -101,7 +110,13 @@ async fn page(
         let mut problems = serving::problems(&configured, now().into());
         let all = inventory_with(&configured, plan.as_deref(), &problems).into_iter();
         let visible = all.filter(|(key, _)| namespace.as_deref().is_none_or(|wanted| wanted == key.namespace()));
-        let rows = visible.map(|(key, item)| Row::new(problems.remove(&key).unwrap_or_default(), key, item));
+        let unfiltered = plan
+            .map(|plan| serving::unfiltered_routes(&configured, &plan))
+            .unwrap_or_default();
+        let rows = visible.map(|(key, item)| Row {
+            is_unfiltered: matches!(&key, Key::Route(route) if unfiltered.contains(route)),
+            ..Row::new(problems.remove(&key).unwrap_or_default(), key, item)
+        });
         select(rows, &selection, after.as_deref())
     })
     .await?;
@@ -128,12 +143,21 @@ async fn page(
         "their statistics are missing",
     ));
 
+    let members = state.nodes().filter(|(node, _)| is_wanted(*node));
+    let times = HistoryTimes {
+        requested: requested_at,
+        complete_since: members
+            .map(|(_, record)| record.since.into())
+            .max()
+            .filter(|_| found.silent.is_empty())
+            .unwrap_or(requested_at),
+    };
     let target = target.clone();
     let items = blocking(move || {
         let encode = |(index, row): (usize, &Row)| {
             let nodes = found.nodes.iter();
             let nodes = nodes.filter_map(|(node, all)| Some((node_name(&state, *node), all.get(index)?.as_ref()?)));
-            row.encode(&target, row.status(nodes, window, requested_at))
+            row.encode(&target, row.status(nodes, window, times))
         };
         rows.iter().enumerate().map(encode).collect::<Vec<Value>>()
     })
@@ -198,6 +222,7 @@ impl Row {
             key,
             item,
             problems,
+            is_unfiltered: false,
         }
     }
 
@@ -241,6 +266,7 @@ impl Row {
             }
             ("spec.endpoint", Key::Endpoint(_, address)) => vec![address.to_string()],
             ("status.state", _) => vec![label(types::to_json(StatsState::from(self.item.availability)))],
+            ("status.unfiltered", _) => vec![self.is_unfiltered.to_string()],
             _ => vec![String::new()],
         }
     }
@@ -249,7 +275,7 @@ impl Row {
         &self,
         reports: impl Iterator<Item = (String, &'a Stats)>,
         window: Option<Window>,
-        requested_at: Timestamp,
+        times: HistoryTimes,
     ) -> StatsStatus {
         let (mut sum, mut nodes) = (Stats::default(), Vec::new());
         for (name, stats) in reports {
@@ -271,9 +297,10 @@ impl Row {
                 up: self.item.endpoints_up,
                 total: self.item.endpoints,
             }),
+            unfiltered: self.is_unfiltered,
             total: (&sum).into(),
             nodes,
-            history: window.map(|window| history(sum.history, window, requested_at)),
+            history: window.map(|window| history(sum.history, window, times)),
         }
     }
 
@@ -285,7 +312,7 @@ impl Row {
     }
 }
 
-fn history(summed: History, window: Window, requested_at: Timestamp) -> StatsHistory {
+fn history(summed: History, window: Window, times: HistoryTimes) -> StatsHistory {
     // It is empty if no node has had traffic.
     let padded = |mut values: Vec<u64>| {
         values.resize(window.steps, 0);
@@ -293,10 +320,12 @@ fn history(summed: History, window: Window, requested_at: Timestamp) -> StatsHis
     };
     let step_seconds = window.resolution.step_seconds();
     let [from_client, from_endpoint] = summed.bytes;
+    let (requested, step) = (times.requested.unix_seconds, step_seconds.cast_signed());
+    let end = requested - requested % step;
+    let complete_steps = usize::try_from((end - times.complete_since.unix_seconds) / step).unwrap_or(0);
     StatsHistory {
-        end: Timestamp {
-            unix_seconds: requested_at.unix_seconds - requested_at.unix_seconds % step_seconds.cast_signed(),
-        },
+        end: Timestamp { unix_seconds: end },
+        incomplete_steps: window.steps.saturating_sub(complete_steps),
         step_seconds,
         active_sessions: padded(summed.active),
         sessions: padded(summed.sessions),

@@ -12,6 +12,7 @@ pub(crate) mod endpoint_health;
 pub(crate) mod event;
 pub(crate) mod node;
 pub(crate) mod packet_trace;
+pub(crate) mod performance;
 pub(crate) mod pin;
 pub(crate) mod pool;
 pub(crate) mod review;

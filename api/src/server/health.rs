@@ -27,6 +27,15 @@ pub(crate) fn version(own: &str) -> Value {
     })
 }
 
+/// Fails the check of the listeners if it passes with a remark.
+pub(crate) fn make_strict(check: &mut ReadinessCheck) {
+    if let (ReadinessCheck::LISTENERS, Ok(remark)) = (check.name, &check.result)
+        && !remark.is_empty()
+    {
+        check.result = Err(remark.clone());
+    }
+}
+
 /// Returns `ok`, or one line per check if any fails or `verbose` is set.
 pub(crate) fn report(name: &str, checks: &[ReadinessCheck], verbose: bool) -> Response<Body> {
     let healthy = checks.iter().all(|check| check.result.is_ok());

@@ -211,7 +211,11 @@ async fn alive(uri: Uri) -> Response<Body> {
 }
 
 async fn ready(State(server): Shared, uri: Uri) -> Response<Body> {
-    health::report("readyz", &server.cluster.readiness(), is_verbose(&uri))
+    let mut checks = server.cluster.readiness();
+    if Parameters::of(&uri).is_ok_and(|parameters| parameters.has("strict")) {
+        checks.iter_mut().for_each(health::make_strict);
+    }
+    health::report("readyz", &checks, is_verbose(&uri))
 }
 
 fn is_verbose(uri: &Uri) -> bool {

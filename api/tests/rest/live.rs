@@ -179,6 +179,7 @@ impl LiveSessions {
             counted => counted,
         };
         Ok(found.map(|(_, row)| SessionDetail {
+            performance: Default::default(),
             row: SessionRow {
                 packets: packets(row),
                 ..row.clone()

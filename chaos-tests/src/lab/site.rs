@@ -361,6 +361,10 @@ impl Fixture for Site {
             .collect();
     }
 
+    fn check(&self, since: std::time::SystemTime) {
+        self.assert_truth(since);
+    }
+
     fn diagnostics(&self) -> String {
         self.logs_and_metrics()
     }

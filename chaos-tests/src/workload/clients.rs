@@ -84,7 +84,7 @@ impl Connection {
     /// Sends a FIN and waits for the server's.
     pub fn close(&self) -> io::Result<()> {
         self.stream.shutdown(Shutdown::Write)?;
-        match self.stream.peek(&mut [0])? {
+        match (&self.stream).read(&mut [0])? {
             0 => Ok(()),
             _ => Err(io::Error::other("more came back than was sent")),
         }

@@ -20,14 +20,14 @@ const MAX_FLOWS: usize = 65_536;
 
 /// A TCP server. Dropping it closes its port, and leaves its connections open.
 #[derive(Debug)]
-pub(super) struct Tcp {
+pub struct Tcp {
     listener: Arc<TcpListener>,
     accepted: Arc<AtomicU64>,
 }
 
 impl Tcp {
     /// Calls `serve` with each connection and its source. Its errors are left to the client to report.
-    pub(super) fn start(
+    pub fn start(
         listener: TcpListener,
         serve: impl Fn(Stream, SocketAddr) -> io::Result<()> + Clone + Send + 'static,
     ) -> Tcp {

@@ -48,6 +48,8 @@ pub struct Record {
     pub sent_bytes: usize,
     /// Payload that it read.
     pub received_bytes: usize,
+    /// Whether it has read the other end's FIN.
+    pub has_ended: bool,
     /// Its first failure.
     pub error: Option<ErrorKind>,
 }
@@ -74,6 +76,7 @@ impl Recorder {
             closed: None,
             sent_bytes: 0,
             received_bytes: 0,
+            has_ended: false,
             error: None,
         }));
         let mut records = lock(&RECORDS);
@@ -92,6 +95,10 @@ impl Recorder {
     /// Records the result of a read, and returns it.
     pub(super) fn received(&self, result: io::Result<usize>) -> io::Result<usize> {
         (result.inspect(|bytes| lock(&self.0).received_bytes += bytes)).inspect_err(|error| self.fail(error))
+    }
+
+    pub(super) fn end(&self) {
+        lock(&self.0).has_ended = true;
     }
 
     pub(super) fn fail(&self, error: &io::Error) {

@@ -60,7 +60,11 @@ impl AsFd for Stream {
 
 impl Read for &Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.recorder.received((&self.socket).read(buffer))
+        let bytes = self.recorder.received((&self.socket).read(buffer))?;
+        if bytes == 0 && !buffer.is_empty() {
+            self.recorder.end();
+        }
+        Ok(bytes)
     }
 }
 

@@ -1,8 +1,9 @@
 //! The features of forwarded routes, and their hosts and networks. Cases that change routes or sysctls for good come last.
 //!
-//! Needs root, BIND, BIRD, Chromium, kubectl, MariaDB, nginx, ngtcp2, Prometheus, Python, systemd and the tools: curl, ethtool, ip, nft, openssl, ss.
+//! Needs root, BIND, BIRD, Chromium, kubectl, MariaDB, nginx, ngtcp2, PostgreSQL, Prometheus, Python, systemd and the tools: curl, ethtool, ip, nft, openssl, ss.
 
 use guideway_chaos_tests::lab::profile::{Feature, Profile};
+use guideway_chaos_tests::lab::route::Mode;
 use guideway_chaos_tests::lab::site::{Site, Topology};
 use guideway_chaos_tests::lab::{Layout, Setup};
 use guideway_chaos_tests::scenario::{Case, Scenario};
@@ -12,7 +13,7 @@ use crate::{
     forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis, forwarding_floods,
     forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity, forwarding_policies,
     forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions, forwarding_survival,
-    host_problems, in_place_upgrade_floating, packet_trace, shared_host, transparency, wrong_edits,
+    host_problems, in_place_upgrade_floating, packet_trace, shared_host, transparency, truth, wrong_edits,
 };
 
 #[test]
@@ -81,6 +82,34 @@ fn transparency() {
     .run(transparency::what_succeeds_in_the_proxy_succeeds_in_auto)
     .run(transparency::endpoints::udp_flows_with_the_client_address_leave_a_stopped_server)
     .run(transparency::on_nodes::pool_interface_needs_no_address)
+    .finish();
+}
+
+#[test]
+fn reports() {
+    let https = [Mode::Proxy, Mode::Nat]
+        .map(|mode| Case::new(move |site: &Site| truth::https_requests_that_close_are_no_errors(site, mode)));
+    Scenario::on(Site::start_auto(
+        Topology::Layer2,
+        &Setup::unit(),
+        &Site::layout().patient(),
+    ))
+    .together(
+        6,
+        https.into_iter().chain([
+            Case::new(truth::firewall_that_blocks_a_listener_is_named),
+            Case::new(truth::route_is_not_healthy_while_every_endpoint_is_down),
+            Case::new(truth::survival_waits_for_the_nodes_and_names_a_proxied_family),
+            Case::new(truth::wrong_reports_are_caught),
+        ]),
+    )
+    .run(truth::forwarded_route_without_an_acl_is_named)
+    .run(truth::failing_handovers_end_survival)
+    .run(truth::node_drain_warns_only_of_proxied_connections)
+    .run(truth::moves::planned_move_names_a_stale_neighbor)
+    .run(truth::moves::power_cut_is_reported_and_leaves_no_session_behind)
+    .run(truth::slowness::with_postgresql)
+    .run(truth::slowness::with_https)
     .finish();
 }
 

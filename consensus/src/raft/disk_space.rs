@@ -238,6 +238,7 @@ impl WriteClass {
             | Command::ReleaseLeases { .. }
             | Command::Switchover { .. }
             | Command::ReportAddresses { .. }
+            | Command::ReportMoves { .. }
             | Command::PlaceAddresses { .. }
             | Command::ReportFindings { .. }
             | Command::Prepared { .. }

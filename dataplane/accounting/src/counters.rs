@@ -7,6 +7,7 @@ pub(crate) mod active;
 pub(crate) mod datagrams;
 pub(crate) mod handshakes;
 pub(crate) mod labels;
+mod measurements;
 pub(crate) mod proxy;
 mod traffic;
 
@@ -109,6 +110,7 @@ pub struct EndpointCounters<H = ()> {
     traffic: TrafficCounters,
     dirty: Cell<bool>,
     handles: OnceCell<EndpointHandles>,
+    histograms: measurements::Histograms,
 }
 
 /// One worker's counters that have changed since the last flush.
@@ -322,6 +324,9 @@ impl<H> Counters<H> {
         for counters in self.endpoints.drain(..) {
             counters
                 .traffic
+                .inspect_timings(|timings| counters.flush_timings(timings));
+            counters
+                .traffic
                 .flush(&counters.names, Some(counters.address), &self.traffic, now);
             counters.flush();
         }
@@ -458,6 +463,7 @@ impl<H> EndpointCounters<H> {
             icmp: Cell::default(),
             headers_rejected: Cell::default(),
             failures: Default::default(),
+            histograms: measurements::Histograms::default(),
             traffic: TrafficCounters::default(),
             dirty: Cell::default(),
             handles: OnceCell::new(),

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::ListenerName;
-use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow};
 
 use crate::access_log::Batch;
 use crate::access_log::line::{Closing, Line, TlsInfo};
@@ -16,6 +16,7 @@ use crate::close_reason::CloseReason;
 use crate::connect_failure::ConnectFailure;
 use crate::counters::{Counters, EndpointCounters, ListenerCounters, Names};
 use crate::handover::{HelloLabels, SessionLabels};
+use crate::measurement::Measurement;
 use crate::side::Side;
 use crate::traffic::closed::ClosedRecord;
 
@@ -79,6 +80,10 @@ pub enum ExternalEvent {
     Resumed,
     /// The session continues elsewhere: it is no longer active here, and has not ended.
     Released,
+    /// A sample.
+    Measured(Measurement),
+    /// The figures for the access log and the ClosedSession. It comes directly before `Closed`.
+    Summarized(Performance),
 }
 
 impl ExternalSession {
@@ -95,6 +100,8 @@ pub(crate) struct ExternalBatch {
     counters: Counters,
     log: Option<Batch>,
     open_lines: bool,
+    /// Of the session whose `Closed` comes next.
+    performance: Performance,
     listeners: BTreeMap<ListenerKey, Rc<ListenerCounters>>,
     endpoints: BTreeMap<(ListenerKey, SocketAddr), Rc<EndpointCounters>>,
 }
@@ -109,6 +116,7 @@ impl ExternalBatch {
             counters,
             log,
             open_lines,
+            performance: Performance::default(),
             listeners: BTreeMap::new(),
             endpoints: BTreeMap::new(),
         }
@@ -143,13 +151,15 @@ impl ExternalBatch {
                 counters.relayed(listener, Side::Endpoint, to_client.unwrap_or(0));
             }
             ExternalEvent::Redispatched(_) => counters.redispatched(listener),
-            ExternalEvent::Closed { .. } => {}
+            ExternalEvent::Summarized(performance) => self.performance = performance,
+            ExternalEvent::Closed { .. } | ExternalEvent::Measured(_) => {}
         }
         if let Some(endpoint) = endpoint {
             count_at_endpoint(counters, listener, endpoint, event);
         }
         match closing_of(event) {
-            Some(closing) => {
+            Some(mut closing) => {
+                closing.performance = std::mem::take(&mut self.performance);
                 counters.closed(listener, closing.reason, closing.duration);
                 let was_open = matches!(event, ExternalEvent::Closed { .. });
                 counters.record(listener, endpoint.filter(|_| was_open), record(session, &closing));
@@ -241,7 +251,8 @@ fn count_at_endpoint(
             counters.attempt_failed(listener);
             counters.redispatched_from(endpoint);
         }
-        ExternalEvent::Denied { .. } => {}
+        ExternalEvent::Measured(measurement) => counters.measured(listener, endpoint, measurement),
+        ExternalEvent::Denied { .. } | ExternalEvent::Summarized(_) => {}
     }
 }
 
@@ -259,6 +270,8 @@ fn closing_of(event: ExternalEvent) -> Option<Closing> {
         | ExternalEvent::Transferred { .. }
         | ExternalEvent::Redispatched(_)
         | ExternalEvent::Resumed
+        | ExternalEvent::Measured(_)
+        | ExternalEvent::Summarized(_)
         | ExternalEvent::Released => return None,
     };
     Some(Closing {
@@ -267,6 +280,7 @@ fn closing_of(event: ExternalEvent) -> Option<Closing> {
         datagrams: None,
         duration,
         reason,
+        performance: Performance::default(),
     })
 }
 
@@ -296,6 +310,7 @@ fn record((session, labels): Labeled<'_>, closing: &Closing) -> ClosedRecord {
         bytes_from_client: closing.to_endpoint,
         bytes_from_endpoint: closing.to_client,
         duration: closing.duration,
+        performance: closing.performance,
         ..ClosedRecord::new(session.socket.protocol, session.client, closing.reason)
     }
 }

@@ -98,6 +98,8 @@ pub struct Connection {
     /// The endpoint's initial sequence number minus the proxy's, if the endpoint relies on the first bytes: a PROXY header, or a
     /// ClientHello that the proxy has routed.
     pub handshake_difference: Option<u32>,
+    /// The proxy's figures so far, which it has counted.
+    pub performance: guideway_plan::session::Performance,
 }
 
 /// The TCP state of one socket.

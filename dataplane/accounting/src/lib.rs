@@ -33,6 +33,7 @@ mod drops;
 mod external;
 mod failure_counters;
 pub mod handover;
+pub mod measurement;
 pub mod metrics;
 mod registry;
 mod shares;

@@ -254,3 +254,27 @@ metric!(
     &["resource", "namespace"],
     "Times that a namespace was refused more of a shared resource; resource is access_log, acme_peeks, client_rates, cluster_limit_report, diagnosis, fragments, idle_warnings, metric_labels, pipes, statistics, suspects or traces."
 );
+metric!(
+    RESPONSE_TIME,
+    "response_time_seconds",
+    Histogram,
+    Seconds,
+    &["route", "endpoint"],
+    "Time from a client's last byte to the endpoint's next; for a UDP flow, to its first reply. Sampled."
+);
+metric!(
+    ROUND_TRIP_TIME,
+    "round_trip_time_seconds",
+    Histogram,
+    Seconds,
+    &["route", "endpoint", "side"],
+    "TCP round-trip time from the node; side is client or endpoint. Sampled."
+);
+metric!(
+    RETRANSMITS,
+    "retransmits_total",
+    Counter,
+    Count,
+    &["route", "endpoint", "side"],
+    "TCP retransmissions; side is client or endpoint, the side of the node on which the packet was lost."
+);

@@ -9,6 +9,7 @@ pub(crate) mod delta;
 mod history;
 mod outcome;
 mod series;
+pub(crate) mod timings;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -184,6 +185,13 @@ fn namespace_of(key: &Key) -> &str {
 impl TrafficCounters {
     pub(crate) fn count(&self, change: impl FnOnce(&mut Delta)) {
         change(&mut self.pending().borrow_mut().delta);
+    }
+
+    /// Shows the samples that the next flush takes.
+    pub(crate) fn inspect_timings(&self, inspect: impl FnOnce(&timings::Timings)) {
+        if let Some(pending) = self.0.get() {
+            inspect(&pending.borrow().delta.timings);
+        }
     }
 
     pub(crate) fn record(&self, record: ClosedRecord) {

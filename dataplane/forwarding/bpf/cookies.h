@@ -154,7 +154,7 @@ GLOBAL int splice(struct __sk_buff *skb, u32 slot)
 	u32 cookie = f->mapping.id;
 	set_offsets(&f->mapping, cookie - s->packet.sequence, cookie - s->options.timestamp + (1 << 24), s->options.scale);
 	f->sequence[FROM_ENDPOINT] = f->ack = cookie + 1;
-	f->connect_us = (now_ns() - f->created) / 1000 + 1;
+	time_syn_ack(slot);
 	f->seen = coarse_now_ns();
 	set_flags(f, (ACTIVE | SEEN | KNOWN) << FROM_ENDPOINT);
 	mark_dirty(slot);

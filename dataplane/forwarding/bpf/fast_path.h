@@ -112,6 +112,8 @@ INLINE int is_plain_data(const struct __sk_buff *skb, struct scratch *s, const s
 	p->sequence = swap32(s->buffer.words[l4 / 4 + 1]);
 	p->ack = swap32(s->buffer.words[l4 / 4 + 2]);
 	reload();
+	if (p->payload && needs_timing(p, f, direction))
+		return 0;
 	if (direction == FROM_ENDPOINT) {
 		/* See `close_gap`. */
 		if (f->flags & GAP && (f->flags & FIN << FROM_CLIENT || (s32)(p->ack - f->sequence[FROM_CLIENT]) > 0))
@@ -176,6 +178,8 @@ INLINE void count_data(const struct __sk_buff *skb, const struct scratch *s, str
 		if (direction == FROM_CLIENT && !(f->flags & FIN << FROM_CLIENT && f->mapping.mode == MODE_NAT))
 			f->ack = p->ack;
 		bytes = advance(f, direction, p->sequence + p->payload, 0);
+		if (direction == FROM_CLIENT && bytes)
+			continue_request(f, s->now);
 	}
 	if (bytes)
 		__sync_fetch_and_add(&f->bytes[direction], bytes);

@@ -223,6 +223,14 @@ GLOBAL int reply_flags(u32 context)
 	return coarse_now_ns() < path->until ? SLOW_REPLIES : 0;
 }
 
+GLOBAL int clear_timing(u32 slot)
+{
+	struct timing *t = element(&timings, slot);
+	if (t)
+		__builtin_memset(t, 0, sizeof(*t));
+	return 0;
+}
+
 INLINE int fill_slot(u32 context, struct scratch *s, const struct config *c, u32 carrier, u32 flags)
 {
 	int slot = allocate_slot(context);
@@ -235,6 +243,8 @@ INLINE int fill_slot(u32 context, struct scratch *s, const struct config *c, u32
 	f->seen = f->created = now_ns();
 	f->sequence[FROM_CLIENT] = s->mapping.initial;
 	f->carrier = carrier;
+	f->sample = AWAITS_REQUEST;
+	clear_timing(slot);
 	note_destination(&s->mapping.client.destination);
 	note_destination(&s->mapping.reply.destination);
 	u64 reply = index_key(c, &s->mapping.reply);

@@ -64,12 +64,23 @@ struct flow {
 	struct mapping mapping;
 	u32 flags, ifindex;
 	u64 seen, bytes[2], packets[2];
-	u32 sequence[2], ack;
+	u32 sequence[2], ack, sample;
+	u64 created;
+	u32 carrier, term, listener, route;
+};
+
+/* In `flow.sample`. */
+enum { AWAITS_REQUEST = 1 };
+enum { RESPONSES = 8 };
+
+struct timing {
 	union {
 		u32 connect_us, stray_syn_ms;
 	};
-	u64 created;
-	u32 carrier, term, listener, route;
+	u32 rtt_us[2], retransmits[2], gap_end[2], answered;
+	u16 responses[RESPONSES], longest, written, read, counted_retransmits[2];
+	u8 requests, extra_responses;
+	u32 is_tls;
 };
 
 struct rate {
@@ -238,7 +249,7 @@ enum counter {
 	ACL_DENIED, BANNED, RATE_LIMITED, CONNECTION_LIMIT, ENDPOINT_LIMIT, NO_ENDPOINT, REJECTED_SHARE, CONFLICT,
 	RECORDS_SENT, RECORDS_ACCEPTED, RECORDS_FORGED, RECORDS_REPLAYED, SECOND_CHANCES, EVENTS_LOST,
 	COOKIES_SENT, COOKIES_ACCEPTED, STATELESS, CLIENT_PORT_CONFLICT, CHALLENGE_ACKS, NO_LEASE,
-	PATH_MTU_ERRORS, FRAGMENTS_HELD, PACKETS_SPLIT, PORTS_RECLAIMED, TIME_WAIT_RESETS, COUNTERS
+	PATH_MTU_ERRORS, FRAGMENTS_HELD, PACKETS_SPLIT, PORTS_RECLAIMED, TIME_WAIT_RESETS, CONGESTION_MARKED, COUNTERS
 };
 
 enum packet_kind { PLAIN, FIRST_FRAGMENT, LATER_FRAGMENT, ICMP_ERROR };
@@ -349,6 +360,8 @@ MAP(windows, MAP_HASH, u32, struct window, MAX_PEERS, BPF_F_NO_PREALLOC);
 
 /* The loader sets the sizes of the following maps. */
 MAP(flows, MAP_ARRAY, u32, struct flow, 1, BPF_F_MMAPABLE);
+/* By slot. Unlike a flow, it stays on its node. */
+MAP(timings, MAP_ARRAY, u32, struct timing, 1, BPF_F_MMAPABLE);
 /* One bit for each slot that the next sweep must read. User space clears them. */
 MAP(dirty_slots, MAP_ARRAY, u32, u64, 1, BPF_F_MMAPABLE);
 /* From the hash of a tuple to twice the flow's slot, plus the direction. */

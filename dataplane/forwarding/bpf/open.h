@@ -149,11 +149,11 @@ GLOBAL int is_stale(struct __sk_buff *skb, u32 slot)
 	if (!f || !is_ordinary_syn(skb))
 		return 0;
 	u32 now_ms = coarse_now_ns() / 1000000, flags = f->flags;
-	if (flags & STRAY_SYN && now_ms - f->stray_syn_ms < STRAY_SYN_INTERVAL_MS)
+	if (flags & STRAY_SYN && now_ms - stray_syn_ms(slot) < STRAY_SYN_INTERVAL_MS)
 		return 0;
 	if (!(flags & SECOND_STRAY_SYN) || !(flags & STRAY_SYN)) {
 		set_flags(f, flags & STRAY_SYN ? SECOND_STRAY_SYN : STRAY_SYN);
-		f->stray_syn_ms = now_ms;
+		set_stray_syn_ms(slot, now_ms);
 		return 0;
 	}
 	if (sees_replies(f) || !load_listener(s, &f->mapping.client) || !load_header(s, s->listener.table))

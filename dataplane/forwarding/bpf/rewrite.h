@@ -256,8 +256,9 @@ GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 	if (f->mapping.mode == MODE_NAT) {
 		if (s->packet.ttl <= 1)
 			return drop(TTL_EXPIRED);
-		if (cookie_flags(&f->mapping) & SPLICED && apply_offsets(skb, s->slot, direction))
-			return drop(MALFORMED);
+		int refusal = cookie_flags(&f->mapping) & SPLICED ? apply_offsets(skb, s->slot, direction) : 0;
+		if (refusal)
+			return drop(refusal == CONGESTION_MARKED ? CONGESTION_MARKED : MALFORMED);
 		if (translate(skb, s))
 			return drop(MALFORMED);
 		int is_atomic = !s->packet.may_fragment && (s->packet.kind == PLAIN || s->packet.kind == ICMP_ERROR);

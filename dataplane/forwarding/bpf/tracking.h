@@ -5,8 +5,9 @@
 #pragma once
 #include "selection.h"
 #include "shares.h"
+#include "timing.h"
 
-enum { SEQUENCE_WINDOW = 1 << 22, MAX_SYN_DATA = 1 << 14 };
+enum { MAX_SYN_DATA = 1 << 14 };
 
 /* Results of tracking a segment, besides its number of new bytes. An ignored one is forwarded, but does not refresh the flow. */
 enum { IGNORED = -1, HIDDEN = -2 };
@@ -53,11 +54,11 @@ INLINE int is_exact_reset(const struct packet *p, const struct flow *f, const u3
 	return f->flags & KNOWN << direction && (behind == 0 || (behind == 1 && f->flags & FIN << direction));
 }
 
-INLINE void forget_stray_syns(struct flow *f)
+INLINE void forget_stray_syns(struct flow *f, u32 slot)
 {
 	if (f->flags & STRAY_SYN) {
 		clear_flags(f, STRAY_SYN | SECOND_STRAY_SYN);
-		f->stray_syn_ms = 0;
+		set_stray_syn_ms(slot, 0);
 	}
 }
 
@@ -100,8 +101,10 @@ INLINE int verify_handshake(const struct scratch *s, struct flow *f, u32 slot)
 {
 	const struct config *c = &config;
 	u32 flags = f->flags, unacknowledged = f->sequence[FROM_ENDPOINT] - s->packet.ack;
-	if (f->mapping.mode == MODE_DIRECT_RETURN || (flags & KNOWN << FROM_ENDPOINT && unacknowledged <= f->bytes[FROM_ENDPOINT]))
+	if (f->mapping.mode == MODE_DIRECT_RETURN || (flags & KNOWN << FROM_ENDPOINT && unacknowledged <= f->bytes[FROM_ENDPOINT])) {
+		time_handshake(slot);
 		return establish(slot);
+	}
 	if (flags & (SEEN << FROM_ENDPOINT | UNVERIFIED_ACK))
 		return 0;
 	note_change(f, slot, UNVERIFIED_ACK);
@@ -147,7 +150,7 @@ GLOBAL int track_client(u32 slot)
 		return advance(f, FROM_CLIENT, end + 1, 0);
 	if ((tcp & (TCP_SYN | TCP_ACK)) != TCP_ACK)
 		return IGNORED;
-	forget_stray_syns(f);
+	forget_stray_syns(f, slot);
 	/* RFC 5961, section 5.2: a blind segment must guess the acknowledgement too. */
 	s32 gap = p->sequence - f->sequence[FROM_CLIENT];
 	int has_ack = (flags & (SEEN << FROM_CLIENT | HALF_OPEN)) == SEEN << FROM_CLIENT;
@@ -201,7 +204,7 @@ GLOBAL int track_endpoint_control(u32 slot)
 	f->sequence[FROM_ENDPOINT] = p->sequence + 1 + p->payload;
 	if (set_flags(f, KNOWN << FROM_ENDPOINT) & KNOWN << FROM_ENDPOINT)
 		return 0;
-	f->connect_us = (now_ns() - f->created) / 1000 + 1;
+	time_syn_ack(slot);
 	return p->payload;
 }
 
@@ -229,7 +232,7 @@ GLOBAL int track_endpoint(u32 slot)
 	if (!f || !(p->tcp_flags & TCP_ACK))
 		return IGNORED;
 	u32 flags = f->flags, fin = p->tcp_flags & TCP_FIN, end = p->sequence + p->payload + fin;
-	forget_stray_syns(f);
+	forget_stray_syns(f, slot);
 	if (flags & HALF_OPEN) {
 		/* An endpoint also sends bare ACKs in SYN-RECEIVED, and in TIME-WAIT of the port's previous connection. */
 		u32 acknowledged = p->ack - f->mapping.initial;
@@ -259,7 +262,9 @@ INLINE int note_activity(const struct __sk_buff *skb, struct flow *f, const u32 
 	const u32 added = (ACTIVE | SEEN) << direction;
 	if (direction == FROM_CLIENT)
 		f->ifindex = skb->ifindex;
-	f->seen = now;
+	/* The coarse clock may be behind the time of the last packet. */
+	if (now > f->seen)
+		f->seen = now;
 	if ((f->flags & added) == added)
 		return 0;
 	set_flags(f, added);
@@ -272,6 +277,9 @@ INLINE int track(struct __sk_buff *skb, struct scratch *s, struct flow *f, u32 s
 {
 	const struct packet *p = &s->packet;
 	volatile u64 was_assured = is_assured(f);
+	/* A single old byte is a keepalive. */
+	if ((p->tcp_flags & ~TCP_FIN) == TCP_ACK && p->payload > 1 && p->sequence != f->sequence[direction] && f->flags & SEEN << direction)
+		note_loss(slot, direction);
 	int bytes = p->payload;
 	if (p->tcp_flags && direction == FROM_CLIENT)
 		bytes = track_client(slot);
@@ -281,13 +289,19 @@ INLINE int track(struct __sk_buff *skb, struct scratch *s, struct flow *f, u32 s
 		clear_flags(f, REFUSED);
 	if (bytes < 0)
 		return bytes == IGNORED;
+	if (p->tcp_flags && direction == FROM_CLIENT && bytes)
+		time_request(skb, slot);
+	else if (p->tcp_flags && direction == FROM_ENDPOINT && (bytes || p->tcp_flags & TCP_FIN))
+		time_response(slot);
+	else if (p->tuple.protocol == UDP && direction == FROM_ENDPOINT && f->sample && !f->packets[FROM_ENDPOINT])
+		add_response(slot, (now_ns() - f->created) / 1000);
 	if (bytes)
 		__sync_fetch_and_add(&f->bytes[direction], bytes);
 	if (p->kind != LATER_FRAGMENT)
 		__sync_fetch_and_add(&f->packets[direction], skb->gso_segs ?: 1);
 	if (!was_assured && is_assured(f))
 		note_assured(slot);
-	if (note_activity(skb, f, direction, coarse_now_ns()))
+	if (note_activity(skb, f, direction, now_ns()))
 		mark_dirty(slot);
 	return 1;
 }

@@ -51,19 +51,19 @@ GLOBAL int shift_quote(struct __sk_buff *skb, u32 offset)
 }
 
 /* Each side has negotiated ECN with the proxy, or has not, and would misread the other's signals. So a congestion mark becomes a loss, and
- * later routers see a packet that they must not mark. `translate` writes the IPv4 checksum. Returns whether to drop the packet. */
+ * later routers see a packet that they must not mark. `translate` writes the IPv4 checksum. Returns 0, or the counter of a drop. */
 GLOBAL int hide_ecn(struct __sk_buff *skb)
 {
-	SCRATCH(PACKET, 1);
+	SCRATCH(PACKET, MALFORMED);
 	struct packet *p = &s->packet;
 	if (load_bytes(skb, ETH_HLEN, s->buffer.bytes, 2))
-		return 1;
+		return MALFORMED;
 	u32 mask = p->is_ipv6 ? 0x30 : 3, ecn = s->buffer.bytes[1] & mask;
 	if (!ecn || ecn == mask)
-		return ecn != 0;
+		return ecn ? CONGESTION_MARKED : 0;
 	s->buffer.bytes[1] &= ~mask;
 	p->ipv4_checksum = ~fold((u64)(u16)~p->ipv4_checksum + (u16)~swap16(ecn));
-	return store_bytes(skb, ETH_HLEN, s->buffer.bytes, 2, 0) != 0;
+	return store_bytes(skb, ETH_HLEN, s->buffer.bytes, 2, 0) ? MALFORMED : 0;
 }
 
 /* Longer than an endpoint accepts its SYN cookie; Linux does for up to two minutes. */
@@ -118,8 +118,9 @@ GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
 	if (p->tcp_flags & TCP_SYN && (is_handed_over(m) || p->tcp_flags == TCP_SYN))
 		return is_handed_over(m);
 	volatile u64 hides_ecn = is_handed_over(m) && cookie_flags(m) & HIDES_ECN;
-	if ((hides_ecn && hide_ecn(skb)) || load_tcp_header(skb, s))
-		return 1;
+	int refusal = hides_ecn ? hide_ecn(skb) : 0;
+	if (refusal || load_tcp_header(skb, s))
+		return refusal ?: 1;
 	volatile u64 before = sum_tcp_header();
 	if (hides_ecn)
 		s->buffer.shorts[6] &= ~swap16(TCP_ECN_FLAGS);

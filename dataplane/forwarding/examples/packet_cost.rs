@@ -2,7 +2,8 @@
 //!
 //! An argument names the `forward.o` of Guideway 0.2.0 or later to compare with. Both are loaded with the capabilities of the systemd unit,
 //! and take turns. Each `BPF_PROG_TEST_RUN` repeats one packet, so that the system call does not count. A repeat gets the output of the
-//! one before, which is why NAT flows translate every tuple to itself, and why the TTL limits the repeats.
+//! one before, which is why NAT flows translate every tuple to itself, and why the TTL limits the repeats. A TCP segment has one byte,
+//! because a longer one that repeats is a retransmission, which leaves the fast path.
 
 #[path = "../src"]
 #[expect(dead_code, reason = "the forwarder uses the rest")]
@@ -97,7 +98,7 @@ impl Case {
         let (client, server) = self.ends(flow)?;
         let (from, to) = if is_reply { (server, client) } else { (client, server) };
         Ok(match self.protocol {
-            TCP => frames::tcp((from, to, u8::MAX), "", (1, Some(1)), &[0; 64]),
+            TCP => frames::tcp((from, to, u8::MAX), "", (1, Some(1)), &[0]),
             _ => frames::udp((from, to, u8::MAX), &[0; 64]),
         })
     }
@@ -112,7 +113,7 @@ struct Program {
 impl Program {
     fn load(path: &str) -> Result<Program> {
         let mut loader = EbpfLoader::new();
-        for (name, entries) in [("flows", 1 << 18), ("flow_index", 1 << 19)] {
+        for (name, entries) in [("flows", 1 << 18), ("timings", 1 << 18), ("flow_index", 1 << 19)] {
             loader.map_max_entries(name, entries);
         }
         let mut object = loader.btf(None).load(&fs::read(path)?)?;

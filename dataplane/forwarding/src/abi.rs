@@ -37,6 +37,12 @@ macro_rules! shared {
     };
 }
 
+/// In [`Flow::sample`]: the client's next data starts a sample.
+pub(crate) const AWAITS_REQUEST: u32 = 1;
+pub(crate) const RESPONSES: usize = 8;
+pub(crate) const LONG_TIME: u16 = 0x8000;
+pub(crate) const LONG_TIME_SHIFT: u32 = 11;
+
 /// An IPv6 or IPv4-mapped address.
 pub(crate) type Address = [u8; 16];
 
@@ -87,8 +93,9 @@ shared! {
         sequence: [u32; 2],
         /// The client's last acknowledgement; with NAT, the last up to its FIN.
         ack: u32,
-        /// The time from the SYN to the SYN-ACK. With [`flag::STRAY_SYN`], the time of the last such SYN in milliseconds.
-        connect_us: u32,
+        /// [`AWAITS_REQUEST`], and the time of the request whose response is being timed. It means nothing to another node or process;
+        /// up to version 0.3.0 it held [`Timing::connect_us`].
+        sample: u32,
         created: i64,
         /// The node that lists and ends the flow. The higher term wins, then the higher node.
         carrier: u32,
@@ -96,6 +103,29 @@ shared! {
         /// The IDs under which connection limits count the flow.
         listener: u32,
         route: u32,
+    }
+
+    /// The measurements of a flow on this node (`bpf/timing.h`). Arrays of two are indexed by side.
+    struct Timing {
+        /// The time from the SYN to the SYN-ACK. With [`flag::STRAY_SYN`], the time of the last such SYN in milliseconds.
+        connect_us: u32,
+        /// From the handshake; 0 if unknown.
+        rtt_us: [u32; 2],
+        retransmits: [u32; 2],
+        /// The sequence number after the last gap.
+        gap_end: [u32; 2],
+        /// The client's sequence number at the endpoint's last data; 0 if unknown.
+        answered: u32,
+        /// A ring of response times in microseconds, or with [`LONG_TIME`] in larger units.
+        responses: [u16; RESPONSES],
+        longest: u16,
+        /// Positions in the ring. User space writes `read` and `counted_retransmits`.
+        written: u16,
+        read: u16,
+        counted_retransmits: [u16; 2],
+        requests: u8,
+        extra_responses: u8,
+        is_tls: u32,
     }
 
     /// A token bucket; an interval of zero means no limit.
@@ -656,11 +686,12 @@ pub(crate) enum Counter {
     PacketsSplit,
     PortsReclaimed,
     TimeWaitResets,
+    CongestionMarked,
 }
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 35] = [
+    pub(crate) const ALL: [(Counter, &str); 36] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -696,6 +727,7 @@ impl Counter {
         (Counter::PacketsSplit, ""),
         (Counter::PortsReclaimed, ""),
         (Counter::TimeWaitResets, ""),
+        (Counter::CongestionMarked, "congestion_marked"),
     ];
 }
 

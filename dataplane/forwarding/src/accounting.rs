@@ -23,9 +23,16 @@ impl Observer for Accounting {
             };
             self.publish(reason, || Some(report.row.clone()));
         }
-        let (events, labels): (Vec<_>, Vec<_>) = (reports.iter())
-            .filter_map(|report| Some(((session(report), event(report)?), report.labels.as_deref())))
-            .unzip();
+        let (mut events, mut labels) = (Vec::new(), Vec::new());
+        for report in reports {
+            let samples = report.measurements.iter().copied().map(ExternalEvent::Measured);
+            let summary =
+                matches!(report.event, Event::Closed(_)).then_some(ExternalEvent::Summarized(report.performance));
+            for event in samples.chain(summary).chain(event(report)) {
+                events.push((session(report), event));
+                labels.push(report.labels.as_deref());
+            }
+        }
         self.report_labeled(&events, &labels);
     }
 }

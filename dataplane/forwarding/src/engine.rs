@@ -359,6 +359,7 @@ impl Engine {
         running.flows.stream.log.trim(now());
         if !self.is_standing_by {
             running.flows.close_quic_flows(&mut running.program, &self.inputs);
+            running.flows.orphans.probe(&mut running.program, &self.inputs);
             running.probes.probe(&mut running.program, &self.inputs);
             running
                 .endpoint_probes

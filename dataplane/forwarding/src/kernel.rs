@@ -11,6 +11,7 @@ mod probe;
 mod routes;
 mod slots;
 mod tcx;
+mod timings;
 mod traces;
 
 use std::error::Error;
@@ -33,6 +34,7 @@ pub(crate) use self::mirror::Mirror;
 pub use self::probe::{Privileges, probe};
 use self::routes::RouteTrie;
 pub(crate) use self::slots::{Slot, Slots};
+pub(crate) use self::timings::{TimingSlot, Timings};
 use self::traces::TraceMaps;
 use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Operation};
 
@@ -165,6 +167,7 @@ pub(crate) struct Kernel {
     object: Ebpf,
     pub(crate) slots: Arc<Slots>,
     pub(crate) dirty: Arc<DirtySlots>,
+    pub(crate) timings: Timings,
     pub(crate) config: Array<MapData, abi::Config>,
     pub(crate) sources: Array<MapData, abi::Sources>,
     pub(crate) local_endpoints: Array<MapData, abi::Sources>,
@@ -214,7 +217,9 @@ impl Kernel {
         };
         let slots = Arc::new(Slots::map(take_array("flows")?)?);
         let dirty = Arc::new(DirtySlots::map(take_array("dirty_slots")?)?);
+        let timings = Timings::map(take_array("timings")?)?;
         Ok(Kernel {
+            timings,
             slots: Arc::clone(&slots),
             dirty: Arc::clone(&dirty),
             config: take(".data.config")?.try_into()?,
@@ -321,6 +326,7 @@ fn load_object(slots: u32) -> Result<Ebpf, LoadError> {
         .btf(None)
         .verifier_log_level(VerifierLogLevel::STATS)
         .map_max_entries("flows", slots)
+        .map_max_entries("timings", slots)
         .map_max_entries("saved_syns", slots)
         .map_max_entries("dirty_slots", slots.div_ceil(DirtySlots::WORD))
         .map_max_entries("flow_index", 2 * slots)

@@ -106,6 +106,20 @@ pub(crate) fn completes_handshake(flow: &Flow, now: i64, may_miss_replies: impl 
     is_plausible && now >= flow.created + REPORT_DELAY && may_miss_replies()
 }
 
+/// Whether a flow is a handshake that this node took over, and whose client has stayed silent for longer than any handshake. It is no
+/// session, but keeps its mapping in case the connection exists.
+pub(crate) fn is_abandoned(flow: &Flow, now: impl FnOnce() -> i64) -> bool {
+    flow.has(flag::HALF_OPEN) && flow.term > 0 && now() >= flow.seen + HALF_OPEN
+}
+
+/// How long a session has lasted that its own packets have ended. The sweep notices that later.
+pub(crate) fn duration(flow: &Flow, reason: Reason) -> Option<Duration> {
+    use Reason::{BackendFin, BackendRst, ClientFin, ClientRst, RepliesDone};
+    let nanoseconds = u64::try_from(flow.seen - flow.created).unwrap_or(0);
+    matches!(reason, ClientFin | BackendFin | ClientRst | BackendRst | RepliesDone)
+        .then(|| Duration::from_nanos(nanoseconds))
+}
+
 /// When the mapping of a flow that was `closed` at that time is removed. During an outage, data and FINs are retransmitted at intervals
 /// that double.
 pub(crate) fn end_of_linger(flow: &Flow, closed: i64, is_table_crowded: bool) -> i64 {

@@ -48,7 +48,7 @@ fn slot_layout_matches_the_release() {
         ("packets", offset_of!(Flow, packets)),
         ("sequence", offset_of!(Flow, sequence)),
         ("ack", offset_of!(Flow, ack)),
-        ("connect_us", offset_of!(Flow, connect_us)),
+        ("connect_us", offset_of!(Flow, sample)),
         ("created", offset_of!(Flow, created)),
         ("carrier", offset_of!(Flow, carrier)),
         ("term", offset_of!(Flow, term)),

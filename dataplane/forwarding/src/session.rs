@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_accounting::handover::SessionLabels;
+use guideway_accounting::measurement::Measurement;
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::{PinKey, Replacement};
 use guideway_plan::plan::Pool;
-use guideway_plan::session::SessionRow;
+use guideway_plan::session::{Performance, SessionRow};
 
 /// Receives reports in batches, on the forwarder's thread. It must not block for long: flows do not end meanwhile.
 pub trait Observer: Send + Sync {
@@ -47,6 +48,10 @@ pub struct Report {
     pub labels: Option<Arc<SessionLabels>>,
     /// The event.
     pub event: Event,
+    /// With `Transferred`, the samples since the last such event.
+    pub measurements: Vec<Measurement>,
+    /// With `Closed`, the session's figures.
+    pub performance: Performance,
 }
 
 /// One node carries a session at a time, and lists it: between `Opened` or `Resumed`, and `Closed` or `Released`.

@@ -79,7 +79,9 @@ fn progress(event: &TraceEvent) -> Option<Step> {
 
 fn drop_reason(event: &TraceEvent) -> &'static str {
     let is_reason = |counter: Counter| {
-        counter <= Counter::Conflict || (Counter::ClientPortConflict..=Counter::FragmentsHeld).contains(&counter)
+        counter <= Counter::Conflict
+            || counter == Counter::CongestionMarked
+            || (Counter::ClientPortConflict..=Counter::FragmentsHeld).contains(&counter)
     };
     let mut counters = Counter::ALL.into_iter();
     match counters.find(|(counter, _)| is_reason(*counter) && event.has_counted(*counter)) {

@@ -274,6 +274,16 @@ impl DataPlane {
         self.shared.accounting.failure_counts()
     }
 
+    /// The routes whose TCP connections have mostly failed to be handed over lately, each with its last failure.
+    pub fn failing_handovers(&self) -> BTreeMap<Subject, guideway_plan::session::HandoverFailure> {
+        self.shared.handover_results.failing(self.shared.clock.now())
+    }
+
+    /// The proxied TCP connections of the listeners on each address. It asks no worker.
+    pub fn connections_by_address(&self) -> BTreeMap<std::net::IpAddr, u64> {
+        self.shared.guards.fair_share.connections_by_address()
+    }
+
     #[doc(hidden)]
     #[deprecated(note = "use `failure_counts`")]
     pub fn symptoms(&self) -> BTreeMap<Subject, Counts> {
@@ -404,6 +414,7 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         binds: Mutex::default(),
         inbox: Inbox::default(),
         idle_warnings: Default::default(),
+        handover_results: Default::default(),
         config,
     })
 }

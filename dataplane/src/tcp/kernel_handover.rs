@@ -132,6 +132,7 @@ impl Record {
     pub(super) fn fail_handover(&mut self, failure: HandoverFailure, shared: &Shared) {
         if self.handover.status.replace(Handover::Failed(failure)) != Some(Handover::Failed(failure)) {
             shared.metrics.handover_failed(failure);
+            (shared.handover_results).note(&self.stats.listener.names, Some(failure), shared.clock.now());
         }
     }
 

@@ -116,6 +116,7 @@ impl Listing<'_> {
             place: record.stats.why.map(|_| record.stats.table_position),
             certificate: record.tls.as_ref().and_then(|tls| tls.identity.as_deref()).cloned(),
             rates: None,
+            performance: record.stats.performance(record.sockets()),
         })
     }
 }

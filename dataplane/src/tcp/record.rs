@@ -29,7 +29,7 @@ use crate::tcp::uring::{Promotion, UringSession};
 /// The default TCP MSS, which fits every path (RFC 9293, 3.7.1).
 const DEFAULT_MSS: usize = 536;
 
-/// One session: at most 300 bytes with what the slab adds, see the test.
+/// One session: at most 320 bytes with what the slab adds, see the test.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) machine: Session,
@@ -285,8 +285,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn session_record_fits_300_bytes() {
+    fn session_record_fits_320_bytes() {
         let slot = Slab::<Record>::SLOT_BYTES;
-        assert!(slot <= 300, "a session has grown to {slot} bytes");
+        assert!(slot <= 320, "a session has grown to {slot} bytes");
     }
 }

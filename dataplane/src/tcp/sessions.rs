@@ -288,6 +288,7 @@ impl Sessions {
         if !reset && self.records.get_mut(key).is_some_and(|record| record.lingers(reason)) {
             return;
         }
+        let reason = (self.records.get(key)).map_or(reason, |record| record.stats.close_reason(reason));
         self.listing().publish_closed(key, reason);
         self.timers.disarm(&mut self.records, key);
         let Some(record) = self.records.remove(key) else { return };
@@ -371,6 +372,12 @@ impl Sessions {
             worker_index: self.worker_index,
             now: self.clock.now(),
         }
+    }
+
+    /// Flushes counters and log lines, with samples of open sessions.
+    pub(crate) fn flush_stats(&mut self) {
+        self.stats.sample_open(&mut self.records);
+        self.stats.flush();
     }
 
     /// Handles every session whose timer may have expired.

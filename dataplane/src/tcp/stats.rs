@@ -1,6 +1,7 @@
 //! Per-session statistics, and the worker's metrics and access-log lines for TCP.
 
 mod handover;
+mod performance;
 mod trace;
 
 use std::collections::BTreeMap;
@@ -16,13 +17,14 @@ use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
-use guideway_plan::session::TablePosition;
+use guideway_plan::session::{Performance, TablePosition};
 use guideway_plan::trace::Step;
 use rustix::io::Errno;
 
 use crate::core::client_hello::Hello;
 use crate::core::close_reason::CloseReason;
 use crate::core::ejection::Event;
+use crate::core::exchange::Exchange;
 use crate::core::expiry::Moments;
 use crate::core::failure_patterns::{self, Course, TrafficFlags};
 use crate::core::selection::{Attempt, ConnectFailure};
@@ -70,6 +72,9 @@ pub(crate) struct SessionStats {
     quiet_ds: Option<NonZeroU16>,
     /// The time from `opened` until the endpoint got a PROXY header, in microseconds; at most 71 minutes.
     header_delay_us: Option<NonZeroU32>,
+    exchange: Exchange,
+    /// The low halves of the sockets' retransmission counts when they were last sampled.
+    counted_retransmits: [u16; 2],
 }
 
 impl SessionStats {
@@ -182,6 +187,7 @@ pub(crate) struct TcpStats {
     /// The endpoints that did not accept a active session, by its client and its start. Few sessions have any, so they
     /// are not part of every session's record. A session's entry goes when it closes.
     failed_attempts: BTreeMap<(SocketAddr, Micros), Vec<SocketAddr>>,
+    pass: performance::Pass,
 }
 
 impl TcpStats {
@@ -197,6 +203,7 @@ impl TcpStats {
             ejections: Arc::clone(&shared.ejections),
             tracer: Arc::clone(shared.accounting.tracer()),
             failed_attempts: BTreeMap::new(),
+            pass: performance::Pass::default(),
         }
     }
 
@@ -250,6 +257,8 @@ impl TcpStats {
             marks: TrafficFlags::default(),
             quiet_ds: None,
             header_delay_us: None,
+            exchange: Exchange::default(),
+            counted_retransmits: [0; 2],
         }
     }
 
@@ -312,6 +321,7 @@ impl TcpStats {
         session.touched = self.clock.now();
         session.asked = self.clock.now();
         session.marks.set(TrafficFlags::CONNECTED);
+        session.exchange.connected(self.clock.now());
         self.trace(session, || Step::Established);
         self.counters.served(&session.listener, 1);
         self.counters
@@ -342,6 +352,7 @@ impl TcpStats {
 
     /// Counts bytes received from one side.
     pub(super) fn relayed(&mut self, session: &mut SessionStats, from: Side, bytes: usize) {
+        self.time_exchange(session, from, bytes);
         let bytes = bytes as u64;
         if from == Side::Client && session.bytes[from.index()] == 0 {
             session.asked = self.clock.now();
@@ -377,6 +388,7 @@ impl TcpStats {
     /// A side has ended its stream.
     pub(super) fn ended(&mut self, session: &mut SessionStats, side: Side) {
         self.trace(session, || Step::HalfClosed(peer(side)));
+        session.exchange.end(side);
         if session.quiet_ds.is_none() {
             if side == Side::Endpoint && session.rejected_header(self.clock.now()) {
                 session.marks.set(TrafficFlags::HEADER_REFUSED);
@@ -403,7 +415,9 @@ impl TcpStats {
     pub(crate) fn close(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
         let duration = self.clock.now().since(session.opened);
         self.counters.closed(&session.listener, reason, duration);
-        self.record(session, reason, sockets);
+        let performance = session.performance(sockets);
+        self.count_performance(session, &performance);
+        self.record(session, reason, sockets, performance);
         self.trace_closed(session, reason, sockets.client);
         self.counters.count_basis(&session.listener, Basis::Sessions);
         if session.marks.any(TrafficFlags::CONNECTED) {
@@ -433,13 +447,15 @@ impl TcpStats {
                     datagrams: None,
                     duration,
                     reason,
+                    performance,
                 }),
             );
         }
     }
 
     /// Stops counting a session that goes on in the kernel.
-    pub(super) fn handed_over(&mut self, session: &SessionStats) {
+    pub(super) fn handed_over(&mut self, session: &SessionStats, sockets: Sockets<'_>) {
+        self.count_performance(session, &session.performance(sockets));
         self.trace(session, || Step::HandedOver);
         self.failed_attempts.remove(&(session.client, session.opened));
         self.counters.released(&session.listener);
@@ -448,7 +464,7 @@ impl TcpStats {
     }
 
     /// Adds a session to the recently closed ones.
-    fn record(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
+    fn record(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>, performance: Performance) {
         let failed_attempts = self.failed_attempts.remove(&(session.client, session.opened));
         let record = ClosedRecord {
             endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
@@ -460,6 +476,7 @@ impl TcpStats {
             bytes_from_client: session.bytes[Side::Client.index()],
             bytes_from_endpoint: Some(session.bytes[Side::Endpoint.index()]),
             duration: self.clock.now().since(session.opened),
+            performance,
             ..ClosedRecord::new(Protocol::Tcp, session.client, reason)
         };
         self.counters

@@ -314,6 +314,7 @@ impl Flows {
             lease: connected.lease,
             link: Link::default(),
             opened: now,
+            response_us: None,
             bytes: [arrival.range.len() as u64, 0],
             no_gso: [false; 2],
             gso_verified: [0; 2],

@@ -133,6 +133,7 @@ impl Record {
         let [_, replies] = self.flow.datagrams();
         if replies == u64::from(datagrams) && datagrams > 0 {
             stats.report_outcome(&self.endpoint, Event::Accepted);
+            stats.first_reply(self);
         }
         stats.trace_datagrams(self, Side::Endpoint, (datagrams, bytes), || {
             match replies == u64::from(datagrams) {

@@ -83,6 +83,7 @@ impl Listing<'_> {
             place: Some(record.table_position),
             certificate: None,
             rates: None,
+            performance: record.performance(),
         })
     }
 }

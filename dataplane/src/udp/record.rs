@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use guideway_plan::plan::ClientPrefix;
-use guideway_plan::session::TablePosition;
+use guideway_plan::session::{Performance, TablePosition};
 
 use crate::admission::flow::FlowGuard;
 use crate::core::flow::Flow;
@@ -21,7 +21,7 @@ use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::proxy_outbound::ProxyHeader;
 use crate::udp::quic::QuicFlow;
 
-/// One flow: at most 256 bytes, see the test.
+/// One flow: at most 264 bytes, see the test.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) id: FlowId,
@@ -41,6 +41,8 @@ pub(super) struct Record {
     pub(super) lease: Lease,
     pub(super) link: Link,
     pub(super) opened: Micros,
+    /// The time to the first reply in microseconds.
+    pub(super) response_us: Option<std::num::NonZeroU32>,
     /// Bytes received from the client and from the endpoint.
     pub(super) bytes: [u64; 2],
     /// Whether GSO is disabled toward the client and toward the endpoint.
@@ -79,6 +81,15 @@ pub(super) enum Pin {
     Needed,
 }
 
+impl Record {
+    pub(super) fn performance(&self) -> Performance {
+        Performance {
+            response_us: self.response_us.map(std::num::NonZeroU32::get),
+            ..Performance::default()
+        }
+    }
+}
+
 impl Links for Slab<Record> {
     fn link(&mut self, index: u32) -> Option<&mut Link> {
         self.tenant_mut(index).map(|record| &mut record.link)
@@ -90,8 +101,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flow_record_fits_256_bytes() {
+    fn flow_record_fits_264_bytes() {
         let size = size_of::<Record>();
-        assert!(size <= 256, "a flow record has grown to {size} bytes");
+        assert!(size <= 264, "a flow record has grown to {size} bytes");
     }
 }

@@ -147,6 +147,7 @@ impl UdpStats {
                     to_client: Some(0),
                     datagrams: Some([0; 2]),
                     duration: Duration::ZERO,
+                    performance: Default::default(),
                     reason,
                 }),
             });
@@ -166,6 +167,15 @@ impl UdpStats {
             ..ClosedRecord::new(Protocol::Udp, id.client(), reason)
         };
         self.counters.rejected(&listener_state.base.counters, record);
+    }
+
+    /// Times a flow's first reply.
+    pub(super) fn first_reply(&mut self, record: &mut Record) {
+        let took = self.clock.now().since(record.opened);
+        record.response_us = std::num::NonZeroU32::new(u32::try_from(took.as_micros()).unwrap_or(u32::MAX).max(1));
+        let measurement = guideway_accounting::measurement::Measurement::ResponseTime(took);
+        self.counters
+            .measured(&record.listener_state.base.counters, &record.endpoint, measurement);
     }
 
     /// Counts bytes of an open flow for its endpoint.
@@ -201,6 +211,7 @@ impl UdpStats {
             bytes_from_endpoint: Some(to_client),
             duration,
             sni: record.server_name(),
+            performance: record.performance(),
             ..ClosedRecord::new(Protocol::Udp, record.id.client(), reason)
         };
         self.counters
@@ -211,6 +222,7 @@ impl UdpStats {
                 to_endpoint,
                 to_client: Some(to_client),
                 datagrams: Some(record.flow.datagrams()),
+                performance: record.performance(),
                 duration,
                 reason,
             }),

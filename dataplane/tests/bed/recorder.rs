@@ -56,6 +56,14 @@ impl TestRecorder {
         values.retain(|name, value| *value != 0.0 && name.contains(part));
         values
     }
+
+    /// [`TestRecorder::values`] without the series whose number of samples depends on timing.
+    pub(crate) fn exact_values(&self, part: &str) -> BTreeMap<String, f64> {
+        const SAMPLED: [&str; 3] = ["response_time_seconds", "round_trip_time_seconds", "retransmits_total"];
+        let mut values = self.values(part);
+        values.retain(|name, _| !SAMPLED.iter().any(|sampled| name.starts_with(sampled)));
+        values
+    }
 }
 
 impl Recorder for &'static TestRecorder {

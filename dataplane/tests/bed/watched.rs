@@ -82,7 +82,7 @@ impl Watched {
             })
             .collect();
         eventually("the metrics", || {
-            let values = recorded().values(&format!("-{port},"));
+            let values = recorded().exact_values(&format!("-{port},"));
             if values == expected {
                 Ok(())
             } else {

@@ -87,6 +87,8 @@ pub struct View {
     pub has_left: bool,
     /// The hook calls that should be running. Results go to [`Announcer::finish_hook`]; a call that is no longer here must be cancelled.
     pub hook_calls: BTreeMap<IpAddr, HookCall>,
+    /// For the addresses that this process has acquired: the time from the previous owner's last heartbeat, or zero after a planned move.
+    pub unserved: BTreeMap<IpAddr, Duration>,
 }
 
 /// The state of a node's peers, from their heartbeats.

@@ -374,6 +374,11 @@ impl Segment {
         (self.addresses.iter()).map(move |(ip, address)| (*ip, address.report(unheard.clone(), now)))
     }
 
+    /// For each address that this node owns, how long it had no owner before, if that is known.
+    pub(crate) fn unserved(&self) -> impl Iterator<Item = (IpAddr, Duration)> {
+        (self.addresses.iter()).filter_map(|(ip, address)| Some((*ip, address.unserved()?)))
+    }
+
     /// Silence during this node's own pause says nothing about its peers. Leases expire, except those that another process renewed.
     fn notice_pause(&mut self, now: Duration, was_renewed: impl Fn(IpAddr) -> bool) {
         let (pause, timeout) = (now.saturating_sub(self.stepped), timeout(self.interval));

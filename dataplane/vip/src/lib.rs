@@ -31,8 +31,10 @@ pub mod core;
 pub mod host;
 pub mod metrics;
 mod reachability;
+mod senders;
 pub mod wire;
 
 pub use announcer::handover::{HANDOVER_FORMAT, Handover, HandoverState};
 pub use announcer::{Announcer, Config, HookSettings, Listening, Peers, Settings, View};
 pub use reachability::{Groups, Pinger, Reachability};
+pub use senders::{Sender, SenderCapture};

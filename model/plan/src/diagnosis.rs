@@ -104,12 +104,14 @@ pub enum Cause {
     FlowTableFull,
     /// A forwarded listener gets more new flows than its share of the flow table allows.
     Flooded,
-    /// A route in mode Auto is proxied. This is no failure.
+    /// A route in mode Auto is proxied, or the connections of a route are not handed over. This is no failure.
     ProxyFallback,
     /// The endpoints have not answered the probes from the NAT source address yet. This is no failure.
     ProbePending,
     /// An endpoint with `preserveClientAddress` does not route its replies through the nodes.
     ReturnPathNotConfigured,
+    /// A firewall drops or rejects the reporting node's probes of a peer's listener. It is not in [`Cause::ALL`].
+    PortBlocked,
 }
 
 /// The denominator of a [`Cause`]'s failure ratio.
@@ -180,6 +182,7 @@ impl Cause {
         match self {
             Cause::ForwardingLoop => level::FORWARDING_LOOPS,
             Cause::Flooded => level::TENANT_ISOLATION,
+            Cause::PortBlocked => level::REPORTS,
             Cause::ProxyFallback | Cause::ProbePending | Cause::ReturnPathNotConfigured => level::AUTO_FORWARDING,
             _ if self.is_of_kernel_forwarding() => level::KERNEL_FORWARDING,
             _ => level::DIAGNOSED,
@@ -255,6 +258,7 @@ impl Cause {
             Cause::ProxyFallback => "ProxyFallback",
             Cause::ProbePending => "ProbePending",
             Cause::ReturnPathNotConfigured => "ReturnPathNotConfigured",
+            Cause::PortBlocked => "PortBlocked",
         }
     }
 
@@ -312,6 +316,7 @@ impl Cause {
             | Cause::FlowTableFull
             | Cause::ProxyFallback
             | Cause::ProbePending
+            | Cause::PortBlocked
             | Cause::Flooded => Basis::Sessions,
         }
     }
@@ -334,6 +339,7 @@ impl Cause {
             | Cause::FlowTableFull
             | Cause::ProxyFallback
             | Cause::ProbePending
+            | Cause::PortBlocked
             | Cause::Flooded => 0,
             Cause::NoReplies
             | Cause::ClientsDenied
@@ -421,7 +427,7 @@ impl Basis {
 pub struct Finding {
     /// The diagnosed cause.
     pub cause: Cause,
-    /// The number of failures, or of endpoints in a forwarding loop.
+    /// The number of failures, of endpoints in a forwarding loop, or of a listener's addresses on which a route is proxied.
     pub seen: u64,
     /// The total; see [`Cause::basis`].
     pub of: u64,
@@ -439,8 +445,9 @@ mod tests {
     use super::*;
 
     /// Reasons that the data plane does not count.
-    const WITHOUT_TRAFFIC: [&str; 15] = [
+    const WITHOUT_TRAFFIC: [&str; 17] = [
         "EndpointNotAllowed",
+        "EndpointsDown",
         "ForwardingNotSupported",
         "EndpointNotForwardable",
         "DirectReturnNotConfigured",
@@ -453,6 +460,7 @@ mod tests {
         "ForwardingLoop",
         "ListenerNotValid",
         "NotAttached",
+        "PortBlocked",
         "PortNotBound",
         "UnsupportedKind",
     ];

@@ -3,6 +3,7 @@
 mod events;
 mod filter;
 mod handover;
+mod performance;
 mod query;
 mod sort;
 
@@ -31,6 +32,7 @@ pub use self::events::WatchCursors as Marks;
 pub use self::events::{InvalidCursor, SessionEvent, SessionEventQuery, SessionEvents, WatchCursor, WatchCursors};
 pub use self::filter::SessionFilter;
 pub use self::handover::{Handover, HandoverFailure};
+pub use self::performance::Performance;
 pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
 pub use self::sort::{SessionSort, SortKey, SortValue};
 pub use guideway_resources::network::Network;
@@ -180,6 +182,9 @@ pub struct SessionDetail {
     pub certificate: Option<ClientIdentity>,
     /// The current throughput, if measured.
     pub rates: Option<Rates>,
+    /// Response time, round-trip times and retransmissions.
+    #[serde(default)]
+    pub performance: Performance,
 }
 
 /// A key's position in its pool's table.
@@ -264,6 +269,11 @@ impl SessionRow {
             Some(Handover::Done) => ForwardingMode::Nat,
             _ => self.id.forwarding(),
         }
+    }
+
+    /// Whether it is a TCP connection that the proxy still relays.
+    pub fn ends_with_node(&self) -> bool {
+        self.id.is_proxied_connection() && self.handover != Some(Handover::Done)
     }
 
     /// The namespace that the session belongs to: its route's, or without one that of its Gateway or ListenerSet.

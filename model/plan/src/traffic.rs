@@ -94,6 +94,12 @@ pub struct Stats {
     pub close_reasons: BTreeMap<String, u64>,
     /// Durations of the successful connection attempts of the last 5 to 10 minutes.
     pub connect_times: Latencies,
+    /// Response times of the last 5 to 10 seconds that had any, up to ten minutes ago.
+    pub response_times: Latencies,
+    /// Round-trip times to clients and to endpoints, over the same time.
+    pub round_trip_times: [Latencies; 2],
+    /// TCP retransmissions after a loss on the clients' side, and on the endpoints'.
+    pub retransmits: [u64; 2],
     /// Means of the last 10 to 20 seconds.
     pub rates: Rates,
     /// The requested window; empty if none was requested.
@@ -184,6 +190,7 @@ impl Stats {
             *self.close_reasons.entry(reason.clone()).or_default() += count;
         }
         self.connect_times.merge(&other.connect_times);
+        self.response_times.merge(&other.response_times);
         self.rates.sessions += other.rates.sessions;
         self.rates.errors += other.rates.errors;
         add_each(&mut self.history.active, &other.history.active);
@@ -191,6 +198,8 @@ impl Stats {
         add_each(&mut self.history.errors, &other.history.errors);
         for side in [0, 1] {
             self.bytes[side] += other.bytes[side];
+            self.round_trip_times[side].merge(&other.round_trip_times[side]);
+            self.retransmits[side] += other.retransmits[side];
             self.rates.bytes[side] += other.rates.bytes[side];
             add_each(&mut self.history.bytes[side], &other.history.bytes[side]);
         }

@@ -41,6 +41,9 @@ pub const MONITORING: u32 = 7;
 pub const QUIC: u32 = 8;
 /// Introduced Rebalances.
 pub const REBALANCES: u32 = 8;
+/// Introduced move reports, the cause PortBlocked, and conditions that account for health checks, address families and routes that the
+/// nodes have not evaluated yet.
+pub const REPORTS: u32 = 9;
 /// Introduced OIDCProviders.
 pub const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.

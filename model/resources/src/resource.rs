@@ -30,6 +30,7 @@ mod keepalive;
 mod kubernetes_source;
 mod listener;
 mod listener_set;
+mod move_report;
 mod namespace;
 mod oidc_provider;
 mod policy;
@@ -124,6 +125,7 @@ pub use self::listener::{
     AllowedRoutes, Listener, ListenerTls, RouteGroupKind, RouteNamespaceScope, RouteNamespaces, TlsMode,
 };
 pub use self::listener_set::{ListenerSet, ListenerSetSpec, ListenerSetStatus};
+pub use self::move_report::{LossReason, MoveReport};
 pub use self::namespace::{Namespace, NamespacePhase, NamespaceSpec, NamespaceStatus};
 pub use self::oidc_provider::{ClientSecretRef, OidcProvider, OidcProviderSpec};
 pub use self::policy::{AnyPolicy, PolicyAncestorStatus, PolicyStatus, PolicyTarget};

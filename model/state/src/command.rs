@@ -12,7 +12,9 @@ use guideway_plan::pin::PinBatch;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::probe::CheckTarget;
-use guideway_resources::resource::{AcmeCertificateStatus, AcmeIssuerStatus, Blob, PlacementStatus, RebalanceStatus};
+use guideway_resources::resource::{
+    AcmeCertificateStatus, AcmeIssuerStatus, Blob, MoveReport, PlacementStatus, RebalanceStatus,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Author, Safeguards};
@@ -299,6 +301,13 @@ pub enum Command {
     PlaceAddresses {
         /// The new `status.placement` of each address.
         placements: Vec<(IpAddr, PlacementStatus)>,
+    },
+    /// The effects of the moves that brought addresses to a node. A report is ignored if its address has moved on. Needs cluster level 9.
+    ReportMoves {
+        /// The new owner.
+        node: NodeId,
+        /// Each address with the epoch of its move.
+        reports: Vec<(IpAddr, u32, MoveReport)>,
     },
     /// Like `Authored`, for a write that awaits confirmation. Needs cluster level 8.
     Provisional {

@@ -232,7 +232,7 @@ impl<'a> Comparison<'a> {
     /// The effect on an active session under the old plan. A session is unaffected if it has no endpoint yet, or if its
     /// route was removed earlier.
     pub fn effect(&self, row: &SessionRow) -> Effect {
-        let closes = |(deadlines, node): &(Deadlines, NodeId)| deadlines.close(*node, row.id.protocol, row.endpoint);
+        let closes = |(deadlines, node): &(Deadlines, NodeId)| deadlines.close(*node, row);
         match self.effect_of_plans(row) {
             Effect::Stays | Effect::Pinned if self.deadlines.as_ref().is_some_and(closes) => Effect::ClosedAtDeadline,
             effect => effect,

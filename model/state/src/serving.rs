@@ -4,19 +4,20 @@
 
 mod affected;
 mod certificates;
+mod firewall;
 mod frontends;
 mod losses;
 mod overview;
 mod route;
 
+pub use guideway_status::healthy::ENDPOINTS_DOWN;
+
 pub use self::affected::routes_using;
+pub use self::firewall::{is_forwarded_from_start, unfiltered_routes};
 pub use self::frontends::removed_frontends;
 pub use self::losses::ChangeEffect;
 pub use self::overview::{Problems, object_problems, problems};
 pub use self::route::{connect_targets, diagnosed_causes, pending_step, route_name, route_problems, subjects};
-
-/// The reason of a route whose endpoints all fail their health checks.
-pub const ENDPOINTS_DOWN: &str = "EndpointsDown";
 
 /// A reason why clients are not served.
 #[derive(Clone, Debug, PartialEq, Eq)]

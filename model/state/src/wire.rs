@@ -90,7 +90,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 41] = [
+const COMMANDS: [&str; 42] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -132,6 +132,7 @@ const COMMANDS: [&str; 41] = [
     "RollBack",
     "ReleaseLeases",
     "Switchover",
+    "ReportMoves",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -464,6 +465,10 @@ mod tests {
                 step: crate::command::SwitchoverStep::Start {
                     to: Some(([192, 0, 2, 1], 5432).into()),
                 },
+            },
+            Command::ReportMoves {
+                node,
+                reports: vec![([192, 0, 2, 100].into(), 2, Default::default())],
             },
         ]
     }

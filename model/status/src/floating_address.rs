@@ -52,7 +52,13 @@ pub fn derive(state: &dyn StateView, stored: &FloatingAddress, mut stamp: Stamp)
                 reason => reason,
             };
             let time = stamp.now;
-            status.last_move = Some(AddressMove { time, from, to, reason });
+            status.last_move = Some(AddressMove {
+                time,
+                from,
+                to,
+                reason,
+                report: None,
+            });
         }
     }
     status.hook =

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
 use guideway_plan::plan::ListenerName;
+use guideway_resources::level;
 use guideway_resources::meta::ConditionStatus;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{AnyRoute, ListenerStatus, ParentReference};
@@ -20,6 +21,12 @@ use crate::listener_view::{NO_CERTIFICATE, View};
 use crate::owner::Owner;
 use crate::view::StateView;
 use crate::wording;
+
+/// The reason of a route whose endpoints all fail their health checks.
+pub const ENDPOINTS_DOWN: &str = "EndpointsDown";
+/// The message for [`ENDPOINTS_DOWN`].
+pub const ENDPOINTS_DOWN_MESSAGE: &str =
+    "every endpoint fails its health check; `guideway get endpointhealths` has the errors";
 
 const UNSUPPORTED_KIND: &str = "UnsupportedKind";
 const ADDRESS_NOT_USABLE: &str = "AddressNotUsable";
@@ -91,7 +98,16 @@ pub(crate) fn of_route(
             route => route == own && names.contains(listener),
         }
     };
-    Some(from_findings(state, owner, concerns, wording::ROUTE_HEALTHY.at(state)))
+    let condition = from_findings(state, owner, concerns, wording::ROUTE_HEALTHY.at(state));
+    if condition.is_true() && state.level() >= level::REPORTS && are_all_down(state, route) {
+        return Some(Derived::fails(HEALTHY, ENDPOINTS_DOWN, ENDPOINTS_DOWN_MESSAGE));
+    }
+    Some(condition)
+}
+
+fn are_all_down(state: &dyn StateView, route: &AnyRoute<'_>) -> bool {
+    let down = state.down_endpoints(&Name::of(route.metadata).key(route.kind));
+    !down.is_empty() && (undrained(state, route).iter().flat_map(|(_, ready)| ready)).all(|ready| down.contains(ready))
 }
 
 /// The condition of an accepted Gateway or ListenerSet.

@@ -34,18 +34,21 @@ pub(crate) fn of_route(
             "a listener that terminates TLS needs the proxy",
         ));
     }
-    let mut is_probing = false;
+    let (mut is_probing, mut exception) = (false, None);
     for (listener, _) in listeners {
-        let subject = Subject {
+        let subjects = [Name::of(route.metadata).to_string(), String::new()].map(|route| Subject {
             listener: ListenerName::of(&owner.key, &listener.name),
-            route: Name::of(route.metadata).to_string(),
-        };
+            route,
+        });
         for (_, node) in state.nodes().filter(|(_, node)| node.live) {
-            for finding in node.findings.get(&subject).into_iter().flatten() {
+            let [of_route, of_listener] = subjects
+                .each_ref()
+                .map(|subject| node.findings.get(subject).into_iter().flatten());
+            for finding in of_route.chain(of_listener.filter(|finding| finding.cause == Cause::PortBlocked)) {
                 is_probing |= finding.cause == Cause::ProbePending;
                 let reason = match finding.cause {
                     Cause::ProxyFallback => "Proxy",
-                    Cause::ForwardingNotSupported => finding.cause.reason(),
+                    Cause::ForwardingNotSupported | Cause::PortBlocked => finding.cause.reason(),
                     _ => continue,
                 };
                 let message = format!(
@@ -53,7 +56,10 @@ pub(crate) fn of_route(
                     node.facts.name,
                     finding.detail.as_deref().unwrap_or_default()
                 );
-                return Some(Derived::fails(SURVIVES_NODE_LOSS, reason, message));
+                if finding.seen >= finding.of || state.level() < level::REPORTS {
+                    return Some(Derived::fails(SURVIVES_NODE_LOSS, reason, message));
+                }
+                exception.get_or_insert(message);
             }
         }
     }
@@ -63,6 +69,10 @@ pub(crate) fn of_route(
             "Pending",
             "waiting for the endpoints to answer the NAT source address",
         ));
+    }
+    if let Some(exception) = exception {
+        let message = format!("sessions are forwarded, except on some addresses, which are proxied; {exception}");
+        return Some(Derived::holds(SURVIVES_NODE_LOSS, "Partial", message));
     }
     let reason = if mode == ForwardingMode::DirectReturn {
         "DirectReturn"

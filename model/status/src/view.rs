@@ -128,6 +128,9 @@ pub trait StateView {
     /// Why a node cannot own an address.
     fn ineligibility(&self, node: NodeId, address: IpAddr) -> Option<String>;
 
+    /// The endpoints of a route that the cluster has marked down.
+    fn down_endpoints(&self, route: &ObjectKey) -> BTreeSet<SocketAddr>;
+
     /// The version of a Secret or ConfigMap from which this content is read.
     fn in_force(&self, key: &ObjectKey, content: Content) -> Option<&Object> {
         self.last_good(key, content).or_else(|| self.get(key))

@@ -7,9 +7,10 @@ use clap::Subcommand;
 use guideway_client::addresses::{GROUP, correct_holders, failures, list};
 use guideway_client::nodes::nodes;
 use guideway_client::{self as client, Access, Client, RequestError};
+use guideway_model::State;
 use guideway_model::meta::Condition;
-use guideway_model::resource::{AddressUserKind, FloatingAddress};
-use guideway_system::text::columns;
+use guideway_model::resource::{AddressUserKind, FloatingAddress, MoveReport};
+use guideway_system::text::{columns, terminal};
 use hyper::StatusCode;
 use serde_json::Value;
 
@@ -19,13 +20,16 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a move may take before the request is withdrawn.
 const MOVE_DEADLINE: Duration = Duration::from_secs(15);
 
+/// How long the command waits for the report, which takes about two seconds.
+const REPORT_DEADLINE: Duration = Duration::from_secs(10);
+
 const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// List floating addresses with their pool, users, owner and last move
     List,
-    /// Move a Layer2 or Hook address to another node
+    /// Move a Layer2 or Hook address to another node, and report the effect on its clients
     Move {
         /// Floating address to move
         address: IpAddr,
@@ -112,6 +116,23 @@ pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
     columns::aligned(&rows, "") + &super::problems::grouped(problems)
 }
 
+/// Waits for the report of the move that `moved` shows. Empty if the cluster makes none, or none in time.
+async fn report(client: &Client, path: &str, moved: &Value) -> String {
+    let level = nodes(client).await.ok().and_then(|nodes| nodes.first()?.cluster_level);
+    let deadline = Instant::now() + REPORT_DEADLINE;
+    while level.is_none_or(|level| level >= State::REPORTS.into()) && Instant::now() < deadline {
+        let mut now = client.get(path).await.unwrap_or_else(|_| moved.clone());
+        if now["status"]["epoch"] != moved["status"]["epoch"] {
+            break;
+        }
+        if let Ok(report) = serde_json::from_value::<MoveReport>(now["status"]["lastMove"]["report"].take()) {
+            return format!("  {}\n", terminal::field(&report.to_string()).replace("; ", "\n  "));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    String::new()
+}
+
 async fn move_address(
     client: &Client,
     address: IpAddr,
@@ -144,7 +165,12 @@ async fn move_address(
     loop {
         // The API may be on the address that is moving, so a request can fail on the way.
         match client.get(&path).await {
-            Ok(now) if now["status"]["owner"] == to.as_str() => return Ok(format!("{address} moved to node {to}\n")),
+            Ok(now) if now["status"]["owner"] == to.as_str() => {
+                return Ok(format!(
+                    "{address} moved to node {to}\n{}",
+                    report(client, &path, &now).await
+                ));
+            }
             Ok(now) if now["spec"]["moveTo"] != to.as_str() => return Err(AddressError::NotMoved { address, to }),
             _ if Instant::now() >= deadline => {
                 client.merge_patch(&path, &request(Value::Null)).await?;

@@ -216,6 +216,7 @@ impl Failure {
             | Failure::Invite(InviteError::Beside(LocalClientError::NoNode(_) | LocalClientError::Credentials(_))) => {
                 DATA_DIRECTORY
             }
+            Failure::Status(StatusError::Problems(_)) => FAILED,
             Failure::Join(_) | Failure::Invite(_) | Failure::Beside(_) | Failure::Status(_) => CLUSTER,
             Failure::Apply(ApplyError::Refused { .. } | ApplyError::Request(_)) => CLUSTER,
             Failure::Apply(_) | Failure::Rollout(_) => FAILED,

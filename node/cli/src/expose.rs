@@ -208,6 +208,12 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         "survives the loss of a node: {}",
         super::survival::answer(&route)
     ));
+    let name = ["namespace", "name"].map(|field| route["metadata"][field].as_str().unwrap_or_default());
+    // An older node, or a role without statistics, leaves the notice out.
+    let unfiltered = super::firewall::unfiltered_routes(client, Some(name.into())).await;
+    super::firewall::notice(&unfiltered.unwrap_or_default())
+        .lines()
+        .for_each(wait::report);
     Ok(serving
         .addresses
         .iter()

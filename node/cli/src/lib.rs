@@ -15,6 +15,7 @@ mod egress_policy;
 mod endpoint_config;
 mod exit;
 mod expose;
+mod firewall;
 mod get;
 mod history;
 mod import;
@@ -304,6 +305,9 @@ struct StatusArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
+    /// Exit with status 1 if a node, an address, a listener or a route has a problem
+    #[arg(long)]
+    check: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -380,7 +384,7 @@ async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
                 Output::Table => report.table(),
                 Output::Json => report.json(),
             })?;
-            Ok(report.require_quorum()?)
+            Ok(report.exit_status(args.check)?)
         }
         Command::Address(args) => print(&address::execute(access(&args.server)?, args.task).await?),
         Command::Kubernetes { task } => kubernetes::execute(task).await,

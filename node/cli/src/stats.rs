@@ -1,5 +1,6 @@
 //! `guideway stats`: the TrafficStats of routes and endpoints as a table, through the public API.
 
+use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -21,7 +22,7 @@ const TREND_WIDTH: usize = 10;
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-const HEADER: [&str; 17] = [
+const HEADER: [&str; 22] = [
     "NAME",
     "STATE",
     "ACTIVE",
@@ -39,7 +40,16 @@ const HEADER: [&str; 17] = [
     "P99",
     "TREND",
     "ERROR-TREND",
+    "RESPONSE",
+    "RTT",
+    "RETRANS",
+    "CLIENT-RTT",
+    "CLIENT-RETRANS",
 ];
+
+/// The names of `P50` and `P99` are released.
+const LEGEND: &str =
+    "P50, P99: connect time. RESPONSE, CLIENT-RTT: 90th percentile. RTT (median), RETRANS: toward the endpoint.";
 
 /// Arguments of `guideway stats`.
 #[derive(Debug, Args)]
@@ -79,6 +89,8 @@ enum Order {
     Rate,
     /// Most errors first
     Errors,
+    /// Longest response time first
+    Response,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -105,6 +117,8 @@ pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<Str
         Output::Table => {
             let mut rows = vec![HEADER.map(str::to_owned)];
             rows.extend(items.into_iter().map(row));
+            // On standard error, so that a script reads only the table.
+            writeln!(std::io::stderr(), "{LEGEND}").ok();
             columns::aligned(&rows, "")
         }
     };
@@ -168,6 +182,7 @@ fn sorted(items: &[Value], order: Order) -> Vec<&Value> {
             (Order::Name, _) => 0.0,
             (Order::Active, _) => figure("/activeSessions").unwrap_or_default(),
             (Order::Rate, _) => figure("/rates/sessions").unwrap_or_default(),
+            (Order::Response, _) => figure("/responseTime/p90Microseconds").unwrap_or_default(),
             (Order::Errors, _) => figure("/errors").unwrap_or_default(),
         }
     };
@@ -208,8 +223,13 @@ fn row(item: &Value) -> [String; HEADER.len()] {
         count("resets"),
         milliseconds(&total["connectTime"]["p50Microseconds"]),
         milliseconds(&total["connectTime"]["p99Microseconds"]),
-        trend(&status["history"]["sessions"]),
-        trend(&status["history"]["errors"]),
+        trend(&status["history"]["sessions"], &status["history"]["incompleteSteps"]),
+        trend(&status["history"]["errors"], &status["history"]["incompleteSteps"]),
+        milliseconds(&total["responseTime"]["p90Microseconds"]),
+        milliseconds(&total["endpointRtt"]["p50Microseconds"]),
+        count("endpointRetransmits"),
+        milliseconds(&total["clientRtt"]["p90Microseconds"]),
+        count("clientRetransmits"),
     ]
 }
 
@@ -223,10 +243,11 @@ fn milliseconds(micros: &Value) -> String {
         .map_or("-".to_owned(), |micros| format!("{:.2}ms", micros / 1000.0))
 }
 
-/// A sparkline, scaled to its own maximum. Only zero gets the lowest bar.
-fn trend(steps: &Value) -> String {
+/// A sparkline, scaled to its own maximum. Only zero gets the lowest bar, or a dot where a node's share is missing.
+fn trend(steps: &Value, incomplete_steps: &Value) -> String {
     let steps = steps.as_array().map(Vec::as_slice).unwrap_or_default();
-    let chunks = steps.rchunks(steps.len().div_ceil(TREND_WIDTH).max(1)).rev();
+    let width = steps.len().div_ceil(TREND_WIDTH).max(1);
+    let chunks = steps.rchunks(width).rev();
     let sums: Vec<u64> = chunks
         .map(|chunk| chunk.iter().filter_map(Value::as_u64).sum())
         .collect();
@@ -235,7 +256,18 @@ fn trend(steps: &Value) -> String {
         return "-".to_owned();
     }
     let bar = |sum: u64| BARS[usize::try_from((sum * 7).div_ceil(highest)).unwrap_or_default()];
-    sums.into_iter().map(bar).collect()
+    let incomplete = incomplete_steps
+        .as_u64()
+        .and_then(|steps| usize::try_from(steps).ok())
+        .unwrap_or(0);
+    let gaps = if incomplete == 0 {
+        0
+    } else {
+        sums.len() - steps.len().saturating_sub(incomplete) / width
+    };
+    (sums.into_iter().enumerate())
+        .map(|(index, sum)| if sum == 0 && index < gaps { '·' } else { bar(sum) })
+        .collect()
 }
 
 #[cfg(test)]
@@ -244,9 +276,10 @@ mod tests {
 
     #[test]
     fn trend_shows_small_values_beside_peaks() {
-        assert_eq!(trend(&json!([0, 1, 500, 1000])), "▁▂▅█");
-        assert_eq!(trend(&json!([0, 0])), "-");
-        assert_eq!(trend(&Value::from(vec![1; 30])), "█".repeat(10));
+        assert_eq!(trend(&json!([0, 1, 500, 1000]), &json!(0)), "▁▂▅█");
+        assert_eq!(trend(&json!([0, 1, 0, 0, 1000]), &json!(3)), "·▂·▁█");
+        assert_eq!(trend(&json!([0, 0]), &Value::Null), "-");
+        assert_eq!(trend(&Value::from(vec![1; 30]), &Value::Null), "█".repeat(10));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::survival::{self, RouteSurvival};
-use crate::{address, problems};
+use crate::{address, firewall, problems};
 
 const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io/v1";
 
@@ -41,6 +41,8 @@ pub(crate) enum StatusError {
         reachable: u64,
         voters: u64,
     },
+    #[error("problems found: {0}")]
+    Problems(usize),
 }
 
 /// The cluster's status, according to one node's API.
@@ -60,6 +62,9 @@ pub(crate) struct Report {
     survival: Vec<RouteSurvival>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     writers: Vec<writers::Writer>,
+    /// Forwarded routes that neither a firewall nor an ACL protects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unfiltered_routes: Vec<String>,
 }
 
 /// A condition of a listener that should not be so.
@@ -99,6 +104,7 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     }
     let backends = if_available(client.get(&format!("{GROUP}/backends?resourceVersion=0")).await)?;
     Ok(Report {
+        unfiltered_routes: if_available(firewall::unfiltered_routes(&client, None).await)?,
         writers: writers::of_list(&backends),
         survival,
         server: client.server().to_owned(),
@@ -122,8 +128,32 @@ fn if_available<T: Default>(result: Result<T, RequestError>) -> Result<T, Reques
 }
 
 impl Report {
-    /// Fails if the node has no leader.
-    pub(crate) fn require_quorum(&self) -> Result<(), StatusError> {
+    /// Fails if the node has no leader, and with `check` if there is any problem.
+    pub(crate) fn exit_status(&self, check: bool) -> Result<(), StatusError> {
+        self.require_quorum()?;
+        let of_hosts = self.nodes.iter().map(|node| node.host_problems.len());
+        let of_addresses = self
+            .addresses
+            .iter()
+            .map(|address| guideway_client::addresses::failures(address).count());
+        let others = [
+            self.problems.len(),
+            self.traffic_problems.len(),
+            self.lost_nodes().count(),
+        ];
+        match of_hosts.chain(of_addresses).chain(others).sum() {
+            problems @ 1.. if check => Err(StatusError::Problems(problems)),
+            _ => Ok(()),
+        }
+    }
+
+    fn lost_nodes(&self) -> impl Iterator<Item = [String; 3]> {
+        let message = "the leader receives no heartbeats from it; start it, or remove it with `guideway remove`";
+        let lost = self.nodes.iter().filter(|node| node.live == Some(false));
+        lost.map(|node| [format!("node {}", node.name), "NodeLost".to_owned(), message.to_owned()])
+    }
+
+    fn require_quorum(&self) -> Result<(), StatusError> {
         self.staleness().map_or(Ok(()), |(node, staleness)| {
             Err(StatusError::NoQuorum {
                 node: node.to_owned(),
@@ -183,6 +213,18 @@ impl Report {
             &self.survival,
             self.nodes.iter().filter(|node| node.live == Some(true)).count(),
         );
+        text += &firewall::notice(&self.unfiltered_routes);
+        text += &self.problem_list();
+        for revision in &self.unconfirmed_revisions {
+            let (number, seconds) = (&revision["spec"]["number"], &revision["status"]["remainingSeconds"]);
+            text += &format!(
+                "Revision {number} is rolled back in {seconds} s unless you run `guideway confirm {number}`.\n"
+            );
+        }
+        text
+    }
+
+    fn problem_list(&self) -> String {
         // Of a listener's conditions, Programmed repeats the cause of the others.
         let by_listener = self
             .problems
@@ -199,18 +241,15 @@ impl Report {
                 one.message.clone(),
             ]
         });
-        text += &match problems::grouped(listeners.chain(self.traffic_problems.iter().map(problems::Problem::entry))) {
+        let entries = self
+            .lost_nodes()
+            .chain(listeners)
+            .chain(self.traffic_problems.iter().map(problems::Problem::entry));
+        match problems::grouped(entries) {
             none if none.is_empty() => self.without_problems(),
-            lines if self.problems.is_empty() => format!("\nProblems:\n{lines}"),
+            lines if self.problems.is_empty() || self.lost_nodes().next().is_some() => format!("\nProblems:\n{lines}"),
             lines => format!("\nListeners with problems:\n{lines}"),
-        };
-        for revision in &self.unconfirmed_revisions {
-            let (number, seconds) = (&revision["spec"]["number"], &revision["status"]["remainingSeconds"]);
-            text += &format!(
-                "Revision {number} is rolled back in {seconds} s unless you run `guideway confirm {number}`.\n"
-            );
         }
-        text
     }
 
     fn without_problems(&self) -> String {

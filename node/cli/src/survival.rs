@@ -102,6 +102,7 @@ impl RouteSurvival {
 
     fn answer(&self) -> String {
         match self.survives {
+            true if self.reason == "Partial" => format!("yes ({}): {}", self.reason, self.message),
             true => format!("yes ({})", self.reason),
             false => format!("no ({}): {}", self.reason, self.message),
         }

@@ -324,7 +324,7 @@ pub(crate) const FORWARDING_MAX_FLOWS: Key = Key {
     default: Some("262144"),
     rule: "an integer from 1024 to 16777216",
     meaning: "Maximum number of flows that the kernel forwards, and of their affinity entries. Every node holds those of \
-        the whole cluster, so use the same value on all. The table takes 409 bytes a slot, and is allocated when it is \
+        the whole cluster, so use the same value on all. The table takes 473 bytes a slot, and is allocated when it is \
         first needed. When it is full, new flows are dropped.",
 };
 

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use crate::controllers::reserved::Binds;
 use crate::system::routing::RoutingTable;
 use crate::telemetry::metrics::NodeMetrics;
+use crate::telemetry::readiness::Readiness;
 
 /// How often route lookups are repeated, because other programs change the host's addresses.
 const LOCALITY_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,6 +27,7 @@ pub(crate) struct BindReporter {
     pub(crate) binds: Binds,
     pub(crate) changed: watch::Receiver<u64>,
     pub(crate) metrics: NodeMetrics,
+    pub(crate) readiness: Readiness,
 }
 
 impl BindReporter {
@@ -66,10 +68,16 @@ impl BindReporter {
     /// The next report. `None` until this incarnation is registered, because it would be refused.
     fn difference(&self, state: &State, locality: &mut Locality) -> Option<Command> {
         let (node, incarnation) = (self.consensus.node_id(), self.incarnation);
+        let actual = self.binds.all();
+        let failed = actual
+            .iter()
+            .filter(|(_, result)| matches!(result, BindResult::Failed(_)));
+        if let Some(remark) = self.readiness.set_unbound(failed.map(|(socket, _)| *socket)) {
+            crate::system::notify::status(&remark);
+        }
         let record = state
             .node(node)
             .filter(|record| record.incarnation == Some(incarnation))?;
-        let actual = self.binds.all();
         // Before the binds, so that a Gateway whose address nobody has is not Programmed for a moment.
         if state.level() >= State::NONLOCAL_ADDRESSES {
             let addresses = locality.nonlocal(actual.keys().filter(|socket| match socket.address {

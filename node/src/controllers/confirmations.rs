@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use guideway_api::AuditLog;
 use guideway_consensus::Consensus;
 use guideway_model::Command;
 use guideway_model::node::Role;
@@ -10,7 +11,7 @@ use guideway_model::state::Applied;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-pub(crate) async fn run(consensus: Consensus) {
+pub(crate) async fn run(consensus: Consensus, audit: AuditLog) {
     let next_due = |applied: &Applied| {
         let pending = applied.state.history().unconfirmed().next_due()?;
         Some((pending.revision.number, pending.deadline))
@@ -23,7 +24,16 @@ pub(crate) async fn run(consensus: Consensus) {
             && consensus.status().role == Role::Leader
         {
             match consensus.propose(Command::RollBack { revision }).await {
-                Ok(_) => tracing::warn!(revision, "change was not confirmed in time; rolling it back"),
+                Ok(_) => {
+                    tracing::warn!(revision, "change was not confirmed in time; rolling it back");
+                    let Applied { index, state, .. } = applied.borrow().clone();
+                    let mut pending = state.history().unconfirmed().pending();
+                    let failure = pending
+                        .find(|pending| pending.revision.number == revision)
+                        .and_then(|pending| pending.failure.clone());
+                    drop(pending);
+                    audit.log_rollback(revision, index, failure).await;
+                }
                 Err(error) => tracing::debug!(revision, %error, "failed to roll back an unconfirmed change; retrying"),
             }
         }

@@ -9,17 +9,22 @@
 mod detector;
 mod kernel;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_consensus::Consensus;
 use guideway_dataplane::DataPlane;
+use guideway_model::diagnosis::{Cause, Finding, Subject};
+use guideway_model::node::NodeRecord;
+use guideway_model::state::Applied;
 use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use self::detector::Detector;
 use crate::controllers::planner::Loops;
+use crate::controllers::port_probes::BlockedPorts;
 use crate::controllers::reserved::Binds;
 use crate::data_path::DataPath;
 use crate::telemetry::metrics::NodeMetrics;
@@ -34,6 +39,7 @@ pub(crate) struct Diagnosis {
     pub(crate) data_path: DataPath,
     pub(crate) binds: Binds,
     pub(crate) loops: watch::Receiver<Arc<Loops>>,
+    pub(crate) blocked: watch::Receiver<BlockedPorts>,
     pub(crate) metrics: NodeMetrics,
 }
 
@@ -46,11 +52,61 @@ impl Diagnosis {
         }
     }
 
+    /// The findings of all sources.
+    async fn findings(&self, detector: &Detector) -> BTreeMap<Subject, Vec<Finding>> {
+        let forwarding = Arc::clone(self.data_path.forwarding());
+        let forwarded = tokio::task::spawn_blocking(move || forwarding.forwarder.findings()).await;
+        let mut found = detector.findings();
+        for (subject, findings) in forwarded.unwrap_or_default() {
+            found.entry(subject).or_default().extend(findings);
+        }
+        let handovers = self
+            .data_plane
+            .failing_handovers()
+            .into_iter()
+            .map(|(subject, failure)| {
+                let detail = format!(
+                    "most connections are not handed over to the kernel: {}",
+                    failure.explanation()
+                );
+                (subject, finding(Cause::ProxyFallback, detail))
+            });
+        let blocked = self.blocked.borrow().clone().into_iter().map(|(listener, detail)| {
+            (
+                Subject {
+                    listener,
+                    route: String::new(),
+                },
+                finding(Cause::PortBlocked, detail),
+            )
+        });
+        let loops = self.loops.borrow().findings();
+        for (subject, finding) in loops.into_iter().chain(handovers).chain(blocked) {
+            let known = found.entry(subject).or_default();
+            known.retain(|other| other.cause != finding.cause || other.seen >= other.of);
+            if known.iter().all(|other| other.cause != finding.cause) {
+                known.push(finding);
+            }
+        }
+        // As the state keeps them.
+        found
+            .values_mut()
+            .for_each(|findings| findings.sort_by_key(|finding| finding.cause));
+        self.metrics.findings(
+            found
+                .values()
+                .flatten()
+                .filter(|finding| finding.cause.is_failure())
+                .count(),
+        );
+        found
+    }
+
     async fn sample(&self) {
         let mut reporter = self.metrics.finding_reports(&self.consensus);
         let started = Instant::now();
         let applied = self.consensus.watch();
-        let mut detector = Detector::default();
+        let (mut detector, mut pending) = (Detector::default(), PendingRoutes::default());
         let mut samples = tokio::time::interval(POLL_INTERVAL);
         samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -64,29 +120,9 @@ impl Diagnosis {
                 symptoms,
                 kernel::datagrams_without_socket(),
             );
-            let loops = self.loops.borrow().findings();
-            let forwarding = Arc::clone(self.data_path.forwarding());
-            let forwarded = tokio::task::spawn_blocking(move || forwarding.forwarder.findings())
-                .await
-                .unwrap_or_default();
-            self.metrics.findings(
-                detector.count()
-                    + loops.len()
-                    + forwarded
-                        .values()
-                        .flatten()
-                        .filter(|finding| finding.cause.is_failure())
-                        .count(),
-            );
-            let state = applied.borrow().state.clone();
-            let mut found = detector.findings();
-            for (subject, finding) in loops {
-                found.entry(subject).or_default().push(finding);
-            }
-            for (subject, findings) in forwarded {
-                found.entry(subject).or_default().extend(findings);
-            }
-            let own = self.consensus.node_id();
+            let mut found = self.findings(&detector).await;
+            let (Applied { index, state, .. }, own) = (applied.borrow().clone(), self.consensus.node_id());
+            pending.keep_unplanned(state.node(own), (index, planned), &mut found);
             let mut difference = state.findings_report(own, self.incarnation, &found);
             difference.truncate(State::FINDINGS_AT_ONCE);
             if difference.is_empty() {
@@ -104,6 +140,41 @@ impl Diagnosis {
                     findings: difference,
                 };
                 reporter.report(command).await;
+            }
+        }
+    }
+}
+
+fn finding(cause: Cause, detail: String) -> Finding {
+    Finding {
+        cause,
+        seen: 1,
+        of: 1,
+        seconds: 0,
+        endpoint: None,
+        detail: Some(detail),
+    }
+}
+
+/// The pairs that the state had as [`Cause::ProbePending`] for this node at the last sample, and that state's log index.
+#[derive(Default)]
+struct PendingRoutes(u64, BTreeSet<Subject>);
+
+impl PendingRoutes {
+    /// The state records a new route in mode Auto as pending. That must stay until `found` comes from a plan with the route.
+    fn keep_unplanned(
+        &mut self,
+        record: Option<&NodeRecord>,
+        (index, planned): (u64, u64),
+        found: &mut BTreeMap<Subject, Vec<Finding>>,
+    ) {
+        let (earlier, before) = (std::mem::replace(&mut self.0, index), std::mem::take(&mut self.1));
+        for (subject, findings) in record.iter().flat_map(|record| &record.findings) {
+            if findings.iter().any(|finding| finding.cause == Cause::ProbePending) {
+                if planned < if before.contains(subject) { earlier } else { index } {
+                    found.entry(subject.clone()).or_insert_with(|| findings.clone());
+                }
+                self.1.insert(subject.clone());
             }
         }
     }

@@ -147,13 +147,11 @@ impl Floating {
         &self.announcer
     }
 
-    /// After an upgrade, waits until this process sends the heartbeats and renews the leases.
-    pub(crate) async fn wait_until_resumed(&self) {
+    /// After an upgrade, waits until this process sends the heartbeats and renews the leases. Returns false on timeout.
+    pub(crate) async fn wait_until_resumed(&self) -> bool {
         let announcer = Arc::clone(&self.announcer);
         let resumed = tokio::task::spawn_blocking(move || announcer.wait_until_resumed(RESUME_DEADLINE));
-        if !resumed.await.unwrap_or(false) {
-            tracing::warn!("the new process has sent no heartbeat yet, so its floating addresses may fail over");
-        }
+        resumed.await.unwrap_or(false)
     }
 
     /// Hands the addresses to other nodes, and resets the connections that cannot go on. The tasks must still run.

@@ -25,7 +25,7 @@ use tokio::time::sleep;
 use super::diagnostics::Diagnostics;
 use super::limits::Limits;
 use super::session_events::EventBuffer;
-use super::{Phase, RpcRequest, RpcResponse, encode, rebalance, rollout, trace};
+use super::{Phase, RpcRequest, RpcResponse, addresses, encode, rebalance, rollout, trace};
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
@@ -104,6 +104,7 @@ impl RpcServer {
                     ))),
                     None => None,
                 },
+                Ok(RpcRequest::AddressUse(captured)) => server.address_use(captured).await,
                 Ok(RpcRequest::AuditLines(query)) => server.audit_lines(query).await,
                 Ok(RpcRequest::Diagnostics) => Some(server.diagnostics().await),
                 Ok(RpcRequest::Rollout(query)) => server.rollout(&query).await,
@@ -141,6 +142,11 @@ impl RpcServer {
         let read = tokio::task::spawn_blocking(move || audit.newest(&query)).await.ok()?;
         let lines = read.inspect_err(|error| tracing::warn!(%error, "failed to read the audit log"));
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
+    }
+
+    async fn address_use(&self, captured: BTreeSet<IpAddr>) -> Option<Bytes> {
+        let found = addresses::respond(self.data_path()?, self.incarnation, captured).await?;
+        Some(encode(&RpcResponse::AddressUse(found)))
     }
 
     async fn diagnostics(&self) -> Bytes {
@@ -207,6 +213,7 @@ impl RpcServer {
             | RpcRequest::AuditLines(_)
             | RpcRequest::Diagnostics
             | RpcRequest::AddressFaults
+            | RpcRequest::AddressUse(_)
             | RpcRequest::Rollout(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),

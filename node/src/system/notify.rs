@@ -20,6 +20,11 @@ pub(crate) fn ready() {
     send("READY=1");
 }
 
+/// Sets the line that `systemctl status` shows; an empty one clears it.
+pub(crate) fn status(line: &str) {
+    send(&format!("STATUS={line}"));
+}
+
 pub(crate) fn reloading() {
     let now = clock_gettime(ClockId::Monotonic);
     let micros = now.tv_sec * 1_000_000 + now.tv_nsec / 1000;

@@ -1,9 +1,11 @@
 //! The readiness checks behind `/readyz`.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_api::ports::ReadinessCheck;
+use guideway_model::node::SocketKey;
 use metrics::Gauge;
 
 /// The conditions for readiness. Clones share them.
@@ -19,6 +21,8 @@ struct Inner {
     leader: Mutex<Leader>,
     /// A summary of the failing health checks; empty if none fails.
     failing: Mutex<String>,
+    /// Names the listeners' ports that cannot be bound; empty if there are none.
+    unbound: Mutex<String>,
     stopping: AtomicBool,
     /// Locked across each update, so that the gauge reflects the last of concurrent changes.
     gauge: Mutex<Gauge>,
@@ -78,6 +82,7 @@ impl Readiness {
                 isolated: AtomicBool::new(false),
                 leader: Mutex::default(),
                 failing: Mutex::default(),
+                unbound: Mutex::default(),
                 stopping: AtomicBool::new(false),
                 gauge: Mutex::new(gauge),
             }),
@@ -135,6 +140,21 @@ impl Readiness {
         *self.inner.failing.lock().unwrap_or_else(PoisonError::into_inner) = failing;
     }
 
+    /// Sets the sockets that cannot be bound, and returns the remark about them if it has changed. They do not affect readiness: a port
+    /// that is taken on every node would take all other listeners out of service.
+    pub(crate) fn set_unbound(&self, sockets: impl Iterator<Item = SocketKey>) -> Option<String> {
+        const NAMED: usize = 5;
+        let ports: BTreeSet<u16> = sockets.map(|socket| socket.port).collect();
+        let named = Vec::from_iter(ports.iter().take(NAMED).map(u16::to_string)).join(", ");
+        let remark = match ports.len() {
+            0 => String::new(),
+            1..=NAMED => format!("cannot serve port {named}; `guideway status` has the cause"),
+            all => format!("cannot serve {all} ports, such as {named}; `guideway status` has the cause"),
+        };
+        let mut known = self.inner.unbound.lock().unwrap_or_else(PoisonError::into_inner);
+        (std::mem::replace(&mut *known, remark.clone()) != remark).then_some(remark)
+    }
+
     /// The node shuts down; final.
     pub(crate) fn stopping(&self) {
         self.set(&self.inner.stopping, true);
@@ -179,6 +199,10 @@ impl Readiness {
                 !inner.stopping.load(Ordering::Acquire),
                 "this node is shutting down",
             ),
+            ReadinessCheck {
+                name: ReadinessCheck::LISTENERS,
+                result: Ok(inner.unbound.lock().unwrap_or_else(PoisonError::into_inner).clone()),
+            },
         ]
     }
 

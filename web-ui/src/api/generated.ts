@@ -2815,7 +2815,7 @@ export interface components {
             start: number;
             /**
              * Format: int32
-             * @description The last port. A range has at most 1000 ports, or 10000 if its route is forwarded in the kernel.
+             * @description The last port. A range has at most 1000 ports, or 32768 if its route is forwarded in the kernel.
              */
             end: number;
         };
@@ -3451,12 +3451,51 @@ export interface components {
             to: string;
             /** @description Why the address moved. */
             reason: components["schemas"]["dev.guideway.v1alpha1.MoveReason"];
+            /** @description The effect on clients. The new owner adds it a few seconds after the move. */
+            report?: components["schemas"]["dev.guideway.v1alpha1.MoveReport"];
         };
         /**
          * @description Why an address changed its owner.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.MoveReason": "Assigned" | "OwnerLost" | "Drained" | "Shutdown" | "Requested" | "OwnerBehind" | "ReturnedHome" | "Placement";
+        /** @description The effect of a move on clients, as the new owner measured it. */
+        "dev.guideway.v1alpha1.MoveReport": {
+            /**
+             * Format: int64
+             * @description From the previous owner's last heartbeat until the new owner announced the address, or its hook succeeded. 0 for a planned move.
+             *     Absent if the new owner never heard the previous one.
+             */
+            unservedMilliseconds?: number;
+            /**
+             * Format: int64
+             * @description Forwarded sessions that the new owner has taken over.
+             * @default 0
+             */
+            resumedSessions: number;
+            /**
+             * Format: int64
+             * @description Proxied connections that continue on the previous owner.
+             */
+            remainingConnections?: number;
+            /**
+             * Format: int64
+             * @description Proxied connections that the move has ended, as counted up to a second before it. Absent if they were not counted.
+             */
+            lostConnections?: number;
+            /** @description Why proxied connections could not continue. */
+            lossReason?: components["schemas"]["dev.guideway.v1alpha1.LossReason"];
+            /**
+             * @description The neighbours that still sent packets for the address to the previous owner after the move: MAC address, and IP address if
+             *     known. At most 16. Absent if the previous owner could not be asked.
+             */
+            staleNeighbors?: string[];
+        };
+        /**
+         * @description Why a move ends proxied connections.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.LossReason": "NodeLost" | "NoSecondChance";
         /** @description The leader's placement of one address. */
         "dev.guideway.v1alpha1.PlacementStatus": {
             /**
@@ -4550,6 +4589,34 @@ export interface components {
                         unacknowledged?: number;
                     };
                 };
+                /** @description Response time, round-trip times and retransmissions. Omitted in lists and watches. */
+                performance?: {
+                    /**
+                     * Format: int64
+                     * @description The longest time from the client's last byte to the endpoint's next; for UDP, the time to the first reply.
+                     */
+                    responseMicroseconds?: number;
+                    /**
+                     * Format: int64
+                     * @description Round-trip time between the node and the client.
+                     */
+                    clientRttMicroseconds?: number;
+                    /**
+                     * Format: int64
+                     * @description Round-trip time between the node and the endpoint.
+                     */
+                    endpointRttMicroseconds?: number;
+                    /**
+                     * Format: int64
+                     * @description Retransmissions after a loss between the node and the client.
+                     */
+                    clientRetransmits?: number;
+                    /**
+                     * Format: int64
+                     * @description Retransmissions after a loss between the node and the endpoint.
+                     */
+                    endpointRetransmits?: number;
+                };
             };
         };
         /** @description A replicated override of a Maglev table that keeps sessions on one endpoint. Nodes hold pins for sessions that an endpoint change would otherwise move. */
@@ -4868,6 +4935,8 @@ export interface components {
                      */
                     total?: number;
                 };
+                /** @description True for a route whose packets bypass the nodes' firewalls on a listener without an ACL. */
+                unfiltered?: boolean;
                 /** @description The sum over the nodes that responded. */
                 total?: {
                     /**
@@ -4959,6 +5028,70 @@ export interface components {
                          */
                         p99Microseconds?: number;
                     };
+                    /** @description Time from a client's last byte to the endpoint's next; for UDP, to the first reply. From the last 5 to 10 seconds that had samples; absent after ten minutes without any. */
+                    responseTime?: {
+                        /**
+                         * Format: int64
+                         * @description Median, in microseconds.
+                         */
+                        p50Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 90th percentile, in microseconds.
+                         */
+                        p90Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 99th percentile, in microseconds.
+                         */
+                        p99Microseconds?: number;
+                    };
+                    /** @description TCP round-trip time between the nodes and the clients, over the same time. */
+                    clientRtt?: {
+                        /**
+                         * Format: int64
+                         * @description Median, in microseconds.
+                         */
+                        p50Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 90th percentile, in microseconds.
+                         */
+                        p90Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 99th percentile, in microseconds.
+                         */
+                        p99Microseconds?: number;
+                    };
+                    /** @description TCP round-trip time between the nodes and the endpoints, over the same time. */
+                    endpointRtt?: {
+                        /**
+                         * Format: int64
+                         * @description Median, in microseconds.
+                         */
+                        p50Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 90th percentile, in microseconds.
+                         */
+                        p90Microseconds?: number;
+                        /**
+                         * Format: int64
+                         * @description 99th percentile, in microseconds.
+                         */
+                        p99Microseconds?: number;
+                    };
+                    /**
+                     * Format: int64
+                     * @description TCP retransmissions after a loss between the nodes and the clients.
+                     */
+                    clientRetransmits?: number;
+                    /**
+                     * Format: int64
+                     * @description TCP retransmissions after a loss between the nodes and the endpoints.
+                     */
+                    endpointRetransmits?: number;
                 };
                 /** @description The share of each node that has had traffic. */
                 nodes?: {
@@ -5055,6 +5188,70 @@ export interface components {
                              */
                             p99Microseconds?: number;
                         };
+                        /** @description Time from a client's last byte to the endpoint's next; for UDP, to the first reply. From the last 5 to 10 seconds that had samples; absent after ten minutes without any. */
+                        responseTime?: {
+                            /**
+                             * Format: int64
+                             * @description Median, in microseconds.
+                             */
+                            p50Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 90th percentile, in microseconds.
+                             */
+                            p90Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 99th percentile, in microseconds.
+                             */
+                            p99Microseconds?: number;
+                        };
+                        /** @description TCP round-trip time between the nodes and the clients, over the same time. */
+                        clientRtt?: {
+                            /**
+                             * Format: int64
+                             * @description Median, in microseconds.
+                             */
+                            p50Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 90th percentile, in microseconds.
+                             */
+                            p90Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 99th percentile, in microseconds.
+                             */
+                            p99Microseconds?: number;
+                        };
+                        /** @description TCP round-trip time between the nodes and the endpoints, over the same time. */
+                        endpointRtt?: {
+                            /**
+                             * Format: int64
+                             * @description Median, in microseconds.
+                             */
+                            p50Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 90th percentile, in microseconds.
+                             */
+                            p90Microseconds?: number;
+                            /**
+                             * Format: int64
+                             * @description 99th percentile, in microseconds.
+                             */
+                            p99Microseconds?: number;
+                        };
+                        /**
+                         * Format: int64
+                         * @description TCP retransmissions after a loss between the nodes and the clients.
+                         */
+                        clientRetransmits?: number;
+                        /**
+                         * Format: int64
+                         * @description TCP retransmissions after a loss between the nodes and the endpoints.
+                         */
+                        endpointRetransmits?: number;
                     };
                 }[];
                 /** @description The history, summed over the nodes; present if the parameter history is set. */
@@ -5069,6 +5266,11 @@ export interface components {
                      * @description Length of a step: 10, or 300 for more than an hour.
                      */
                     stepSeconds?: number;
+                    /**
+                     * Format: int64
+                     * @description So many steps at the start lack the share of a node that was lost or has started since. A zero among them is a gap.
+                     */
+                    incompleteSteps?: number;
                     /** @description Open sessions at the end of each step. */
                     activeSessions?: number[];
                     /** @description New sessions in each step. */
@@ -5162,6 +5364,34 @@ export interface components {
                  * @description Time from the accept to the end.
                  */
                 durationMilliseconds?: number;
+                /** @description Response time, round-trip times and retransmissions. */
+                performance?: {
+                    /**
+                     * Format: int64
+                     * @description The longest time from the client's last byte to the endpoint's next; for UDP, the time to the first reply.
+                     */
+                    responseMicroseconds?: number;
+                    /**
+                     * Format: int64
+                     * @description Round-trip time between the node and the client.
+                     */
+                    clientRttMicroseconds?: number;
+                    /**
+                     * Format: int64
+                     * @description Round-trip time between the node and the endpoint.
+                     */
+                    endpointRttMicroseconds?: number;
+                    /**
+                     * Format: int64
+                     * @description Retransmissions after a loss between the node and the client.
+                     */
+                    clientRetransmits?: number;
+                    /**
+                     * Format: int64
+                     * @description Retransmissions after a loss between the node and the endpoint.
+                     */
+                    endpointRetransmits?: number;
+                };
             };
         };
         /** @description The cluster health status of one endpoint of a route with health checks. The endpoint is up until a majority of live nodes report it down. */

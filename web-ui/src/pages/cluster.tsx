@@ -53,8 +53,8 @@ export function ClusterPage() {
       )}
       {lost.length > 0 && (
         <div className="said bad" role="alert">
-          <strong>{names(lost)}</strong> {lost.length === 1 ? "is" : "are"} down. Connections through a failed node
-          are lost; clients that reconnect reach the same endpoints through the other nodes.
+          <strong>{names(lost)}</strong> {lost.length === 1 ? "is" : "are"} down. Other nodes continue forwarded sessions;
+          the clients of any proxied connections reach the same endpoints when they reconnect.
         </div>
       )}
       {all.flatMap((node) =>

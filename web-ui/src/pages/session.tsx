@@ -138,6 +138,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
       </div>
       <div className="grid-2">
         <WhyHere session={session} />
+        <Performance session={session} />
         <Kernel session={session} />
       </div>
       {closing && (
@@ -230,6 +231,32 @@ function WhyHere({ session }: { session: Session }) {
         )}
         <Fault error={review.error} what="Route review failed." />
       </div>
+    </Card>
+  );
+}
+
+function Performance({ session }: { session: Session }) {
+  const figures = session.status?.performance;
+  if (!figures) return null;
+  const isTcp = session.spec?.protocol !== "UDP";
+  return (
+    <Card title="Performance">
+      <dl className="facts">
+        <dt>{isTcp ? "Longest response" : "First reply"}</dt>
+        <dd>{milliseconds(figures.responseMicroseconds)}</dd>
+        {isTcp && (
+          <>
+            <dt>Client side</dt>
+            <dd>
+              RTT {milliseconds(figures.clientRttMicroseconds)}, retransmissions: {count(figures.clientRetransmits)}
+            </dd>
+            <dt>Endpoint side</dt>
+            <dd>
+              RTT {milliseconds(figures.endpointRttMicroseconds)}, retransmissions: {count(figures.endpointRetransmits)}
+            </dd>
+          </>
+        )}
+      </dl>
     </Card>
   );
 }

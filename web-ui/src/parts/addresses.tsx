@@ -50,7 +50,13 @@ function Row({ address: { metadata, status }, holders }: { address: FloatingAddr
         {(holders ?? status?.nodes)?.join(", ") || "none"}
         {status?.home && <span className="quiet" title="The node that allocates this address’s NAT ports"> (home: {status.home})</span>}
       </td>
-      <td data-label="Last move">{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}</td>
+      <td data-label="Last move">{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}
+        {move?.report && (
+          <div className="small quiet">
+            unserved {move.report.unservedMilliseconds ?? "?"} ms, {move.report.resumedSessions ?? 0} resumed, {move.report.lostConnections ?? "?"} lost
+          </div>
+        )}
+      </td>
       <td>
         {failed ? (
           <>

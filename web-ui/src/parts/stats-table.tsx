@@ -51,8 +51,12 @@ export const COLUMNS: Column[] = [
   failures("resets", "Resets", "Sessions reset by the client or the endpoint", "resets"),
   numeric("in", "In", "Bytes from clients", (total) => total.bytesFromClient, bytes),
   numeric("out", "Out", "Bytes from endpoints, except with DirectReturn", (total) => total.bytesFromEndpoint, bytes),
-  numeric("p50", "p50", "Median connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p50Microseconds, latency),
-  numeric("p99", "p99", "99th percentile of the connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p99Microseconds, latency),
+  numeric("response", "Response", "90th percentile of the time from a client’s last byte to the endpoint’s next", (total) => total.responseTime?.p90Microseconds, latency),
+  numeric("rtt", "RTT", "Median round-trip time to the endpoint", (total) => total.endpointRtt?.p50Microseconds, latency),
+  numeric("retransmits", "Retransmits", "TCP retransmissions after a loss between node and endpoint", (total) => total.endpointRetransmits),
+  numeric("clientRtt", "Client RTT", "90th percentile of the round-trip time to the clients", (total) => total.clientRtt?.p90Microseconds, latency),
+  numeric("p50", "Connect p50", "Median connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p50Microseconds, latency),
+  numeric("p99", "Connect p99", "99th percentile of the connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p99Microseconds, latency),
 ];
 
 function Name({ stats: { spec } }: { stats: TrafficStats }) {

@@ -12,7 +12,7 @@ import { COLUMNS, StatsTable } from "./stats-table";
 const MIN_ROUTES = 5;
 const MAX_ROUTES = 20;
 
-const ROUTE_COLUMNS = COLUMNS.filter(({ id }) => ["name", "state", "trend", "active", "rate", "errors", "connectFailures", "p99"].includes(id));
+const ROUTE_COLUMNS = COLUMNS.filter(({ id }) => ["name", "state", "trend", "active", "rate", "errors", "connectFailures", "response"].includes(id));
 
 const RANGES = [
   { value: "10m", text: "10 min" },

@@ -33,6 +33,7 @@ describe("the statistics table", () => {
   it("charts counters as rates and gauges as they are", () => {
     const history = { end: "1970-01-01T00:01:40Z", stepSeconds: 10, sessions: [5, 20], activeSessions: [3, 4], errors: [], bytesFromClient: [], bytesFromEndpoint: [] };
     expect(chartData(history, ["sessions", "activeSessions"])).toEqual([[90, 100], [0.5, 2], [3, 4]]);
+    expect(chartData({ ...history, sessions: [0, 0], incompleteSteps: 1 }, ["sessions"])[1]).toEqual([null, 0]);
     expect(chartData(undefined, ["errors"])).toEqual([[], []]);
   });
 });

@@ -67,10 +67,11 @@ export function sessionsBehind({ spec }: TrafficStats, show: string): ClosedFilt
   return show === "connectFailed" ? { ...route, failed: spec.endpoint, show } : { ...route, endpoint: spec.endpoint, show };
 }
 
-/** Chart data: the end of each step in Unix seconds, then each series. Counters become rates per second. */
-export function chartData(history: History | undefined, series: Exclude<keyof History, "end" | "stepSeconds">[]): number[][] {
+/** Chart data: the end of each step in Unix seconds, then each series. Counters become rates per second, and a zero that lacks a node's share a gap. */
+export function chartData(history: History | undefined, series: Exclude<keyof History, "end" | "stepSeconds" | "incompleteSteps">[]): (number | null)[][] {
   const step = history?.stepSeconds ?? 1;
   const end = Date.parse(history?.end ?? "") / 1000;
   const times = (history?.sessions ?? []).map((_, index, all) => end - (all.length - 1 - index) * step);
-  return [times, ...series.map((name) => (history?.[name] ?? []).map((value) => (name === "activeSessions" ? value : value / step)))];
+  const isGap = (value: number, index: number): boolean => value === 0 && index < (history?.incompleteSteps ?? 0);
+  return [times, ...series.map((name) => (history?.[name] ?? []).map((value, index) => (isGap(value, index) ? null : name === "activeSessions" ? value : value / step)))];
 }

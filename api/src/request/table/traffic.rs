@@ -37,6 +37,11 @@ pub(super) static TRAFFIC_STATS: &[Column] = &[
     wide("Resets", "Sessions reset by either side.", |object| {
         total(object, "resets")
     }),
+    wide(
+        "Response-P90-Us",
+        "90th percentile of the response time, in microseconds.",
+        |object| total(object, "responseTime/p90Microseconds"),
+    ),
 ];
 
 /// Columns of `ClosedSession`.

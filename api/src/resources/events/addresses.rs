@@ -16,10 +16,11 @@ use crate::rest::user_events::about;
 pub(super) fn moved(time: UnixMillis, address: &Arc<FloatingAddress>) -> Option<Value> {
     let last = address.status.last_move.as_ref()?;
     let (name, to, reason) = (&address.metadata.name, &last.to, last.reason);
-    let message = match &last.from {
+    let mut message = match &last.from {
         Some(from) => format!("{name} moved from node {from} to node {to}: {reason}"),
         None => format!("{name} was assigned to node {to}"),
     };
+    message.extend(last.report.as_ref().map(|report| format!("; {report}")));
     let is_unplanned = matches!(reason, MoveReason::OwnerLost | MoveReason::OwnerBehind);
     let severity = if is_unplanned {
         EventType::Warning

@@ -52,6 +52,7 @@ pub(super) fn detail(
         packets_from_client: packets.then_some(rates.packets[0]),
         packets_from_endpoint: packets.then_some(rates.packets[1]),
     });
+    status.performance = types::performance::SessionPerformance::of(detail.performance);
     status.dialled_address = detail.local;
     status.source_address = detail.source;
     status.client_certificate = detail.certificate.as_ref().map(|certificate| ClientCertificate {
@@ -128,6 +129,7 @@ fn status(row: &SessionRow) -> SessionStatus {
         source_address: None,
         client_certificate: None,
         tcp: None,
+        performance: None,
     }
 }
 

@@ -67,6 +67,9 @@ pub(crate) struct ClosedStatus {
     pub(crate) bytes_from_endpoint: Option<u64>,
     /// Time from the accept to the end.
     pub(crate) duration_milliseconds: u64,
+    /// Response time, round-trip times and retransmissions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) performance: Option<super::performance::SessionPerformance>,
 }
 
 /// A class of close reasons.

@@ -99,6 +99,9 @@ pub(crate) struct SessionStatus {
     /// Kernel TCP statistics of both connections. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tcp: Option<TcpConnections>,
+    /// Response time, round-trip times and retransmissions. Omitted in lists and watches.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) performance: Option<super::performance::SessionPerformance>,
 }
 
 /// Whether a session would survive the loss of its node.

@@ -74,6 +74,9 @@ pub(crate) struct StatsStatus {
     /// The route's endpoints, with scope Route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) endpoints: Option<EndpointCounts>,
+    /// True for a route whose packets bypass the nodes' firewalls on a listener without an ACL.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub(crate) unfiltered: bool,
     /// The sum over the nodes that responded.
     pub(crate) total: Counters,
     /// The share of each node that has had traffic.
@@ -144,6 +147,20 @@ pub(crate) struct Counters {
     /// Duration of the successful TCP connection attempts of the last 5 to 10 minutes; absent if there were none.
     #[serde(skip_serializing_if = "Option::is_none")]
     connect_time: Option<Percentiles>,
+    /// Time from a client's last byte to the endpoint's next; for UDP, to the first reply. From the last 5 to 10 seconds that had
+    /// samples; absent after ten minutes without any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_time: Option<Percentiles>,
+    /// TCP round-trip time between the nodes and the clients, over the same time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_rtt: Option<Percentiles>,
+    /// TCP round-trip time between the nodes and the endpoints, over the same time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endpoint_rtt: Option<Percentiles>,
+    /// TCP retransmissions after a loss between the nodes and the clients.
+    client_retransmits: u64,
+    /// TCP retransmissions after a loss between the nodes and the endpoints.
+    endpoint_retransmits: u64,
 }
 
 /// Sessions with one close reason.
@@ -189,6 +206,8 @@ pub(crate) struct StatsHistory {
     pub(crate) end: Timestamp,
     /// Length of a step: 10, or 300 for more than an hour.
     pub(crate) step_seconds: u64,
+    /// So many steps at the start lack the share of a node that was lost or has started since. A zero among them is a gap.
+    pub(crate) incomplete_steps: usize,
     /// Open sessions at the end of each step.
     pub(crate) active_sessions: Vec<u64>,
     /// New sessions in each step.
@@ -240,6 +259,11 @@ impl From<&Stats> for Counters {
                 bytes_from_endpoint: rounded(stats.rates.bytes[1]),
             },
             connect_time: percentiles(&stats.connect_times),
+            response_time: percentiles(&stats.response_times),
+            client_rtt: percentiles(&stats.round_trip_times[0]),
+            endpoint_rtt: percentiles(&stats.round_trip_times[1]),
+            client_retransmits: stats.retransmits[0],
+            endpoint_retransmits: stats.retransmits[1],
         }
     }
 }

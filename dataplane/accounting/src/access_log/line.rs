@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::node::Protocol;
+use guideway_plan::session::Performance;
 use serde::{Serialize, Serializer};
 
 use crate::close_reason::CloseReason;
@@ -66,6 +67,8 @@ pub struct Closing {
     pub duration: Duration,
     /// The close reason.
     pub reason: CloseReason,
+    /// Response time, round-trip times and retransmissions.
+    pub performance: Performance,
 }
 
 /// The JSON form of a line. Fields are written in this order.
@@ -125,6 +128,16 @@ struct JsonClosing {
     datagrams_to_client: Option<u64>,
     duration_ms: u64,
     reason: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_us: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_rtt_us: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endpoint_rtt_us: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_retransmits: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endpoint_retransmits: Option<u32>,
 }
 
 impl Line {
@@ -162,6 +175,11 @@ impl Line {
                 datagrams_to_client: closing.datagrams.map(|[_, to_client]| to_client),
                 duration_ms: u64::try_from(closing.duration.as_millis()).unwrap_or(u64::MAX),
                 reason: closing.reason.as_str(),
+                response_us: closing.performance.response_us,
+                client_rtt_us: closing.performance.rtt_us[0],
+                endpoint_rtt_us: closing.performance.rtt_us[1],
+                client_retransmits: closing.performance.retransmits[0],
+                endpoint_retransmits: closing.performance.retransmits[1],
             }),
         };
         let start = text.len();
@@ -235,6 +253,11 @@ mod tests {
                 datagrams: None,
                 duration: Duration::from_micros(12_900),
                 reason: CloseReason::ConnectFailed,
+                performance: Performance {
+                    response_us: Some(900),
+                    rtt_us: [Some(40), None],
+                    retransmits: [None, Some(2)],
+                },
             }),
         };
         let mut text = Vec::new();
@@ -243,7 +266,8 @@ mod tests {
             r#"{"time":"2023-11-14T22:13:20.007Z","event":"close","protocol":"tcp","listener":"shop/edge/pg","route":"shop/postgres","#,
             r#""client":"[2001:db8::1]:40000","peer":"192.0.2.9:1024","local":"192.0.2.1:5432","source":null,"endpoint":"198.51.100.7:5432","#,
             r#""tries":3,"connect_errno":111,"sni":"shop.test","alpn":null,"tls_version":"1.3","client_subject":"CN=alice","client_names":["DNS:a.test"],"bytes_to_endpoint":0,"bytes_to_client":0,"duration_ms":12,"#,
-            "\"reason\":\"connect_failed\"}\n"
+            r#""reason":"connect_failed","response_us":900,"client_rtt_us":40,"endpoint_retransmits":2}"#,
+            "\n"
         );
         assert_eq!(String::from_utf8_lossy(&text), expected);
     }

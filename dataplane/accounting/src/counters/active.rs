@@ -1,11 +1,12 @@
 //! Active sessions per listener and what each namespace holds, summed over all workers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use guideway_plan::Plan;
-use guideway_plan::node::SocketKey;
+use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{ListenerName, ListenerService};
 
 use crate::counters::Names;
@@ -60,6 +61,19 @@ impl FairShare {
         let counter = known.upgrade().unwrap_or_default();
         *known = Arc::downgrade(&counter);
         counter
+    }
+
+    /// The proxied TCP connections of the listeners on each address.
+    pub fn connections_by_address(&self) -> BTreeMap<IpAddr, u64> {
+        let mut sums = BTreeMap::new();
+        for ((socket, _), counter) in lock(&self.counters).iter() {
+            if let (Protocol::Tcp, BindAddress::Exactly(address), Some(counter)) =
+                (socket.protocol, socket.address, counter.upgrade())
+            {
+                *sums.entry(address).or_default() += u64::try_from(counter.load(Ordering::Relaxed)).unwrap_or(0);
+            }
+        }
+        sums
     }
 
     /// Takes note of a new plan, and forgets the counters that nothing uses any more.

@@ -14,6 +14,7 @@ use guideway_plan::NodeId;
 use guideway_plan::meta::UnixMillis;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ListenerName;
+use guideway_plan::session::Performance;
 use guideway_plan::traffic::{ClosedId, ClosedSession, Outcome};
 
 use super::outcome::{is_error, outcome};
@@ -69,6 +70,8 @@ pub struct ClosedRecord {
     pub bytes_from_endpoint: Option<u64>,
     /// The session's duration.
     pub duration: Duration,
+    /// Response time, round-trip times and retransmissions.
+    pub performance: Performance,
 }
 
 /// One worker's records of a listener and route that are not flushed yet. The buffers are reused.
@@ -112,6 +115,7 @@ impl ClosedRecord {
             bytes_from_client: 0,
             bytes_from_endpoint: Some(0),
             duration: Duration::ZERO,
+            performance: Performance::default(),
         }
     }
 
@@ -153,6 +157,7 @@ impl ClosedRecord {
             reason: self.reason.as_str().to_owned(),
             outcome: outcome(self.reason, self.protocol),
             error,
+            performance: self.performance,
         }
     }
 }

@@ -6,6 +6,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::traffic::{Latencies, Outcome};
 
 use super::outcome::{is_error, outcome};
+use super::timings::Timings;
 use crate::close_reason::CloseReason;
 
 const REASONS: usize = CloseReason::VARIANTS.len();
@@ -15,6 +16,7 @@ const REASONS: usize = CloseReason::VARIANTS.len();
 pub(crate) struct Delta {
     pub(crate) totals: Totals,
     pub(super) connect_times: [u32; Latencies::BUCKETS],
+    pub(crate) timings: Timings,
 }
 
 /// The counters that are summed from the start of the node.
@@ -74,6 +76,7 @@ impl Default for Delta {
         Delta {
             totals: Totals::default(),
             connect_times: [0; Latencies::BUCKETS],
+            timings: Timings::default(),
         }
     }
 }

@@ -5,6 +5,7 @@ use guideway_plan::traffic::{Latencies, Resolution, Stats, Window};
 
 use super::delta::{Delta, Totals};
 use super::history::{Ring, step_of};
+use super::timings::Recent;
 use crate::close_reason::CloseReason;
 
 #[derive(Debug)]
@@ -12,6 +13,9 @@ pub(super) struct Series {
     totals: Totals,
     /// Connect times by coarse step: even steps in the first, odd ones in the second.
     connect_times: [(u32, Latencies); 2],
+    /// As [`Timings::samples`](super::timings::Timings::samples).
+    timings: [Recent; 3],
+    retransmits: [u64; 2],
     fine: Ring,
     coarse: Ring,
     updated: UnixMillis,
@@ -24,6 +28,8 @@ impl Series {
         let active = self.active();
         self.fine.add(&delta.totals, active, now);
         self.coarse.add(&delta.totals, active, now);
+        (self.timings.iter_mut().zip(&delta.timings.samples)).for_each(|(recent, samples)| recent.add(samples, now));
+        self.retransmits = [0, 1].map(|side| self.retransmits[side] + delta.timings.retransmits[side]);
         let step = step_of(now, Resolution::Coarse);
         let (known, latencies) = &mut self.connect_times[step as usize % 2];
         if *known != step {
@@ -60,7 +66,11 @@ impl Series {
             Resolution::Fine => self.fine.window(window.steps, now),
             Resolution::Coarse => self.coarse.window(window.steps, now),
         });
+        let [response_times, round_trip_times @ ..] = self.timings.each_ref().map(|recent| recent.read(now));
         Stats {
+            response_times,
+            round_trip_times,
+            retransmits: self.retransmits,
             active: self.active(),
             sessions: totals.sessions,
             bytes: totals.bytes,
@@ -89,6 +99,8 @@ impl Default for Series {
         Series {
             totals: Totals::default(),
             connect_times: Default::default(),
+            timings: Default::default(),
+            retransmits: [0; 2],
             fine: Ring::new(Resolution::Fine),
             coarse: Ring::new(Resolution::Coarse),
             updated: UnixMillis(0),

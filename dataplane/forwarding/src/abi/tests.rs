@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use guideway_accounting::handover;
+use guideway_accounting::{handover, measurement};
 
 use super::*;
 
@@ -38,7 +38,8 @@ fn layouts_and_constants_match_the_program() {
         self: RECORD_MAGIC FOR_SLOTS FOR_HALF_OPEN SPARE LEASED FOR_DATA FOR_NEW_FLOWS;
         cookie: BY_COOKIE SPLICED WITH_TIMESTAMPS NO_SCALE COOKIE_MSS COOKIE_SCALE_SHIFT COOKIE_SACK;
         cookie: HANDED_OVER HIDES_ECN QUIC_FLOW;
-        self: QUIC_IDS RECENT_CLIENTS;
+        self: QUIC_IDS RECENT_CLIENTS AWAITS_REQUEST RESPONSES LONG_TIME LONG_TIME_SHIFT;
+        measurement: CLOSING_BYTES TLS_ALERT_BYTES TLS_EXTRA_RESPONSES;
         config_flag: HAS_HANDOVERS;
         trace: TRACE_TCP TRACE_UDP TRACE_PORTLESS TRACE_DATA LATER_FRAGMENT ICMP_ERROR INVALID_HEADERS TC_ACT_UNSPEC TC_ACT_SHOT;
         address_flag: HANDS_OVER;

@@ -111,6 +111,8 @@ impl Running {
             pool: service.pool.as_ref().map(Arc::clone),
             labels: None,
             event: Event::Refused(reason),
+            measurements: Vec::new(),
+            performance: Default::default(),
         });
     }
 }
@@ -126,6 +128,33 @@ impl Program {
         }
     }
 
+    fn hop_to_client(&self, flow: &Flow) -> Hop {
+        let client = &flow.mapping.client;
+        let address = self.kernel.addresses.get(&client.destination);
+        let ifindex = Some(flow.ifindex)
+            .filter(|ifindex| *ifindex != 0)
+            .or(address.map(|address| address.ifindex));
+        self.hop_back(ifindex.unwrap_or(0), client.source().ip())
+    }
+
+    /// Sends the client a keepalive in the endpoint's name.
+    pub(super) fn probe_client(&mut self, flow: &Flow) {
+        let (client, is_known) = (&flow.mapping.client, flow.has(flag::KNOWN[FROM_ENDPOINT]));
+        let sequence = if is_known {
+            flow.sequence[FROM_ENDPOINT]
+        } else {
+            flow.ack
+        };
+        let keepalive = packets::keepalive(
+            client.destination(),
+            client.source(),
+            sequence,
+            flow.sequence[FROM_CLIENT],
+        );
+        let back = self.hop_to_client(flow);
+        self.kernel.inject(&keepalive, back);
+    }
+
     /// A number that a peer has reported may be out of date, and a reset below the window is ignored. So a keepalive follows it, whose
     /// answer gets an exact reset.
     pub(super) fn reset_both_sides(&mut self, flow: &Flow) {
@@ -137,12 +166,8 @@ impl Program {
         } else {
             (flow.ack, flow.has(flag::SEEN[FROM_CLIENT]))
         };
-        let address = self.kernel.addresses.get(&client.destination);
-        let ifindex = Some(flow.ifindex)
-            .filter(|ifindex| *ifindex != 0)
-            .or(address.map(|address| address.ifindex));
         let reset = packets::reset(client.destination(), client.source(), sequence, None);
-        let back = self.hop_back(ifindex.unwrap_or(0), client.source().ip());
+        let back = self.hop_to_client(flow);
         self.kernel.inject(&reset, back);
         if !is_current {
             let keepalive = packets::keepalive(

@@ -1,7 +1,7 @@
 //! Diagnoses of forwarded routes, for their conditions.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
 use guideway_plan::node::{Protocol, SocketKey};
@@ -64,15 +64,8 @@ impl Engine {
         for (subject, finding) in self.transparent_findings() {
             add(subject, finding);
         }
-        for (service, decision) in self.auto_decisions() {
-            match decision {
-                Decision::Nat if service.mode == ForwardingMode::Nat => {}
-                Decision::Nat | Decision::Probing => {
-                    add(service.names.subject(), finding(Cause::ProbePending, None, None))
-                }
-                Decision::Proxy(None) => {}
-                Decision::Proxy(reason) => add(service.names.subject(), finding(Cause::ProxyFallback, None, reason)),
-            }
+        for (subject, finding) in self.auto_findings() {
+            add(subject, finding);
         }
         if let Some(running) = &mut self.running {
             running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
@@ -92,6 +85,41 @@ impl Engine {
             }
         }
         found
+    }
+
+    /// A fallback to the proxy counts the route's addresses that it concerns, and all of them.
+    fn auto_findings(&mut self) -> Vec<(Subject, Finding)> {
+        let (mut found, mut addresses) = (Vec::new(), BTreeMap::<Subject, [u64; 2]>::new());
+        for (service, decision) in self.auto_decisions() {
+            let [proxied, all] = addresses.entry(service.names.subject()).or_default();
+            *all += 1;
+            let finding = match decision {
+                Decision::Nat if service.mode == ForwardingMode::Nat => continue,
+                Decision::Proxy(None) => continue,
+                Decision::Nat | Decision::Probing => finding(Cause::ProbePending, None, None),
+                Decision::Proxy(reason) => {
+                    *proxied += 1;
+                    finding(Cause::ProxyFallback, None, reason)
+                }
+            };
+            found.push((service.names.subject(), service.address, finding));
+        }
+        let counted = |(subject, address, mut finding): (Subject, IpAddr, Finding)| {
+            if let Some(&[seen, of]) = addresses
+                .get(&subject)
+                .filter(|[seen, of]| seen < of && finding.cause == Cause::ProxyFallback)
+            {
+                let detail = finding.detail.map(|detail| format!("on {address}: {detail}"));
+                finding = Finding {
+                    seen,
+                    of,
+                    detail,
+                    ..finding
+                };
+            }
+            (subject, finding)
+        };
+        found.into_iter().map(counted).collect()
     }
 
     pub(crate) fn unconfigured_endpoints(&self) -> BTreeMap<Subject, Finding> {

@@ -4,8 +4,10 @@ mod handover;
 mod import;
 pub(super) mod listing;
 mod merge;
+mod orphans;
 pub(super) mod quic;
 mod sweep;
+mod timing;
 pub(super) mod tracked;
 
 use std::collections::BTreeSet;
@@ -32,6 +34,7 @@ pub(crate) struct FlowTable {
     is_crowded: bool,
     /// The endpoints that have stopped answering probes.
     pub(super) lost_endpoints: BTreeSet<SocketAddr>,
+    pub(super) orphans: orphans::Orphans,
     pub(super) stream: StreamSource,
     pub(super) floods: Floods,
     pub(crate) affinity_pins: AffinityPins,
@@ -47,6 +50,7 @@ impl FlowTable {
             needs_full_sweep: true,
             is_crowded: false,
             lost_endpoints: BTreeSet::new(),
+            orphans: orphans::Orphans::default(),
             stream: StreamSource::new(),
             floods: Floods::default(),
             affinity_pins: AffinityPins::default(),

@@ -135,6 +135,11 @@ impl Inputs {
         })
     }
 
+    pub(super) fn has_answered_lately(&self, node: u32, now: i64) -> bool {
+        let answered = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.answered);
+        answered.is_some_and(|at| now < at + CURRENT)
+    }
+
     pub(super) fn is_lost(&self, node: u32) -> bool {
         node != number(self.config.node) && !self.connected().any(|(other, _)| number(other) == node)
     }

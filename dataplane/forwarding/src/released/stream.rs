@@ -173,6 +173,7 @@ fn connection() -> Connection {
     };
     Connection {
         handshake_difference: None,
+        performance: Default::default(),
         id: LocalSessionId {
             protocol: Protocol::Tcp,
             seat: 1,

@@ -73,7 +73,10 @@ impl Sessions {
             .into_iter()
             .flatten()
             .any(|socket| repair::unread(socket) > 0);
-        self.stats.handed_over(&record.stats);
+        self.stats.handed_over(&record.stats, record.sockets());
+        self.shared
+            .handover_results
+            .note(&record.stats.listener.names, None, self.clock.now());
         self.shared.metrics.handovers.increment(1);
         self.endpoint_sockets -= 1;
         drop(record);
@@ -119,6 +122,7 @@ impl Record {
             age: now.since(self.stats.opened),
             bytes: self.stats.bytes,
             has_ended,
+            performance: self.stats.performance(self.sockets()),
         };
         let own: RecordPermits = (self.permit.take(), self.slot.take(), self.affinity_ref.take());
         let mut permits = Some(Box::new(own) as Permits);

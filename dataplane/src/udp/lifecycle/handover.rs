@@ -221,6 +221,7 @@ impl Flows {
             lease: saved.lease(),
             link: Link::default(),
             opened: Micros(saved.opened),
+            response_us: None,
             bytes: saved.bytes,
             no_gso: saved.no_gso,
             gso_verified: [0; 2],

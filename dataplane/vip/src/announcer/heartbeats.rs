@@ -414,6 +414,7 @@ impl Heartbeats {
             reports,
             has_left: self.settings.membership.leaving == Some(MoveReason::Shutdown) && !is_busy,
             hook_calls: self.routed.iter().flat_map(|routed| routed.core.hook_calls()).collect(),
+            unserved: self.cores().flat_map(|(_, core)| core.unserved()).collect(),
         }
     }
 

@@ -121,6 +121,8 @@ pub(super) struct Address {
     /// Probes since the last answer.
     unanswered: u32,
     announced: Option<Duration>,
+    /// How long the address had no owner before this node's tenure, if it has heard the previous one.
+    unserved: Option<Duration>,
     provider: Provider,
 }
 
@@ -143,6 +145,7 @@ impl Address {
             probed: None,
             unanswered: 0,
             announced: None,
+            unserved: None,
             provider: Provider::default(),
         }
     }
@@ -269,6 +272,7 @@ impl Address {
             Phase::Acquiring(tenure) if !self.able || self.is_outranked(tenure, context) => self.enter(Phase::Idle),
             Phase::Acquiring(tenure) if self.installed => {
                 self.epoch = self.epoch.max(tenure.epoch);
+                self.unserved = self.time_without_owner(tenure, now);
                 self.enter(Phase::Owning {
                     tenure,
                     since: now,
@@ -301,6 +305,24 @@ impl Address {
             role,
             supports: (self.support(role, context)).map(|support| self.reject_outdated(support, context.node)),
         }
+    }
+
+    pub(super) fn unserved(&self) -> Option<Duration> {
+        self.unserved.filter(|_| matches!(self.phase, Phase::Owning { .. }))
+    }
+
+    /// An owner that hands over serves until it has heard of its successor.
+    fn time_without_owner(&self, tenure: Ownership, now: Duration) -> Option<Duration> {
+        if tenure.reason != MoveReason::OwnerLost {
+            return Some(Duration::ZERO);
+        }
+        let (previous, believed) = self.last_owner?;
+        // A silent owner is believed to be one until its timeout.
+        let heard = self
+            .peers
+            .get(&previous.node)
+            .map_or(believed, |seen| seen.heard.min(believed));
+        Some(now.saturating_sub(heard))
     }
 
     fn enter(&mut self, phase: Phase) {

@@ -10,7 +10,7 @@ pub fn explain(finding: &Finding) -> String {
         let what = describe_cause(finding.cause);
         return format!("{seen} of {of} endpoints{} {what}", example.unwrap_or_default());
     }
-    if finding.cause.is_of_kernel_forwarding() {
+    if finding.cause.is_of_kernel_forwarding() || finding.cause == Cause::PortBlocked {
         let endpoint = finding
             .endpoint
             .map(|endpoint| format!("endpoint {endpoint} "))
@@ -108,6 +108,7 @@ fn describe_cause(cause: Cause) -> &'static str {
         Cause::ProxyFallback => "sessions are proxied",
         Cause::ReturnPathNotConfigured => "does not route its replies through the nodes",
         Cause::ProbePending => "the endpoints are being probed",
+        Cause::PortBlocked => "this node's probes of the listener are blocked, and no client has connected",
         Cause::Flooded => "new flows exceed the listener's share of the flow table",
         Cause::ForwardingLoop => "are listeners of this cluster that loop back to this route, and get no sessions",
     }
@@ -266,6 +267,7 @@ pub fn advice(cause: Cause) -> &'static str {
             "run the output of `guideway endpoint-config` on the endpoint, and check that it is up and admits the probe"
         }
         Cause::ProbePending => "wait a few seconds",
+        Cause::PortBlocked => "allow the port in the firewall of every node, for the clients and for the other nodes",
         Cause::Flooded => {
             "open sessions continue; if this is a flood, filter it upstream, since its source addresses may be spoofed, and \
              otherwise raise forwarding.max_flows on every node"

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::node::{NodeId, Protocol};
 use crate::plan::ListenerName;
+use crate::session::Performance;
 
 /// A class of close reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +75,9 @@ pub struct ClosedSession {
     pub outcome: Outcome,
     /// Whether the close reason counts as an error.
     pub error: bool,
+    /// Response time, round-trip times and retransmissions.
+    #[serde(default)]
+    pub performance: Performance,
 }
 
 /// A request for the newest closed sessions that pass every test.

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::rules::Rules;
-use super::{Announce, PlacementStatus};
+use super::{Announce, MoveReport, PlacementStatus};
 use crate::meta::rules::NameRule;
 use crate::meta::{Condition, ObjectMeta, Timestamp, is_default};
 use crate::validation::FieldErrors;
@@ -152,6 +152,9 @@ pub struct AddressMove {
     pub to: String,
     /// Why the address moved.
     pub reason: MoveReason,
+    /// The effect on clients. The new owner adds it a few seconds after the move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<MoveReport>,
 }
 
 impl FloatingAddress {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use guideway_plan::node::{NodeId, Protocol};
+use guideway_plan::node::NodeId;
+use guideway_plan::session::SessionRow;
 use guideway_resources::resource::{AtDeadline, Drained};
 
 use crate::state::State;
@@ -48,9 +49,9 @@ impl Deadlines {
         self.nodes.is_empty() && self.endpoints.is_empty()
     }
 
-    /// Whether a session from `node` to `endpoint` is closed. A node drain closes only TCP connections.
-    pub(super) fn close(&self, node: NodeId, protocol: Protocol, endpoint: Option<SocketAddr>) -> bool {
-        (protocol == Protocol::Tcp && self.nodes.contains(&node))
-            || endpoint.is_some_and(|endpoint| self.endpoints.contains(&endpoint))
+    /// Whether a session of `node` is closed. A node drain closes only proxied connections.
+    pub(super) fn close(&self, node: NodeId, row: &SessionRow) -> bool {
+        (row.ends_with_node() && self.nodes.contains(&node))
+            || row.endpoint.is_some_and(|endpoint| self.endpoints.contains(&endpoint))
     }
 }

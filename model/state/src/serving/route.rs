@@ -16,6 +16,7 @@ use guideway_resources::resource::{AnyRoute, CONTROLLER_NAME};
 use guideway_resources::settings::ForwardingMode;
 use guideway_status::backend_traffic;
 use guideway_status::condition::{HEALTHY, PROGRAMMED, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS};
+use guideway_status::healthy::ENDPOINTS_DOWN_MESSAGE;
 use guideway_status::index::backend_key;
 use guideway_status::view::StateView;
 
@@ -36,11 +37,12 @@ pub fn route_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
     let mut problems = Vec::from_iter(of_pool(state, key, &route));
     for condition in conditions(&route, HEALTHY, ConditionStatus::False) {
         let is = |cause: &Cause| cause.reason() == condition.reason;
-        if problems.iter().any(|known| known.reason == condition.reason) {
+        // `of_pool` judges the health checks.
+        if condition.reason == ENDPOINTS_DOWN || problems.iter().any(|known| known.reason == condition.reason) {
             continue;
         }
         let shortages = [Cause::NatPortsExhausted, Cause::FlowTableFull, Cause::Flooded];
-        let is_observed = Cause::ALL.iter().chain(&shortages).any(is);
+        let is_observed = Cause::ALL.iter().chain(&shortages).any(is) || is(&Cause::PortBlocked);
         problems.push(Problem {
             is_down: (is_unreachable && !is_observed) || is(&Cause::ForwardingNotSupported),
             is_observed,
@@ -132,7 +134,7 @@ pub(super) fn has_mode(state: &State, key: &ObjectKey, mode: ForwardingMode) -> 
         .is_some_and(|route| backend_traffic::modes(state, &route).contains(&mode))
 }
 
-fn conditions<'a>(
+pub(super) fn conditions<'a>(
     route: &AnyRoute<'a>,
     name: &'a str,
     status: ConditionStatus,
@@ -146,7 +148,9 @@ fn conditions<'a>(
 fn without_frontend(route: &AnyRoute<'_>) -> Problem {
     let superseded = conditions(route, SUPERSEDED, ConditionStatus::True);
     let unhealthy = conditions(route, HEALTHY, ConditionStatus::False);
-    let is_of_listener = |found: &&Condition| Cause::ALL.iter().all(|cause| cause.reason() != found.reason);
+    let is_of_listener = |found: &&Condition| {
+        found.reason != ENDPOINTS_DOWN && Cause::ALL.iter().all(|cause| cause.reason() != found.reason)
+    };
     match superseded.chain(unhealthy).find(is_of_listener) {
         Some(condition) => Problem::down(&condition.reason, &condition.message),
         None => Problem::down(
@@ -179,9 +183,7 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
         });
     }
     let targets = state.pool(key).map_or(&[][..], |pool| pool.wanted());
-    let watched = state.check_targets_of(key);
-    let down = watched.iter().filter(|watched| state.is_down(watched));
-    let down: BTreeSet<SocketAddr> = down.map(|watched| watched.endpoint).collect();
+    let down = state.down_endpoints(key);
     let unresolved = conditions(route, RESOLVED_REFS, ConditionStatus::False).next();
     if record::endpoints(targets).any(|endpoint| !down.contains(&endpoint)) {
         let is_rejecting = record::endpoints(targets).count() < targets.len();
@@ -189,10 +191,9 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
         return Some(Problem::degraded(&condition.reason, &condition.message));
     }
     if !down.is_empty() {
-        let message = "every endpoint fails its health check; `guideway get endpointhealths` has the errors";
         return Some(Problem {
             is_observed: true,
-            ..Problem::down(ENDPOINTS_DOWN, message)
+            ..Problem::down(ENDPOINTS_DOWN, ENDPOINTS_DOWN_MESSAGE)
         });
     }
     let reason = Cause::NoEndpoints.reason();

@@ -278,6 +278,10 @@ impl State {
             } => self
                 .report_addresses(node, incarnation, reports, events)
                 .map(|()| Effect::Nothing),
+            Command::ReportMoves { node, reports } => {
+                self.report_moves(batch, node, reports);
+                Ok(Effect::Nothing)
+            }
             Command::PlaceAddresses { placements } => {
                 self.place_addresses(batch, placements, events);
                 Ok(Effect::Nothing)

@@ -192,6 +192,25 @@ impl EventRing {
         self.push_for(namespace.to_owned(), time, what);
     }
 
+    /// Adds the report to the event of an address's last move.
+    pub(super) fn complete_move(&mut self, address: &Arc<FloatingAddress>) {
+        let is_of_address = |(_, event): &(String, Event)| matches!(&event.what, Happening::AddressMoved(moved) if moved.metadata.uid == address.metadata.uid);
+        if let Some(index) = self.kept.iter().rposition(is_of_address)
+            && let Some((
+                _,
+                Event {
+                    what: Happening::AddressMoved(moved),
+                    ..
+                },
+            )) = self.kept.get_mut(index)
+        {
+            Arc::make_mut(moved)
+                .status
+                .last_move
+                .clone_from(&address.status.last_move);
+        }
+    }
+
     /// Appends an event. A full ring drops the oldest one of the namespace that has the most.
     pub(super) fn push_for(&mut self, namespace: String, time: UnixMillis, what: Happening) {
         *self.counts.entry(namespace.clone()).or_default() += 1;

@@ -8,9 +8,13 @@ use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindResult, Incarnation, NodeId, SocketKey};
 use guideway_plan::plan::ListenerName;
 use guideway_resources::level;
-use guideway_resources::meta::Uid;
+use guideway_resources::meta::{ConditionStatus, Uid};
 use guideway_resources::name::Name;
-use guideway_resources::object::ObjectKey;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::AnyRoute;
+use guideway_resources::settings::ForwardingMode;
+use guideway_status::backend_traffic;
+use guideway_status::condition::SURVIVES_NODE_LOSS;
 use guideway_status::host::HostKey;
 use guideway_status::index::{AttachPoint, ClaimScope};
 use guideway_status::view::StateView;
@@ -135,6 +139,53 @@ impl State {
             events.subjects.insert(subject);
         }
         Ok(())
+    }
+
+    /// Records [`Cause::ProbePending`] for every live node if a route in mode Auto is about to get its first `SurvivesNodeLoss`, as
+    /// True. A node clears that with its first report on the route. Returns whether anything was recorded.
+    pub(super) fn await_evaluation(&mut self, updated: &Object) -> bool {
+        let Some(route) = updated.as_route().filter(|_| self.level >= State::REPORTS) else {
+            return false;
+        };
+        let (key, survival) = (updated.key(), |route: &AnyRoute<'_>| {
+            let mut conditions = route.status.parents.iter().flat_map(|parent| &parent.conditions);
+            conditions
+                .find(|found| found.condition_type == SURVIVES_NODE_LOSS)
+                .map(|found| found.status)
+        });
+        let is_first = survival(&route) == Some(ConditionStatus::True)
+            && self.route(&key).is_some_and(|stored| survival(&stored).is_none());
+        if !is_first || !backend_traffic::modes(self, &route).contains(&ForwardingMode::Auto) {
+            return false;
+        }
+        let pending = Finding {
+            cause: Cause::ProbePending,
+            seen: 1,
+            of: 1,
+            seconds: 0,
+            endpoint: None,
+            detail: None,
+        };
+        let subjects = Vec::from_iter(self.index.attachments_of(&key).iter().map(|(point, _)| Subject {
+            listener: ListenerName::of(&point.owner, &point.listener),
+            route: Name::of_key(&key).to_string(),
+        }));
+        let live = Vec::from_iter(self.nodes().filter(|(_, record)| record.live).map(|(node, _)| node));
+        let mut is_recorded = false;
+        for (node, subject) in live
+            .iter()
+            .flat_map(|node| subjects.iter().map(move |subject| (node, subject)))
+        {
+            // The other half stays free for failures.
+            if let Some(record) = self.nodes.get_mut(node)
+                && record.findings.len() < State::FINDINGS_KEPT / 2
+                && !record.findings.contains_key(subject)
+            {
+                record.findings.insert(subject.clone(), vec![pending.clone()]);
+                is_recorded = true;
+            }
+        }
+        is_recorded
     }
 
     /// Records events for new and cleared causes.

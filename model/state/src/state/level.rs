@@ -53,6 +53,9 @@ impl State {
     /// TCPRoute, TCPRoutes on Terminate listeners, a Service's `sessionAffinity`, and the Endpoints kind.
     pub const ENFORCED_SETTINGS: u32 = level::ENFORCED_SETTINGS;
 
+    /// The level from which moves have reports, and blocked ports are diagnosed.
+    pub const REPORTS: u32 = level::REPORTS;
+
     /// The level from which a client-IP key has one pin, which changes by compare-and-set.
     pub const VERSIONED_PINS: u32 = 9;
 
@@ -218,6 +221,7 @@ impl Command {
             }
             Command::Pins(batch) if !batch.replaces.is_empty() => State::VERSIONED_PINS,
             Command::ReleaseLeases { .. } | Command::Switchover { .. } => State::SINGLE_WRITER,
+            Command::ReportMoves { .. } => State::REPORTS,
             Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
             Command::Create { object, .. } | Command::Replace { object, .. } => object_level(object),

@@ -23,7 +23,7 @@ use guideway_resources::probe::CheckTarget;
 use guideway_status::attach::attach_points;
 use guideway_status::claims::claims;
 use guideway_status::drain::phase;
-use guideway_status::healthy::refusal_of;
+use guideway_status::healthy::{ENDPOINTS_DOWN, refusal_of};
 use guideway_status::host::HostKey;
 use guideway_status::index::{ClaimScope, Holder, Precedence};
 use guideway_status::listener_set;
@@ -155,6 +155,22 @@ impl State {
         work.affected.routes.extend(events.damped.iter().cloned());
         self.reconcile_writers(batch, &changed, events.members, &mut work.affected.routes);
         self.reconcile_pools(&work.affected.routes);
+        if self.level >= State::REPORTS {
+            // `Healthy` depends on the health check targets, which the pools have just brought up to date.
+            let checked = work
+                .affected
+                .routes
+                .iter()
+                .filter(|route| !self.check_targets_of(route).is_empty() || self.reports_endpoints_down(route));
+            for route in Vec::from_iter(checked) {
+                self.update_status(batch, route);
+            }
+        }
+    }
+
+    fn reports_endpoints_down(&self, route: &ObjectKey) -> bool {
+        let parents = self.route(route).map_or(&[][..], |route| &route.status.parents);
+        (parents.iter().flat_map(|parent| &parent.conditions)).any(|condition| condition.reason == ENDPOINTS_DOWN)
     }
 
     /// Queues every object, because a new cluster level may change how any is interpreted.
@@ -383,6 +399,9 @@ impl State {
             .get(key)
             .and_then(|object| self.with_derived_status(object))
         {
+            if self.await_evaluation(&updated) {
+                return self.update_status(batch, key);
+            }
             if key.kind == Kind::Drain {
                 // A Drain's timers depend on its status.
                 self.index.relink(self.objects.get(key), Some(&updated));

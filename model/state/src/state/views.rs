@@ -24,6 +24,12 @@ use imbl::{OrdMap, OrdSet};
 use super::State;
 
 impl StateView for State {
+    fn down_endpoints(&self, route: &ObjectKey) -> BTreeSet<SocketAddr> {
+        let targets = self.check_targets_of(route);
+        let down = targets.iter().filter(|target| self.is_down(target));
+        down.map(|target| target.endpoint).collect()
+    }
+
     fn time(&self) -> UnixMillis {
         State::time(self)
     }

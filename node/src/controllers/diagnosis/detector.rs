@@ -99,11 +99,6 @@ impl Detector {
             .map(|(subject, route_state)| (subject.clone(), findings(route_state)))
             .collect()
     }
-
-    /// The number of active diagnoses.
-    pub(super) fn count(&self) -> usize {
-        self.subjects.values().map(|route_state| route_state.found.len()).sum()
-    }
 }
 
 impl RouteState {

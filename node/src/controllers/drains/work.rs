@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_model::meta::Uid;
 use guideway_model::resource::{AtDeadline, Drain, Drained};
-use guideway_model::session::{Handover, SessionRow};
+use guideway_model::session::SessionRow;
 use guideway_model::{NodeId, State};
 
 use super::closing::Pace;
@@ -34,7 +34,7 @@ impl Selector {
     /// Whether a session is selected.
     pub(super) fn matches(&self, row: &SessionRow) -> bool {
         match self {
-            Selector::Connections => row.id.is_proxied_connection() && row.handover != Some(Handover::Done),
+            Selector::Connections => row.ends_with_node(),
             Selector::To(endpoints) => row.endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint)),
         }
     }

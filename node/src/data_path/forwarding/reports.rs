@@ -1,6 +1,7 @@
 //! Feeds the forwarder's reports to passive health checks, the diagnosis and the desired pins.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_dataplane::ExternalReporter;
@@ -8,6 +9,7 @@ use guideway_forwarding::{Event, Failure, Observer, PinMove, Reason, Report};
 use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use guideway_model::plan::ListenerName;
+use guideway_model::resource::ForwardingMode;
 
 type FailureCounts = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
 
@@ -15,6 +17,8 @@ pub(super) struct Reports {
     reporter: ExternalReporter,
     /// By listener and route, for the forwarded routes of the plan.
     symptoms: Mutex<FailureCounts>,
+    /// The sessions taken over from other nodes, by the address of their listener.
+    resumed: Mutex<BTreeMap<IpAddr, u64>>,
 }
 
 impl Reports {
@@ -22,6 +26,7 @@ impl Reports {
         Reports {
             reporter,
             symptoms: Mutex::default(),
+            resumed: Mutex::default(),
         }
     }
 
@@ -47,6 +52,14 @@ impl Reports {
                 .for_each(|(last, own)| *last = own.or(*last));
             sum.served += own.served;
         }
+    }
+
+    pub(super) fn take_resumed(&self, address: IpAddr) -> u64 {
+        self.resumed().remove(&address).unwrap_or(0)
+    }
+
+    fn resumed(&self) -> MutexGuard<'_, BTreeMap<IpAddr, u64>> {
+        self.resumed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn failure_counts(&self) -> MutexGuard<'_, FailureCounts> {
@@ -94,6 +107,12 @@ impl Observer for Reports {
             }
         }
         drop(symptoms);
+        // This node's own proxy has handed the others over.
+        let is_resumed =
+            |report: &&Report| report.event == Event::Resumed && report.row.id.forwarding() != ForwardingMode::Proxy;
+        for report in reports.iter().filter(is_resumed) {
+            *self.resumed().entry(report.local.ip()).or_default() += 1;
+        }
         reports.iter().for_each(|report| self.note_attempt(report));
     }
 }

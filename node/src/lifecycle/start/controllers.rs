@@ -5,11 +5,11 @@ use guideway_health::Prober;
 use guideway_model::Incarnation;
 use guideway_model::pin::Holder;
 
-use super::Startup;
 use super::consensus::Member;
 use super::data_path::Planes;
 use super::telemetry::Telemetry;
 use super::traffic::Traffic;
+use super::{Startup, Tasks};
 use crate::controllers::backups::BackupTask;
 use crate::controllers::binds::BindReporter;
 use crate::controllers::diagnosis::Diagnosis;
@@ -19,8 +19,12 @@ use crate::controllers::leader::LeaderTask;
 use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
-use crate::controllers::{acme, bans, change_log, cluster_limits, confirmations, flow_replication, forwarding, leases};
+use crate::controllers::{
+    acme, bans, change_log, cluster_limits, confirmations, flow_replication, forwarding, leases, move_reports,
+    port_probes,
+};
 use crate::rpc::{Phase, RpcClient};
+use guideway_api::AuditLog;
 
 pub(super) fn start(
     startup: &mut Startup<'_>,
@@ -48,26 +52,14 @@ pub(super) fn start(
         telemetry.metrics.clone(),
     ));
     servers.spawn(leases::run(consensus.clone(), planes.data_path.clone()));
-    workers.spawn(confirmations::run(consensus.clone()));
+    let audit = startup
+        .phase
+        .borrow()
+        .replica()
+        .map_or_else(AuditLog::off, |replica| replica.audit.clone());
+    workers.spawn(confirmations::run(consensus.clone(), audit));
     workers.spawn(change_log::run(consensus.watch(), telemetry.readiness.clone()));
-    let reporter = BindReporter {
-        consensus: consensus.clone(),
-        incarnation,
-        binds: planes.filter.binds(),
-        changed: planes.wakes.binds.clone(),
-        metrics: telemetry.metrics.clone(),
-    };
-    workers.running.spawn(reporter.run(workers.stop.subscribe()));
-    let diagnosis = Diagnosis {
-        data_path: planes.data_path.clone(),
-        binds: planes.filter.binds(),
-        loops: traffic.loops.clone(),
-        consensus: consensus.clone(),
-        incarnation,
-        data_plane: planes.data_plane.clone(),
-        metrics: telemetry.metrics.clone(),
-    };
-    workers.running.spawn(diagnosis.run(workers.stop.subscribe()));
+    start_reporters(workers, incarnation, (telemetry, member, planes, traffic));
     let pinning = PinTask {
         consensus: consensus.clone(),
         holder: Holder {
@@ -96,6 +88,46 @@ pub(super) fn start(
     start_flow_replication(startup, member, planes);
     start_acme(startup, member, planes);
     start_endpoint_controllers(startup, telemetry, member, planes);
+}
+
+/// Starts the tasks that report binds, diagnoses and moves to the cluster.
+fn start_reporters(
+    workers: &mut Tasks,
+    incarnation: Incarnation,
+    (telemetry, member, planes, traffic): (&Telemetry, &Member, &Planes, &Traffic),
+) {
+    let consensus = &member.consensus;
+    let reporter = BindReporter {
+        consensus: consensus.clone(),
+        incarnation,
+        binds: planes.filter.binds(),
+        changed: planes.wakes.binds.clone(),
+        readiness: telemetry.readiness.clone(),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(reporter.run(workers.stop.subscribe()));
+    let (blocked_ports, blocked) = tokio::sync::watch::channel(Default::default());
+    workers.spawn(port_probes::run(
+        consensus.clone(),
+        planes.data_path.clone(),
+        blocked_ports,
+    ));
+    workers.spawn(move_reports::run(
+        consensus.clone(),
+        planes.data_path.clone(),
+        traffic.floating.view(),
+    ));
+    let diagnosis = Diagnosis {
+        blocked,
+        data_path: planes.data_path.clone(),
+        binds: planes.filter.binds(),
+        loops: traffic.loops.clone(),
+        consensus: consensus.clone(),
+        incarnation,
+        data_plane: planes.data_plane.clone(),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(diagnosis.run(workers.stop.subscribe()));
 }
 
 fn start_backups(startup: &mut Startup<'_>, member: &Member) {

@@ -75,8 +75,12 @@ pub(super) async fn start(
         .map(|section| section.payload);
     let activated = activate_forwarding(&planes.data_path, &floating, labels.unwrap_or_default());
     // The confirmation ends the old process: its heartbeats, and its program's ability to open flows.
-    let (activated, ()) = tokio::join!(activated, floating.wait_until_resumed());
-    predecessor.confirm();
+    let (activated, has_resumed) = tokio::join!(activated, floating.wait_until_resumed());
+    if has_resumed {
+        predecessor.confirm();
+    } else {
+        predecessor.report_failure("it has sent no heartbeat, so its floating addresses may fail over");
+    }
     activated?;
     Ok(Traffic {
         floating,

@@ -170,6 +170,12 @@ impl<'a> Predecessor<'a> {
         Ok(floating)
     }
 
+    /// Like [`Predecessor::confirm`], but `guideway upgrade` fails with this reason.
+    pub(in crate::lifecycle) fn report_failure(&self, reason: &str) {
+        tracing::warn!("the new process has taken over, but {reason}");
+        report(self.channel, reason.to_owned());
+    }
+
     /// Lets the old process stop its heartbeats and close its copies of the sockets.
     pub(in crate::lifecycle) fn confirm(&self) {
         if let Err(error) = self.channel.send(&Message::Serving) {

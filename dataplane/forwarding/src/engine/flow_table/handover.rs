@@ -125,6 +125,7 @@ impl FlowTable {
         cell.created.store(now() - nanoseconds(connection.age), Relaxed);
         cell.carrier.store(number(inputs.config.node), Relaxed);
         cell.flags.fetch_or(flags, Relaxed);
+        program.inherit_performance(slot, &connection.performance, connection.labels.hello.is_some());
         Tracked::of(&mut self.tracked, slot).accounted = connection.bytes;
         let session = Session {
             slot,

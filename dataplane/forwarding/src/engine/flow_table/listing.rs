@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_plan::resource::ForwardingMode;
-use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow, SessionState};
+use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow, SessionState};
 
 use crate::abi::{Flow, flag, mode};
 use crate::engine::peers::is_open;
@@ -66,12 +66,16 @@ pub(in crate::engine) fn row(slot: u32, flow: &Flow, names: &Names, endpoint: Op
 }
 
 impl FlowTable {
-    pub(in crate::engine) fn report(&mut self, slot: u32, flow: &Flow, service: Option<&Service>, event: Event) {
-        let Some((tracked, names)) =
-            (self.tracked.get(slot as usize)).and_then(|tracked| Some((tracked, tracked.names.as_ref()?)))
-        else {
-            return;
-        };
+    /// Returns the report, unless the slot has no session.
+    pub(in crate::engine) fn report(
+        &mut self,
+        slot: u32,
+        flow: &Flow,
+        service: Option<&Service>,
+        event: Event,
+    ) -> Option<&mut Report> {
+        let tracked = self.tracked.get(slot as usize)?;
+        let names = tracked.names.as_ref()?;
         let endpoint = SocketAddr::new(flow.mapping.reply.source().ip(), tracked.endpoint_port);
         self.reports.push(Report {
             row: self.handovers.label(row(slot, flow, names, Some(endpoint)), flow),
@@ -81,7 +85,10 @@ impl FlowTable {
             source: source(flow),
             pool: service.and_then(|service| service.pool.clone()),
             event,
+            measurements: Vec::new(),
+            performance: Performance::default(),
         });
+        self.reports.last_mut()
     }
 
     fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow) -> SessionRow {
@@ -114,7 +121,7 @@ fn session(program: &Program, inputs: &Inputs, slot: u32) -> Option<Flow> {
 
 fn open_flow(program: &Program, slot: u32) -> Option<Flow> {
     let flow = program.kernel.slots.get(slot)?.read();
-    let is_session = !flow.is_affinity_entry() && !flow.is_quic();
+    let is_session = !flow.is_affinity_entry() && !flow.is_quic() && !lifetime::is_abandoned(&flow, now);
     (is_open(&flow) && is_session && lifetime::ending(&flow).is_none()).then_some(flow)
 }
 
@@ -159,8 +166,10 @@ impl Engine {
 
     pub(crate) fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
         let (slot, flow) = self.find(id)?;
+        let running = self.running.as_ref()?;
         Some(SessionDetail {
-            row: self.running.as_ref()?.flows.session_row(&self.inputs, slot, &flow),
+            row: running.flows.session_row(&self.inputs, slot, &flow),
+            performance: running.program.performance(slot, &flow),
             local: Some(flow.mapping.client.destination()),
             source: source(&flow),
             tcp: [None; 2],

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use super::tracked::{Kind, Tracked, state, tenths};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
@@ -272,7 +271,7 @@ impl FlowTable {
         let takes_over =
             is_live && flow.carrier != own && (before & flag::ACTIVE[FROM_CLIENT] != 0 || inputs.adopts(&flow));
         if takes_over {
-            take_over(cell, &mut flow, own);
+            self.take_over(inputs, (slot, cell), &mut flow, now);
         }
         let is_verified = is_live && verify_handshake(inputs, slot, &mut flow, now, operations);
         let service = self
@@ -326,6 +325,16 @@ impl FlowTable {
                     tenths(due.min(now + if is_active { ACTIVE_INTERVAL } else { IDLE_INTERVAL })) + 1;
             }
         }
+    }
+
+    fn take_over(&mut self, inputs: &Inputs, (slot, cell): (u32, &Slot), flow: &mut Flow, now: i64) {
+        let may_have_ended = flow.is_tcp() && !flow.is_affinity_entry() && !flow.is_pending();
+        if may_have_ended && (flow.has(flag::HALF_OPEN) || !inputs.has_answered_lately(flow.carrier, now)) {
+            self.orphans.add(slot, flow, now);
+        }
+        (flow.carrier, flow.term) = (number(inputs.config.node), flow.term.saturating_add(1));
+        cell.carrier.store(flow.carrier, Relaxed);
+        cell.term.store(flow.term, Relaxed);
     }
 
     fn situation(&mut self, slot: u32, now: i64, is_carrier: bool) -> Situation {
@@ -399,13 +408,13 @@ impl FlowTable {
             if !is_new {
                 operations.push(Operation::on(Code::Adopt, slot));
             } else if flow.is_tcp() {
-                let took = (flow.connect_us > 0 && !flow.has(flag::STRAY_SYN))
-                    .then(|| Duration::from_micros(flow.connect_us.into()));
-                self.report(slot, flow, service, Event::Connected(took));
+                self.report(slot, flow, service, Event::Connected(program.connect_time(slot, flow)));
             }
         }
-        if bytes != [0; 2] {
-            self.report(slot, flow, service, Event::Transferred(bytes));
+        if bytes != [0; 2]
+            && let Some(report) = self.report(slot, flow, service, Event::Transferred(bytes))
+        {
+            report.measurements = program.take_measurements(slot, flow);
         }
         if !is_carrier && self.set_open(slot, false) {
             self.report(slot, flow, service, Event::Released);
@@ -511,8 +520,15 @@ impl FlowTable {
         if has_failed {
             self.report(slot, flow, service, Event::Opened);
         }
-        if self.set_open(slot, false) || has_failed {
-            self.report(slot, flow, service, Event::Closed(reason));
+        let reason = self
+            .orphans
+            .close_reason(slot, flow, program.close_reason(slot, flow, reason));
+        let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
+        if (self.set_open(slot, false) || has_failed)
+            && let Some(report) = self.report(slot, flow, service, Event::Closed(reason))
+        {
+            report.performance = program.performance(slot, flow);
+            report.row.age = duration.unwrap_or(report.row.age);
         }
     }
 }
@@ -524,12 +540,6 @@ fn linger(tracked: &mut Tracked, slot: u32, end: i64, now: i64, operations: &mut
     tracked.state |= state::LINGERING;
     tracked.kind = Kind::Closed;
     tracked.due = tenths(end) + 1;
-}
-
-fn take_over(cell: &Slot, flow: &mut Flow, own: u32) {
-    (flow.carrier, flow.term) = (own, flow.term.saturating_add(1));
-    cell.carrier.store(flow.carrier, Relaxed);
-    cell.term.store(flow.term, Relaxed);
 }
 
 /// Starts to replicate a flow that was created under pressure, once its client has proved real. Returns whether it did.

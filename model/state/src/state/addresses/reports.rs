@@ -9,7 +9,7 @@ use guideway_plan::floating::{AddressReport, Assignment, Ownership};
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindAddress, BindResult, Incarnation, NodeId, Protocol, SocketKey};
 use guideway_resources::object::Object;
-use guideway_resources::resource::{Announce, PlacementStatus};
+use guideway_resources::resource::{AddressMove, Announce, MoveReport, PlacementStatus};
 
 use crate::outcome::Refusal;
 use crate::state::State;
@@ -132,6 +132,36 @@ impl State {
             events.locality.insert(address);
         }
         Ok(())
+    }
+
+    /// Adds the reports of a new owner to the last moves of its addresses, and to their events.
+    pub(in crate::state) fn report_moves(
+        &mut self,
+        batch: &mut Batch,
+        node: NodeId,
+        reports: Vec<(IpAddr, u32, MoveReport)>,
+    ) {
+        for (address, epoch, mut report) in reports {
+            let Some(mut floating) = self.floating_address(address).cloned() else {
+                continue;
+            };
+            let status = &mut Arc::make_mut(&mut floating).status;
+            let is_awaited = |last: &&mut AddressMove| last.report.is_none() && self.node_named(&last.to) == Some(node);
+            if let Some(last) = status
+                .last_move
+                .as_mut()
+                .filter(|_| status.epoch == epoch)
+                .filter(is_awaited)
+            {
+                report
+                    .stale_neighbors
+                    .iter_mut()
+                    .for_each(|all| all.truncate(MoveReport::MAX_NEIGHBORS));
+                last.report = Some(report);
+                self.events.complete_move(&floating);
+                self.put(batch, Object::FloatingAddress(floating));
+            }
+        }
     }
 
     /// Stores the leader's placements.

@@ -67,7 +67,7 @@ fn third_failure_raises_diagnosis() {
     // The diagnosis keeps its first counts, because each update would be a log entry.
     fixture.seconds(60, timeout, 5, 5);
     assert_eq!(fixture.detector.findings()[&subject()], [expected]);
-    assert_eq!(fixture.detector.count(), 1);
+    assert_eq!(fixture.detector.findings().values().flatten().count(), 1);
 }
 
 #[test]
@@ -238,10 +238,13 @@ fn counter_resets_and_removed_routes_clear_diagnoses() {
     fixture.counts = Counts::default();
     assert_eq!(fixture.seconds(30, refused, 0, 100), []);
     fixture.seconds(30, refused, 100, 100);
-    assert_eq!(fixture.detector.count(), 1);
+    assert_eq!(fixture.detector.findings().values().flatten().count(), 1);
     fixture.detector.sample(fixture.now + 1, BTreeMap::new(), 1);
     assert_eq!(
-        (fixture.detector.count(), fixture.detector.findings()),
+        (
+            fixture.detector.findings().values().flatten().count(),
+            fixture.detector.findings()
+        ),
         (0, BTreeMap::new())
     );
 }

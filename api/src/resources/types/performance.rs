@@ -1,0 +1,39 @@
+//! The wire type of a session's response time, round-trip times and retransmissions.
+
+use guideway_model::session::Performance;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// The figures that show whether the endpoint, its link or the client is slow. One that was not measured is absent.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SessionPerformance {
+    /// The longest time from the client's last byte to the endpoint's next; for UDP, the time to the first reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_microseconds: Option<u32>,
+    /// Round-trip time between the node and the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_rtt_microseconds: Option<u32>,
+    /// Round-trip time between the node and the endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endpoint_rtt_microseconds: Option<u32>,
+    /// Retransmissions after a loss between the node and the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_retransmits: Option<u32>,
+    /// Retransmissions after a loss between the node and the endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    endpoint_retransmits: Option<u32>,
+}
+
+impl SessionPerformance {
+    /// `None` if nothing was measured.
+    pub(crate) fn of(performance: Performance) -> Option<SessionPerformance> {
+        (performance != Performance::default()).then_some(SessionPerformance {
+            response_microseconds: performance.response_us,
+            client_rtt_microseconds: performance.rtt_us[0],
+            endpoint_rtt_microseconds: performance.rtt_us[1],
+            client_retransmits: performance.retransmits[0],
+            endpoint_retransmits: performance.retransmits[1],
+        })
+    }
+}

@@ -1,0 +1,143 @@
+//! The reports of a planned move and of a power cut.
+
+use std::io::Read;
+
+use guideway_chaos_tests::lab::route::Route;
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, VICTIM};
+use guideway_chaos_tests::lab::{self, OUTSIDE};
+use guideway_chaos_tests::wait;
+use guideway_chaos_tests::workload::clients::Connection;
+use serde_json::{Value, json};
+
+use super::{OWN, forwarded_and_proxied, stats};
+
+/// Five forwarded connections and two proxied ones through a node, which its peers have had the time to count.
+fn connections(site: &Site, node: u8) -> ([Route; 2], [Connection; 7]) {
+    let routes = forwarded_and_proxied(site);
+    site.gather_on(node);
+    let connections = [0, 0, 0, 0, 0, 1, 1].map(|route| routes[route].connect(IPV4));
+    wait::until("the last connection is older than several counts", || {
+        let session = routes[1].session(site, connections[6].client);
+        (session["status"]["ageSeconds"].as_u64() >= Some(4))
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+    (routes, connections)
+}
+
+pub(crate) fn planned_move_names_a_stale_neighbor(site: &mut Site) {
+    let (routes, mut connections) = connections(site, 1);
+    let (address, stale) = (site.addresses[IPV4], ENDPOINTS[2]);
+    let mac = |number| {
+        site.lab
+            .must(number, "cat /sys/class/net/eth0/address")
+            .trim()
+            .to_owned()
+    };
+    site.lab
+        .must(stale, &format!("ip neigh replace {address} lladdr {} dev eth0", mac(1)));
+    let send = format!("bash -c 'while :; do echo >/dev/udp/{address}/9; read -rt 0.05 <> <(:) || :; done'");
+    let sender = site.lab.boxes().start(stale, &send);
+    let printed = site
+        .lab
+        .guideway(1, &format!("address move {address} --to {}", lab::name(2)))
+        .expect("a move");
+    drop(sender);
+    site.lab.must(stale, &format!("ip neigh del {address} dev eth0"));
+    let expected = [
+        "unserved for 0 ms",
+        "forwarded sessions resumed: 5\n",
+        "continue on the previous owner: 2\n",
+        "proxied connections lost: 0\n",
+        &format!("still sending to the previous owner: {}", mac(stale)),
+    ];
+    assert!(expected.iter().all(|line| printed.contains(line)), "{printed}");
+    assert!(
+        [OUTSIDE, 2, 3].iter().all(|number| !printed.contains(&mac(*number))),
+        "{printed}"
+    );
+    connections
+        .iter_mut()
+        .for_each(|connection| connection.assert_echoes(100));
+    drop(routes);
+}
+
+pub(crate) fn power_cut_is_reported_and_leaves_no_session_behind(site: &mut Site) {
+    let (routes, mut connections) = connections(site, VICTIM);
+    let address = site.addresses[IPV4];
+    site.lab.guideway(1, "status --check").expect("no problem");
+    // The peers get the first records of these connections, and nothing more.
+    site.lab.must(
+        VICTIM,
+        "nft 'add table inet stream; add chain inet stream output { type filter hook output priority 0; }; \
+         add rule inet stream output meta l4proto tcp tcp sport 7444 drop'",
+    );
+    for number in 0..20 {
+        let mut short = routes[0].connect(IPV4);
+        if number % 2 == 0 {
+            socket2::SockRef::from(&short.stream)
+                .set_linger(None)
+                .expect("a socket");
+            short.close().expect("a clean close");
+            assert_eq!(short.stream.read(&mut [0]).ok(), Some(0));
+        }
+    }
+    site.lose_victim();
+    let api = site.lab.api(1);
+    let report = wait::until("the move has a report", || {
+        let status = api
+            .get(&format!("{OWN}/floatingaddresses/{address}"))
+            .map_err(|error| error.to_string())?
+            .json()["status"]
+            .clone();
+        let last = Some(&status["lastMove"]).filter(|last| last["reason"] == "OwnerLost" && last["report"].is_object());
+        last.map(|last| last["report"].clone())
+            .ok_or_else(|| status.to_string())
+    });
+    assert_eq!(
+        (&report["lostConnections"], &report["lossReason"]),
+        (&json!(2), &json!("NodeLost")),
+        "{report}"
+    );
+    assert!(
+        report["unservedMilliseconds"].as_u64() > Some(0) && report["resumedSessions"].as_u64() >= Some(5),
+        "{report}"
+    );
+    let events = api.list("/api/v1/events", 500).expect("events");
+    let is_failover = |event: &&Value| {
+        event["message"]
+            .as_str()
+            .is_some_and(|text| text.starts_with(&format!("{address} moved")) && text.contains("OwnerLost"))
+    };
+    let messages = Vec::from_iter(
+        events
+            .iter()
+            .filter(is_failover)
+            .map(|event| event["message"].to_string()),
+    );
+    assert!(
+        matches!(&messages[..], [one] if one.contains("proxied connections lost: 2")),
+        "{messages:?}"
+    );
+
+    assert_nothing_is_left(site, &routes[0], &mut connections[..5]);
+}
+
+fn assert_nothing_is_left(site: &Site, route: &Route, survivors: &mut [Connection]) {
+    wait::until("only the connections that exist are listed", || {
+        let sessions = site.lab.api(1).list(&format!("{OWN}/sessions"), 500)?;
+        (sessions.len() == survivors.len())
+            .then_some(())
+            .ok_or_else(|| json!(sessions).to_string())
+    });
+    survivors
+        .iter_mut()
+        .for_each(|connection| connection.assert_echoes(100));
+    let status = stats(site, route, None, "history=1m").expect("statistics");
+    assert!(
+        status["total"]["errors"] == 0 && status["history"]["incompleteSteps"].as_u64() > Some(0),
+        "{status}"
+    );
+    site.wait_for_status(&format!("node {}: NodeLost", lab::name(VICTIM)), true);
+    assert!(site.lab.guideway(1, "status --check").is_err());
+}

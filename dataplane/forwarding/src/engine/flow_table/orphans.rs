@@ -1,0 +1,97 @@
+//! Finds out which TCP flows of a lost node had ended before it could say so.
+//!
+//! A flow that stays silent after its takeover gets keepalive probes toward its client. A client without the connection resets it. One in
+//! TIME-WAIT answers with an ACK, which the endpoint resets. A live connection only exchanges ACKs.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::abi::{Flow, flag};
+use crate::engine::peers::is_open;
+use crate::engine::{Inputs, Program, now, number};
+use crate::lifetime::SECOND;
+use crate::session::Reason;
+
+/// The silence before each probe, and after the last.
+const INTERVAL: i64 = SECOND;
+/// The second is for a client whose TIME-WAIT the first has ended, or for a loss.
+const PROBES: u8 = 2;
+/// Flows that one tick looks at; the others wait.
+const AT_ONCE: usize = 512;
+
+/// It has at most one entry for each slot.
+#[derive(Default)]
+pub(in crate::engine) struct Orphans {
+    by_slot: BTreeMap<u32, Orphan>,
+    queue: VecDeque<(i64, u32)>,
+}
+
+struct Orphan {
+    id: u64,
+    packets: [u64; 2],
+    /// The time of the last packet that the lost node had reported.
+    seen: i64,
+    probes: u8,
+}
+
+impl Orphan {
+    /// Whether the flow has carried no more than the answers to the probes.
+    fn is_silent(&self, flow: &Flow) -> bool {
+        let mut counts = self.packets.iter().zip(flow.packets);
+        self.id == flow.mapping.id && counts.all(|(before, now)| now <= before + u64::from(self.probes))
+    }
+}
+
+impl Orphans {
+    pub(super) fn add(&mut self, slot: u32, flow: &Flow, now: i64) {
+        let orphan = Orphan {
+            id: flow.mapping.id,
+            packets: flow.packets,
+            seen: flow.seen,
+            probes: 0,
+        };
+        if self.by_slot.insert(slot, orphan).is_none() {
+            self.queue.push_back((now + INTERVAL, slot));
+        }
+    }
+
+    pub(in crate::engine) fn probe(&mut self, program: &mut Program, inputs: &Inputs) {
+        let now = now();
+        for _ in 0..AT_ONCE {
+            let Some(&(_, slot)) = self.queue.front().filter(|(due, _)| *due <= now) else {
+                return;
+            };
+            self.queue.pop_front();
+            let flow = program.kernel.slots.get(slot).map(|cell| cell.read());
+            let flow = flow.filter(|flow| is_open(flow) && flow.carrier == number(inputs.config.node));
+            match (self.by_slot.get_mut(&slot), flow) {
+                (Some(orphan), Some(flow)) if orphan.is_silent(&flow) && orphan.probes < PROBES => {
+                    orphan.probes += 1;
+                    program.probe_client(&flow);
+                    self.queue.push_back((now + INTERVAL, slot));
+                }
+                _ => drop(self.by_slot.remove(&slot)),
+            }
+        }
+    }
+
+    fn probed_and_silent(&self, slot: u32, flow: &Flow) -> Option<&Orphan> {
+        (self.by_slot.get(&slot)).filter(|orphan| orphan.probes > 0 && orphan.is_silent(flow))
+    }
+
+    /// The duration of a flow that only a probe has ended.
+    pub(super) fn duration(&self, slot: u32, flow: &Flow) -> Option<Duration> {
+        let nanoseconds = self.probed_and_silent(slot, flow)?.seen - flow.created;
+        Some(Duration::from_nanos(nanoseconds.try_into().unwrap_or(0)))
+    }
+
+    /// A reset that answers a probe comes from the side that closed last.
+    pub(super) fn close_reason(&self, slot: u32, flow: &Flow, reason: Reason) -> Reason {
+        let orphan = self.probed_and_silent(slot, flow);
+        match reason {
+            Reason::BackendRst if orphan.is_some() => Reason::ClientFin,
+            Reason::ClientRst if orphan.is_some() && !flow.has(flag::HALF_OPEN) => Reason::BackendFin,
+            _ => reason,
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Names the forwarded routes that neither a firewall nor an ACL protects.
+
+use guideway_client::addresses::GROUP;
+use guideway_client::list::matching;
+use guideway_client::{Client, RequestError};
+use guideway_system::text::percent::encoded;
+use guideway_system::text::terminal;
+
+/// The routes that a notice names.
+const MAX_NAMED: usize = 10;
+
+/// Their kinds and names: of one route, given as namespace and name, or of all.
+pub(super) async fn unfiltered_routes(
+    client: &Client,
+    only: Option<(&str, &str)>,
+) -> Result<Vec<String>, RequestError> {
+    let (place, selector) = only.map_or_else(Default::default, |(namespace, name)| {
+        (
+            format!("/namespaces/{}", encoded(namespace)),
+            format!(",spec.route={name}"),
+        )
+    });
+    let (path, selector) = (
+        format!("{GROUP}{place}/trafficstats"),
+        format!("status.unfiltered=true{selector}"),
+    );
+    let items = matching(client, &path, Some(&selector)).await?;
+    let names = items.iter().map(|item| {
+        ["routeKind", "route"]
+            .map(|field| item["spec"][field].as_str().unwrap_or_default())
+            .join(" ")
+    });
+    Ok(names.collect())
+}
+
+/// A line about these routes, or nothing.
+pub(super) fn notice(routes: &[String]) -> String {
+    let named = routes[..routes.len().min(MAX_NAMED)].join(", ");
+    let named = terminal::field(&named);
+    let more = match routes.len() {
+        0 => return String::new(),
+        1..=MAX_NAMED => String::new(),
+        all => format!(" and {} more", all - MAX_NAMED),
+    };
+    format!(
+        "Open to every client: {named}{more}. Forwarded packets bypass the nodes' firewalls; to restrict them, set `authorization` in a \
+         ClientTrafficPolicy.\n"
+    )
+}

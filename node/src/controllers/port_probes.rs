@@ -1,0 +1,172 @@
+//! Probes the TCP listeners of one peer as a client would, to find a firewall that blocks them.
+//!
+//! Each node probes the next live one: its listeners on its own address, and on the Layer 2 and Hook addresses that it owns. A firewall
+//! may admit the clients and not the nodes, so a listener is reported only while the peer has no clients on it either.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use guideway_consensus::Consensus;
+use guideway_dataplane::{PortProbe, PortState};
+use guideway_model::node::{BindAddress, BindResult, NodeRecord, Protocol};
+use guideway_model::plan::{Listener, ListenerName, ListenerService};
+use guideway_model::serving::is_forwarded_from_start;
+use guideway_model::traffic::{Key, Stats, StatsQuery};
+use guideway_model::{NodeId, Plan, State};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::data_path::DataPath;
+use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
+
+/// The time between two rounds, which is also how long a probe waits. The kernel retransmits its SYN in that time.
+const ROUND: Duration = Duration::from_secs(2);
+/// Rounds between two probes of an open port.
+const OPEN_ROUNDS: u64 = 3;
+/// Probes in a round; with more listeners, each is probed less often.
+const AT_ONCE: usize = 32;
+/// Probes in a row that must fail.
+const MISSES: u8 = 2;
+
+/// The blocked listeners, each with the node, the address and the rule to add.
+pub(crate) type BlockedPorts = BTreeMap<ListenerName, String>;
+
+struct Target {
+    listeners: Vec<ListenerName>,
+    due: u64,
+    misses: u8,
+    was_open: bool,
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn run(consensus: Consensus, data_path: DataPath, blocked: watch::Sender<BlockedPorts>) {
+    let (client, mut targets) = (
+        RpcClient::new(consensus.clone()),
+        BTreeMap::<(NodeId, SocketAddr), Target>::new(),
+    );
+    for round in 0_u64.. {
+        let (state, plan) = (data_path.state(), data_path.plan());
+        let peer = next_live_node(&state, consensus.node_id()).filter(|_| state.level() >= State::REPORTS);
+        let wanted = peer
+            .zip(plan)
+            .map(|(peer, plan)| listeners_of(&state, &plan, peer))
+            .unwrap_or_default();
+        targets = (wanted.into_iter())
+            .map(|(key, listeners)| match targets.remove(&key) {
+                Some(target) => (key, Target { listeners, ..target }),
+                // The peer may not have this plan or the address yet.
+                None => (
+                    key,
+                    Target {
+                        listeners,
+                        due: round + 1,
+                        misses: 0,
+                        was_open: false,
+                    },
+                ),
+            })
+            .collect();
+        let mut due = Vec::from_iter(targets.iter_mut().filter(|(_, target)| target.due <= round));
+        due.sort_by_key(|(_, target)| target.due);
+        let probes = Vec::from_iter(
+            due.into_iter()
+                .take(AT_ONCE)
+                .map(|((_, address), target)| (PortProbe::send(*address), target)),
+        );
+        sleep(ROUND).await;
+        for (probe, target) in probes {
+            // An error of this host says nothing about the peer.
+            let state = probe.and_then(PortProbe::finish).ok();
+            let has_missed = state.is_some_and(|state| state != PortState::Open);
+            target.misses = if has_missed { target.misses.saturating_add(1) } else { 0 };
+            target.was_open |= state == Some(PortState::Open);
+            target.due = round + if has_missed { 1 } else { OPEN_ROUNDS };
+        }
+        blocked.send_replace(match peer {
+            Some(peer) => without_clients(&client, peer, &targets).await,
+            None => BlockedPorts::new(),
+        });
+    }
+}
+
+fn next_live_node(state: &State, own: NodeId) -> Option<(NodeId, &NodeRecord)> {
+    let peers = state.nodes().filter(|(node, record)| record.live && *node != own);
+    peers.min_by_key(|(node, _)| (*node < own, *node))
+}
+
+/// The addresses at which a peer's firewall sees the SYNs of clients, each with its listeners.
+fn listeners_of(
+    state: &State,
+    plan: &Plan,
+    (peer, record): (NodeId, &NodeRecord),
+) -> BTreeMap<(NodeId, SocketAddr), Vec<ListenerName>> {
+    let own_address = (record.facts.data_address.filter(|address| !address.is_unspecified()))
+        .or_else(|| Some(record.facts.peer_address.parse::<SocketAddr>().ok()?.ip()));
+    let target = |listener: &Arc<Listener>| {
+        let address = match listener.socket.address {
+            BindAddress::NodeDefault => own_address?,
+            BindAddress::Exactly(address) => {
+                let owner = state
+                    .floating_address(address)
+                    .and_then(|floating| floating.status.owner.as_ref());
+                (owner == Some(&record.facts.name) || own_address == Some(address)).then_some(address)?
+            }
+        };
+        let is_bound =
+            listener.socket.protocol == Protocol::Tcp && record.binds.get(&listener.socket) == Some(&BindResult::Bound);
+        let names = match &listener.service {
+            _ if !is_bound || address.is_loopback() || is_forwarded_from_start(state, listener) => return None,
+            ListenerService::Opaque(opaque) => vec![opaque.name.clone()],
+            ListenerService::Tls(port) => port.listeners.iter().map(|tls| tls.name.clone()).collect(),
+        };
+        Some(((peer, SocketAddr::new(address, listener.socket.port)), names))
+    };
+    plan.listeners.iter().filter_map(target).collect()
+}
+
+/// The listeners whose probes fail, unless the peer has clients on them or does not respond.
+async fn without_clients(
+    client: &RpcClient,
+    (peer, record): (NodeId, &NodeRecord),
+    targets: &BTreeMap<(NodeId, SocketAddr), Target>,
+) -> BlockedPorts {
+    let mut blocked = BlockedPorts::new();
+    let failing = targets.iter().filter(|(_, target)| target.misses >= MISSES);
+    let failing =
+        failing.flat_map(|((_, address), target)| target.listeners.iter().map(move |name| (name, address, target)));
+    let failing = Vec::from_iter(failing.take(State::FINDINGS_AT_ONCE));
+    if failing.is_empty() {
+        return blocked;
+    }
+    let keys = failing
+        .iter()
+        .map(|(name, ..)| Key::Listener((*name).clone()))
+        .collect();
+    let request = RpcRequest::TrafficStats(StatsQuery { keys, history: None });
+    let stats = client.call_peer(peer, &request, |response| match response {
+        RpcResponse::TrafficStats(stats) => Some(stats),
+        _ => None,
+    });
+    for ((name, address, target), stats) in failing.into_iter().zip(stats.await.unwrap_or_default()) {
+        // Earlier clients say nothing about a firewall that has changed since.
+        let has_clients = |stats: Stats| {
+            if target.was_open {
+                stats.rates.sessions > 0.0
+            } else {
+                stats.sessions > 0
+            }
+        };
+        if !stats.is_some_and(has_clients) {
+            let (node, port) = (&record.facts.name, address.port());
+            blocked.entry(name.clone()).or_insert_with(|| {
+                format!(
+                    "{address} on node {node:?} does not answer; the rule is `tcp dport {port} accept` in nftables' input chain, \
+                     `ufw allow {port}/tcp` or `firewall-cmd --permanent --add-port={port}/tcp`"
+                )
+            });
+        }
+    }
+    blocked
+}
