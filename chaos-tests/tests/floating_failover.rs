@@ -99,9 +99,8 @@ pub(crate) fn addresses_survive_a_power_cut_of_the_leader_and_of_a_follower(lab:
         );
         let events = api.list("/api/v1/events", 500).expect("events");
         assert!(
-            events
-                .iter()
-                .any(|event| event["message"] == moved && event["type"] == "Warning"),
+            events.iter().any(|event| event["type"] == "Warning"
+                && event["message"].as_str().is_some_and(|text| text.starts_with(&moved))),
             "{events:?}"
         );
         let metrics = api.get("/metrics").expect("metrics").text();

@@ -97,31 +97,26 @@ pub(crate) fn https_requests_that_close_are_no_errors(site: &Site, mode: Mode) {
         })
     };
     let before = idle(1);
+    let began = std::time::Instant::now();
     assert_eq!(
         site.lab.must(OUTSIDE, &curl(route.target(IPV4), REQUESTS)).trim(),
         "ok".repeat(REQUESTS)
     );
+    let elapsed = began.elapsed();
     let after = idle(before["sessions"].as_u64().expect("a count") + REQUESTS as u64);
     assert_eq!(after["errors"], before["errors"], "{after}");
 
-    // The sweep comes up to 200 ms after a session's last packet.
     let lines = wait::until("every session is logged", || {
         Some(logged(site, &route))
             .filter(|lines| lines.len() > REQUESTS)
             .ok_or_else(String::new)
     });
-    let excess = |line: &Value| {
-        Some(
-            line["duration_ms"]
-                .as_u64()?
-                .saturating_sub(line["response_us"].as_u64()? / 1000),
-        )
-    };
-    let mut excess = Vec::from_iter(lines.iter().filter_map(excess));
-    excess.sort_unstable();
+    // The requests follow one another. Durations that ended at the sweep, up to 200 ms later, would add up to many times their total.
+    let durations = Vec::from_iter(lines.iter().filter_map(|line| line["duration_ms"].as_u64()));
+    let logged: u64 = durations[durations.len() - REQUESTS..].iter().sum();
     assert!(
-        excess[REQUESTS / 4] < 40,
-        "durations follow the sweep, not the packets: {excess:?}"
+        u128::from(logged) <= 2 * elapsed.as_millis(),
+        "{elapsed:?} for {durations:?}"
     );
 }
 

@@ -87,7 +87,7 @@ impl Engine {
         found
     }
 
-    /// A fallback to the proxy counts the route's addresses that it concerns, and all of them.
+    /// A fallback to the proxy that concerns only IPv6 counts those addresses, and all of the route's.
     fn auto_findings(&mut self) -> Vec<(Subject, Finding)> {
         let (mut found, mut addresses) = (Vec::new(), BTreeMap::<Subject, [u64; 2]>::new());
         for (service, decision) in self.auto_decisions() {
@@ -98,7 +98,7 @@ impl Engine {
                 Decision::Proxy(None) => continue,
                 Decision::Nat | Decision::Probing => finding(Cause::ProbePending, None, None),
                 Decision::Proxy(reason) => {
-                    *proxied += 1;
+                    *proxied = proxied.saturating_add(if service.address.is_ipv4() { u64::MAX } else { 1 });
                     finding(Cause::ProxyFallback, None, reason)
                 }
             };
