@@ -241,6 +241,10 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
                 Probe::Galera => mysql::check_galera(&mut stream, target).await?,
                 _ => exchange(cx, &mut stream).await?,
             }
+            if matches!(&check.probe, Probe::Tcp(exchanges) if !exchanges.is_empty()) {
+                // A server that reads a FIN before the reset logs no error. It may have closed first.
+                stream.shutdown().await.ok();
+            }
             sockets.release(stream, target);
             Ok(())
         }
