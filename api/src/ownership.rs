@@ -24,7 +24,7 @@ mod merge;
 mod path;
 mod prune;
 
-pub(crate) use self::apply::{Apply, apply};
+pub(crate) use self::apply::{Apply, Takeover, apply};
 pub(crate) use self::config::Config;
 pub(crate) use self::conflict::Conflict;
 pub(crate) use self::layout::Layout;

@@ -20,6 +20,9 @@ use crate::http::response;
 /// Clients request this with `@` before the version, which is not valid in a response's `Content-Type`.
 const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
+/// The Kubernetes provider of OpenTofu and Terraform looks up every object's metadata under this name.
+const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+
 /// The document as JSON and as protobuf.
 static ENCODED: LazyLock<(Bytes, Bytes)> = LazyLock::new(|| {
     let document = build();
@@ -48,6 +51,9 @@ fn build() -> Value {
         let document: Value = serde_json::from_slice(&document.bytes).unwrap_or_default();
         paths.extend(map(&document["paths"], path_item));
         definitions.extend(map(&document["components"]["schemas"], schema));
+    }
+    if let Some(metadata) = definitions.get("io.k8s.api.core.v1.ObjectMeta").cloned() {
+        definitions.insert(OBJECT_META.to_owned(), metadata);
     }
     json!({
         "swagger": "2.0",

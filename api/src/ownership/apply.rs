@@ -1,5 +1,7 @@
 //! Server-side apply: computes the new object and field ownership, or the conflicts.
 
+use std::collections::BTreeMap;
+
 use guideway_model::command::Part;
 use guideway_model::meta::Timestamp;
 use serde_json::Value;
@@ -46,6 +48,10 @@ pub(crate) fn apply(
         true => managers,
         false => adopt_unmanaged(managers, &live, layout, apply),
     };
+    let managers = match apply.takeover.replace {
+        true => adopt_all(managers, apply),
+        false => managers,
+    };
     let applied = match merged(&live, config, &managers, layout, apply, apply.force) {
         Err(conflicts) if apply.manager.name == KUBECTL => {
             let left = conflicts.except(&client_side_applied(&live, layout));
@@ -73,8 +79,31 @@ pub(crate) struct Apply<'a> {
     pub(crate) part: Part,
     /// Whether to take ownership of conflicting fields.
     pub(crate) force: bool,
+    pub(crate) takeover: &'a Takeover,
     /// Timestamp for new entries.
     pub(crate) now: Timestamp,
+}
+
+/// The options of a ChangeSet for fields that other managers own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Takeover {
+    /// Whether the fields that the configuration omits are removed.
+    pub(crate) replace: bool,
+    /// The names of the managers whose fields cause no conflict.
+    pub(crate) force_managers: Vec<String>,
+}
+
+/// Assigns the fields of every manager of the same part to the applier.
+fn adopt_all(managers: Managers, apply: &Apply<'_>) -> Managers {
+    let (same_part, mut others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        (managers.0.into_iter()).partition(|(manager, _)| manager.subresource == apply.manager.subresource);
+    let owned = Owned {
+        api_version: apply.api_version.to_owned(),
+        fields: (same_part.values()).fold(Fields::default(), |all, owned| all.union(&owned.fields)),
+        time: same_part.get(&apply.manager).and_then(|owned| owned.time),
+    };
+    others.insert(apply.manager.clone(), owned);
+    Managers(others)
 }
 
 /// Assigns the fields of an unmanaged object to [`BEFORE_FIRST_APPLY`].
@@ -115,7 +144,9 @@ fn merged(
     let set = difference.set();
     let mut conflicts = Conflicts::default();
     for (manager, owned) in &managers.0 {
-        conflicts.add(manager, owned, owned.fields.intersection(&set));
+        if !apply.takeover.force_managers.contains(&manager.name) {
+            conflicts.add(manager, owned, owned.fields.intersection(&set));
+        }
     }
     if !force && !conflicts.0.is_empty() {
         return Err(conflicts);

@@ -52,6 +52,7 @@ impl Live {
             api_version: "v1",
             part: Part::Main,
             force,
+            takeover: &Takeover::default(),
             now: Timestamp { unix_seconds: 7 },
         };
         let applied = apply(&self.object, &config(body), self.managers.clone(), &layout(), &options)?;

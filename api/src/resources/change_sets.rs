@@ -12,6 +12,7 @@ use guideway_model::command::Part;
 use guideway_model::object::ObjectKey;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::{Command, Kind, Object, State, duration};
+use serde::Deserialize;
 use serde_json::Value;
 
 use self::commit::{Commit, Purpose, Written};
@@ -22,6 +23,7 @@ use crate::http::body::Payload;
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::http::{metrics, response};
+use crate::ownership::Takeover;
 use crate::request::target::Target;
 use crate::resources::reviews::{Received, complete, received};
 use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetSpec, ChangeSetStatus};
@@ -70,17 +72,22 @@ pub(crate) async fn create(
         warnings,
     } = received(target, parameters, payload, &field_names::<ChangeSetSpec>())?;
     let invalid = |cause| Status::invalid(&target.resource, &name, vec![cause]);
-    let (items, confirm_within_ms) = read(target, &mut body).map_err(invalid)?;
+    // The response has the resulting objects instead of the spec.
+    let spec = body.as_object_mut().and_then(|body| body.shift_remove("spec"));
+    let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
+    let takeover = takeover(&spec).map_err(invalid)?;
+    let (items, confirm_within_ms) = read(target, spec).map_err(invalid)?;
     let parameters = WriteParameters {
         field_manager: Some(parameters.field_manager.clone().unwrap_or(parameters.writer.clone())),
         ..parameters.clone()
     };
     let mut requests = Vec::with_capacity(items.len());
     for item in &items {
-        requests.push(
-            item.request(server, &parameters)
-                .map_err(|status| status.within(&item.path))?,
-        );
+        let mut request = (item.request(server, &parameters)).map_err(|status| status.within(&item.path))?;
+        if let Some(request) = &mut request {
+            request.takeover.clone_from(&takeover);
+        }
+        requests.push(request);
     }
     let commit = Commit {
         caller: &target.caller,
@@ -94,16 +101,30 @@ pub(crate) async fn create(
     Ok(response)
 }
 
-/// Removes the spec from the body, since the response has the resulting objects instead. Returns the items, deletions last, and
-/// `confirmWithin` in milliseconds.
-fn read(set: &Target, body: &mut Value) -> Result<(Vec<Item>, Option<u64>), Cause> {
+fn takeover(spec: &ChangeSetSpec) -> Result<Takeover, Cause> {
+    let invalid = |field: &str, message: &str| Cause {
+        field: format!("spec.{field}"),
+        reason: CauseReason::FieldValueInvalid,
+        message: message.to_owned(),
+    };
+    let replace =
+        Option::<bool>::deserialize(&spec.replace).map_err(|_| invalid("replace", "must be true or false"))?;
+    let names = Option::<Vec<String>>::deserialize(&spec.force_managers).map(Option::unwrap_or_default);
+    let is_bounded = |names: &Vec<String>| names.len() <= 64 && names.iter().all(|name| name.len() <= 128);
+    let rule = "must be a list of at most 64 names of field managers";
+    Ok(Takeover {
+        replace: replace.unwrap_or(false),
+        force_managers: (names.ok().filter(is_bounded)).ok_or_else(|| invalid("forceManagers", rule))?,
+    })
+}
+
+/// Returns the items, deletions last, and `confirmWithin` in milliseconds.
+fn read(set: &Target, spec: ChangeSetSpec) -> Result<(Vec<Item>, Option<u64>), Cause> {
     let error = |field: &str, reason, message: &str| Cause {
         field: format!("spec.{field}"),
         reason,
         message: message.to_owned(),
     };
-    let spec = body.as_object_mut().and_then(|body| body.shift_remove("spec"));
-    let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
     let mut items = Vec::new();
     for (field, list, limit) in [
         ("objects", spec.objects, MAX_OBJECTS),

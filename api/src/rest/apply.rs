@@ -17,7 +17,7 @@ use crate::http::body::Payload;
 use crate::http::clock::now;
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
-use crate::ownership::{self, Apply, Config, Manager, Managers};
+use crate::ownership::{self, Apply, Config, Manager, Managers, Takeover};
 use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions};
 use crate::rest::managed_fields::{layout, set, take_managed_fields, too_large};
@@ -33,6 +33,7 @@ pub(crate) struct Request<'a> {
     parameters: &'a WriteParameters,
     config: Value,
     preconditions: Preconditions,
+    pub(crate) takeover: Takeover,
     /// Warnings to return even if nothing changes.
     pub(crate) warnings: Vec<String>,
 }
@@ -119,6 +120,7 @@ impl<'a> Request<'a> {
             parameters,
             config: config.value,
             preconditions,
+            takeover: Takeover::default(),
             warnings,
         })
     }
@@ -215,6 +217,7 @@ impl<'a> Request<'a> {
             api_version: &api_version(self.target.resource.group, self.target.version),
             part: self.part,
             force: self.parameters.force,
+            takeover: &self.takeover,
             now: now(),
         };
         let applied = ownership::apply(live, &self.config, managers, layout(self.kind), &apply)

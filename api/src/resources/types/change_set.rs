@@ -22,6 +22,12 @@ pub(crate) struct ChangeSetSpec {
     /// The cluster rolls the change back unless a Confirmation follows within this time, from 1s to 24h.
     #[schemars(with = "Option<String>")]
     pub(crate) confirm_within: Value,
+    /// Each manifest is the whole object: the fields that it omits are removed, whichever field manager owns them.
+    #[schemars(with = "Option<bool>")]
+    pub(crate) replace: Value,
+    /// Field managers whose conflicting fields are taken over, as `force` does for all. At most 64.
+    #[schemars(with = "Vec<String>")]
+    pub(crate) force_managers: Value,
 }
 
 /// The result of the change set.
