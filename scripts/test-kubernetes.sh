@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests against a real Kubernetes control plane; with --bench, the benchmark. Needs root and what `make test` installs.
 # kube-apiserver, kube-controller-manager and etcd come from conda-forge, unless KUBERNETES_BIN names a directory that has them.
+# So do OpenTofu and its Kubernetes provider, unless OPENTOFU_DIR has bin/tofu and a provider mirror in plugins.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,23 +13,31 @@ if [[ $(id -u) -ne 0 ]]; then
   exit 1
 fi
 
-if [[ -z ${KUBERNETES_BIN:-} ]]; then
-  prefix=$target/tools/kubernetes-$version
-  KUBERNETES_BIN=$prefix/bin
-  if [[ ! -x $KUBERNETES_BIN/kube-apiserver || ! -x $KUBERNETES_BIN/etcd ]]; then
-    if ! installer=$(command -v micromamba || command -v mamba || command -v conda); then
-      echo 'micromamba is needed to install kubernetes-server and etcd from conda-forge. It is a single binary: follow "Micromamba' >&2
-      echo 'Installation" in the Mamba documentation and put it on PATH. mamba or conda work too. Or set KUBERNETES_BIN to a' >&2
-      echo 'directory with kube-apiserver, kube-controller-manager and etcd.' >&2
-      exit 1
-    fi
-    "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "kubernetes-server=$version" etcd
+# install PREFIX PROGRAM PACKAGE...: installs the packages from conda-forge, unless PREFIX has the program.
+install() {
+  local prefix=$1 installer
+  [[ -x $prefix/bin/$2 ]] && return
+  if ! installer=$(command -v micromamba || command -v mamba || command -v conda); then
+    echo "micromamba is needed to install ${*:3} from conda-forge. It is a single binary: follow \"Micromamba" >&2
+    echo 'Installation" in the Mamba documentation and put it on PATH. mamba or conda work too. Or set KUBERNETES_BIN and' >&2
+    echo 'OPENTOFU_DIR; see the head of this script.' >&2
+    exit 1
   fi
+  "$installer" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "${@:3}"
+}
+
+if [[ -z ${KUBERNETES_BIN:-} ]]; then
+  KUBERNETES_BIN=$target/tools/kubernetes-$version/bin
+  install "${KUBERNETES_BIN%/bin}" kube-apiserver "kubernetes-server=$version" etcd
+fi
+if [[ -z ${OPENTOFU_DIR:-} ]]; then
+  OPENTOFU_DIR=$target/tools/opentofu
+  install "$OPENTOFU_DIR" tofu opentofu=1.11.5 terraform-provider-kubernetes=3.1.0
 fi
 KUBECTL=$(scripts/kubectl.sh)
 GATEWAY_API_DIR=$(scripts/gateway-api.sh)
 OLD_GATEWAY_API_DIRS=$(scripts/gateway-api.sh v1.1.0):$(scripts/gateway-api.sh v1.4.0)
-export KUBERNETES_BIN KUBECTL GATEWAY_API_DIR OLD_GATEWAY_API_DIRS
+export KUBERNETES_BIN OPENTOFU_DIR KUBECTL GATEWAY_API_DIR OLD_GATEWAY_API_DIRS
 
 # The same selection as `make test`, so that the two share one build.
 mkdir -p "$target"

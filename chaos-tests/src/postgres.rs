@@ -181,6 +181,11 @@ impl Postgres {
         self.address
     }
 
+    /// The lines that the server has logged.
+    pub fn log(&self) -> Vec<String> {
+        self.server.output()
+    }
+
     /// Sends the server a signal.
     pub fn signal(&self, signal: Signal) {
         self.server.signal(signal);

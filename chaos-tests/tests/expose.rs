@@ -150,7 +150,18 @@ fn a_conflict_changes_nothing() {
             "already exposed over TCP",
         ),
         (6, format!("db --port {port} --to {to}"), "--force-conflicts"),
-        (2, format!("web --port {other} --to {}", to.ip()), "must be HOST:PORT"),
+        (2, format!("web --port {other} --to 10.0.0:80"), "must be HOST:PORT"),
+        (2, format!("web --to {to}"), "--port is required"),
+        (
+            2,
+            format!("web --port {other} --to {to} --weight 10.0.0.1=2"),
+            "no such endpoint",
+        ),
+        (
+            2,
+            format!("web --port {other},{port} --to {to} --to 10.0.0.1"),
+            "for every endpoint or for none",
+        ),
         (
             2,
             format!("web --port {other} --to {to} --check ping"),
@@ -183,7 +194,9 @@ fn endpoints_that_are_down_are_reported() {
     let mut command = cli.start(&format!("{expose} --timeout 80s"));
     wait::until("the command says why it waits", || {
         let output = command.tail();
-        let is_explained = output.contains("no endpoint is healthy") && output.contains("Connection refused");
+        let is_explained = output.contains("no endpoint is healthy")
+            && output.contains("Connection refused")
+            && output.contains("bound to localhost");
         is_explained.then_some(()).ok_or(output)
     });
     let _late = Endpoint::start_at("late", late);

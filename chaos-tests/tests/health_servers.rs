@@ -7,6 +7,7 @@
 
 use std::net::SocketAddr;
 
+use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::mesh::wait_settled;
 use guideway_chaos_tests::mosquitto::Mosquitto;
 use guideway_chaos_tests::named::{Named, ZONE, dig};
@@ -150,4 +151,35 @@ pub(crate) fn udp_flow_leaves_a_frozen_server(cluster: &Cluster) {
     servers[first].signal(Signal::CONT);
     wait_health(cluster, "names", servers[first].address(), "Up");
     answering();
+}
+
+pub(crate) fn postgresql_logs_no_probe(cluster: &Cluster) {
+    let postgres = Postgres::start(cluster.addresses().endpoint(0));
+    let (server, port) = (postgres.address(), cluster.free_port());
+    let printed = CommandLine::new(cluster.kubeconfig())
+        .must(&format!("expose db --port {port} --to {server} --check postgresql"));
+    let advice = printed
+        .err
+        .lines()
+        .find_map(|line| line.split_once("run on the server: "));
+    postgres.psql(server, advice.expect("a statement").1).expect("a role");
+    let sessions = || {
+        postgres.psql(
+            server,
+            "select sessions from pg_stat_database where datname = 'postgres'",
+        )
+    };
+    let logged = postgres.log().len();
+    // Each query is a session too.
+    let (first, mut queries) = (sessions().expect("a count").trim().parse::<u64>().expect("a number"), 0);
+    wait::until("the server has admitted ten probes", || {
+        queries += 1;
+        (sessions()?.trim().parse().ok() >= Some(first + queries + 10))
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+    // A probe may have begun before the role existed.
+    let mut lines = postgres.log().split_off(logged);
+    lines.retain(|line| !line.contains("does not exist"));
+    assert_eq!(lines, [""; 0]);
 }

@@ -9,6 +9,7 @@ mod dashboard;
 mod external_name;
 mod faults;
 mod migration;
+mod opentofu;
 mod traffic;
 mod versions;
 

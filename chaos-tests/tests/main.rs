@@ -115,6 +115,7 @@ mod rest_api;
 mod rolling_restart;
 mod rollout;
 mod route_review;
+mod routine;
 mod safe_changes;
 mod same_endpoint;
 mod sandboxed_operations;

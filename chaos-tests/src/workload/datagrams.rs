@@ -18,7 +18,12 @@ pub struct DatagramEndpoint {
 impl DatagramEndpoint {
     /// Serves on a free port of `address`.
     pub fn start(address: impl Into<IpAddr>, mute: bool) -> DatagramEndpoint {
-        let socket = UdpSocket::bind((address.into(), 0)).expect("the block's addresses have free ports");
+        DatagramEndpoint::start_at((address.into(), 0).into(), mute)
+    }
+
+    /// Serves on this address and port.
+    pub fn start_at(address: SocketAddr, mute: bool) -> DatagramEndpoint {
+        let socket = UdpSocket::bind(address).expect("the block's addresses have free ports");
         let received: Arc<Mutex<BTreeSet<Vec<u8>>>> = Arc::default();
         let shared = Arc::clone(&received);
         let server = listen::Udp::start(socket, move |datagram, _| {

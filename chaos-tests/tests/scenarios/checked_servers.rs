@@ -14,6 +14,7 @@ fn health_checks() {
             3,
             [
                 Cluster::case(health_servers::protocol_checks_detect_frozen_servers),
+                Cluster::case(health_servers::postgresql_logs_no_probe),
                 Cluster::case(health_servers::udp_flow_leaves_a_frozen_server),
                 Cluster::case(health_lost_servers::stopped_servers_fail_no_new_session),
                 Cluster::case(health_lost_servers::writes_follow_the_postgres_primary),

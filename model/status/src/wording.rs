@@ -106,6 +106,9 @@ pub(crate) fn explain(state: &dyn StateView, finding: &Finding) -> String {
 pub(crate) fn advice(state: &dyn StateView, cause: Cause) -> &'static str {
     if is_level_6(state) {
         diagnosis_level_6::advice(cause)
+    } else if cause == Cause::ConnectRefused && state.level() >= level::REPORTS {
+        "start the server there, or correct the endpoint's address and port. A server that is bound to localhost refuses the nodes \
+         too; on the endpoint's host, `ss -ltn` lists the listening sockets and their addresses"
     } else {
         diagnosis::advice(cause)
     }

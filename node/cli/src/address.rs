@@ -12,7 +12,10 @@ use guideway_model::meta::Condition;
 use guideway_model::resource::{AddressUserKind, FloatingAddress, MoveReport};
 use guideway_system::text::{columns, terminal};
 use hyper::StatusCode;
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::format::OutputArg;
+use crate::output::first_names;
 
 /// Longer than the API waits for a quorum.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,7 +31,7 @@ const POLL: Duration = Duration::from_millis(50);
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
     /// List floating addresses with their pool, users, owner and last move
-    List,
+    List(OutputArg),
     /// Move a Layer2 or Hook address to another node, and report the effect on its clients
     Move {
         /// Floating address to move
@@ -61,14 +64,15 @@ pub(crate) enum AddressError {
 pub(crate) async fn execute(access: Access, task: Task) -> Result<String, AddressError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     match task {
-        Task::List => {
+        Task::List(OutputArg { output }) => {
             let mut addresses = list(&client).await?;
-            if addresses.is_empty() {
-                return Ok("No floating address is in use.\n".to_owned());
-            }
             // The user's role may not include nodes.
             correct_holders(&mut addresses, &nodes(&client).await.unwrap_or_default());
-            Ok(table(&addresses))
+            Ok(match output.document(&json!({"items": addresses})) {
+                Some(document) => document,
+                None if addresses.is_empty() => "No floating address is in use.\n".to_owned(),
+                None => table(&addresses),
+            })
         }
         Task::Move { address, to, dry_run } => move_address(&client, address.to_canonical(), to, dry_run).await,
     }
@@ -89,7 +93,7 @@ pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
         let cells = [
             name.clone(),
             status.pool.clone(),
-            users.collect::<Vec<String>>().join(", "),
+            first_names(&Vec::from_iter(users)),
             status.nodes.join(","),
             last.map(|last| last.time.to_string()).unwrap_or_default(),
             last.map(|last| last.reason.to_string()).unwrap_or_default(),
@@ -152,7 +156,7 @@ async fn move_address(
     if before["status"]["owner"] == to.as_str() {
         return Ok(format!("{address} is already on node {to}\n"));
     }
-    let request = |to: Value| serde_json::json!({"spec": {"moveTo": to}});
+    let request = |to: Value| json!({"spec": {"moveTo": to}});
     let query = if dry_run { "?dryRun=All" } else { "" };
     let (_, warnings) = client
         .merge_patch(&format!("{path}{query}"), &request(to.as_str().into()))

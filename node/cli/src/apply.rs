@@ -1,23 +1,28 @@
 //! `guideway apply`: applies manifests atomically.
 
+mod prune;
+
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use guideway_client::change_set;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_model::Kind;
 use serde_json::{Value, json};
 
+use super::configuration::Scope;
 use super::exit::Failure;
 use super::output::print;
 use super::rollout::{self, RolloutArgs};
+use super::{expose, manifest, pool};
 
 /// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The field manager for server-side apply.
-const MANAGER: &str = "guideway";
+pub(super) const MANAGER: &str = "guideway";
 
 /// File extensions that are read from a directory.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
@@ -28,9 +33,8 @@ pub(crate) struct ApplyArgs {
     /// YAML or JSON manifest, directory of manifests, or - for standard input; repeatable
     #[arg(short, long = "filename", value_name = "FILE", required = true)]
     filenames: Vec<PathBuf>,
-    /// Namespace for objects that do not specify one
-    #[arg(short, long, value_name = "NAMESPACE", default_value = "default")]
-    namespace: String,
+    #[command(flatten)]
+    scope: ScopeArgs,
     /// Show the changes and their effect on traffic, without applying them
     #[arg(long)]
     dry_run: bool,
@@ -42,6 +46,38 @@ pub(crate) struct ApplyArgs {
     skip_unknown: bool,
     #[command(flatten)]
     rollout: RolloutArgs,
+}
+
+/// The flags that `guideway diff -f` has too.
+#[derive(Debug, Args)]
+pub(crate) struct ScopeArgs {
+    /// Namespace for objects that do not specify one, and the only one that --prune deletes from. Default: default, and all
+    #[arg(short, long, value_name = "NAMESPACE", requires = "filenames")]
+    namespace: Option<String>,
+    /// Make the cluster match the files: delete the objects that `guideway export` prints and the files lack, and remove the fields
+    /// that they omit. Reads subdirectories too
+    #[arg(long, requires = "filenames")]
+    prune: bool,
+    /// Let --prune delete Secrets and API tokens too, for files from `guideway export --secrets`
+    #[arg(long, requires = "prune")]
+    secrets: bool,
+}
+
+/// The options of one ChangeSet.
+#[derive(Clone, Copy)]
+struct Options<'a> {
+    scope: &'a ScopeArgs,
+    force: bool,
+    dry_run: bool,
+    confirm_within: Option<&'a str>,
+}
+
+/// The response to a ChangeSet.
+pub(super) struct Sent {
+    pub(super) status: Value,
+    pub(super) warnings: Vec<String>,
+    /// The manifests of the objects that `--prune` deletes.
+    pub(super) pruned: Vec<Value>,
 }
 
 /// Why nothing was applied.
@@ -88,25 +124,26 @@ impl Manifest {
 
 /// Applies the manifests.
 pub(super) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<(), Failure> {
-    let mut manifests = Vec::new();
-    for path in &arguments.filenames {
-        read(path, &mut manifests)?;
-    }
-    if manifests.is_empty() {
-        return Err(ApplyError::Nothing.into());
-    }
+    let mut manifests = read_all(&arguments.filenames, arguments.scope.prune)?;
     let skipped = manifests.extract_if(.., |manifest| arguments.skip_unknown && manifest.is_of_unknown_kind());
     let skipped: String = skipped
         .map(|manifest| format!("{} skipped (unknown kind)\n", manifest.location.escape_debug()))
         .collect();
+    if manifests.is_empty() && arguments.scope.prune {
+        return Err(ApplyError::Nothing.into());
+    }
     if manifests.is_empty() {
         client::warn(&["every object was skipped; nothing was applied".to_owned()]);
         return print(&skipped);
     }
     let client = Client::new(access, REQUEST_TIMEOUT);
-    let options = (arguments.force_conflicts, arguments.dry_run);
-    let confirm_within = arguments.rollout.confirm_within.as_deref();
-    let (status, warnings) = send(&client, &manifests, &arguments.namespace, options, confirm_within).await?;
+    let options = Options {
+        scope: &arguments.scope,
+        force: arguments.force_conflicts,
+        dry_run: arguments.dry_run,
+        confirm_within: arguments.rollout.confirm_within.as_deref(),
+    };
+    let Sent { status, warnings, .. } = send(&client, &manifests, options).await?;
     client::warn(&warnings);
     let done = status["objects"].as_array().into_iter().flatten();
     // A closed standard output must not prevent the rollback.
@@ -117,29 +154,19 @@ pub(super) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<(),
     printed
 }
 
-/// Dry-runs the files, whoever owns their fields. Returns the ChangeSet's `status.objects` and the warnings.
-pub(super) async fn preview(
-    client: &Client,
-    filenames: &[PathBuf],
-    namespace: &str,
-) -> Result<(Value, Vec<String>), ApplyError> {
-    let mut found = Vec::new();
-    filenames.iter().try_for_each(|file| read(file, &mut found))?;
-    if found.is_empty() {
-        return Err(ApplyError::Nothing);
-    }
-    let (status, warnings) = send(client, &found, namespace, (true, true), None).await?;
-    Ok((status["objects"].clone(), warnings))
+/// Dry-runs the files, whoever owns their fields.
+pub(super) async fn preview(client: &Client, filenames: &[PathBuf], scope: &ScopeArgs) -> Result<Sent, ApplyError> {
+    let options = Options {
+        scope,
+        force: true,
+        dry_run: true,
+        confirm_within: None,
+    };
+    send(client, &read_all(filenames, scope.prune)?, options).await
 }
 
-/// Sends the manifests as a ChangeSet. Returns its status and the warnings.
-async fn send(
-    client: &Client,
-    manifests: &[Manifest],
-    namespace: &str,
-    (force, dry_run): (bool, bool),
-    confirm_within: Option<&str>,
-) -> Result<(Value, Vec<String>), ApplyError> {
+/// Sends the manifests as a ChangeSet.
+async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> Result<Sent, ApplyError> {
     let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
     let mut set = json!({
         "apiVersion": "guideway.dev/v1alpha1",
@@ -147,17 +174,33 @@ async fn send(
         "metadata": { "name": "apply" },
         "spec": { "objects": objects },
     });
-    if let Some(within) = confirm_within {
+    if let Some(within) = options.confirm_within {
         set["spec"]["confirmWithin"] = Value::from(within);
     }
+    let (namespace, secrets, mut pruned) = (options.scope.namespace.as_deref(), options.scope.secrets, Vec::new());
+    if options.scope.prune {
+        pruned =
+            (prune::obsolete(client, &objects, Scope { namespace, secrets }).await).map_err(ApplyError::Request)?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let reference =
+            |one: &Value| manifest::reference(&text(&one["apiVersion"]), &text(&one["kind"]), &one["metadata"]);
+        set["spec"]["deletions"] = pruned.iter().map(reference).collect();
+        set["spec"]["replace"] = Value::Bool(true);
+    }
     let path = format!(
-        "/apis/guideway.dev/v1alpha1/namespaces/{namespace}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={force}{}",
-        if dry_run { "&dryRun=All" } else { "" },
+        "/apis/guideway.dev/v1alpha1/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={}{}",
+        namespace.unwrap_or("default"),
+        options.force,
+        if options.dry_run { "&dryRun=All" } else { "" },
     );
-    let response = client.post_warned(&path, &set).await;
-    let (response, warnings) = response.map_err(|error| refused(error, manifests))?;
-    let warnings = warnings.iter().map(|warning| located(warning, manifests)).collect();
-    Ok((response["status"].clone(), warnings))
+    // An exported file overrides the commands that created its objects.
+    let response = change_set::post(client, &path, set, &[expose::MANAGER, pool::MANAGER]).await;
+    let (mut response, warnings) = response.map_err(|error| refused(error, manifests))?;
+    Ok(Sent {
+        status: response["status"].take(),
+        warnings: warnings.iter().map(|warning| located(warning, manifests)).collect(),
+        pruned,
+    })
 }
 
 /// Formats a result like kubectl: `gateway.gateway.networking.k8s.io/edge created`.
@@ -177,12 +220,25 @@ fn line(done: &Value, dry_run: bool) -> String {
 /// The objects of these files, each with its file, kind and name for messages.
 pub(super) fn objects_of(filenames: &[PathBuf]) -> Result<Vec<(String, Value)>, ApplyError> {
     let mut found = Vec::new();
-    filenames.iter().try_for_each(|file| read(file, &mut found))?;
+    filenames.iter().try_for_each(|file| read(file, false, &mut found))?;
     Ok(found.into_iter().map(|one| (one.location, one.object)).collect())
 }
 
-/// Reads a file, the files of a directory in the order of their names, or standard input.
-fn read(path: &Path, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
+/// Fails if there is no object.
+fn read_all(filenames: &[PathBuf], is_recursive: bool) -> Result<Vec<Manifest>, ApplyError> {
+    let mut found = Vec::new();
+    filenames
+        .iter()
+        .try_for_each(|file| read(file, is_recursive, &mut found))?;
+    if found.is_empty() {
+        Err(ApplyError::Nothing)
+    } else {
+        Ok(found)
+    }
+}
+
+/// Reads a file, the files of a directory in the order of their names, or standard input. Hidden subdirectories are never read.
+fn read(path: &Path, is_recursive: bool, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
     let failed = |source| ApplyError::Read {
         path: path.to_owned(),
         source,
@@ -204,10 +260,14 @@ fn read(path: &Path, manifests: &mut Vec<Manifest>) -> Result<(), ApplyError> {
         let extension = file.extension().and_then(|extension| extension.to_str());
         file.is_file() && extension.is_some_and(|extension| EXTENSIONS.contains(&extension))
     };
+    let is_hidden = |file: &Path| {
+        file.file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+    };
     files
         .iter()
-        .filter(|file| is_manifest(file))
-        .try_for_each(|file| read(file, manifests))
+        .filter(|file| is_manifest(file) || (is_recursive && file.is_dir() && !is_hidden(file)))
+        .try_for_each(|file| read(file, is_recursive, manifests))
 }
 
 /// Parses YAML documents. Expands a `List` and skips empty documents.

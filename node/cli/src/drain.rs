@@ -1,12 +1,13 @@
-//! `guideway drain` and `undrain`: create, follow and delete the Drain of an endpoint or a node.
+//! `guideway drain` and `undrain`: create, follow and delete the Drains of an endpoint, a server or a node.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use guideway_client::addresses::GROUP;
-use guideway_client::change_set::delete_all;
+use guideway_client::change_set::{ChangeSet, delete_all};
 use guideway_client::list::matching;
 use guideway_client::nodes::NODES;
 use guideway_client::{self as client, Client, RequestError};
@@ -21,7 +22,7 @@ const DRAINS: &str = "/apis/guideway.dev/v1alpha1/drains";
 
 #[derive(Debug, Args)]
 pub(super) struct DrainArgs {
-    /// An endpoint as IP:PORT, or the name of a node
+    /// An endpoint as IP:PORT, every port of a server as IP, or the name of a node
     #[arg(value_parser = target)]
     target: Target,
     /// Close the sessions that remain this long after the drain began. Default: never close them
@@ -54,7 +55,7 @@ enum Setting {
 
 #[derive(Debug, Args)]
 pub(super) struct UndrainArgs {
-    /// An endpoint as IP:PORT, or the name of a node
+    /// An endpoint as IP:PORT, every port of a server as IP, or the name of a node
     #[arg(value_parser = target)]
     target: Target,
     /// Return once the drain is deleted
@@ -66,9 +67,10 @@ pub(super) struct UndrainArgs {
     timeout: Duration,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
     Endpoint(SocketAddr),
+    /// On the command line also the IP address of a server; see [`resolve`].
     Node(String),
 }
 
@@ -82,9 +84,9 @@ pub(super) enum DrainError {
     )]
     NoTarget { problem: String },
     #[error("the drain of {0} was cancelled")]
-    Cancelled(Target),
+    Cancelled(String),
     #[error("{cause}\nThe drain of {target} continues; `guideway undrain` cancels it.")]
-    Unfinished { target: Target, cause: WaitError },
+    Unfinished { target: String, cause: WaitError },
     #[error("{0} has no Drain; `guideway get drains` lists them")]
     NotDrained(Target),
     #[error("{cause}\nThe Drain of {target} is deleted.")]
@@ -93,58 +95,126 @@ pub(super) enum DrainError {
 
 /// Starts a drain, or updates the one that the target has, and follows it.
 pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<String, DrainError> {
-    let target = &args.target;
-    let (drain, warnings) = match drains_of(client, target).await?.first() {
-        Some(drain) => client.merge_patch(&path_of(drain), &args.patch()).await?,
-        None => create(client, args).await?,
-    };
-    client::warn(&warnings);
-    if args.no_wait {
-        return Ok(format!("{target} is draining\n"));
+    let stored = matching(client, DRAINS, None).await?;
+    let targets = resolve(client, &args.target, &stored, true).await?;
+    let (mut paths, mut new) = (Vec::new(), Vec::new());
+    for target in &targets {
+        match drains_of(&stored, target).first() {
+            Some(drain) => paths.push(path_of(drain)),
+            None => new.push(checked_manifest(client, args, target).await?),
+        }
     }
+    let existing = paths.len();
+    client::warn(&create(client, &new).await?);
+    paths.extend(new.iter().map(path_of));
+    for path in &paths[..existing] {
+        client::warn(&client.merge_patch(path, &args.patch()).await?.1);
+    }
+    let lines = |state: &str| {
+        String::from_iter(
+            targets
+                .iter()
+                .flat_map(|target| [target.to_string(), format!(" {state}\n")]),
+        )
+    };
+    if args.no_wait {
+        return Ok(lines("is draining"));
+    }
+    let target = Vec::from_iter(targets.iter().map(ToString::to_string)).join(", ");
     report(&format!(
         "draining {target}; Ctrl-C stops waiting, and `guideway undrain` cancels the drain"
     ));
-    let path = path_of(&drain);
-    match wait::until(args.timeout, || poll_drain(client, &path)).await {
-        Ok(()) => Ok(format!("{target} is drained\n")),
-        Err(WaitError::Request(error)) if error.has_status(StatusCode::NOT_FOUND) => {
-            Err(DrainError::Cancelled(target.clone()))
+    let poll = || async {
+        for path in &paths {
+            if let pending @ Progress::Pending(_) = poll_drain(client, path).await? {
+                return Ok(pending);
+            }
         }
-        Err(cause) => Err(DrainError::Unfinished {
-            target: target.clone(),
-            cause,
-        }),
+        Ok(Progress::Done(()))
+    };
+    match wait::until(args.timeout, poll).await {
+        Ok(()) => Ok(lines("is drained")),
+        Err(WaitError::Request(error)) if error.has_status(StatusCode::NOT_FOUND) => Err(DrainError::Cancelled(target)),
+        Err(cause) => Err(DrainError::Unfinished { target, cause }),
     }
 }
 
 /// Deletes every Drain of the target, and waits until it takes sessions.
 pub(super) async fn undrain(client: &Client, args: &UndrainArgs) -> Result<String, DrainError> {
-    let target = &args.target;
-    let drains = drains_of(client, target).await?;
+    let stored = matching(client, DRAINS, None).await?;
+    let targets = resolve(client, &args.target, &stored, false).await?;
+    let drains = Vec::from_iter(targets.iter().flat_map(|target| drains_of(&stored, target)));
     client::warn(&match drains.as_slice() {
-        [] => return Err(DrainError::NotDrained(target.clone())),
+        [] => return Err(DrainError::NotDrained(args.target.clone())),
         [drain] => client.delete(&path_of(drain)).await?.1,
         drains => delete_all(client, drains, false).await?,
     });
-    if args.no_wait {
-        return Ok(format!("the Drain of {target} is deleted\n"));
+    let mut text = String::new();
+    for target in targets {
+        if args.no_wait {
+            text += &format!("the Drain of {target} is deleted\n");
+            continue;
+        }
+        match wait::until(Some(args.timeout), || poll_service(client, &target)).await {
+            Ok(state) => text += &format!("{target} {state}\n"),
+            Err(cause) => return Err(DrainError::NotInService { target, cause }),
+        }
     }
-    let state = wait::until(Some(args.timeout), || poll_service(client, target)).await;
-    let state = state.map_err(|cause| DrainError::NotInService {
-        target: target.clone(),
-        cause,
-    })?;
-    Ok(format!("{target} {state}\n"))
+    Ok(text)
 }
 
-async fn create(client: &Client, args: &DrainArgs) -> Result<(Value, Vec<String>), DrainError> {
+/// The target itself, or for a server's IP address its endpoints: those with a Drain, and `with_routes` those of every route.
+async fn resolve(
+    client: &Client,
+    target: &Target,
+    drains: &[Value],
+    with_routes: bool,
+) -> Result<Vec<Target>, DrainError> {
+    let server = match target {
+        Target::Node(name) => name.parse::<IpAddr>().ok().map(|ip| (name, ip.to_canonical())),
+        Target::Endpoint(_) => None,
+    };
+    let Some((name, ip)) = server else {
+        return Ok(vec![target.clone()]);
+    };
+    // A node may be named by its address.
+    if client
+        .find(&format!("{NODES}/{}", encoded(name)))
+        .await
+        .is_ok_and(|node| node.is_some())
+    {
+        return Ok(vec![target.clone()]);
+    }
+    let mut targets = BTreeSet::from_iter(drains.iter().filter_map(Target::of));
+    if with_routes {
+        for pool in matching(client, &format!("{GROUP}/pools"), None).await? {
+            let endpoints = pool["status"]["endpoints"].as_array().into_iter().flatten();
+            targets.extend(
+                endpoints
+                    .filter_map(|one| one["endpoint"].as_str()?.parse().ok())
+                    .map(Target::endpoint),
+            );
+        }
+    }
+    targets.retain(|target| matches!(target, Target::Endpoint(address) if address.ip() == ip));
+    if targets.is_empty() {
+        let problem = format!(
+            "no endpoint at {ip} {}",
+            if with_routes {
+                "belongs to a route"
+            } else {
+                "has a Drain"
+            }
+        );
+        return Err(DrainError::NoTarget { problem });
+    }
+    Ok(Vec::from_iter(targets))
+}
+
+async fn checked_manifest(client: &Client, args: &DrainArgs, target: &Target) -> Result<Value, DrainError> {
     let mut spec = args.settings();
-    spec["target"] = args.target.manifest();
-    let name = args
-        .target
-        .to_string()
-        .to_lowercase()
+    spec["target"] = target.manifest();
+    let name = (target.to_string().to_lowercase())
         .replace(']', "")
         .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let metadata = json!({ "name": name.trim_end_matches('-') });
@@ -157,16 +227,29 @@ async fn create(client: &Client, args: &DrainArgs) -> Result<(Value, Vec<String>
         let problem = message(accepted).to_owned();
         return Err(DrainError::NoTarget { problem });
     }
-    Ok(client.post_warned(DRAINS, &drain).await?)
+    Ok(drain)
+}
+
+/// Creates all of the Drains or none, and returns the warnings.
+async fn create(client: &Client, drains: &[Value]) -> Result<Vec<String>, RequestError> {
+    let change = ChangeSet {
+        namespace: "default",
+        objects: drains,
+        manager: "guideway-drain",
+        force: false,
+    };
+    match drains {
+        [] => Ok(Vec::new()),
+        [drain] => Ok(client.post_warned(DRAINS, drain).await?.1),
+        _ => Ok(change.apply(client).await?.warnings),
+    }
 }
 
 /// References to the target's Drains, whoever created them.
-async fn drains_of(client: &Client, target: &Target) -> Result<Vec<Value>, RequestError> {
-    let drains = matching(client, DRAINS, None).await?;
+fn drains_of(drains: &[Value], target: &Target) -> Vec<Value> {
     let own = drains.iter().filter(|drain| Target::of(drain).as_ref() == Some(target));
-    Ok(own
-        .map(|drain| manifest::reference("guideway.dev/v1alpha1", "Drain", &drain["metadata"]))
-        .collect())
+    own.map(|drain| manifest::reference("guideway.dev/v1alpha1", "Drain", &drain["metadata"]))
+        .collect()
 }
 
 fn path_of(drain: &Value) -> String {
@@ -299,8 +382,8 @@ fn target(text: &str) -> Result<Target, String> {
         return Ok(Target::endpoint(address));
     }
     let name = text.strip_prefix("node/").unwrap_or(text);
-    if name.is_empty() || name.contains([':', '/']) {
-        let rule = "must be the name of a node, or an endpoint as IP:PORT; `guideway get endpointhealths` shows the \
+    if name.parse::<IpAddr>().is_err() && (name.is_empty() || name.contains([':', '/'])) {
+        let rule = "must be the name of a node, a server's IP address, or an endpoint as IP:PORT; `guideway get endpointhealths` shows the \
                     addresses of DNS endpoints";
         return Err(rule.to_owned());
     }

@@ -23,6 +23,7 @@ use crate::bgp_config::BgpError;
 use crate::binary::{RunFailure, RunFailureKind};
 use crate::delete::DeleteError;
 use crate::drain::DrainError;
+use crate::edit::EditError;
 use crate::egress_policy::PolicyError;
 use crate::endpoint_config::EndpointConfigError;
 use crate::expose::ExposeError;
@@ -31,6 +32,7 @@ use crate::history::HistoryError;
 use crate::import::ImportError;
 use crate::kubernetes::{ConnectError, DisconnectError};
 use crate::login::LoginError;
+use crate::pool::PoolError;
 use crate::rebalance::RebalanceError;
 use crate::recover::RecoverCommandError;
 use crate::rollout::RolloutError;
@@ -153,8 +155,10 @@ pub(super) enum Failure {
     Stats(RequestError),
     #[error(transparent)]
     Trace(#[from] TraceError),
-    #[error("{}", .0.message())]
-    Pool(RequestError),
+    #[error(transparent)]
+    Pool(#[from] PoolError),
+    #[error(transparent)]
+    Edit(#[from] EditError),
     #[error(transparent)]
     Tokens(#[from] TokensError),
     #[error(transparent)]
@@ -227,6 +231,9 @@ impl Failure {
             Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,
             Failure::Tenant(TenantError::Yaml(_)) | Failure::Delete(DeleteError::File { .. }) => FAILED,
             Failure::Tenant(_) | Failure::Ban(_) | Failure::Pool(_) => CLUSTER,
+            Failure::Edit(EditError::Request(_) | EditError::Refused { .. }) => CLUSTER,
+            Failure::Edit(EditError::NotOne) | Failure::Expose(ExposeError::Usage(_)) => USAGE,
+            Failure::Edit(_) => FAILED,
             Failure::Rebalance(RebalanceError::Request(_) | RebalanceError::NotRunning(_)) => CLUSTER,
             Failure::Switchover(SwitchoverError::Request(_) | SwitchoverError::Wait(_)) => CLUSTER,
             Failure::Rebalance(_) | Failure::Switchover(_) => FAILED,

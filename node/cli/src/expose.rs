@@ -2,42 +2,49 @@
 
 mod acme;
 mod check;
+mod endpoints;
+mod objects;
 mod readiness;
+mod sharing;
 mod stored;
 
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use guideway_client::change_set::ChangeSet;
+use guideway_client::change_set::{Applied, ChangeSet};
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::resource::Listener;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::check::Check;
+use self::endpoints::{Weight, endpoint, standby, weight};
 use super::manifest::{self, Protocol, YamlError};
-use super::rollout;
 use super::wait::{self, WaitError};
+use super::{apply, rollout};
 
 /// The label of the objects that this command creates; its value is their name.
 const LABEL: &str = "guideway.dev/expose";
 
 /// Not the field manager of `guideway apply`, so that a second `expose` keeps the fields that were added since.
-const MANAGER: &str = "guideway-expose";
+pub(super) const MANAGER: &str = "guideway-expose";
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ExposeArgs {
     /// Name of the Gateway, the route and the Backend; use it again to update them
     #[arg(value_parser = dns_label)]
     name: String,
-    /// Port to listen on
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
-    port: u16,
-    /// Endpoint, by IP address or DNS name; repeatable
-    #[arg(long = "to", value_name = "HOST:PORT", required = true, value_parser = endpoint)]
+    /// Port to listen on, or several separated by commas; required for a new service
+    #[arg(long = "port", value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
+    ports: Vec<u16>,
+    /// Endpoint, by IP address or DNS name; repeatable, and required for a new service. Without a port, it has those of --port
+    #[arg(long = "to", value_name = "HOST[:PORT]", value_parser = endpoint)]
     endpoints: Vec<Value>,
+    /// Share of an endpoint, or of every endpoint of a server, relative to the others; repeatable. Default: 1. With 0 it gets no new
+    /// sessions
+    #[arg(long = "weight", value_name = "HOST[:PORT]=N", value_parser = weight)]
+    weights: Vec<Weight>,
     /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
-    #[arg(long = "standby", value_name = "HOST:PORT", value_parser = standby)]
+    #[arg(long = "standby", value_name = "HOST[:PORT]", value_parser = standby)]
     standbys: Vec<Value>,
     /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes
     #[arg(long, conflicts_with_all = ["udp", "quic"])]
@@ -58,7 +65,7 @@ pub(super) struct ExposeArgs {
     #[arg(long, requires = "sni")]
     quic: bool,
     /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: an address from a pool with
-    /// autoAssign, or else the nodes' own
+    /// autoAssign, which is shared with other services if none is free; or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
     /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, galera, redis,
@@ -72,6 +79,15 @@ pub(super) struct ExposeArgs {
     /// Let the endpoints see the clients' addresses; they need the rule of `guideway endpoint-config`. The mode defaults to Auto
     #[arg(long)]
     preserve_client_address: bool,
+    /// Keep each client address on one server, across all of the service's ports
+    #[arg(long)]
+    affinity: bool,
+    /// Like --affinity, and across every service of the namespace that names this group
+    #[arg(long, value_name = "NAME", value_parser = dns_label)]
+    affinity_group: Option<String>,
+    /// Close sessions that have had no data for this long. Default: 1h, or 60s with --udp
+    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
+    idle_timeout: Option<String>,
     /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
     #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
     reset: Vec<Setting>,
@@ -95,9 +111,12 @@ pub(super) struct ExposeArgs {
     #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "no_wait")]
     #[arg(value_parser = wait::positive_duration)]
     acme_timeout: Duration,
-    /// Whether `--reset acme` has found an ACMECertificate to delete.
+    /// The stored objects that the service no longer has: an ACMECertificate, or the routes of other ports.
     #[arg(skip)]
-    drops_certificate: bool,
+    obsolete: Vec<Value>,
+    /// Whether `guideway apply` has written the objects from an export, so that its fields count as this command's.
+    #[arg(skip)]
+    is_exported: bool,
 }
 
 /// A flag whose value is stored.
@@ -111,6 +130,10 @@ enum Setting {
     Quic,
     Acme,
     SingleWriter,
+    Weight,
+    Affinity,
+    AffinityGroup,
+    IdleTimeout,
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
@@ -134,6 +157,8 @@ pub(super) enum ExposeError {
     Request(#[from] RequestError),
     #[error(transparent)]
     Yaml(#[from] YamlError),
+    #[error("{0}")]
+    Usage(String),
     #[error("{object} exists and was not created by `guideway expose`; choose another name. Nothing was changed")]
     NameTaken { object: String },
     #[error("{name} is already exposed over {protocol}; choose another name, or first run `{delete}`")]
@@ -154,39 +179,40 @@ pub(super) enum ExposeError {
 
 /// The manifests as YAML.
 pub(super) fn dry_run(args: &ExposeArgs) -> Result<String, ExposeError> {
+    let mut args = args.clone();
+    args.complete()?;
     Ok(manifest::yaml(&args.objects())?)
+}
+
+/// Sends the objects as a ChangeSet.
+async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> Result<Applied, ExposeError> {
+    let change = ChangeSet {
+        namespace: &args.namespace,
+        objects: &args.objects(),
+        manager: MANAGER,
+        force: args.force_conflicts,
+    };
+    let exporter = args.is_exported.then_some(apply::MANAGER);
+    (change
+        .take_over(client, &args.obsolete, exporter.as_slice(), dry_run)
+        .await)
+        .map_err(refusal)
 }
 
 /// Applies the objects and waits until they serve. Returns the addresses, one a line.
 pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String, ExposeError> {
-    let args = &stored::fill_omitted(client, args.clone()).await?;
-    let objects = args.objects();
-    check_names(client, args, &objects).await?;
-    let change = ChangeSet {
-        namespace: &args.namespace,
-        objects: &objects,
-        manager: MANAGER,
-        force: args.force_conflicts,
-    };
+    let mut args = stored::fill_omitted(client, args.clone()).await?;
+    check_names(client, &args, &args.objects()).await?;
     // The API stores a Gateway whose port is taken, and that would take a working service down.
-    let tried = change.dry_run(client).await.map_err(refusal)?;
-    if let Some(problem) = tried
-        .objects
-        .iter()
-        .find_map(|(_, object)| readiness::rejection(object, args.acme))
-    {
-        return Err(ExposeError::Rejected { problem });
-    }
-    let certificate = manifest::reference("guideway.dev/v1alpha1", "ACMECertificate", &args.metadata());
-    let deletion = args.drops_certificate.then_some(certificate);
-    let applied = change
-        .apply_and_delete(client, deletion.as_slice())
-        .await
-        .map_err(refusal)?;
+    sharing::check_or_share(client, &mut args).await?;
+    let args = &args;
+    let applied = send(client, args, false).await?;
     client::warn(&applied.warnings);
     for (result, object) in &applied.objects {
         wait::report(&format!("{} {result}", readiness::reference(object)));
     }
+    let is_new = applied.objects.first().is_some_and(|(result, _)| result == "created");
+    (args.check.iter().filter(|_| is_new).flat_map(Check::log_advice)).for_each(|line| wait::report(line));
     if args.no_wait {
         return Ok(String::new());
     }
@@ -251,130 +277,6 @@ async fn check_names(client: &Client, args: &ExposeArgs, objects: &[Value]) -> R
         }
     }
     Ok(())
-}
-
-impl ExposeArgs {
-    fn protocol(&self) -> Protocol {
-        if self.udp {
-            Protocol::Udp
-        } else if self.sni.is_empty() {
-            Protocol::Tcp
-        } else {
-            Protocol::Tls
-        }
-    }
-
-    fn objects(&self) -> Vec<Value> {
-        let mut objects = vec![self.backend(), self.gateway(), self.route(self.protocol())];
-        objects.extend(
-            (self.forwarding.is_some() || self.preserve_client_address || self.reset.contains(&Setting::Forwarding))
-                .then(|| self.policy()),
-        );
-        objects.extend(self.acme.then(|| self.certificate()));
-        objects
-    }
-
-    fn metadata(&self) -> Value {
-        json!({ "name": self.name, "namespace": self.namespace, "labels": { LABEL: self.name } })
-    }
-
-    fn hostnames(&self) -> Vec<String> {
-        self.sni.iter().map(|name| name.to_ascii_lowercase()).collect()
-    }
-
-    /// UDP has no probe that every server answers.
-    fn default_check(&self, forwarding: Option<Forwarding>) -> Check {
-        match forwarding {
-            // The node sees neither replies nor ICMP errors.
-            Some(Forwarding::DirectReturn) if self.udp => Check::Off,
-            _ if self.udp => Check::Passive,
-            _ => Check::Plain("TCP"),
-        }
-    }
-
-    fn backend(&self) -> Value {
-        let check = self
-            .check
-            .clone()
-            .unwrap_or_else(|| self.default_check(self.forwarding));
-        let endpoints = [self.endpoints.as_slice(), &self.standbys].concat();
-        let mut backend = manifest::backend(&self.metadata(), &endpoints, check.manifest(&self.hostnames()));
-        if self.single_writer {
-            backend["spec"]["singleWriter"] = json!({});
-        }
-        backend
-    }
-
-    /// A listener without a hostname would take the whole port, so each server name gets its own.
-    fn gateway(&self) -> Value {
-        let protocol = self.protocol();
-        let name = protocol.name().to_lowercase();
-        let mut listeners = Vec::new();
-        for (index, hostname) in self.hostnames().into_iter().enumerate() {
-            let mut listener = manifest::listener(&format!("{name}-{}", index + 1), protocol, self.port);
-            listener["hostname"] = Value::from(hostname);
-            let quic = self.quic.then(|| {
-                let mut quic = listener.clone();
-                quic["name"] = Value::from(format!("quic-{}", index + 1));
-                quic["protocol"] = Value::from(Listener::QUIC);
-                quic
-            });
-            if self.acme {
-                listener["tls"] = self.termination();
-            }
-            listeners.push(listener);
-            listeners.extend(quic);
-        }
-        if listeners.is_empty() {
-            listeners.push(manifest::listener(&name, protocol, self.port));
-        }
-        let addresses: Vec<Value> = self.addresses.iter().map(|text| manifest::address(text)).collect();
-        let mut gateway = manifest::gateway(&self.metadata(), &addresses, &listeners);
-        // An omitted list would stay if another field manager owns it too.
-        if self.reset.contains(&Setting::Address) {
-            gateway["spec"]["addresses"] = addresses.into();
-        }
-        gateway
-    }
-
-    fn route(&self, protocol: Protocol) -> Value {
-        manifest::route(&self.metadata(), protocol, &self.name, &self.hostnames(), &self.name)
-    }
-
-    fn policy(&self) -> Value {
-        let mut policy = manifest::backend_traffic_policy(&self.metadata(), self.protocol(), &self.name);
-        // `forwarding` without a mode would mean Proxy.
-        if let Some(mode) = self
-            .forwarding
-            .or(self.preserve_client_address.then_some(Forwarding::Auto))
-        {
-            policy["spec"]["forwarding"] = json!({ "mode": mode });
-        }
-        if self.preserve_client_address {
-            policy["spec"]["forwarding"]["preserveClientAddress"] = json!(true);
-        }
-        policy
-    }
-
-    /// Whether a stored object was created by this command.
-    fn owns(&self, object: Option<&Value>) -> bool {
-        object.is_some_and(|object| object["metadata"]["labels"][LABEL] == self.name.as_str())
-    }
-
-    fn delete_command(&self) -> String {
-        format!("guideway delete all -n {} -l {LABEL}={}", self.namespace, self.name)
-    }
-}
-
-fn endpoint(text: &str) -> Result<Value, String> {
-    let rule = "must be HOST:PORT, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com:5432";
-    manifest::endpoint(text).ok_or_else(|| rule.to_owned())
-}
-
-fn standby(text: &str) -> Result<Value, String> {
-    let mut endpoint = endpoint(text)?;
-    endpoint["backup"] = Value::Bool(true);
-    Ok(endpoint)
 }
 
 /// An RFC 1123 label, which is valid as a name, a label value and a path segment.

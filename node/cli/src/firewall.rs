@@ -6,9 +6,6 @@ use guideway_client::{Client, RequestError};
 use guideway_system::text::percent::encoded;
 use guideway_system::text::terminal;
 
-/// The routes that a notice names.
-const MAX_NAMED: usize = 10;
-
 /// Their kinds and names: of one route, given as namespace and name, or of all.
 pub(super) async fn unfiltered_routes(
     client: &Client,
@@ -33,17 +30,15 @@ pub(super) async fn unfiltered_routes(
     Ok(names.collect())
 }
 
-/// A line about these routes, or nothing.
+/// Two lines about these routes, or nothing.
 pub(super) fn notice(routes: &[String]) -> String {
-    let named = routes[..routes.len().min(MAX_NAMED)].join(", ");
+    if routes.is_empty() {
+        return String::new();
+    }
+    let named = super::output::first_names(routes);
     let named = terminal::field(&named);
-    let more = match routes.len() {
-        0 => return String::new(),
-        1..=MAX_NAMED => String::new(),
-        all => format!(" and {} more", all - MAX_NAMED),
-    };
     format!(
-        "Open to every client: {named}{more}. Forwarded packets bypass the nodes' firewalls; to restrict them, set `authorization` in a \
+        "Open to every client: {named}.\nForwarded packets bypass the nodes' firewalls; to restrict them, set `authorization` in a \
          ClientTrafficPolicy.\n"
     )
 }

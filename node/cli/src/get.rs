@@ -1,14 +1,17 @@
 //! `guideway get`: shows objects of every served type, through discovery and server-side tables.
 
 mod table;
+mod watch;
 
 use clap::{Args, ValueEnum};
+use guideway_client::addresses::GROUP;
 use guideway_client::discovery::{self, Resource};
-use guideway_client::list::Listing;
+use guideway_client::list::{DEFAULT_LIMIT, Listing, Selectors, list};
 use guideway_client::{self as client, Client, RequestError};
 use serde_json::{Value, json};
 
 use super::exit::Failure;
+use super::format::Output;
 use super::manifest::{self, YamlError};
 use super::output::print;
 use super::selection::{Selected, SelectionArgs, require};
@@ -21,11 +24,14 @@ pub(super) struct GetArgs {
     #[command(flatten)]
     selection: SelectionArgs,
     /// Output format
-    #[arg(short, long, value_enum, default_value_t = Format::Table, requires = "words")]
+    #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
     /// Omit the header of tables
     #[arg(long)]
     no_headers: bool,
+    /// Keep running, and print each object again when it changes; checks once a second
+    #[arg(short, long, requires = "words")]
+    watch: bool,
     /// Most objects to show of each type
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
@@ -60,7 +66,7 @@ type Found<'a> = (&'a Resource, Listing);
 pub(super) async fn execute(client: &Client, args: &GetArgs) -> Result<(), Failure> {
     let resources = discovery::resources(client).await.map_err(GetError::from)?;
     if args.selection.words.is_empty() {
-        return print(&table::types(&resources, !args.no_headers));
+        return print(&types(&resources, args));
     }
     let selected = args.selection.select(&resources)?;
     for one in &selected {
@@ -75,8 +81,56 @@ pub(super) async fn execute(client: &Client, args: &GetArgs) -> Result<(), Failu
         let scope = is_scoped.then(|| format!(" in namespace {}; -A searches all", args.selection.namespace));
         report(&format!("No objects found{}.", scope.unwrap_or_default()));
     }
+    if args.watch {
+        return watch::run(client, args, &selected, found).await;
+    }
     let is_single = matches!(selected.as_slice(), [one] if one.name.is_some());
-    print(&render(args, found, is_single)?)
+    print(&render(args, found, is_single, !args.no_headers)?)
+}
+
+/// Every object of a cluster-scoped type of Guideway's own group.
+pub(super) async fn all_of(client: &Client, plural: &str, output: Output) -> Result<String, GetError> {
+    let client = if output == Output::Table {
+        client.accepting(TABLE)
+    } else {
+        client.clone()
+    };
+    let listing = list(
+        &client,
+        &format!("{GROUP}/{plural}"),
+        Selectors::default(),
+        DEFAULT_LIMIT,
+    )
+    .await?;
+    let resource = Resource::default();
+    let layout = table::Layout {
+        wide: true,
+        headers: true,
+        namespaces: false,
+        types: false,
+    };
+    Ok(match output {
+        Output::Table if listing.items.is_empty() => format!("No {plural} found.\n"),
+        Output::Table => layout.render(&resource, &listing),
+        Output::Json | Output::Yaml => output
+            .document(&document(vec![(&resource, listing)], false))
+            .unwrap_or_default(),
+    })
+}
+
+/// The types that can be listed.
+fn types(resources: &[Resource], args: &GetArgs) -> String {
+    let listed = resources.iter().filter(|resource| resource.supports("list"));
+    let item = |one: &Resource| json!({"name": one.plural, "shortNames": one.short_names, "apiVersion": one.api_version(), "namespaced": one.namespaced, "kind": one.kind});
+    let output = match args.output {
+        Format::Table | Format::Wide => return table::types(resources, !args.no_headers),
+        Format::Name => return listed.flat_map(|resource| [&resource.plural, "\n"]).collect(),
+        Format::Json => Output::Json,
+        Format::Yaml => Output::Yaml,
+    };
+    output
+        .document(&json!({"items": Vec::from_iter(listed.map(item))}))
+        .unwrap_or_default()
 }
 
 impl GetArgs {
@@ -115,13 +169,13 @@ async fn read<'a>(client: &Client, args: &GetArgs, selected: &[Selected<'a>]) ->
     Ok(found)
 }
 
-fn render(args: &GetArgs, found: Vec<Found<'_>>, is_single: bool) -> Result<String, GetError> {
+fn render(args: &GetArgs, found: Vec<Found<'_>>, is_single: bool, headers: bool) -> Result<String, GetError> {
     let filled = found.iter().filter(|(_, listing)| !listing.items.is_empty());
     match args.output {
         Format::Table | Format::Wide => {
             let layout = table::Layout {
                 wide: args.output == Format::Wide,
-                headers: !args.no_headers,
+                headers,
                 namespaces: args.selection.all_namespaces,
                 types: found.len() > 1,
             };

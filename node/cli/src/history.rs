@@ -79,8 +79,8 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
 async fn list(args: &HistoryArgs) -> Result<(), Failure> {
     let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
     let list = newest(&client, args.limit).await?;
-    if args.output == Output::Json {
-        return print(&format!("{list:#}\n"));
+    if let Some(document) = args.output.document(&list) {
+        return print(&document);
     }
     let mut rows = vec![["REVISION", "TIME", "AUTHOR", "CHANGES"].map(str::to_owned)];
     rows.extend(items(&list["items"]).iter().map(row));

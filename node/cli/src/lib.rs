@@ -9,14 +9,20 @@ mod bgp_config;
 mod binary;
 mod check_host;
 mod cluster;
+mod configuration;
 mod delete;
+mod describe;
 mod drain;
+mod edit;
 mod egress_policy;
 mod endpoint_config;
 mod exit;
+mod export;
 mod expose;
 mod firewall;
+mod format;
 mod get;
+mod help;
 mod history;
 mod import;
 mod kubernetes;
@@ -51,7 +57,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{Args, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use guideway_admin::kubeconfig::ADMIN_KUBECONFIG;
 use guideway_admin::membership;
@@ -65,6 +71,7 @@ use guideway_system::file_owner;
 
 pub use self::binary::{Binary, RunFailure, RunFailureKind, RunOptions};
 use self::exit::Failure;
+use self::format::Output;
 use self::output::print;
 use self::setup::SetupArgs;
 use crate::check_host::CheckHostArgs;
@@ -72,19 +79,9 @@ use crate::check_host::CheckHostArgs;
 /// The default of `--config`.
 const DEFAULT_CONFIG: &str = "/etc/guideway/guideway.toml";
 
-/// The end of `guideway --help`.
-fn after_help() -> String {
-    let mut text = "Getting started:\n  guideway demo  Run a three-node demo cluster on this host\n\n".to_owned();
-    text += "Exit codes:\n  0  success";
-    for (code, meaning) in exit::CODES {
-        text += &format!("\n  {code}  {meaning}");
-    }
-    text
-}
-
 /// Clustered layer-4 load balancer, configured with the Kubernetes Gateway API.
 #[derive(Debug, Parser)]
-#[command(name = "guideway", version, after_help = after_help(), disable_help_subcommand = true)]
+#[command(name = "guideway", version, disable_help_subcommand = true)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,
@@ -168,6 +165,13 @@ enum Command {
         /// Existing directory for the pages
         directory: PathBuf,
     },
+    /// Show the help of a command, with examples
+    Help {
+        /// The command, such as `expose` or `pool create`. Default: list all commands
+        command: Vec<String>,
+    },
+    /// Print the version of this binary; `guideway status` shows those of the nodes
+    Version,
     /// Print a shell completion script
     Completions {
         /// Shell to generate the script for
@@ -310,14 +314,6 @@ struct StatusArgs {
     check: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Output {
-    /// Human-readable table
-    Table,
-    /// JSON
-    Json,
-}
-
 #[derive(Debug, Args)]
 struct CheckConfigArgs {
     #[command(flatten)]
@@ -338,7 +334,8 @@ struct CheckHostCommand {
 
 /// Runs the command line and returns the exit code.
 pub fn main(binary: &dyn Binary) -> ExitCode {
-    let command = CommandLine::parse().command;
+    let parsed = CommandLine::from_arg_matches(&help::command().get_matches());
+    let command = parsed.unwrap_or_else(|error| error.exit()).command;
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return exit::report(&Failure::Runtime(error)),
@@ -380,10 +377,7 @@ async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
         Command::Cluster { task } => cluster::execute(task).await,
         Command::Status(args) => {
             let report = status::fetch(access(&args.server)?).await?;
-            print(&match args.output {
-                Output::Table => report.table(),
-                Output::Json => report.json(),
-            })?;
+            print(&args.output.document(&report).unwrap_or_else(|| report.table()))?;
             Ok(report.exit_status(args.check)?)
         }
         Command::Address(args) => print(&address::execute(access(&args.server)?, args.task).await?),
@@ -413,13 +407,15 @@ async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
             print(&if args.host.json { report.json() } else { report.text() })?;
             Ok(report.result()?)
         }
-        Command::CliReference => print(&markdown::page(CommandLine::command())),
+        Command::Help { command } => help::show(command),
+        Command::Version => print(&help::command().render_version()),
+        Command::CliReference => print(&markdown::page(help::command())),
         Command::ManPages { directory } => man_pages(directory),
         Command::MetricsReference => print(&binary.metrics_reference()),
         Command::OpenapiReference => print(&binary.openapi_reference()),
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut CommandLine::command(), "guideway", &mut script);
+            clap_complete::generate(shell, &mut help::command(), "guideway", &mut script);
             print(&String::from_utf8_lossy(&script))
         }
     }
@@ -442,7 +438,7 @@ async fn join(args: JoinArgs) -> Result<(), Failure> {
 }
 
 fn man_pages(directory: PathBuf) -> Result<(), Failure> {
-    let written = clap_mangen::generate_to(CommandLine::command(), &directory);
+    let written = clap_mangen::generate_to(help::command(), &directory);
     written.map_err(|source| Failure::ManPages { directory, source })
 }
 
@@ -531,7 +527,7 @@ mod tests {
 
     #[test]
     fn command_line_is_consistent() {
-        CommandLine::command().debug_assert();
+        help::command().debug_assert();
     }
 
     #[test]

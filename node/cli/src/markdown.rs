@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-use super::exit;
+use super::{exit, help};
 
 const HEAD: &str = "\
 # Command-line reference
@@ -46,6 +46,10 @@ fn section(page: &mut String, command: &Command, path: &str) {
     for argument in arguments {
         let short = argument.get_short().map(|short| format!("-{short}, "));
         *page += &row(&format!("{}{argument}", short.unwrap_or_default()), &describe(argument));
+    }
+    let examples = help::examples(path);
+    if subcommands.is_empty() && !examples.is_empty() {
+        *page += &format!("\n```text\n{examples}\n```\n");
     }
     for subcommand in subcommands {
         section(page, subcommand, &format!("{path} {}", subcommand.get_name()));

@@ -7,7 +7,10 @@ use guideway_client::Client;
 
 use super::exit::Failure;
 use super::output::print;
-use super::{ServerArgs, access, ban, delete, drain, expose, get, pool, rebalance, switchover, tenant};
+use super::selection::SelectionArgs;
+use super::{
+    ServerArgs, access, ban, delete, describe, drain, edit, export, expose, get, pool, rebalance, switchover, tenant,
+};
 
 /// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,14 +24,14 @@ pub(super) enum Task {
         #[command(flatten)]
         args: Box<expose::ExposeArgs>,
     },
-    /// Stop new sessions to an endpoint or a node, and wait until the existing ones have ended
+    /// Stop new sessions to an endpoint, a server or a node, and wait until the existing ones have ended
     Drain {
         #[command(flatten)]
         server: ServerArgs,
         #[command(flatten)]
         args: drain::DrainArgs,
     },
-    /// Return a drained endpoint or node to service, and wait until it takes sessions
+    /// Return a drained endpoint, server or node to service, and wait until it takes sessions
     Undrain {
         #[command(flatten)]
         server: ServerArgs,
@@ -63,7 +66,7 @@ pub(super) enum Task {
         #[command(flatten)]
         args: ban::UnbanArgs,
     },
-    /// Set up floating addresses
+    /// Create, list and change pools of floating addresses
     Pool {
         #[command(flatten)]
         server: ServerArgs,
@@ -83,6 +86,29 @@ pub(super) enum Task {
         server: ServerArgs,
         #[command(flatten)]
         args: get::GetArgs,
+    },
+    /// Show objects with their conditions and events
+    #[command(mut_arg("words", |words| words.required(true)))]
+    Describe {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: SelectionArgs,
+    },
+    /// Change an object in the editor that VISUAL or EDITOR names
+    #[command(mut_arg("words", |words| words.required(true)))]
+    Edit {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: SelectionArgs,
+    },
+    /// Print the configuration as manifests, without status, defaults and derived objects
+    Export {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(flatten)]
+        args: export::ExportArgs,
     },
     /// Delete objects by name, selector or manifest
     Delete {
@@ -105,9 +131,10 @@ pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
             Task::Switchover { server, args } => print(&switchover::execute(&connect(&server)?, &args).await?),
             Task::Ban { server, args } => print(&ban::ban(&connect(&server)?, &args).await?),
             Task::Unban { server, args } => print(&ban::unban(&connect(&server)?, &args).await?),
-            Task::Pool { server, task } => {
-                print(&pool::execute(&connect(&server)?, &task).await.map_err(Failure::Pool)?)
-            }
+            Task::Pool { server, task } => pool::execute(&connect(&server)?, &task).await,
+            Task::Describe { server, args } => describe::execute(&connect(&server)?, &args).await,
+            Task::Edit { server, args } => edit::execute(&connect(&server)?, &args).await,
+            Task::Export { server, args } => print(&export::execute(&connect(&server)?, &args).await?),
             Task::Tenant { server, task } => print(&tenant::execute(&connect(&server)?, &task).await?),
             Task::Get { server, args } => get::execute(&connect(&server)?, &args).await,
             Task::Delete { server, args } => delete::execute(&connect(&server)?, &args).await,

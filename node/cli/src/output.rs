@@ -137,6 +137,14 @@ fn unit_hint(file: &Path) -> &'static str {
     }
 }
 
+/// The first three names, and the number of the others.
+pub(super) fn first_names(names: &[String]) -> String {
+    match names.split_at_checked(3) {
+        Some((first, others @ [_, ..])) => format!("{} and {} more", first.join(", "), others.len()),
+        _ => names.join(", "),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,16 +1,59 @@
-//! `guideway pool create`: an IPAddressPool from flags.
+//! `guideway pool`: creates, lists and changes IPAddressPools.
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use guideway_client::addresses::GROUP;
 use guideway_client::{self as client, Client, RequestError};
+use guideway_model::resource::AddressRange;
+use guideway_system::text::percent::encoded;
 use serde_json::json;
 
-use super::manifest;
+use super::exit::Failure;
+use super::format::OutputArg;
+use super::output::print;
+use super::{get, manifest};
+
+pub(super) const MANAGER: &str = "guideway-pool";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
     /// Create a pool of floating addresses, on which connections survive the loss of a node where they can
     Create(CreateArgs),
+    /// Add addresses to a pool
+    Add {
+        /// Name of the IPAddressPool
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        name: String,
+        /// Addresses, CIDRs or ranges such as 192.0.2.100-192.0.2.109
+        #[arg(required = true, value_delimiter = ',', value_parser = address_range)]
+        addresses: Vec<AddressRange>,
+    },
+    /// List the pools, with their addresses and how many are in use
+    List(OutputArg),
+    /// Remove unused addresses from a pool, or delete an unused pool
+    Remove {
+        /// Name of the IPAddressPool
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        name: String,
+        /// Entries of the pool, as `guideway pool list` shows them. Default: the whole pool
+        #[arg(value_delimiter = ',', value_parser = address_range)]
+        addresses: Vec<AddressRange>,
+    },
+}
+
+/// Why a pool was not changed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PoolError {
+    #[error("{}", .0.message())]
+    Request(#[from] RequestError),
+    #[error(
+        "IPAddressPool {name} has no entry {range}; it has {entries}. To split an entry, run `guideway edit ipaddresspool {name}`"
+    )]
+    NoEntry {
+        name: String,
+        range: String,
+        entries: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -44,8 +87,59 @@ pub(super) struct CreateArgs {
     failback_after: Option<String>,
 }
 
+pub(super) async fn execute(client: &Client, task: &Task) -> Result<(), Failure> {
+    print(&match task {
+        Task::Create(args) => create(client, args).await?,
+        Task::Add { name, addresses } => change(client, name, addresses, &[]).await?,
+        Task::List(format) => get::all_of(client, "ipaddresspools", format.output).await?,
+        Task::Remove { name, addresses } if addresses.is_empty() => delete(client, name).await?,
+        Task::Remove { name, addresses } => change(client, name, &[], addresses).await?,
+    })
+}
+
+fn path(name: &str) -> String {
+    format!("{GROUP}/ipaddresspools/{}", encoded(name))
+}
+
+async fn change(
+    client: &Client,
+    name: &str,
+    added: &[AddressRange],
+    removed: &[AddressRange],
+) -> Result<String, PoolError> {
+    let pool = client.get(&path(name)).await?;
+    let stored: Vec<AddressRange> = serde_json::from_value(pool["spec"]["addresses"].clone()).unwrap_or_default();
+    if let Some(range) = removed.iter().find(|range| !stored.contains(range)) {
+        return Err(PoolError::NoEntry {
+            name: name.to_owned(),
+            range: range.to_string(),
+            entries: Vec::from_iter(stored.iter().map(ToString::to_string)).join(", "),
+        });
+    }
+    let kept = stored.iter().filter(|range| !removed.contains(range));
+    let addresses = Vec::from_iter(kept.chain(added.iter().filter(|range| !stored.contains(range))));
+    let patch =
+        json!({"metadata": {"resourceVersion": pool["metadata"]["resourceVersion"]}, "spec": {"addresses": addresses}});
+    client::warn(
+        &client
+            .merge_patch(&format!("{}?fieldManager={MANAGER}", path(name)), &patch)
+            .await?
+            .1,
+    );
+    Ok(format!("ipaddresspool.guideway.dev/{name} configured\n"))
+}
+
+async fn delete(client: &Client, name: &str) -> Result<String, PoolError> {
+    client::warn(&client.delete(&path(name)).await?.1);
+    Ok(format!("ipaddresspool.guideway.dev/{name} deleted\n"))
+}
+
+pub(super) fn address_range(text: &str) -> Result<AddressRange, String> {
+    AddressRange::try_from(text.to_owned()).map_err(|error| error.rule)
+}
+
 /// Fails if the pool exists, so that the defaults of the flags never change one.
-pub(super) async fn execute(client: &Client, Task::Create(args): &Task) -> Result<String, RequestError> {
+async fn create(client: &Client, args: &CreateArgs) -> Result<String, PoolError> {
     let placement = (args.spread || !args.preferred_nodes.is_empty()).then(
         || json!({"spread": args.spread, "preferredNodes": args.preferred_nodes, "failbackAfter": args.failback_after}),
     );
@@ -59,7 +153,7 @@ pub(super) async fn execute(client: &Client, Task::Create(args): &Task) -> Resul
         &json!({"name": args.name}),
         &spec,
     );
-    let path = format!("{GROUP}/ipaddresspools?fieldValidation=Strict&fieldManager=guideway-pool");
+    let path = format!("{GROUP}/ipaddresspools?fieldValidation=Strict&fieldManager={MANAGER}");
     client::warn(&client.post_warned(&path, &pool).await?.1);
     Ok(format!("ipaddresspool.guideway.dev/{} created\n", args.name))
 }

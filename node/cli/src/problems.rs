@@ -10,6 +10,8 @@ use guideway_system::text::percent::encoded;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::output::first_names;
+
 /// A problem from the traffic statistics.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Problem {
@@ -76,7 +78,7 @@ pub(super) fn grouped(entries: impl IntoIterator<Item = [String; 3]>) -> String 
     for (entry, others) in groups {
         lines.push(format!("  {}", entry.join(": ")));
         if !others.is_empty() {
-            lines.push(format!("    also: {}", Vec::from_iter(others).join(", ")));
+            lines.push(format!("    also: {}", first_names(&Vec::from_iter(others))));
         }
     }
     lines

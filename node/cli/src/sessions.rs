@@ -1,5 +1,6 @@
 //! `guideway sessions`: the live sessions of the whole cluster, read and closed through the public API of any node.
 
+mod clients;
 mod filter;
 mod kill;
 mod list;
@@ -22,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) enum Task {
     /// List sessions
     List(list::Arguments),
-    /// Show the busiest sessions, refreshing until Ctrl-C
+    /// Show the busiest sessions or clients, refreshing until Ctrl-C
     Top(top::Arguments),
     /// Close sessions
     Kill(kill::Arguments),

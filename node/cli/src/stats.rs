@@ -9,6 +9,7 @@ use guideway_system::text::columns;
 use guideway_system::text::percent::encoded;
 use serde_json::{Value, json};
 
+use super::Output;
 use super::problems::{self, Problem};
 use super::sessions::size;
 
@@ -93,14 +94,6 @@ enum Order {
     Response,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Output {
-    /// Human-readable table
-    Table,
-    /// JSON, as returned by the API
-    Json,
-}
-
 /// Runs the command and returns its output.
 pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<String, RequestError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
@@ -108,9 +101,9 @@ pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<Str
     let items = sorted(&items, arguments.sort);
     let mut found: Vec<Problem> = items.iter().copied().flat_map(problems::of_stats).collect();
     let table = match arguments.output {
-        Output::Json => {
+        Output::Json | Output::Yaml => {
             let list = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "TrafficStatsList", "items": items});
-            return Ok(format!("{list:#}\n"));
+            return Ok(arguments.output.document(&list).unwrap_or_default());
         }
         Output::Table if items.is_empty() && arguments.listeners => "No listeners found.\n".to_owned(),
         Output::Table if items.is_empty() => "No routes found.\n".to_owned(),

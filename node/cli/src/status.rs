@@ -274,11 +274,6 @@ impl Report {
             "The cluster is at level {level}. {next} `guideway cluster finalize` to enable level {newest}.\n"
         ))
     }
-
-    /// JSON output.
-    pub(crate) fn json(&self) -> String {
-        serde_json::to_string_pretty(self).unwrap_or_default() + "\n"
-    }
 }
 
 fn problems(gateway: &Value) -> Vec<Problem> {

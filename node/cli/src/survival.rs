@@ -14,6 +14,7 @@ pub(super) const ROUTES: [&str; 3] = ["tcproutes", "udproutes", "tlsroutes"];
 
 /// The routes that the text of `guideway status` names for each answer.
 const MAX_NAMED: usize = 10;
+const NAMED_PER_LINE: usize = 4;
 
 const ONLY_FORWARDED: &str = "only with a forwarding mode other than Proxy, such as Auto";
 
@@ -66,7 +67,16 @@ pub(super) fn summary(routes: &[RouteSurvival], live_nodes: usize) -> String {
             more => format!(" and {more} more"),
         };
         names.truncate(MAX_NAMED);
-        for line in [format!("  {answer}"), format!("    {}{more}", names.join(", "))] {
+        let names = Vec::from_iter(
+            names
+                .chunks(NAMED_PER_LINE)
+                .map(|line| format!("    {}", line.join(", "))),
+        );
+        let names = names
+            .iter()
+            .enumerate()
+            .map(|(index, line)| format!("{line}{}", if index + 1 < names.len() { "," } else { &more }));
+        for line in std::iter::once(format!("  {answer}")).chain(names) {
             text += &(line.replace(char::is_control, " ") + "\n");
         }
     }

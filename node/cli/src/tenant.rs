@@ -61,7 +61,7 @@ pub(super) struct CreateArgs {
     pools: Vec<String>,
     /// Address, range or CIDR of the tenant's endpoints; repeatable. Default: all but loopback and link-local addresses. Those of
     /// nodes and pools are never allowed
-    #[arg(long, value_name = "CIDR", value_parser = address_range)]
+    #[arg(long, value_name = "CIDR", value_parser = super::pool::address_range)]
     endpoints: Vec<AddressRange>,
     /// Forwarding mode to allow beside Proxy; repeatable
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
@@ -232,8 +232,4 @@ impl CreateArgs {
             "subjects": subjects,
         })
     }
-}
-
-fn address_range(text: &str) -> Result<AddressRange, String> {
-    AddressRange::try_from(text.to_owned()).map_err(|error| error.rule)
 }

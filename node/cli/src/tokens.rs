@@ -16,6 +16,8 @@ use guideway_model::meta::{Timestamp, UnixMillis};
 use guideway_system::text::{columns, stdout};
 use serde_json::Value;
 
+use crate::format::{Output, OutputArg};
+
 /// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -25,7 +27,7 @@ pub(crate) enum Task {
     /// Create a token and print it; it cannot be shown again
     Create(CreateArgs),
     /// List tokens, without their secrets
-    List,
+    List(OutputArg),
     /// Revoke tokens immediately, and delete the bindings that `--role` created for them
     Revoke {
         /// Token IDs, as shown by `guideway token list`
@@ -77,7 +79,7 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensErro
     let client = Client::new(access, REQUEST_TIMEOUT);
     match task {
         Task::Create(arguments) => stdout::write(&create(&client, &arguments).await?)?,
-        Task::List => stdout::write(&list(&client).await?)?,
+        Task::List(OutputArg { output }) => stdout::write(&list(&client, output).await?)?,
         Task::Revoke { ids } => {
             let (revoked, missing) = revoke::revoke(&client, ids).await?;
             for id in revoked {
@@ -112,8 +114,11 @@ async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, Token
     Ok(format!("{}\n", token.text))
 }
 
-async fn list(client: &Client) -> Result<String, TokensError> {
+async fn list(client: &Client, output: Output) -> Result<String, TokensError> {
     let list = client.get(PATH).await?;
+    if let Some(document) = output.document(&list) {
+        return Ok(document);
+    }
     let now = Timestamp::from(UnixMillis(u64::try_from(now().as_millis()).unwrap_or(u64::MAX)));
     let mut rows = vec![["ID", "USER", "GROUPS", "EXPIRES"].map(str::to_owned)];
     for token in list["items"].as_array().map(Vec::as_slice).unwrap_or_default() {

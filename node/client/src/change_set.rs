@@ -57,11 +57,28 @@ pub async fn delete_atomically(
     let query = if dry_run { "&dryRun=All" } else { "" };
     let path = format!("{GROUP}/namespaces/default/changesets?fieldValidation=Strict{query}");
     match client.post_warned(&path, &set).await {
-        Err(error) if error.has_status(StatusCode::BAD_REQUEST) && error.message().contains("unknown field") => {
-            Ok(None)
-        }
+        Err(error) if is_unknown_field(&error) => Ok(None),
         response => Ok(Some(response?.1)),
     }
+}
+
+/// Sends a ChangeSet, and after a conflict again with `forceManagers`, a field that version 0.3.0 does not know.
+pub async fn post(
+    client: &Client,
+    path: &str,
+    mut set: Value,
+    force_managers: &[&str],
+) -> Result<(Value, Vec<String>), RequestError> {
+    let conflict = match client.post_warned(path, &set).await {
+        Err(error) if error.is_conflict() && !force_managers.is_empty() => error,
+        response => return response,
+    };
+    set["spec"]["forceManagers"] = json!(force_managers);
+    (client.post_warned(path, &set).await).map_err(|error| if is_unknown_field(&error) { conflict } else { error })
+}
+
+fn is_unknown_field(error: &RequestError) -> bool {
+    error.has_status(StatusCode::BAD_REQUEST) && error.message().contains("unknown field")
 }
 
 impl ChangeSet<'_> {
@@ -71,15 +88,33 @@ impl ChangeSet<'_> {
 
     /// Like [`ChangeSet::apply`], and deletes objects in the same revision.
     pub async fn apply_and_delete(&self, client: &Client, references: &[Value]) -> Result<Applied, RequestError> {
-        self.send(client, references, "").await
+        self.send(client, references, "", &[]).await
     }
 
     /// What [`ChangeSet::apply`] would return; writes nothing.
     pub async fn dry_run(&self, client: &Client) -> Result<Applied, RequestError> {
-        self.send(client, &[], "&dryRun=All").await
+        self.send(client, &[], "&dryRun=All", &[]).await
     }
 
-    async fn send(&self, client: &Client, deletions: &[Value], query: &str) -> Result<Applied, RequestError> {
+    /// Like [`ChangeSet::apply_and_delete`] or its dry run, and takes conflicting fields from these managers.
+    pub async fn take_over(
+        &self,
+        client: &Client,
+        references: &[Value],
+        managers: &[&str],
+        dry_run: bool,
+    ) -> Result<Applied, RequestError> {
+        let query = if dry_run { "&dryRun=All" } else { "" };
+        self.send(client, references, query, managers).await
+    }
+
+    async fn send(
+        &self,
+        client: &Client,
+        deletions: &[Value],
+        query: &str,
+        managers: &[&str],
+    ) -> Result<Applied, RequestError> {
         let mut set = json!({
             "apiVersion": "guideway.dev/v1alpha1",
             "kind": "ChangeSet",
@@ -96,7 +131,7 @@ impl ChangeSet<'_> {
             self.manager,
             self.force,
         );
-        let (response, warnings) = client.post_warned(&path, &set).await.map_err(|error| match error {
+        let (response, warnings) = post(client, &path, set, managers).await.map_err(|error| match error {
             RequestError::Refused { url, status, message } => RequestError::Refused {
                 url,
                 status,

@@ -185,6 +185,11 @@ impl Client {
     }
 
     /// Replaces the object at `path` with `body`.
+    pub async fn put_warned(&self, path: &str, body: &Value) -> Result<(Value, Vec<String>), RequestError> {
+        self.send_warned(Method::PUT, path, Bytes::from(body.to_string())).await
+    }
+
+    /// [`Client::put_warned`] without the warnings.
     pub async fn put(&self, path: &str, body: &Value) -> Result<Value, RequestError> {
         self.send(Method::PUT, path, Bytes::from(body.to_string())).await
     }

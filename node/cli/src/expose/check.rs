@@ -63,6 +63,24 @@ pub(super) fn parse(text: &str) -> Result<Check, String> {
 }
 
 impl Check {
+    /// How to keep the probes out of the server's log.
+    pub(super) fn log_advice(&self) -> &'static [&'static str] {
+        match self {
+            Check::Plain("PostgreSQL") => &[
+                "The check begins a login as `guideway`, which is not logged if pg_hba.conf asks the nodes for a password.",
+                "If it trusts them, run on the server: CREATE ROLE guideway LOGIN;",
+            ],
+            Check::Plain("MySQL") => &[
+                "The check logs in as `guideway`. To keep that out of the server's log, run there: CREATE USER guideway@'%';",
+                "With require_secure_transport, run on MariaDB instead: SET GLOBAL log_warnings = 1;",
+            ],
+            Check::Plain("MQTT") => {
+                &["Mosquitto logs every probe. To stop that, add to mosquitto.conf: connection_messages false"]
+            }
+            _ => &[],
+        }
+    }
+
     /// `healthCheck` of a Backend. A TLS or HTTPS check sends the first of `hostnames` that is no wildcard.
     pub(super) fn manifest(&self, hostnames: &[String]) -> Option<Value> {
         let hostname = hostnames.iter().find(|name| !name.starts_with('*'));

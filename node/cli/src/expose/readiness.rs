@@ -114,7 +114,7 @@ async fn poll(client: &Client, args: &ExposeArgs, probed_by: Instant) -> Result<
         warnings = probes.failures;
     }
     warnings.extend((resolved["status"] == "False").then_some(unresolved));
-    let addresses = addresses(&gateway, args.port);
+    let addresses = args.ports.iter().flat_map(|port| addresses(&gateway, *port)).collect();
     Ok(Progress::Done(Serving { addresses, warnings }))
 }
 
@@ -133,7 +133,11 @@ async fn probes(client: &Client, args: &ExposeArgs) -> Result<Probes, RequestErr
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let failure = |health: &Value, cause: &Value| {
         let (endpoint, reason) = (text(&health["spec"]["endpoint"]), text(&cause["reason"]));
-        format!("endpoint {endpoint} fails its health check: {reason}")
+        let hint = match reason.contains("Connection refused") {
+            true => " (check the port, and that the server is not bound to localhost only)",
+            false => "",
+        };
+        format!("endpoint {endpoint} fails its health check: {reason}{hint}")
     };
     let healths = of_route(client, args, "endpointhealths").await?;
     let (down, up): (Vec<Value>, Vec<Value>) = healths.into_iter().partition(|one| one["status"]["health"] == "Down");

@@ -17,6 +17,7 @@ use crate::output::print;
 use crate::{ServerArgs, access, apply};
 
 #[derive(Debug, Args)]
+#[command(mut_arg("revision", |revision| revision.conflicts_with_all(["namespace", "prune"])))]
 pub(crate) struct DiffArgs {
     #[command(flatten)]
     server: ServerArgs,
@@ -29,15 +30,8 @@ pub(crate) struct DiffArgs {
     /// Compare the cluster with a manifest, a directory of manifests, or - for standard input; repeatable
     #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "revision")]
     filenames: Vec<PathBuf>,
-    /// Namespace for manifests that do not specify one. Default: default
-    #[arg(
-        short,
-        long,
-        value_name = "NAMESPACE",
-        requires = "filenames",
-        conflicts_with = "revision"
-    )]
-    namespace: Option<String>,
+    #[command(flatten)]
+    scope: apply::ScopeArgs,
 }
 
 pub(super) async fn execute(args: &DiffArgs) -> Result<(), Failure> {
@@ -45,10 +39,14 @@ pub(super) async fn execute(args: &DiffArgs) -> Result<(), Failure> {
     if args.filenames.is_empty() {
         return print(&of_revisions(&client, args).await?);
     }
-    let namespace = args.namespace.as_deref().unwrap_or("default");
-    let (results, warnings) = apply::preview(&client, &args.filenames, namespace).await?;
-    print(&of_results(&client, &results).await?)?;
-    client::warn(&warnings);
+    let sent = apply::preview(&client, &args.filenames, &args.scope).await?;
+    let mut diff = of_results(&client, &sent.status["objects"]).await?;
+    for object in sent.pruned {
+        let name = object_name(&object["kind"], &object["metadata"]);
+        diff += &unified(&name, comparable_manifests(Some(object), None).0.as_ref(), None);
+    }
+    print(&diff)?;
+    client::warn(&sent.warnings);
     Ok(())
 }
 
@@ -76,7 +74,8 @@ async fn of_revisions(client: &Client, args: &DiffArgs) -> Result<String, Histor
 /// Compares the results of a ChangeSet's dry run with the stored objects.
 async fn of_results(client: &Client, results: &Value) -> Result<String, HistoryError> {
     let mut diff = String::new();
-    for result in items(results).iter().filter(|result| result["result"] != "Unchanged") {
+    let is_written = |result: &&Value| result["result"] != "Unchanged" && result["result"] != "Deleted";
+    for result in items(results).iter().filter(is_written) {
         let object = &result["object"];
         let stored = match path_of(object).filter(|_| result["result"] != "Created") {
             Some(path) => Some(client.get(&path).await?),

@@ -32,6 +32,8 @@ enum Output {
     Wide,
     /// JSON, as returned by the API
     Json,
+    /// YAML
+    Yaml,
 }
 
 pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), SessionsError> {
@@ -49,13 +51,18 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
 fn print(listed: &Listed, output: Output) -> String {
     let sessions = || listed.items.iter().map(Session::of).collect::<Vec<_>>();
     match output {
-        Output::Json => {
+        Output::Json | Output::Yaml => {
             let list = json!({
                 "apiVersion": "guideway.dev/v1alpha1",
                 "kind": "SessionList",
                 "items": Value::from(listed.items.clone()),
             });
-            format!("{list:#}\n")
+            let format = if output == Output::Json {
+                crate::Output::Json
+            } else {
+                crate::Output::Yaml
+            };
+            format.document(&list).unwrap_or_default()
         }
         Output::Table | Output::Wide if listed.items.is_empty() => "No sessions found.\n".to_owned(),
         Output::Table => table(&sessions(), false),

@@ -22,7 +22,7 @@ pub(super) struct Session {
     protocol: String,
     listener: String,
     route: String,
-    client: String,
+    pub(super) client: String,
     endpoint: String,
     sni: String,
     why: String,
@@ -79,6 +79,16 @@ pub(super) async fn fetch(client: &Client, filter: &Filter, sort: &str, most: us
 }
 
 impl Session {
+    /// A row of `top` for JSON and YAML.
+    pub(super) fn busy_item(&self, rates: Option<[u64; 2]>) -> Value {
+        let from_endpoint = |bytes: [u64; 2]| self.sees_replies.then_some(bytes[1]);
+        serde_json::json!({
+            "name": self.name, "namespace": self.namespace, "client": self.client, "endpoint": self.endpoint, "ageSeconds": self.age_seconds,
+            "bytesFromClient": self.bytes[0], "bytesFromEndpoint": from_endpoint(self.bytes),
+            "bytesPerSecondFromClient": rates.map(|rates| rates[0]), "bytesPerSecondFromEndpoint": rates.and_then(from_endpoint),
+        })
+    }
+
     /// Parses an API object.
     pub(super) fn of(object: &Value) -> Session {
         let (metadata, spec, status) = (&object["metadata"], &object["spec"], &object["status"]);

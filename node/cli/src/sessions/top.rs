@@ -7,20 +7,25 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use guideway_client::Client;
 use guideway_system::text::{columns, stdout};
+use serde_json::json;
 
 use super::filter::Filter;
 use super::live::{PAGE, Session, fetch};
-use super::{SessionsError, warn, write};
+use super::{SessionsError, clients, warn, write};
+use crate::format::OutputArg;
+
+/// The sessions that one refresh counts by client.
+const MAX_COUNTED: usize = 10 * PAGE;
 
 /// Arguments of `guideway sessions top`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     filter: Filter,
-    /// Sort by current throughput or by total bytes
+    /// Rank sessions by current throughput or by total bytes, or clients by their number of sessions
     #[arg(long, value_enum, default_value_t = By::Rate)]
     by: By,
-    /// Number of sessions to show
+    /// Number of rows to show
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     limit: u32,
     /// Refresh interval in seconds
@@ -29,6 +34,8 @@ pub(crate) struct Arguments {
     /// Print once and exit
     #[arg(long)]
     once: bool,
+    #[command(flatten)]
+    format: OutputArg,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -37,6 +44,8 @@ enum By {
     Rate,
     /// Total bytes
     Bytes,
+    /// Clients by their number of sessions
+    Sessions,
 }
 
 /// The byte counters of each session at one refresh.
@@ -56,23 +65,28 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
     loop {
         ticks.tick().await;
         let sessions = fetch_candidates(client, arguments).await?;
-        let now = Instant::now();
-        let seen = Sample::at(&sessions);
-        let first = before.is_none();
-        let elapsed = before
-            .as_ref()
-            .map_or(interval, |(_, at)| now.saturating_duration_since(*at));
-        let rates = before.as_ref().map(|(sample, _)| sample).unwrap_or(&seen);
-        let busy = busiest(sessions, (!first).then_some(rates), elapsed, arguments);
-        before = Some((seen, now));
-        if first && arguments.by == By::Rate {
-            // Rates need two samples.
-            continue;
-        }
-        let is_open = if !arguments.once && std::io::stdout().is_terminal() {
-            stdout::replace_screen(&page(&busy))?
+        let (table, items) = if arguments.by == By::Sessions {
+            clients::ranking(&sessions, arguments.limit as usize)
         } else {
-            write(&(page(&busy) + "\n"))?
+            let now = Instant::now();
+            let last = before.replace((Sample::at(&sessions), now));
+            if last.is_none() && arguments.by == By::Rate {
+                // Rates need two samples.
+                continue;
+            }
+            let elapsed = last
+                .as_ref()
+                .map_or(interval, |(_, at)| now.saturating_duration_since(*at));
+            let busy = busiest(sessions, last.as_ref().map(|(sample, _)| sample), elapsed, arguments);
+            (
+                page(&busy),
+                busy.iter().map(|(session, rates)| session.busy_item(*rates)).collect(),
+            )
+        };
+        let is_open = match arguments.format.output.stream_item(&json!({ "items": items })) {
+            Some(document) => write(&document)?,
+            None if !arguments.once && std::io::stdout().is_terminal() => stdout::replace_screen(&table)?,
+            None => write(&(table + "\n"))?,
         };
         if arguments.once || !is_open {
             return Ok(());
@@ -84,15 +98,16 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
 async fn fetch_candidates(client: &Client, arguments: &Arguments) -> Result<Vec<Session>, SessionsError> {
     let (filter, most) = match arguments.by {
         By::Bytes => (arguments.filter.clone(), arguments.limit as usize),
+        By::Sessions => (arguments.filter.clone(), MAX_COUNTED),
         By::Rate => {
             let max_idle = format!("{}s", 2 * arguments.interval + 1);
             (arguments.filter.clone().with_max_idle(max_idle), PAGE)
         }
     };
     let listed = fetch(client, &filter, "-bytes", most).await?;
-    if listed.more && arguments.by == By::Rate {
+    if listed.more && arguments.by != By::Bytes {
         warn(&[format!(
-            "more than {PAGE} sessions are active; ranking only those with the most bytes"
+            "more than {most} sessions are active; ranking only those with the most bytes"
         )]);
     }
     Ok(listed.items.iter().map(Session::of).collect())
@@ -127,7 +142,7 @@ fn busiest(sessions: Vec<Session>, before: Option<&Sample>, elapsed: Duration, a
         let rate = rates.map_or(0, |rates| rates[0].saturating_add(rates[1]));
         let first = match arguments.by {
             By::Rate => rate,
-            By::Bytes => session.total(),
+            By::Bytes | By::Sessions => session.total(),
         };
         (std::cmp::Reverse(first), session.name.clone())
     });
@@ -163,6 +178,7 @@ mod tests {
             limit,
             interval: 2,
             once: false,
+            format: OutputArg::default(),
         }
     }
 

@@ -44,11 +44,8 @@ impl Printer {
         let room = usize::try_from(self.limit - self.printed).unwrap_or(usize::MAX);
         let mut lines = String::new();
         for event in items(&status["events"]).iter().take(room) {
-            lines += &match self.output {
-                Output::Table => terminal::field(&line(event)).into_owned(),
-                Output::Json => event.to_string(),
-            };
-            lines.push('\n');
+            lines +=
+                &(self.output.stream_item(event)).unwrap_or_else(|| format!("{}\n", terminal::field(&line(event))));
             self.printed += 1;
         }
         self.is_closed |= !stdout::write(&lines)?;

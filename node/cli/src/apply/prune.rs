@@ -1,0 +1,57 @@
+//! `--prune`: finds the objects that the files no longer have.
+
+use std::collections::BTreeSet;
+
+use guideway_client::{self as client, Client, RequestError};
+use guideway_model::Kind;
+use serde_json::Value;
+
+use crate::configuration::{self, Class, Entry, Scope};
+
+/// The stored manifests to delete, with those that others need last. `objects` without a namespace are in that of the scope.
+pub(super) async fn obsolete(
+    client: &Client,
+    objects: &[&Value],
+    scope: Scope<'_>,
+) -> Result<Vec<Value>, RequestError> {
+    let wanted: BTreeSet<(Kind, [&str; 2])> = objects.iter().filter_map(|object| key(object, scope)).collect();
+    let is_obsolete = |entry: &Entry| {
+        entry.class == Class::Configuration && !entry.is_permanent() && !wanted.contains(&(entry.kind, entry.name()))
+    };
+    let (mut obsolete, kept): (Vec<Entry>, Vec<Entry>) = configuration::read(client, scope)
+        .await?
+        .into_iter()
+        .partition(is_obsolete);
+    // Deleting a Namespace deletes its contents.
+    let kept = Vec::from_iter(kept.iter().filter(|entry| entry.class != Class::Derived));
+    let is_unreadable = kept.iter().any(|entry| entry.manifest.is_null());
+    let in_use =
+        BTreeSet::from_iter((kept.iter().map(|entry| entry.name()[0])).chain(wanted.iter().map(|(_, name)| name[0])));
+    let stays =
+        |entry: &mut Entry| entry.kind == Kind::Namespace && (is_unreadable || in_use.contains(entry.name()[1]));
+    let warning = |entry: Entry| {
+        format!(
+            "Namespace {} is not pruned, because it may hold objects that stay",
+            entry.name()[1]
+        )
+    };
+    client::warn(&Vec::from_iter(obsolete.extract_if(.., stays).map(warning)));
+    Ok(obsolete.into_iter().rev().map(|entry| entry.manifest).collect())
+}
+
+fn key<'a>(object: &'a Value, scope: Scope<'a>) -> Option<(Kind, [&'a str; 2])> {
+    let group = object["apiVersion"]
+        .as_str()?
+        .split_once('/')
+        .map_or("", |(group, _)| group);
+    let kind = Kind::by_name(group, object["kind"].as_str()?)?;
+    let namespace = object["metadata"]["namespace"].as_str().filter(|name| !name.is_empty());
+    let namespace = namespace.or(scope.namespace).unwrap_or("default");
+    Some((
+        kind,
+        [
+            if kind.info().namespaced { namespace } else { "" },
+            object["metadata"]["name"].as_str()?,
+        ],
+    ))
+}

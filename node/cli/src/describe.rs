@@ -1,0 +1,118 @@
+//! `guideway describe`: objects with their conditions and events.
+
+use guideway_client::discovery::{self, Resource};
+use guideway_client::list::matching;
+use guideway_client::{self as client, Client, RequestError};
+use guideway_system::text::{columns, terminal};
+use serde_json::Value;
+
+use super::configuration::without_server_fields;
+use super::exit::Failure;
+use super::format::Output;
+use super::get::GetError;
+use super::output::print;
+use super::selection::{SelectionArgs, require};
+
+/// Each object costs a request for its events.
+const MAX_OBJECTS: usize = 200;
+
+pub(super) async fn execute(client: &Client, args: &SelectionArgs) -> Result<(), Failure> {
+    let resources = discovery::resources(client).await.map_err(GetError::from)?;
+    let mut descriptions = Vec::new();
+    for one in args.select(&resources)? {
+        require(one.resource, if one.name.is_some() { "get" } else { "list" })?;
+        let described = async {
+            let objects = match one.name {
+                Some(name) => vec![client.get(&one.resource.object(&args.namespace, name)).await?],
+                None => {
+                    let listing = args.list(client, &one, MAX_OBJECTS).await?;
+                    client::warn(&listing.warnings);
+                    listing.items
+                }
+            };
+            for object in objects {
+                descriptions.push(describe(client, one.resource, object).await);
+            }
+            Ok::<_, RequestError>(())
+        };
+        described.await.map_err(GetError::from)?;
+    }
+    if descriptions.is_empty() {
+        super::wait::report("No objects found.");
+    }
+    print(&terminal::lines(&descriptions.join("\n")))
+}
+
+async fn describe(client: &Client, resource: &Resource, mut object: Value) -> String {
+    let mut conditions = vec![["OF", "TYPE", "STATUS", "REASON", "MESSAGE"].map(str::to_owned)];
+    let mut status = object["status"].take();
+    take_conditions(&mut status, "-", &mut conditions);
+    let events = events(client, resource, &object["metadata"]).await;
+    let mut object = without_server_fields(object);
+    if resource.kind == "Secret" {
+        let values = object["data"]
+            .as_object_mut()
+            .into_iter()
+            .flat_map(|data| data.values_mut());
+        values.for_each(|value| *value = "(redacted)".into());
+    }
+    if status.as_object().is_some_and(|fields| !fields.is_empty()) {
+        object["status"] = status;
+    }
+    let mut text = Output::Yaml.document(&object).unwrap_or_default();
+    if conditions.len() > 1 {
+        text += &format!("Conditions:\n{}", columns::aligned(&conditions, "  "));
+    }
+    text + &match events {
+        Ok(rows) if rows.len() > 1 => format!("Events:\n{}", columns::aligned(&rows, "  ")),
+        Ok(_) => "Events: none\n".to_owned(),
+        Err(error) => format!("Events: {}\n", error.message()),
+    }
+}
+
+/// Moves the conditions of a status, and of its listeners, parents and ancestors, to the rows.
+fn take_conditions(status: &mut Value, owner: &str, rows: &mut Vec<[String; 5]>) {
+    let Some(fields) = status.as_object_mut() else {
+        return;
+    };
+    for condition in fields
+        .shift_remove("conditions")
+        .iter()
+        .filter_map(Value::as_array)
+        .flatten()
+    {
+        let [kind, holds, reason, message] =
+            ["type", "status", "reason", "message"].map(|field| text(&condition[field]));
+        rows.push([owner.to_owned(), kind, holds, reason, message]);
+    }
+    for part in fields.values_mut().filter_map(Value::as_array_mut).flatten() {
+        let names = [&part["name"], &part["parentRef"]["name"], &part["ancestorRef"]["name"]];
+        let name = names.into_iter().find_map(Value::as_str).unwrap_or("-").to_owned();
+        take_conditions(part, &name, rows);
+    }
+}
+
+async fn events(client: &Client, resource: &Resource, metadata: &Value) -> Result<Vec<[String; 4]>, RequestError> {
+    let path = match metadata["namespace"].as_str() {
+        Some(namespace) => format!("/api/v1/namespaces/{namespace}/events"),
+        None => "/api/v1/events".to_owned(),
+    };
+    let selector = format!(
+        "involvedObject.kind={},involvedObject.name={}",
+        resource.kind,
+        text(&metadata["name"])
+    );
+    let events = matching(client, &path, Some(&selector)).await?;
+    let mut rows = Vec::from_iter(
+        events
+            .iter()
+            .map(|event| ["lastTimestamp", "type", "reason", "message"].map(|field| text(&event[field]))),
+    );
+    rows.sort();
+    rows.insert(0, ["TIME", "TYPE", "REASON", "MESSAGE"].map(str::to_owned));
+    Ok(rows)
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
