@@ -5,6 +5,7 @@ import { OWN_STATE, ask } from "../api/http";
 import { collection, resources } from "../api/resources";
 import type { AuditRecord, List } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, type Tone, Warnings } from "../parts/basics";
+import { Listing } from "../parts/listing";
 import { type AuditFilter, SPANS, auditSelector, readAuditFilter } from "../state/audit-filter";
 import { counted, moment } from "../state/format";
 import { useNamespace } from "../state/objects";
@@ -12,6 +13,7 @@ import { replaceQuery, usePlace } from "../state/route";
 import { quoted } from "../state/shell";
 
 const PAGE = 200;
+const ROWS = 50;
 const REFRESH_EVERY = 5_000;
 const TYPING = 400;
 /** Answers without a record that are gone on from by themselves: a node looks at so many lines for one of them. */
@@ -72,7 +74,9 @@ export function AuditPage() {
           {records.length === 0 ? (
             <Empty title="No matching records">Extend the time range or remove filters.</Empty>
           ) : (
-            <Records records={records} />
+            <Listing key={selector} items={records} what="records" size={ROWS}>
+              {(shown) => <Records records={shown} />}
+            </Listing>
           )}
           {found.hasNextPage && (
             <div className="more">

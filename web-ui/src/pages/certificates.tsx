@@ -2,6 +2,7 @@
 import { resources } from "../api/resources";
 import type { Certificate, Gateway, ListenerSet } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, type Tone, Warnings } from "../parts/basics";
+import { Listing } from "../parts/listing";
 import { type Validity, usersBySecret, validity } from "../state/certificates";
 import { duration, moment } from "../state/format";
 import { useNamespace, useObjects } from "../state/objects";
@@ -27,42 +28,46 @@ export function CertificatesPage() {
       {data && rows.length === 0 && <Empty title="No certificates" command="kubectl create secret tls NAME --cert tls.crt --key tls.key" />}
       {rows.length > 0 && (
         <Card flush>
-          <div className="table-box">
-            <table className="table cards" aria-label="Certificates">
-              <thead>
-                <tr>
-                  <th>Secret</th>
-                  <th>State</th>
-                  <th>Expiry</th>
-                  <th>DNS names</th>
-                  <th>Used by</th>
-                </tr>
-              </thead>
-              <tbody>
-                {rows.map(({ certificate: { metadata, status }, state, left }) => {
-                  const secret = `${metadata?.namespace}/${metadata?.name}`;
-                  return (
-                    <tr key={secret}>
-                      <td>
-                        <strong>{secret}</strong>
-                      </td>
-                      <td>
-                        <Badge tone={TONES[state]}>{state}</Badge>
-                      </td>
-                      <td className="message wide">
-                        {status?.notAfter ? (left < 0 ? `${duration(-left)} ago` : `in ${duration(left)}`) : (status?.error ?? "unknown")}
-                        {status?.notAfter && <div className="small quiet">{moment(status.notAfter)}</div>}
-                      </td>
-                      <td className="message" data-label="DNS names">
-                        {status?.dnsNames?.join(", ") || "none"}
-                      </td>
-                      <td data-label="Used by">{users.get(secret)?.join("; ") ?? unused}</td>
+          <Listing items={rows} what="certificates" text={({ certificate: { metadata, status }, state }) => `${metadata?.namespace}/${metadata?.name} ${state} ${status?.dnsNames?.join(" ") ?? ""}`} main>
+            {(shown) => (
+              <div className="table-box">
+                <table className="table cards" aria-label="Certificates">
+                  <thead>
+                    <tr>
+                      <th>Secret</th>
+                      <th>State</th>
+                      <th>Expiry</th>
+                      <th>DNS names</th>
+                      <th>Used by</th>
                     </tr>
-                  );
-                })}
-              </tbody>
-            </table>
-          </div>
+                  </thead>
+                  <tbody>
+                    {shown.map(({ certificate: { metadata, status }, state, left }) => {
+                      const secret = `${metadata?.namespace}/${metadata?.name}`;
+                      return (
+                        <tr key={secret}>
+                          <td>
+                            <strong>{secret}</strong>
+                          </td>
+                          <td>
+                            <Badge tone={TONES[state]}>{state}</Badge>
+                          </td>
+                          <td className="message wide">
+                            {status?.notAfter ? (left < 0 ? `${duration(-left)} ago` : `in ${duration(left)}`) : (status?.error ?? "unknown")}
+                            {status?.notAfter && <div className="small quiet">{moment(status.notAfter)}</div>}
+                          </td>
+                          <td className="message" data-label="DNS names">
+                            {status?.dnsNames?.join(", ") || "none"}
+                          </td>
+                          <td data-label="Used by">{users.get(secret)?.join("; ") ?? unused}</td>
+                        </tr>
+                      );
+                    })}
+                  </tbody>
+                </table>
+              </div>
+            )}
+          </Listing>
         </Card>
       )}
     </>

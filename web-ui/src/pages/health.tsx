@@ -3,6 +3,7 @@ import { Fragment, useState } from "react";
 import type { EndpointHealth } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, type Tone, Warnings } from "../parts/basics";
 import { HealthBadge, objections } from "../parts/health-badge";
+import { Listing } from "../parts/listing";
 import { Writers } from "../parts/writers";
 import { counted, duration, moment } from "../state/format";
 import { useHealth, useHealths } from "../state/live";
@@ -21,9 +22,6 @@ const SHOWN = [
   { value: "", text: "all" },
   { value: "down", text: "failing" },
 ] as const;
-
-/** Rows that are drawn; the troubles come first. */
-const MOST = 500;
 
 /** Agreed to be down, or found down by a node alone. */
 const hasTrouble = (one: EndpointHealth): boolean => one.status?.health === "Down" || objections(one).length > 0;
@@ -58,8 +56,13 @@ export function HealthPage() {
       )}
       {all.length > 0 && (
         <Card title={`${counted(all.length, "checked endpoint")}, ${down.length === 0 ? "all up" : `${down.length} down`}`} flush>
-          {found.length === 0 ? <Empty title="No failing endpoints">Every endpoint is up on every node.</Empty> : <Endpoints found={found.slice(0, MOST)} />}
-          {found.length > MOST && <p className="more quiet">{counted(found.length - MOST, "more endpoint")} not shown, all healthy: select a namespace at the top.</p>}
+          {found.length === 0 ? (
+            <Empty title="No failing endpoints">Every endpoint is up on every node.</Empty>
+          ) : (
+            <Listing items={found} what="endpoints" text={({ spec }) => `${spec?.endpoint} ${spec?.route}`} main>
+              {(page) => <Endpoints found={page} />}
+            </Listing>
+          )}
         </Card>
       )}
     </>

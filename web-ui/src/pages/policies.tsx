@@ -5,6 +5,7 @@ import { Badge, Card, Fault, Loading, PageHead } from "../parts/basics";
 import { Conditions, troubles } from "../parts/conditions";
 import { Delete } from "../parts/delete";
 import { EditLink } from "../parts/edit-link";
+import { Listing } from "../parts/listing";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { useNamespace, useObjects } from "../state/objects";
 import { settings } from "../state/settings";
@@ -25,6 +26,10 @@ const KINDS = [
 
 /** Lines of settings that are visible without expanding. */
 const VISIBLE_SETTINGS = 6;
+
+const PAGE_SIZE = 10;
+
+const searchText = ({ metadata, spec }: Policy): string => `${metadata?.namespace}/${metadata?.name} ${JSON.stringify(spec)}`;
 
 export function PoliciesPage() {
   const plurals = KINDS.map(({ resource }) => resource.plural).join(",");
@@ -48,26 +53,30 @@ function Policies({ resource, purpose }: { resource: Resource; purpose: string }
       {state === "loading" && !error && <Loading what={resource.plural} />}
       {state === "live" && items.length === 0 && <p className="none quiet">None.</p>}
       {items.length > 0 && (
-        <div className="table-box">
-          <table className="table cards policies" aria-label={resource.kind}>
-            <thead>
-              <tr>
-                <th>Name</th>
-                <th>State</th>
-                <th>Applies to</th>
-                <th>Settings</th>
-                <th>
-                  <span className="hidden-text">Actions</span>
-                </th>
-              </tr>
-            </thead>
-            <tbody>
-              {items.map((policy) => (
-                <Row key={policy.metadata?.uid} policy={policy} resource={resource} />
-              ))}
-            </tbody>
-          </table>
-        </div>
+        <Listing items={items} what={resource.plural} text={searchText} size={PAGE_SIZE}>
+          {(shown) => (
+            <div className="table-box">
+              <table className="table cards policies" aria-label={resource.kind}>
+                <thead>
+                  <tr>
+                    <th>Name</th>
+                    <th>State</th>
+                    <th>Applies to</th>
+                    <th>Settings</th>
+                    <th>
+                      <span className="hidden-text">Actions</span>
+                    </th>
+                  </tr>
+                </thead>
+                <tbody>
+                  {shown.map((policy) => (
+                    <Row key={policy.metadata?.uid} policy={policy} resource={resource} />
+                  ))}
+                </tbody>
+              </table>
+            </div>
+          )}
+        </Listing>
       )}
     </Card>
   );

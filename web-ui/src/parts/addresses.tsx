@@ -5,6 +5,7 @@ import { moment } from "../state/format";
 import { useStaleness } from "../state/live";
 import { useObjects } from "../state/objects";
 import { Badge, Card } from "./basics";
+import { Listing } from "./listing";
 
 /** Renders nothing in a cluster without floating addresses. */
 export function FloatingAddresses() {
@@ -13,25 +14,29 @@ export function FloatingAddresses() {
   if (items.length === 0) return null;
   return (
     <Card title="Floating addresses" flush>
-      <div className="table-box">
-        <table className="table cards" aria-label="Floating addresses">
-          <thead>
-            <tr>
-              <th>Address</th>
-              <th>Pool</th>
-              <th>Used by</th>
-              <th>Owner</th>
-              <th>Last move</th>
-              <th>State</th>
-            </tr>
-          </thead>
-          <tbody>
-            {items.map((address) => (
-              <Row key={address.metadata?.name} address={address} holders={holders?.[address.metadata?.name ?? ""]} />
-            ))}
-          </tbody>
-        </table>
-      </div>
+      <Listing items={items} what="floating addresses" text={({ metadata, status }) => [metadata?.name, status?.pool, ...(status?.nodes ?? []), ...(status?.users ?? []).map(({ name }) => name)].join(" ")}>
+        {(shown) => (
+          <div className="table-box">
+            <table className="table cards" aria-label="Floating addresses">
+              <thead>
+                <tr>
+                  <th>Address</th>
+                  <th>Pool</th>
+                  <th>Used by</th>
+                  <th>Owner</th>
+                  <th>Last move</th>
+                  <th>State</th>
+                </tr>
+              </thead>
+              <tbody>
+                {shown.map((address) => (
+                  <Row key={address.metadata?.name} address={address} holders={holders?.[address.metadata?.name ?? ""]} />
+                ))}
+              </tbody>
+            </table>
+          </div>
+        )}
+      </Listing>
     </Card>
   );
 }

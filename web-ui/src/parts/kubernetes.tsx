@@ -4,6 +4,7 @@ import type { KubernetesSource } from "../api/types";
 import { moment } from "../state/format";
 import { useObjects } from "../state/objects";
 import { Badge, Card } from "./basics";
+import { Listing } from "./listing";
 
 /** Renders nothing in a cluster without sources. */
 export function KubernetesSources() {
@@ -11,24 +12,28 @@ export function KubernetesSources() {
   if (items.length === 0) return null;
   return (
     <Card title="Kubernetes sources" flush>
-      <div className="table-box">
-        <table className="table" aria-label="Kubernetes sources">
-          <thead>
-            <tr>
-              <th>Source</th>
-              <th>Endpoints</th>
-              <th>Objects</th>
-              <th>Lag</th>
-              <th>State</th>
-            </tr>
-          </thead>
-          <tbody>
-            {items.map((source) => (
-              <Row key={source.metadata?.name} source={source} />
-            ))}
-          </tbody>
-        </table>
-      </div>
+      <Listing items={items} what="Kubernetes sources" text={({ metadata }) => metadata?.name ?? ""}>
+        {(shown) => (
+          <div className="table-box">
+            <table className="table" aria-label="Kubernetes sources">
+              <thead>
+                <tr>
+                  <th>Source</th>
+                  <th>Endpoints</th>
+                  <th>Objects</th>
+                  <th>Lag</th>
+                  <th>State</th>
+                </tr>
+              </thead>
+              <tbody>
+                {shown.map((source) => (
+                  <Row key={source.metadata?.name} source={source} />
+                ))}
+              </tbody>
+            </table>
+          </div>
+        )}
+      </Listing>
     </Card>
   );
 }

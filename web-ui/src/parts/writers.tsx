@@ -5,10 +5,11 @@ import type { Backend } from "../api/types";
 import { moment } from "../state/format";
 import { useObjects } from "../state/objects";
 import { Badge, Card } from "./basics";
+import { Listing } from "./listing";
 
 type Writer = NonNullable<NonNullable<Backend["status"]>["writer"]>;
 
-function vacancy(writer: Writer): string {
+export function vacancy(writer: Writer): string {
   if (writer.switchover) return "a switchover is in progress";
   if (writer.phase === "Fencing") return "the nodes are giving up their leases";
   return writer.eligible?.length ? "waiting for the first endpoint" : "no endpoint is eligible";
@@ -20,39 +21,43 @@ export function Writers(): JSX.Element | null {
   if (rows.length === 0) return null;
   return (
     <Card title="Single writers" flush>
-      <div className="table-box">
-        <table className="table cards" aria-label="Single writers">
-          <thead>
-            <tr>
-              <th>Backend</th>
-              <th>Writer</th>
-              <th className="num">Epoch</th>
-              <th className="hide-phone">Since</th>
-            </tr>
-          </thead>
-          <tbody>
-            {rows.map(({ name, writer }) => (
-              <tr key={name}>
-                <td>{name}</td>
-                <td>
-                  {writer.endpoint ? (
-                    <span className="mono">{writer.endpoint}</span>
-                  ) : (
-                    <>
-                      <Badge tone="bad" dot>
-                        none
-                      </Badge>{" "}
-                      {vacancy(writer)}
-                    </>
-                  )}
-                </td>
-                <td className="num">{writer.epoch}</td>
-                <td className="nowrap hide-phone">{moment(writer.since)}</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      </div>
+      <Listing items={rows} what="single writers" text={({ name, writer }) => `${name} ${writer.endpoint ?? "none"}`}>
+        {(shown) => (
+          <div className="table-box">
+            <table className="table cards" aria-label="Single writers">
+              <thead>
+                <tr>
+                  <th>Backend</th>
+                  <th>Writer</th>
+                  <th className="num">Epoch</th>
+                  <th className="hide-phone">Since</th>
+                </tr>
+              </thead>
+              <tbody>
+                {shown.map(({ name, writer }) => (
+                  <tr key={name}>
+                    <td>{name}</td>
+                    <td>
+                      {writer.endpoint ? (
+                        <span className="mono">{writer.endpoint}</span>
+                      ) : (
+                        <>
+                          <Badge tone="bad" dot>
+                            none
+                          </Badge>{" "}
+                          {vacancy(writer)}
+                        </>
+                      )}
+                    </td>
+                    <td className="num">{writer.epoch}</td>
+                    <td className="nowrap hide-phone">{moment(writer.since)}</td>
+                  </tr>
+                ))}
+              </tbody>
+            </table>
+          </div>
+        )}
+      </Listing>
     </Card>
   );
 }
