@@ -56,21 +56,26 @@ async function submit(page: Page, name = "Save"): Promise<void> {
 }
 
 test("a dead route has no green badge, and Flow leads to its failed sessions", async ({ page }) => {
-  const { server, fetch, kubectl } = await service("dead");
+  const { server, port, fetch, kubectl } = await service("dead");
   server.close();
   await expect.poll(() => fetch().then(() => kubectl("get", "trafficstats", "route:app:tcp", "-o", "jsonpath={.status.problems}")), { intervals: [100] }).not.toBe("");
-  await enter(page, "dead", "routes");
+  await enter(page, "dead", "gateways");
   const gateway = page.getByRole("region", { name: "Gateway dead/app" });
-  await expect(gateway.locator("article > header").getByText(/^(down|degraded)$/)).toBeVisible();
-  await expect(gateway.getByText("unchecked")).toBeVisible();
+  await expect(gateway.locator("header").getByText(/^(down|degraded)$/)).toBeVisible();
   await expect(gateway.locator(".badge.good")).toHaveCount(0);
+  await gateway.getByRole("link", { name: "1 service" }).click();
+  await page.getByRole("link", { name: "dead/app" }).click();
+  const article = page.getByRole("article", { name: "TCPRoute dead/app" });
+  await expect(page.locator("article > header").getByText(/^(down|degraded)$/)).toBeVisible();
+  await expect(article.getByRole("table", { name: "Endpoints" }).getByText("unchecked")).toBeVisible();
+  await expect(article.locator(".badge.good")).toHaveCount(0);
   await inspect(page, "dead-route");
 
   await open(page, "flow");
   const route = page.getByRole("listitem", { name: "Route dead/app" });
   await expect(route).toContainText(/(down|degraded).*0 active.*error/);
   await inspect(page, "dead-flow");
-  for (const link of [route.getByRole("link", { name: "error" }), page.getByRole("link", { name: "dead/app/tcp" })]) {
+  for (const link of [route.getByRole("link", { name: "error" }), page.getByRole("link", { name: `${host}:${port}` })]) {
     await link.click();
     await expect(page.getByRole("table", { name: "Closed sessions" }).locator("tbody tr").first()).toContainText(/connect_failed.*dead\/app/);
     await page.goBack();
@@ -80,6 +85,23 @@ test("a dead route has no green badge, and Flow leads to its failed sessions", a
   await expect(page.locator(".sessions .session").first()).toContainText("shop/queue");
   await open(page, "");
   await expect(page.getByRole("list", { name: "Problems" })).toContainText("TCPRoute dead/app");
+  await page.getByRole("list", { name: "Problems" }).getByRole("link", { name: "TCPRoute dead/app" }).first().click();
+  await expect(article).toBeVisible();
+});
+
+test("a problem links to the page with its details instead of naming a command", async ({ page }) => {
+  const server = await greeter(host);
+  const endpoint = `${host}:${portOf(server)}`;
+  demo.kubectl(["create", "namespace", "unhealthy"]);
+  demo.guideway(["expose", "app", "-n", "unhealthy", "--port", `${await freePort(host)}`, "--to", endpoint]);
+  server.close();
+  await expect.poll(() => demo.kubectl(["get", "trafficstats", "route:app:tcp", "-n", "unhealthy", "-o", "jsonpath={.status.problems}"])).toContain("EndpointsDown");
+  await enter(page, "unhealthy", "");
+  const problem = page.getByRole("list", { name: "Problems" }).getByRole("listitem").filter({ hasText: "EndpointsDown" });
+  await expect(problem).not.toContainText("guideway ");
+  await inspect(page, "problem-links");
+  await problem.getByRole("link", { name: "the Health page" }).click();
+  await expect(page.getByRole("row", { name: endpoint })).toContainText(/refused/i);
 });
 
 test("the ACL and limit forms edit one policy, which takes effect", async ({ page }) => {
@@ -115,7 +137,7 @@ test("the ACL and limit forms edit one policy, which takes effect", async ({ pag
 
 test("the health check and standby forms set up a failover", async ({ page }) => {
   const { server, fetch, spec } = await service("failover");
-  await enter(page, "failover", "routes");
+  await enter(page, "failover", "services/failover/app");
   await button(page, "Health check of failover/app").click();
   await page.getByLabel("Active check").selectOption("TCP");
   await page.getByLabel("Interval").fill("2s");
@@ -124,7 +146,7 @@ test("the health check and standby forms set up a failover", async ({ page }) =>
   await button(page, "Standby of failover/app").click();
   await page.getByLabel("Standby endpoints").fill(`${host}:${portOf(await greeter(host, "standby"))}`);
   await submit(page);
-  await expect(page.getByText("standby", { exact: true })).toBeVisible();
+  await expect(page.getByRole("table", { name: "Endpoints" }).getByText("standby", { exact: true })).toBeVisible();
   expect(spec("backend")).toMatchObject({ healthCheck: { active: { interval: "2s" } } });
   expect(await fetch()).toBe("hello");
   server.close();
@@ -140,7 +162,7 @@ test("the health check and standby forms set up a failover", async ({ page }) =>
 
 test("a deletion shows its losses, and its countdown survives a reload", async ({ page }) => {
   const { fetch } = await service("deleted");
-  await enter(page, "deleted", "routes");
+  await enter(page, "deleted", "services/deleted/app");
   await button(page, "Delete TCPRoute app").click();
   await expect(page.getByTestId("blast")).toContainText("this change stops traffic");
   await page.getByLabel("Automatic rollback").selectOption("10m");

@@ -99,9 +99,12 @@ test("nothing is shown to who has not signed in, and a wrong token opens nothing
 test("a token signs in, and the cluster is there", async () => {
   await page.getByLabel("API token").fill(demo.token);
   await page.getByRole("button", { name: "Sign in" }).click();
+  await expect(page.getByRole("heading", { name: "Overview" })).toBeVisible();
+  await expect(page.getByText("3 of 3")).toBeVisible();
+  await expect(page.getByRole("navigation", { name: "Sections" }).getByRole("link")).toHaveText(["Overview", "Services", "Sessions", "Cluster", "Activity"]);
+  await page.getByRole("link", { name: "Cluster", exact: true }).click();
   await expect(page.getByRole("heading", { name: "Cluster" })).toBeVisible();
   for (const node of demo.nodes) await expect(page.getByRole("cell", { name: node.name, exact: true })).toBeVisible();
-  await expect(page.getByText("3 of 3")).toBeVisible();
   // The token itself is nowhere that a script of the page could read.
   expect(await page.evaluate(() => document.cookie + JSON.stringify(localStorage) + JSON.stringify(sessionStorage))).not.toContain("gwt_");
 });
@@ -131,11 +134,16 @@ test("a floating address is listed with its pool and user", async () => {
 test("each page is drawn, in light and dark, and on a phone", async () => {
   test.setTimeout(300_000);
   const pages = [
-    ["cluster", "", /NodeLive|TablesActive/],
-    ["routes", "routes", /shop\/web/],
+    ["overview", "", /NodeLive|TablesActive/],
+    ["cluster", "cluster", /^leader$/],
+    ["services", "services", /shop\/web/],
+    ["service", "services/shop/web", /web-canary/],
+    ["gateways", "gateways", /shop\/edge/],
+    ["bans", "bans", /No client is banned/],
     ["sessions", "sessions", /127\.20\./],
     ["groups", "sessions?group=client", /127\.20\./],
     ["statistics", "statistics", /shop\/web/],
+    ["latency", "statistics?view=latency", /shop\/web/],
     ["closed", "closed", /client_fin|backend_fin/],
     ["policies", "policies", /None\./],
     ["certificates", "certificates", /^(valid|expiring|No certificates)$/],
@@ -149,8 +157,7 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
     ["expose", "expose", /The preview appears/],
     ["apply", "apply", /Backend .*example/],
   ] as const;
-  const linked = await page.getByRole("navigation").getByRole("link").evaluateAll((links) => links.map((link) => link.getAttribute("href")));
-  expect(pages.map(([, place]) => `#/${place}`)).toEqual(expect.arrayContaining(linked));
+  const linked: (string | null)[] = [];
   await page.setViewportSize({ width: 1440, height: 900 });
   const unreadable: string[] = [];
   const commands: string[] = [];
@@ -159,6 +166,7 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
     for (const [name, place, seen] of pages) {
       await open(place);
       await expect(page.locator("main").getByText(seen).first()).toBeVisible();
+      linked.push(...(await page.getByRole("navigation").getByRole("link").evaluateAll((links) => links.map((link) => link.getAttribute("href")))));
       if (name === "flow") await expect(page.locator(".flow li").first()).toBeVisible();
       await shot(`${name}-${scheme}`);
       expect.soft(await violations(page), `${name}, ${scheme}`).toEqual([]);
@@ -168,6 +176,7 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
       if (scheme === "light" && name !== "expose") commands.push(...(await reading()));
     }
   }
+  expect(pages.map(([, place]) => `#/${place}`)).toEqual(expect.arrayContaining(linked));
   // Fails with what kubectl says.
   for (const command of commands) execFileSync("sh", ["-c", command], { env: { ...process.env, KUBECONFIG: demo.kubeconfig }, stdio: "pipe" });
   expect(commands.length).toBeGreaterThan(pages.length - 2);
@@ -201,6 +210,7 @@ test("sessions that cannot be read are not taken for none", async () => {
 
 test("a route says whether its sessions would survive their node, and why not", async () => {
   await open("routes");
+  await page.getByRole("link", { name: "default/demo" }).click();
   const route = page.getByRole("article", { name: /^TCPRoute / }).first();
   const badge = route.getByText("does not survive node loss: Proxy");
   await expect(badge).toHaveAttribute("title", /Set its forwarding mode to Auto/);
@@ -262,7 +272,7 @@ test("a session's client is banned", async () => {
 });
 
 test("an endpoint is drained and empties", async () => {
-  await open("routes");
+  await open("services/shop/web");
   const route = page.getByRole("article", { name: "TCPRoute shop/web" });
   const row = route.locator("tr[data-endpoint]", { hasText: "web-stable" }).first();
   const endpoint = (await row.getAttribute("data-endpoint")) ?? "";
@@ -270,7 +280,7 @@ test("an endpoint is drained and empties", async () => {
   await expect(page.getByTestId("blast")).toContainText(/% of new connections/);
   await shot("drain-confirm");
   await page.getByRole("button", { name: "Drain the endpoint" }).click();
-  await expect(row.getByText("draining")).toBeVisible();
+  await expect(row.getByText(/^drain(ing|ed)$/)).toBeVisible();
   await open("drains");
   await expect(page.getByText(endpoint).first()).toBeVisible();
   await expect(page.getByTestId("remaining")).toHaveText(/^0 sessions left$/, { timeout: 60_000 });
@@ -282,7 +292,7 @@ test("an endpoint is drained and empties", async () => {
 });
 
 test("everything is reached and left with the keyboard alone", async () => {
-  await open("routes");
+  await open("services/shop/web");
   const drain = page.getByRole("article", { name: "TCPRoute shop/web" }).getByRole("button", { name: /^Drain / }).first();
   await expect(drain).toBeVisible();
   const focused = async () => drain.evaluate((element) => element === document.activeElement);
@@ -322,7 +332,8 @@ test("who may only look is offered nothing else, and refused by the server", asy
   const viewer = await context.newPage();
   await fromDist(viewer);
   await signIn(viewer, demo, token);
-  await viewer.getByRole("link", { name: "Gateways & routes" }).click();
+  await viewer.getByRole("link", { name: "Services", exact: true }).click();
+  await viewer.getByRole("link", { name: "shop/web" }).click();
   await expect(viewer.getByRole("article", { name: "TCPRoute shop/web" }).locator("tr[data-endpoint]").first()).toBeVisible();
   await viewer.getByRole("link", { name: "Sessions", exact: true }).click();
   const visit = await demo.connect("127.20.9.8");
@@ -331,8 +342,10 @@ test("who may only look is offered nothing else, and refused by the server", asy
   await expect(viewer.getByText("Endpoint selection", { exact: true })).toBeVisible();
   visit.end();
   const wanted = [
-    ["", "create", "drains"],
-    ["routes", "patch", "tcproutes"],
+    ["cluster", "create", "drains"],
+    ["services/shop/web", "patch", "tcproutes"],
+    ["gateways", "delete", "gateways"],
+    ["services", "create", "gateways"],
     ["sessions?filter=127.20.2", "deletecollection", "sessions"],
   ] as const;
   const { origin } = new URL(viewer.url());
@@ -346,9 +359,16 @@ test("who may only look is offered nothing else, and refused by the server", asy
     await viewer.goto(`${origin}/ui/#/${place}`);
     await (await decided).finished();
     await viewer.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
-    await expect(viewer.getByRole("button", { name: /^(Drain|Delete|Weights|Rebalance|Close|End drain|ACL|Limits|Health check|Standby|Forwarding)/ })).toHaveCount(0);
-    await expect(viewer.getByRole("link", { name: /^(Edit|Apply YAML|Audit log)$/ })).toHaveCount(0);
+    await expect(viewer.getByRole("button", { name: /^(Drain|Delete|Weights|Rebalance|Close|End drain|ACL|Limits|Health check|Standby|Forwarding|Add a canary|Endpoint weights|Ban)/ })).toHaveCount(0);
+    await expect(viewer.getByRole("link", { name: /^(Edit|Apply YAML|Audit log|Add a service)$/ })).toHaveCount(0);
   }
+  for (const form of ["expose", "apply"]) {
+    await viewer.goto("about:blank");
+    await viewer.goto(`${origin}/ui/#/${form}`);
+    await expect(viewer.getByRole("heading", { name: "Your role does not allow" })).toBeVisible();
+  }
+  await viewer.goto(`${origin}/ui/#/events`);
+  await expect(viewer.getByRole("navigation", { name: "Pages" }).getByRole("link")).toHaveText(["Events", "History"]);
   expect(await send(viewer, "DELETE", "/apis/gateway.networking.k8s.io/v1/namespaces/shop/tcproutes/web")).toBe(403);
   await context.close();
 });
@@ -371,7 +391,7 @@ test("what somebody else changes while a dialog is open is not undone", async ()
     const step = { op: "replace", path: "/spec/rules/0/backendRefs/1/weight", value: weight };
     demo.kubectl(["patch", "tcproutes", "web", "-n", "shop", "--type", "json", "-p", JSON.stringify([step])]);
   };
-  await open("routes");
+  await open("services/shop/web");
   await page.getByRole("button", { name: "Weights of shop/web" }).click();
   change(90);
   await expect(page.getByText("This route was modified")).toBeVisible();
@@ -383,7 +403,7 @@ test("what somebody else changes while a dialog is open is not undone", async ()
 });
 
 test("a weight is changed with its preview", async () => {
-  await open("routes");
+  await open("services/shop/web");
   const route = page.getByRole("article", { name: "TCPRoute shop/web" });
   await route.getByRole("button", { name: "Weights of shop/web" }).click();
   await page.getByLabel("Weight of web-canary").fill("50");
@@ -392,7 +412,7 @@ test("a weight is changed with its preview", async () => {
   await shot("weights");
   await page.getByRole("button", { name: "Save weights" }).click();
   await expect(page.getByText("Weights of shop/web updated")).toBeVisible();
-  const canary = route.locator("tr", { hasText: "web-canary" });
+  const canary = route.locator("tr[data-endpoint]", { hasText: "web-canary" });
   await expect(canary).toContainText("35.7 %");
 });
 
@@ -478,7 +498,7 @@ test("the node that serves the page is killed, and the page goes on at another",
   await expect(page.locator(".sessions .session").first()).toBeVisible();
   await shot("moved");
   await open("");
-  await expect(page.getByText(`${serving?.name} is down. Connections`)).toBeVisible();
+  await expect(page.getByText(`${serving?.name} is down. Other nodes continue`)).toBeVisible();
   // It concerns the whole cluster, whichever namespace is looked at.
   await expect(page.locator(".timeline").getByText(`NodeLost · Node ${serving?.name}`).first()).toBeVisible();
   await shot("node-lost");
@@ -490,7 +510,7 @@ test("without a majority it shows what is configured, and says what no longer wo
   expect(other).toBeDefined();
   process.kill(other?.pid ?? 0, "SIGKILL");
   await expect(page.getByText("configuration changes need a quorum")).toBeVisible();
-  await open("routes");
+  await open("services/shop/web");
   await page.reload();
   await expect(page.getByRole("article", { name: "TCPRoute shop/web" }).locator("tr[data-endpoint]").first()).toBeVisible();
   await expect(page.getByRole("alert").filter({ hasText: "No quorum. This node reaches 1 of 3 voters. The data shown is from" })).toBeVisible();

@@ -24,7 +24,7 @@ export interface Demo {
   /** What kubectl prints. */
   kubectl(args: string[], input?: string): string;
   /** The standard output of a `guideway` command. */
-  guideway(args: string[]): string;
+  guideway(args: string[], input?: string): string;
   /** A session from an address of one's own, which nobody ends but who is told to; those of the demo end by themselves. */
   connect(from: string): Promise<Visit>;
   stop(): Promise<void>;
@@ -62,7 +62,7 @@ export async function startDemo({ traffic = true } = {}): Promise<Demo> {
         return /gwt_\S+/.exec(printed)?.[0] ?? "";
       };
       const kubectl = (args: string[], input = "") => execFileSync("kubectl", args, { env: { ...process.env, KUBECONFIG: kubeconfig }, encoding: "utf8", input, stdio: "pipe" });
-      const guideway = (args: string[]) => execFileSync(binary, args, { env: { ...process.env, KUBECONFIG: kubeconfig }, encoding: "utf8", stdio: "pipe" });
+      const guideway = (args: string[], input = "") => execFileSync(binary, args, { env: { ...process.env, KUBECONFIG: kubeconfig }, encoding: "utf8", input, stdio: "pipe" });
       return { dashboard, token, nodes, kubeconfig, tokenOf, kubectl, guideway, connect: (from) => connect(base, from), stop: () => stop(child, folder) };
     }
     said = output();
@@ -111,7 +111,7 @@ export async function signIn(page: Page, demo: Pick<Demo, "dashboard" | "token">
   await page.goto(demo.dashboard);
   await page.getByLabel("API token").fill(token);
   await page.getByRole("button", { name: "Sign in", exact: true }).click();
-  await expect(page.getByRole("heading", { name: "Cluster" })).toBeVisible({ timeout: 60_000 });
+  await expect(page.getByRole("heading", { name: "Overview" })).toBeVisible({ timeout: 60_000 });
 }
 
 /** With GUIDEWAY_UI_DIST=1 the files are those of dist, with the node's headers, so that looking at a change needs no build of Guideway. */

@@ -26,6 +26,7 @@ test("a change is shown as a diff, undone and restored", async ({ page }) => {
   set("<b>bad</b>");
   await fromDist(page);
   await signIn(page, demo);
+  await page.getByRole("link", { name: "Activity" }).click();
   await page.getByRole("link", { name: "History" }).click();
   const row = page.getByRole("row").filter({ hasText: "ConfigMap default/settings configured" }).filter({ hasNotText: "rollback" });
   await expect(row).toContainText("admin");

@@ -5,6 +5,7 @@ import { faint } from "./readable";
 
 test("a synced source shows its lag, and a failed one its reason", async ({ page }) => {
   await signIn(page, { dashboard: process.env.GUIDEWAY_DASHBOARD ?? "", token: process.env.GUIDEWAY_TOKEN ?? "" });
+  await page.getByRole("link", { name: "Cluster", exact: true }).click();
   const table = page.getByRole("table", { name: "Kubernetes sources" });
   const cells = (name: string) => table.getByRole("row", { name: new RegExp(`^${name} `) }).getByRole("cell");
   // A Gateway, a TCPRoute, a Service and its EndpointSlice.

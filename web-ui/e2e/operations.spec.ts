@@ -54,10 +54,10 @@ test("a failing route comes first, and its error count opens the failed sessions
   for (let turn = 0; turn < 3; turn += 1) expect(await fetchTcp(host, port)).toBe("");
   await signIn(page, demo);
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("default");
-  await expect(page.getByRole("table", { name: "Routes" }).locator("tbody tr").first()).toHaveAttribute("data-route", "default/refusing");
-  await expect(page.locator(".stat.bad", { hasText: "Routes with problems" })).toBeVisible();
+  await expect(page.getByRole("table", { name: "Services" }).locator("tbody tr").first()).toHaveAttribute("data-route", "default/refusing");
+  await expect(page.locator(".stat.bad", { hasText: "Services with problems" })).toBeVisible();
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("");
-  await expect(page.getByRole("table", { name: "Routes" }).getByText("shop/").first()).toBeVisible();
+  await expect(page.getByRole("table", { name: "Services" }).getByText("shop/").first()).toBeVisible();
   await inspect(page, "overview");
 
   await page.getByRole("link", { name: "Statistics", exact: true }).click();
@@ -98,9 +98,11 @@ test("the charts have history at the first load, also for a tenant", async ({ pa
   await expect(page.locator(".stat", { hasText: "Connection rate" }).locator(".figure")).toHaveText(/[1-9].*\/s/);
   await page.getByRole("button", { name: "24 h" }).click();
   await expect(page.getByRole("img", { name: "Connection rate" })).toHaveAttribute("data-points", "288");
-  await expect(page.getByRole("table", { name: "Routes" })).toContainText("shop/web");
-  await expect(page.getByRole("table", { name: "Routes" })).not.toContainText("default/");
-  await expect(page.getByRole("link", { name: "Expose a service" })).toHaveCount(0);
+  await expect(page.getByRole("table", { name: "Services" })).toContainText("shop/web");
+  await expect(page.getByRole("table", { name: "Services" })).not.toContainText("default/");
+  await open(page, "services");
+  await expect(page.getByRole("link", { name: "shop/web" })).toBeVisible();
+  await expect(page.getByRole("link", { name: "Add a service" })).toHaveCount(0);
 });
 
 test("the statistics table sorts in both directions", async ({ page }) => {
@@ -121,7 +123,8 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   const endpoint = `${host}:${portOf(await greeter(host))}`;
   const port = await freePort(host);
   await signIn(page, demo);
-  await page.getByRole("link", { name: "Expose a service" }).click();
+  await page.getByRole("link", { name: "Services", exact: true }).click();
+  await page.getByRole("link", { name: "Add a service" }).click();
   const submit = page.getByRole("button", { name: "Expose", exact: true });
   const name = page.getByLabel("Name", { exact: true });
   await name.fill("demo");
@@ -181,6 +184,7 @@ test("a policy is listed with its target and settings, and deleted", async ({ pa
   const targetRefs = [{ group: "gateway.networking.k8s.io", kind: "Gateway", name: "demo" }];
   apply({ apiVersion: "guideway.dev/v1alpha1", kind: "ClientTrafficPolicy", metadata: { name: "limited", namespace: "default" }, spec: { targetRefs, connection: { connectionLimit: { value: 20_000 } } } });
   await signIn(page, demo);
+  await page.getByRole("link", { name: "Services", exact: true }).click();
   await page.getByRole("link", { name: "Policies" }).click();
   const row = page.getByRole("row").filter({ hasText: "default/limited" });
   await expect(row).toContainText(/accepted.*Gateway demo.*connection\.connectionLimit\.value: 20000/);
@@ -205,6 +209,7 @@ test("a viewer sees when certificates expire, without access to Secrets", async 
   expect(demo.kubectl(["get", "certificate", "soon", "-n", "default"])).toContain("soon.example.com");
 
   await signIn(page, demo, viewerToken());
+  await page.getByRole("link", { name: "Services", exact: true }).click();
   await page.getByRole("link", { name: "Certificates" }).click();
   const rows = page.getByRole("table", { name: "Certificates" }).locator("tbody tr", { hasText: "default/" });
   await expect(rows).toHaveText([/default\/soon.*expiring.*in (9|10) d.*soon\.example\.com.*default\/secure, listener tls/, /default\/later.*valid.*nothing/]);
@@ -213,7 +218,7 @@ test("a viewer sees when certificates expire, without access to Secrets", async 
 
   const otherKey = demo.kubectl(["get", "secret", "later", "-n", "default", "-o", "jsonpath={.data.tls\\.key}"]);
   demo.kubectl(["patch", "secret", "soon", "-n", "default", "--type", "merge", "-p", JSON.stringify({ data: { "tls.key": otherKey } })]);
-  await open(page, "routes");
+  await open(page, "gateways");
   await expect(page.getByRole("region", { name: "Gateway default/secure" }).locator(".badge.warn", { hasText: "not UpToDate" }).first()).toBeVisible();
 });
 
@@ -231,7 +236,7 @@ test("labels of the flow diagram do not overlap at any width", async ({ page }) 
 test("no table of the other pages scrolls sideways on a phone", async ({ page }) => {
   await signIn(page, demo);
   await page.setViewportSize(PHONE);
-  for (const place of ["routes", "sessions", "sessions?group=client", "tables", "health", "history", "audit"]) {
+  for (const place of ["routes", "services/shop/web", "cluster", "sessions", "sessions?group=client", "tables", "health", "history", "audit"]) {
     // A reload, so that the rows are not those of the previous page.
     await open(page, place);
     await page.reload();

@@ -1,11 +1,10 @@
 // Rebalancing a route from the dashboard, with clients that reconnect.
-import { once } from "node:events";
-import { type Socket, createConnection, createServer } from "node:net";
+import { createConnection } from "node:net";
 import { type Locator, expect, test } from "@playwright/test";
 import { violationsInBothThemes } from "./accessibility";
 import { type Demo, fromDist, signIn, startDemo } from "./demo";
 import { sidewaysScrolling } from "./layout";
-import { freePort, portOf } from "./tcp";
+import { freePort, holder } from "./tcp";
 
 let demo: Demo;
 
@@ -17,18 +16,6 @@ test.beforeAll(async () => {
 test.afterAll(async () => {
   await demo?.stop();
 });
-
-/** A server that keeps its connections open. */
-async function holder(host: string) {
-  const open = new Set<Socket>();
-  const server = createServer((socket) => {
-    open.add(socket);
-    socket.on("error", () => undefined).on("close", () => open.delete(socket));
-    socket.resume();
-  });
-  await once(server.listen(0, host).unref(), "listening");
-  return { open, address: `${host}:${portOf(server)}` };
-}
 
 const cells = (table: Locator, address: string) => table.getByRole("row").filter({ hasText: address }).getByRole("cell");
 
@@ -49,7 +36,8 @@ test("a route is rebalanced, with its connections before and after", async ({ pa
 
     await fromDist(page);
     await signIn(page, demo);
-    await page.getByRole("link", { name: "Gateways & routes" }).click();
+    await page.getByRole("link", { name: "Services", exact: true }).click();
+    await page.getByRole("link", { name: "default/pool" }).click();
     await page.getByRole("button", { name: "Rebalance default/pool" }).click();
     const dialog = page.getByRole("dialog");
     await expect(dialog).toContainText("Closes 18 connections, idle ones first");

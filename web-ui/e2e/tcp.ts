@@ -1,6 +1,6 @@
 // TCP servers and clients on a demo's loopback address.
 import { once } from "node:events";
-import { type AddressInfo, type Server, createConnection, createServer } from "node:net";
+import { type AddressInfo, type Server, type Socket, createConnection, createServer } from "node:net";
 
 export const portOf = (server: Server) => (server.address() as AddressInfo).port;
 
@@ -8,6 +8,25 @@ export async function greeter(host: string, greeting = "hello"): Promise<Server>
   const server = createServer((socket) => socket.on("error", () => undefined).end(greeting));
   await once(server.listen(0, host).unref(), "listening");
   return server;
+}
+
+/** A server that keeps its connections open. */
+export async function holder(host: string) {
+  const open = new Set<Socket>();
+  const server = createServer((socket) => {
+    open.add(socket);
+    socket.on("error", () => undefined).on("close", () => open.delete(socket));
+    socket.resume();
+  });
+  await once(server.listen(0, host).unref(), "listening");
+  return { open, address: `${host}:${portOf(server)}` };
+}
+
+/** A connection that stays open and sends nothing. */
+export async function hold(host: string, port: number, localAddress: string): Promise<Socket> {
+  const socket = createConnection({ host, port, localAddress });
+  await once(socket, "connect");
+  return socket.on("error", () => undefined).resume().unref();
 }
 
 /** Below the ephemeral range, so that a server or client that binds port 0 cannot get a port that was allocated. */

@@ -1,12 +1,12 @@
-// The frame around every page, and which page is where.
-import { Component, type ReactNode, Suspense, lazy, useEffect, useState } from "react";
+// The frame around every page.
+import { Component, type ReactNode, Suspense, useEffect, useState } from "react";
 import { ApiError } from "./api/http";
 import { resources } from "./api/resources";
 import type { Thing } from "./api/types";
 import { Badge, Loading } from "./parts/basics";
 import { ChangeBanners } from "./parts/change-banners";
 import { QuorumBanner } from "./parts/quorum-banner";
-import { Icon, type IconName, Mark } from "./parts/icon";
+import { Icon, Mark } from "./parts/icon";
 import { Toasts, say } from "./parts/toast";
 import { account, cameFrom, signOut } from "./state/account";
 import { draft, isUnsent } from "./state/draft";
@@ -14,48 +14,11 @@ import { moment } from "./state/format";
 import { addressAt, link, peers, remember, rememberPolicy, servedBy } from "./state/link";
 import { useNodes } from "./state/live";
 import { chooseNamespace, useNamespace, useObjects } from "./state/objects";
-import { useMay, useMayWrite } from "./state/rights";
-import { type Place, usePlace } from "./state/route";
+import { usePlace } from "./state/route";
 import { useStore } from "./state/store";
 import { type Theme, chooseTheme, theme } from "./state/theme";
-import { ClusterPage } from "./pages/cluster";
-import { SessionsPage } from "./pages/sessions";
+import { CurrentPage, PageTabs, SectionLinks, useCurrent } from "./navigation";
 import { SignInPage } from "./pages/sign-in";
-
-const ApplyPage = lazy(() => import("./pages/apply").then((page) => ({ default: page.ApplyPage })));
-const CertificatesPage = lazy(() => import("./pages/certificates").then((page) => ({ default: page.CertificatesPage })));
-const ClosedPage = lazy(() => import("./pages/closed").then((page) => ({ default: page.ClosedPage })));
-const ExposePage = lazy(() => import("./pages/expose").then((page) => ({ default: page.ExposePage })));
-const PoliciesPage = lazy(() => import("./pages/policies").then((page) => ({ default: page.PoliciesPage })));
-const StatisticsPage = lazy(() => import("./pages/statistics").then((page) => ({ default: page.StatisticsPage })));
-const DrainsPage = lazy(() => import("./pages/drains").then((page) => ({ default: page.DrainsPage })));
-const EventsPage = lazy(() => import("./pages/events").then((page) => ({ default: page.EventsPage })));
-const AuditPage = lazy(() => import("./pages/audit").then((page) => ({ default: page.AuditPage })));
-const FlowPage = lazy(() => import("./pages/flow").then((page) => ({ default: page.FlowPage })));
-const HealthPage = lazy(() => import("./pages/health").then((page) => ({ default: page.HealthPage })));
-const HistoryPage = lazy(() => import("./pages/history").then((page) => ({ default: page.HistoryPage })));
-const RoutesPage = lazy(() => import("./pages/routes").then((page) => ({ default: page.RoutesPage })));
-const SessionPage = lazy(() => import("./pages/session").then((page) => ({ default: page.SessionPage })));
-const TablesPage = lazy(() => import("./pages/tables").then((page) => ({ default: page.TablesPage })));
-
-const PAGES: { path: string; title: string; icon: IconName }[] = [
-  { path: "", title: "Cluster", icon: "cluster" },
-  { path: "statistics", title: "Statistics", icon: "statistics" },
-  { path: "routes", title: "Gateways & routes", icon: "routes" },
-  { path: "sessions", title: "Sessions", icon: "sessions" },
-  { path: "closed", title: "Closed sessions", icon: "closed" },
-  { path: "flow", title: "Flow", icon: "flow" },
-  { path: "tables", title: "Tables", icon: "tables" },
-  { path: "health", title: "Health", icon: "health" },
-  { path: "drains", title: "Drains", icon: "drains" },
-  { path: "policies", title: "Policies", icon: "policies" },
-  { path: "certificates", title: "Certificates", icon: "certificates" },
-  { path: "events", title: "Events", icon: "events" },
-  { path: "history", title: "History", icon: "history" },
-  { path: "audit", title: "Audit log", icon: "audit" },
-  { path: "expose", title: "Expose a service", icon: "expose" },
-  { path: "apply", title: "Apply YAML", icon: "apply" },
-];
 
 export function App() {
   const who = useStore(account);
@@ -75,10 +38,8 @@ function Shell({ user }: { user: string }) {
   const { data, error } = useNodes();
   const nodes = data?.items;
   const mayNotList = error instanceof ApiError && error.code === 403;
-  const mayAudit = useMay("list", resources.auditRecord);
-  const mayWrite = useMayWrite(useNamespace());
-  const offered: Record<string, boolean | undefined> = { audit: mayAudit, apply: mayWrite, expose: mayWrite };
-  const at = place.parts[0] ?? "";
+  const { section, page } = useCurrent();
+  const title = place.parts.length > 2 ? place.parts.slice(1, 3).join("/") : page === section?.pages[0] ? section?.title : page?.title;
   const serving = servedBy(useStore(peers), location.host)?.name ?? location.host;
   const version = nodes?.find((node) => node.metadata?.name === serving)?.status?.version;
   useEffect(() => {
@@ -92,9 +53,9 @@ function Shell({ user }: { user: string }) {
     if (from) say(`${from} is unreachable. The dashboard failed over to ${location.host}.`, "info", 15_000);
   }, []);
   useEffect(() => {
-    document.title = `${PAGES.find((page) => page.path === at)?.title ?? "Sessions"} · Guideway`;
+    document.title = `${title ?? "Not found"} · Guideway`;
     setOpen(false);
-  }, [at]);
+  }, [title]);
   return (
     <div className="shell">
       <aside className={open ? "side" : "side closed"}>
@@ -105,14 +66,7 @@ function Shell({ user }: { user: string }) {
             <Icon name="menu" />
           </button>
         </div>
-        <nav className="nav" aria-label="Pages">
-          {PAGES.filter((page) => !(page.path in offered) || offered[page.path]).map((page) => (
-            <a key={page.path} href={`#/${page.path}`} aria-current={page.path === at ? "page" : undefined}>
-              <Icon name={page.icon} />
-              {page.title}
-            </a>
-          ))}
-        </nav>
+        <SectionLinks />
         <div className="side-foot">
           <span>
             Served by <strong>{serving}</strong>
@@ -135,60 +89,16 @@ function Shell({ user }: { user: string }) {
         </header>
         <ChangeBanners />
         <main className="main" id="main">
+          <PageTabs />
           <Boundary key={place.parts.join("/")}>
             <Suspense fallback={<Loading what="the page" />}>
-              <Page place={place} />
+              <CurrentPage />
             </Suspense>
           </Boundary>
         </main>
       </div>
     </div>
   );
-}
-
-function Page({ place }: { place: Place }) {
-  const [page = "", first, second] = place.parts;
-  switch (page) {
-    case "":
-      return <ClusterPage />;
-    case "routes":
-      return <RoutesPage />;
-    case "sessions":
-      return first && second ? <SessionPage namespace={first} name={second} /> : <SessionsPage />;
-    case "statistics":
-      return <StatisticsPage />;
-    case "closed":
-      return <ClosedPage />;
-    case "policies":
-      return <PoliciesPage />;
-    case "certificates":
-      return <CertificatesPage />;
-    case "expose":
-      return <ExposePage />;
-    case "flow":
-      return <FlowPage />;
-    case "tables":
-      return <TablesPage />;
-    case "drains":
-      return <DrainsPage />;
-    case "events":
-      return <EventsPage />;
-    case "health":
-      return <HealthPage />;
-    case "history":
-      return <HistoryPage />;
-    case "audit":
-      return <AuditPage />;
-    case "apply":
-      return <ApplyPage />;
-    default:
-      return (
-        <div className="empty">
-          <h2>Page “{page}” not found</h2>
-          <a href="#/">Go to the cluster overview</a>
-        </div>
-      );
-  }
 }
 
 function ThemeChoice() {

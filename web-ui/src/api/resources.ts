@@ -52,6 +52,7 @@ export const resources = {
   auditRecord: own("AuditRecord", "auditrecords", false),
   drain: own("Drain", "drains", false),
   ban: own("Ban", "bans", false),
+  switchover: own("Switchover", "switchovers"),
   rebalance: own("Rebalance", "rebalances"),
   addressPool: own("IPAddressPool", "ipaddresspools", false),
   kubernetesSource: own("KubernetesSource", "kubernetessources", false),
@@ -81,7 +82,7 @@ export const resources = {
 } as const satisfies Record<string, Resource>;
 
 /** Kinds that can be applied and deleted. */
-const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate"]);
+const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Switchover", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate"]);
 
 export const apiVersion = (resource: Resource): string =>
   resource.group === "" ? resource.version : `${resource.group}/${resource.version}`;

@@ -6,10 +6,12 @@ import { collection, resources } from "../api/resources";
 import type { ClosedSession, List } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, Warnings } from "../parts/basics";
 import { Icon } from "../parts/icon";
+import { Listing } from "../parts/listing";
 import { CLASSES, type ClosedFilter, TEXT_FILTERS, closedSelector } from "../state/closed-filter";
 import { bytes, count, duration, latency, moment } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { replaceQuery, usePlace } from "../state/route";
+import { useListenerLabels } from "../state/services";
 import { quoted, scope } from "../state/shell";
 
 const POLL_MS = 5_000;
@@ -51,7 +53,13 @@ export function ClosedPage() {
       {isPending && <Loading what="closed sessions" />}
       {data && (
         <Card flush>
-          {data.body.items.length === 0 ? <Empty title={fieldSelector ? "No matching sessions" : "No closed sessions"} /> : <Table sessions={data.body.items} />}
+          {data.body.items.length === 0 ? (
+            <Empty title={fieldSelector ? "No matching sessions" : "No closed sessions"} />
+          ) : (
+            <Listing key={fieldSelector} items={data.body.items} what="closed sessions">
+              {(shown) => <Table sessions={shown} />}
+            </Listing>
+          )}
           {data.body.metadata?.continue && (
             <div className="more">
               {limit < LARGEST_PAGE ? (
@@ -94,6 +102,7 @@ function Filters({ filter }: { filter: ClosedFilter }) {
 }
 
 function Table({ sessions }: { sessions: ClosedSession[] }) {
+  const labelOf = useListenerLabels();
   return (
     <div className="table-box">
       <table className="table cards dense" aria-label="Closed sessions">
@@ -112,7 +121,7 @@ function Table({ sessions }: { sessions: ClosedSession[] }) {
         </thead>
         <tbody>
           {sessions.map((session) => (
-            <Row key={session.metadata?.name} session={session} />
+            <Row key={session.metadata?.name} session={session} labelOf={labelOf} />
           ))}
         </tbody>
       </table>
@@ -120,7 +129,7 @@ function Table({ sessions }: { sessions: ClosedSession[] }) {
   );
 }
 
-function Row({ session: { spec, status } }: { session: ClosedSession }) {
+function Row({ session: { spec, status }, labelOf }: { session: ClosedSession; labelOf: (listener: string) => string }) {
   const errno = status?.connectErrno;
   const failed = (status?.failedEndpoints ?? []).filter((endpoint) => endpoint !== spec?.endpoint);
   const milliseconds = status?.durationMilliseconds ?? 0;
@@ -135,7 +144,7 @@ function Row({ session: { spec, status } }: { session: ClosedSession }) {
         {spec?.client}
       </td>
       <td data-label="Route">
-        {spec?.route ?? `none, at ${spec?.listener?.gateway}/${spec?.listener?.name}`} <span className="small quiet">{spec?.protocol}</span>
+        {spec?.route ?? `none, at ${labelOf(`${spec?.listener?.namespace}/${spec?.listener?.gateway}/${spec?.listener?.name}`)}`} <span className="small quiet">{spec?.protocol}</span>
         {spec?.sni && <div className="small quiet message">{spec.sni}</div>}
       </td>
       <td data-label="Endpoint">

@@ -1,27 +1,23 @@
-// The front page: whether anything is wrong with traffic, routes, addresses or nodes, and recent events.
+// The nodes, floating addresses and Kubernetes sources.
 import { useState } from "react";
 import { ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { Drain, FloatingAddress, Node } from "../api/types";
 import { FloatingAddresses } from "../parts/addresses";
-import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/basics";
+import { Badge, Card, Fault, Loading, PageHead } from "../parts/basics";
+import { ClusterAlerts } from "../parts/cluster-alerts";
 import { KubernetesSources } from "../parts/kubernetes";
 import { Spark } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
-import { Problems } from "../parts/problems";
-import { Timeline, type Told } from "../parts/timeline";
-import { RouteProblems, TrafficCharts, TrafficTiles } from "../parts/traffic";
+import { Listing } from "../parts/listing";
 import { count, counted, moment, perSecond, rate } from "../state/format";
-import { highlights } from "../state/highlights";
-import { useEvents, useNodes, useWidest } from "../state/live";
+import { useNodes, useWidest } from "../state/live";
 import { announcedBy, ownAddress } from "../state/node-addresses";
-import { useNamespace, useObjects } from "../state/objects";
+import { answers } from "../state/node-health";
+import { useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
-import { onObject, scope, yamlString } from "../state/shell";
-import { totalsSelector, useTotals } from "../state/stats";
-
-/** Events that are told here. */
-const TOLD = 40;
+import { onObject, yamlString } from "../state/shell";
+import { useTotals } from "../state/stats";
 
 export const drainOfNode = (drains: Drain[], name: string | undefined): Drain | undefined =>
   drains.find((drain) => drain.spec?.target?.node?.name === name);
@@ -29,111 +25,54 @@ export const drainOfNode = (drains: Drain[], name: string | undefined): Drain | 
 export function ClusterPage() {
   const nodes = useNodes();
   const namespace = useWidest();
-  const chosen = useNamespace();
-  const events = useEvents(namespace);
   const drains = useObjects<Drain>(resources.drain);
   const floating = useObjects<FloatingAddress>(resources.floatingAddress).items;
   if (nodes.isPending) return <Loading what="the nodes" />;
   const all = nodes.data?.items ?? [];
-  // The role of a node that does not answer is the one that it had.
-  const leader = all.find((node) => node.status?.role === "leader" && answers(node));
-  const lost = all.filter((node) => !node.status?.live);
-  const silent = all.filter((node) => !answers(node));
-  const ready = all.filter((node) => node.status?.conditions?.[0]?.status === "True");
-  const telling = highlights(events.data?.items ?? [], TOLD).map(toTold);
   return (
     <>
-      <PageHead title="Cluster" command={`kubectl get nodes.guideway.dev -o wide\nkubectl get trafficstats ${scope(chosen)} --field-selector ${totalsSelector(chosen)}`} />
+      <PageHead title="Cluster" command={"kubectl get nodes.guideway.dev -o wide\nkubectl get floatingaddresses"} />
       <Fault error={nodes.error} what="Failed to list nodes." />
-      {all.length > 0 && silent.length * 2 >= all.length && (
-        <div className="said bad" role="alert">
-          <strong>{names(silent)}</strong> {silent.length === 1 ? "is" : "are"} unreachable. The other nodes keep forwarding traffic, but
-          configuration changes need a quorum (more than half of the nodes). If the loss is permanent, see <code>guideway recover --help</code>
-        </div>
-      )}
-      {lost.length > 0 && (
-        <div className="said bad" role="alert">
-          <strong>{names(lost)}</strong> {lost.length === 1 ? "is" : "are"} down. Other nodes continue forwarded sessions;
-          the clients of any proxied connections reach the same endpoints when they reconnect.
-        </div>
-      )}
-      {all.flatMap((node) =>
-        (node.status?.hostProblems ?? []).map((problem) => (
-          <div className="said bad" role="alert" key={`${node.metadata?.name}/${problem.reason}`}>
-            <strong>{node.metadata?.name}</strong> has a host problem ({problem.reason}): {problem.message}.
-          </div>
-        )),
-      )}
-      <TrafficTiles>
-        {nodes.data && (
-          <Stat label="Nodes" bad={ready.length < all.length || !leader} note={lost.length > 0 ? `${lost.length} down` : silent.length > 0 ? `${silent.length} unreachable` : leader ? "all reachable" : "no leader: writes are unavailable"}>
-            {ready.length} of {all.length}
-          </Stat>
-        )}
-      </TrafficTiles>
-      <Problems />
-      <RouteProblems />
-      <FloatingAddresses />
-      <KubernetesSources />
-      <TrafficCharts />
+      <ClusterAlerts />
       {nodes.data && (
         <Card title="Nodes" flush>
-          <div className="table-box">
-            <table className="table cards nodes" aria-label="Nodes">
-              <thead>
-                <tr>
-                  <th>Node</th>
-                  <th>State</th>
-                  <th>Role</th>
-                  <th className="num">Lag</th>
-                  <th className="num">Sessions</th>
-                  <th className="num">Errors</th>
-                  <th className="num">Throughput</th>
-                  <th className="hide-phone">Trend</th>
-                  <th>Address</th>
-                  {floating.length > 0 && <th>Announces</th>}
-                  <th>Version</th>
-                  <th>
-                    <span className="hidden-text">Actions</span>
-                  </th>
-                </tr>
-              </thead>
-              <tbody>
-                {all.map((node) => (
-                  <NodeRow key={node.metadata?.name} node={node} all={all} floating={floating} namespace={namespace} drain={drainOfNode(drains.items, node.metadata?.name)} />
-                ))}
-              </tbody>
-            </table>
-          </div>
+          <Listing items={all} what="nodes" text={(node) => `${node.metadata?.name} ${ownAddress(node)}`}>
+            {(shown) => (
+              <div className="table-box">
+                <table className="table cards nodes" aria-label="Nodes">
+                  <thead>
+                    <tr>
+                      <th>Node</th>
+                      <th>State</th>
+                      <th>Role</th>
+                      <th className="num">Lag</th>
+                      <th className="num">Sessions</th>
+                      <th className="num">Errors</th>
+                      <th className="num">Throughput</th>
+                      <th className="hide-phone">Trend</th>
+                      <th>Address</th>
+                      {floating.length > 0 && <th>Announces</th>}
+                      <th>Version</th>
+                      <th>
+                        <span className="hidden-text">Actions</span>
+                      </th>
+                    </tr>
+                  </thead>
+                  <tbody>
+                    {shown.map((node) => (
+                      <NodeRow key={node.metadata?.name} node={node} all={all} floating={floating} namespace={namespace} drain={drainOfNode(drains.items, node.metadata?.name)} />
+                    ))}
+                  </tbody>
+                </table>
+              </div>
+            )}
+          </Listing>
         </Card>
       )}
-      <Card title="Recent events" flush actions={<a href="#/events">all events</a>}>
-        <Fault error={events.error} what="Failed to load events." />
-        {events.data && telling.length === 0 && (
-          <Empty title="No events">Node changes, elections, table updates, drains and closed sessions appear here.</Empty>
-        )}
-        <div className="recent">
-          <Timeline told={telling} most={TOLD} />
-        </div>
-      </Card>
+      <FloatingAddresses />
+      <KubernetesSources />
     </>
   );
-}
-
-/** Whether the node tells anything of itself. */
-const answers = (node: Node): boolean => node.status?.live === true && node.status.conditions?.[0]?.status !== "Unknown";
-
-const names = (nodes: Node[]): string => nodes.map((node) => node.metadata?.name).join(", ");
-
-export function toTold(event: import("../api/types").Event): Told {
-  const about = event.involvedObject;
-  return {
-    key: event.metadata?.uid ?? "",
-    at: event.lastTimestamp ?? "",
-    tone: event.type === "Warning" ? "warn" : ["LeaderElected", "NodeLive"].includes(event.reason ?? "") ? "good" : "info",
-    title: `${event.reason ?? ""} · ${about?.kind ?? ""} ${about?.namespace ? `${about.namespace}/` : ""}${about?.name ?? ""}`,
-    text: `${event.message ?? ""}${(event.count ?? 1) > 1 ? ` (${event.count} times)` : ""}`,
-  };
 }
 
 interface NodeRowProps {

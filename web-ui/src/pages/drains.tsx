@@ -6,6 +6,7 @@ import type { Condition, Drain } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, Meter, PageHead } from "../parts/basics";
 import { Troubles } from "../parts/conditions";
 import { ActionDialog } from "../parts/dialog";
+import { Listing } from "../parts/listing";
 import { count, counted, duration, moment } from "../state/format";
 import { useObjects } from "../state/objects";
 import { beginning } from "../state/progress";
@@ -48,15 +49,15 @@ export function DrainsPage() {
       {drains.state === "live" && drains.items.length === 0 && (
         <Card>
           <Empty title="No drains" command={EXAMPLE}>
-            Start one from <a href="#/routes">an endpoint</a> or <a href="#/">a node</a>, or apply one:
+            Start one from <a href="#/services">a service’s endpoint</a> or <a href="#/cluster">a node</a>, or apply one:
           </Empty>
         </Card>
       )}
-      <div className="stack">
-        {drains.items.map((drain) => (
-          <DrainBox key={drain.metadata?.name} drain={drain} />
-        ))}
-      </div>
+      {drains.items.length > 0 && (
+        <Listing items={drains.items} what="drains" text={(drain) => `${drain.metadata?.name} ${targetOf(drain).name}`} size={10} main>
+          {(shown) => shown.map((drain) => <DrainBox key={drain.metadata?.name} drain={drain} />)}
+        </Listing>
+      )}
     </>
   );
 }

@@ -7,7 +7,7 @@ import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
 import { expose, previewExpose } from "../state/expose";
-import { CHECKS, type ExposeForm, FORWARDING_MODES, defaultCheck, emptyForm, exposeCommand, validate } from "../state/expose-form";
+import { CHECKS, type ExposeForm, FORWARDING_MODES, ROUTES, defaultCheck, emptyForm, exposeCommand, validate } from "../state/expose-form";
 import { useNamespace } from "../state/objects";
 import { go } from "../state/route";
 
@@ -39,7 +39,7 @@ export function ExposePage() {
   const hasConflict = tried.error instanceof ApiError && tried.error.code === 409;
   return (
     <>
-      <PageHead title="Expose a service" lead="Creates a Backend, a Gateway and a route in one change. To update a service, enter its name and all its settings again." />
+      <PageHead title="Add a service" lead="Creates a Backend, a Gateway and a route in one change. To update a service, enter its name and all its settings again." />
       <div className="grid-2">
         <Card title="Service">
           <Fields form={form} settled={settled} change={change} />
@@ -47,7 +47,7 @@ export function ExposePage() {
         <Card
           title="Dry run"
           actions={
-            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: () => go(["routes"]) })}>
+            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: () => go(["services", settled.namespace, settled.name, ROUTES[settled.protocol].kind]) })}>
               {write.isPending ? "Applying…" : "Expose"}
             </button>
           }

@@ -7,6 +7,7 @@ import { count, moment } from "../state/format";
 import { usePools } from "../state/live";
 import { useNamespace } from "../state/objects";
 import { replaceQuery, usePlace } from "../state/route";
+import { useListenerLabels } from "../state/services";
 import { scope } from "../state/shell";
 import { useAllStats } from "../state/stats";
 import { throughput } from "../state/stats-table";
@@ -24,7 +25,8 @@ export function FlowPage() {
   const search = query.get("search") ?? "";
   const { data, error, isPending, dataUpdatedAt } = useAllStats(namespace, "5m");
   const pools = usePools();
-  const flow = useMemo(() => layoutFlow(data?.items ?? [], pools.data?.items ?? [], metric, search), [data, pools.data, metric, search]);
+  const labelOf = useListenerLabels();
+  const flow = useMemo(() => layoutFlow(data?.items ?? [], pools.data?.items ?? [], metric, search, labelOf), [data, pools.data, metric, search, labelOf]);
   return (
     <>
       <PageHead
@@ -48,7 +50,7 @@ export function FlowPage() {
               Not drawn: {count(flow.omitted)} with fewer problems or less traffic. Search, or see <a href="#/statistics">Statistics</a>.
             </p>
           )}
-          {flow.nodes.length > 0 ? <FlowDiagram flow={flow} /> : <Empty title={search ? "Nothing matches" : "No listeners or routes"} />}
+          {flow.nodes.length > 0 ? <FlowDiagram flow={flow} labelOf={labelOf} /> : <Empty title={search ? "Nothing matches" : "No listeners or routes"} />}
         </Card>
       )}
     </>

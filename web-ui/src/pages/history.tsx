@@ -8,10 +8,11 @@ import type { List, Revision, Rollback } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Warnings } from "../parts/basics";
 import { ActionDialog, Dialog } from "../parts/dialog";
 import { Difference } from "../parts/difference";
+import { Listing } from "../parts/listing";
 import { diff } from "../state/diff";
 import { counted, moment } from "../state/format";
 import { useNamespace } from "../state/objects";
-import { useMayWrite } from "../state/rights";
+import { useMayRevert } from "../state/rights";
 
 const PAGE = 50;
 const REFRESH_EVERY = 5_000;
@@ -29,7 +30,7 @@ export function HistoryPage() {
   const [shown, setShown] = useState<number>();
   /** The open rollback dialog; without `to` it undoes the last change. */
   const [rollback, setRollback] = useState<{ to?: number }>();
-  const mayWrite = useMayWrite(useNamespace());
+  const mayRevert = useMayRevert(useNamespace());
   const found = useInfiniteQuery({
     queryKey: ["revisions"],
     initialPageParam: undefined as string | undefined,
@@ -41,10 +42,11 @@ export function HistoryPage() {
     refetchInterval: REFRESH_EVERY,
   });
   const revisions = found.data?.pages.flatMap((page) => page.items) ?? [];
+  const mayRestore = (index: number) => index > 0 && mayRevert(revisions.slice(0, index));
   return (
     <>
       <PageHead title="History" lead="Every configuration change to the objects that you may read, in all namespaces." command="kubectl get revisions">
-        {mayWrite && revisions.length > 0 && (
+        {revisions.length > 0 && mayRevert(revisions.slice(0, 1)) && (
           <button type="button" className="button" onClick={() => setRollback({})}>
             Undo last change
           </button>
@@ -57,24 +59,28 @@ export function HistoryPage() {
           {revisions.length === 0 ? (
             <Empty title="No revisions">The next configuration change appears here.</Empty>
           ) : (
-            <div className="table-box">
-              <table className="table cards">
-                <thead>
-                  <tr>
-                    <th>Revision</th>
-                    <th>Time</th>
-                    <th>Author</th>
-                    <th>Changes</th>
-                    <th>Actions</th>
-                  </tr>
-                </thead>
-                <tbody>
-                  {revisions.map((revision, index) => (
-                    <Row key={revision.metadata?.name} revision={revision} onShow={setShown} onRestore={mayWrite && index > 0 ? (to) => setRollback({ to }) : undefined} />
-                  ))}
-                </tbody>
-              </table>
-            </div>
+            <Listing items={revisions} what="revisions" text={({ spec }) => [spec?.number, spec?.author, ...(spec?.changes ?? []).map(nameOf)].join(" ")} main>
+              {(page) => (
+                <div className="table-box">
+                  <table className="table cards">
+                    <thead>
+                      <tr>
+                        <th>Revision</th>
+                        <th>Time</th>
+                        <th>Author</th>
+                        <th>Changes</th>
+                        <th>Actions</th>
+                      </tr>
+                    </thead>
+                    <tbody>
+                      {page.map((revision) => (
+                        <Row key={revision.metadata?.name} revision={revision} onShow={setShown} onRestore={mayRestore(revisions.indexOf(revision)) ? (to) => setRollback({ to }) : undefined} />
+                      ))}
+                    </tbody>
+                  </table>
+                </div>
+              )}
+            </Listing>
           )}
           {found.hasNextPage && (
             <div className="more">

@@ -12,6 +12,8 @@ import { bytes, count, duration, moment, rate } from "../state/format";
 import { columns, useHistory } from "../state/history";
 import { useMay } from "../state/rights";
 import { go } from "../state/route";
+import { serviceUrl, useListenerLabels } from "../state/services";
+import { CHOICES, stateLabel } from "../state/session-words";
 import { reviewOf } from "../state/why";
 import { onObject } from "../state/shell";
 
@@ -26,6 +28,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   });
   const [closing, setClosing] = useState(false);
   const mayClose = useMay("delete", resources.session, namespace);
+  const labelOf = useListenerLabels();
   const session = found.data?.session;
   const rates = session?.status?.rates;
   const seesReplies = session?.status?.bytesFromEndpoint !== undefined;
@@ -37,8 +40,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   if (!session) {
     return ended ? (
       <Empty title={`The session ${name} has ended`}>
-        Closed sessions are not kept. The node’s access log has a line for each, with its close reason.{" "}
-        <a href="#/sessions">All active sessions</a>
+        <a href="#/closed">Closed sessions</a> has the most recent ones with their close reasons, and the node’s access log has all.
       </Empty>
     ) : (
       <Fault error={found.error} what="Failed to load the session." />
@@ -55,10 +57,10 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             {spec?.client} <span className="quiet">→</span> {spec?.endpoint ?? "…"}
           </>
         }
-        lead={`${spec?.protocol} session ${name} through ${spec?.listener?.gateway}/${spec?.listener?.name}, on ${spec?.node}, accepted ${moment(session.metadata?.creationTimestamp)}`}
+        lead={`${spec?.protocol} session ${name} through ${labelOf(`${spec?.listener?.namespace}/${spec?.listener?.gateway}/${spec?.listener?.name}`)}, on ${spec?.node}, accepted ${moment(session.metadata?.creationTimestamp)}`}
         command={command}
       >
-        {ended ? <Badge tone="bad">ended</Badge> : <Badge tone={isOld ? "plain" : "good"} dot={!isOld}>{isOld ? "unknown" : status?.state?.toLowerCase()}</Badge>}
+        {ended ? <Badge>ended</Badge> : <Badge tone={isOld ? "plain" : "good"} dot={!isOld}>{isOld ? "unknown" : stateLabel(status?.state)}</Badge>}
         {mayClose && !ended && (
           <button type="button" className="button danger" onClick={() => setClosing(true)}>
             Close session
@@ -120,7 +122,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
               </>
             )}
             <dt>Route</dt>
-            <dd>{spec?.route ? <a href="#/routes">{spec.route}</a> : "not matched yet"}</dd>
+            <dd>{spec?.route ? <a href={serviceUrl(spec.route, spec.protocol === "UDP" ? "UDPRoute" : spec.sni ? "TLSRoute" : "TCPRoute")}>{spec.route}</a> : "not matched yet"}</dd>
             {spec?.sni && (
               <>
                 <dt>Server name</dt>
@@ -202,7 +204,7 @@ function WhyHere({ session }: { session: Session }) {
       <div className="stack tight">
         {choice ? (
           <div className="row">
-            <Badge tone="accent">{choice.reason}</Badge>
+            <Badge tone="accent">{CHOICES[choice.reason ?? ""]?.label ?? choice.reason}</Badge>
             <span className="grow">{choice.message}</span>
           </div>
         ) : (

@@ -7,14 +7,15 @@ import { collection, resources } from "../api/resources";
 import { Badge, Empty, Fault, Loading, PageHead, Segments, Warnings } from "../parts/basics";
 import { ActionDialog } from "../parts/dialog";
 import { Icon } from "../parts/icon";
-import { bytes, count, counted, duration, moment, rate } from "../state/format";
-import { type Common, groupsCommand, merged } from "../state/groups";
-import { useGroups } from "../state/live";
+import { SessionGroups } from "../parts/session-groups";
+import { bytes, count, counted, moment, rate, shortDuration } from "../state/format";
+import { type Common, groupsCommand } from "../state/groups";
 import { useNamespace } from "../state/objects";
 import { useMay } from "../state/rights";
-import { formatPlace, replaceQuery, usePlace } from "../state/route";
+import { formatPlace, go, replaceQuery, usePlace } from "../state/route";
 import { FILTER_WORDS, parseFilter } from "../state/session-filter";
 import { AHEAD, EMPTY, type Feed, type Row, SessionFeed } from "../state/session-feed";
+import { CHOICES, isError, stateLabel } from "../state/session-words";
 import { quoted, scope } from "../state/shell";
 import { Store, useStore } from "../state/store";
 
@@ -46,17 +47,29 @@ interface Column {
 const COLUMNS: Column[] = [
   { id: "client", title: "Client", width: "minmax(150px, 1.3fr)", sort: "client", cell: (row) => <a className="mono" href={formatPlace(["sessions", row.namespace, row.name])}>{row.client}</a> },
   { id: "protocol", title: "Proto", width: "48px", cell: (row) => row.protocol },
-  { id: "route", title: "Route", width: "minmax(72px, 1fr)", cell: (row) => row.route || <span className="quiet">unknown</span> },
+  { id: "route", title: "Route", width: "minmax(72px, 1fr)", cell: (row) => <Route route={row.route} /> },
   { id: "endpoint", title: "Endpoint", width: "minmax(152px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono">{row.endpoint || "–"}</span> },
   { id: "node", title: "Node", width: "56px", cell: (row) => row.node },
-  { id: "why", title: "Reason", width: "60px", cell: (row) => row.why },
-  { id: "state", title: "State", width: "104px", cell: (row) => <State row={row} /> },
+  { id: "why", title: "Chosen by", width: "88px", cell: (row) => <span title={CHOICES[row.why]?.help}>{CHOICES[row.why]?.label ?? row.why}</span> },
+  { id: "state", title: "State", width: "94px", cell: (row) => <State row={row} /> },
   { id: "survives", title: "Survives", width: "70px", cell: (row) => <Survives row={row} /> },
   { id: "rate", title: "Rate", sorted: "Mean rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.rate) },
   { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => <Bytes row={row} /> },
-  { id: "idle", title: "Idle", width: "50px", sort: "idle", number: true, cell: (row) => duration(row.idle) },
-  { id: "age", title: "Age", width: "82px", sort: "age", number: true, cell: (row) => duration(row.age) },
+  { id: "idle", title: "Idle", width: "57px", sort: "idle", number: true, cell: (row) => shortDuration(row.idle) },
+  { id: "age", title: "Age", width: "57px", sort: "age", number: true, cell: (row) => shortDuration(row.age) },
 ];
+
+/** In a narrow column, the namespace is shortened before the name. */
+function Route({ route }: { route: string }) {
+  if (!route) return <span className="quiet">unknown</span>;
+  const [namespace, name] = route.split("/");
+  return (
+    <span className="route-name" title={route}>
+      <span>{namespace}/</span>
+      <span>{name}</span>
+    </span>
+  );
+}
 
 function Bytes({ row }: { row: Row }) {
   if (row.sent !== undefined) return bytes(row.received + row.sent);
@@ -69,9 +82,18 @@ function Survives({ row }: { row: Row }) {
 }
 
 function State({ row }: { row: Row }) {
-  if (row.closed !== undefined) return <Badge tone="bad">{row.closed}</Badge>;
-  if (row.forwarding && row.state === "Established") return <Badge title="Established, and forwarded by the kernel">{row.forwarding}</Badge>;
-  return row.state === "Established" ? <span className="quiet">established</span> : <Badge tone="info">{row.state.toLowerCase()}</Badge>;
+  if (row.closed !== undefined) {
+    return (
+      <Badge tone={isError(row.closed) ? "bad" : "plain"} title={`Close reason: ${row.closed}`}>
+        {isError(row.closed) ? "failed" : "closed"}
+      </Badge>
+    );
+  }
+  return (
+    <span className={row.state === "Established" ? "quiet" : undefined} title={row.forwarding && `Forwarded by the kernel: ${row.forwarding}`}>
+      {stateLabel(row.state)}
+    </span>
+  );
 }
 
 export function SessionsPage() {
@@ -85,7 +107,7 @@ export function SessionsPage() {
   useEffect(() => setTyped(filterText), [filterText]);
   useEffect(() => {
     if (typed === filterText) return;
-    const timer = setTimeout(() => replaceQuery({ filter: typed.trim() }), TYPING);
+    const timer = setTimeout(() => replaceQuery({ filter: typed.trim(), page: undefined }), TYPING);
     return () => clearTimeout(timer);
   }, [typed, filterText]);
   const filter = useMemo(() => parseFilter(filterText), [filterText]);
@@ -94,7 +116,8 @@ export function SessionsPage() {
   return (
     <>
       <PageHead title="Sessions" command={group === "" ? each : groupsCommand([group], namespace, filter.fieldSelector)}>
-        <Segments label="Group by" options={GROUPINGS} value={group} onChange={(value) => replaceQuery({ group: value })} />
+        <span className="small quiet">Group by</span>
+        <Segments label="Group by" options={GROUPINGS} value={group} onChange={(value) => replaceQuery({ group: value, page: undefined })} />
       </PageHead>
       <div className="row">
         <label className="grow">
@@ -121,7 +144,7 @@ export function SessionsPage() {
           {filter.fault}
         </div>
       )}
-      {!filter.fault && (group === "" ? <Each key={`${namespace ?? ""} ${filterText} ${sort}`} sort={sort} filterText={filterText} paused={paused} /> : <Groups by={group} fieldSelector={filter.fieldSelector} paused={paused} />)}
+      {!filter.fault && (group === "" ? <Each key={`${namespace ?? ""} ${filterText} ${sort}`} sort={sort} filterText={filterText} paused={paused} /> : <SessionGroups by={group} fieldSelector={filter.fieldSelector} paused={paused} empty={<NoSessions filtered={filterText !== ""} />} />)}
     </>
   );
 }
@@ -192,9 +215,9 @@ function NoSessions({ filtered }: { filtered: boolean }) {
   return filtered ? (
     <Empty title="No matching sessions">Remove filters or select all namespaces.</Empty>
   ) : (
-    <Empty title="No active sessions" command="kubectl get gateways,tcproutes,udproutes,tlsroutes -A">
+    <Empty title="No active sessions">
       Sessions appear here when clients connect to a listener. That needs a programmed Gateway and an accepted route;{" "}
-      <a href="#/routes">Gateways & routes</a> shows what is missing.
+      <a href="#/services">Services</a> shows what is missing.
     </Empty>
   );
 }
@@ -242,6 +265,8 @@ function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
               aria-rowindex={item.index + 2}
               className={closed === undefined ? "line session" : "line session closed"}
               style={{ transform: `translateY(${item.start}px)` }}
+              // A cell with a tooltip lies above the link that covers the row.
+              onClick={({ target }) => (target as Element).closest("a") ?? go(["sessions", row.original.namespace, row.original.name])}
             >
               {row.getVisibleCells().map((cell) => (
                 <span key={cell.id} role="cell" className={byId.get(cell.column.id)?.number ? "num" : ""}>
@@ -277,63 +302,6 @@ function Head({ column, sort }: { column: Column; sort: string }) {
         {own ? (falling ? " ↓" : " ↑") : ""}
       </button>
     </span>
-  );
-}
-
-function Groups({ by, fieldSelector, paused }: { by: Common; fieldSelector: string; paused: boolean }) {
-  const { data, error, isPending } = useGroups({ by: [by], namespace: useNamespace(), fieldSelector, paused });
-  const { query } = usePlace();
-  const filter = query.get("filter") ?? "";
-  const groups = useMemo(() => merged(data?.items ?? [], by), [data, by]);
-  if (isPending) return <Loading what="groups" />;
-  if (!data) return <Fault error={error} what="Failed to load session totals." />;
-  return (
-    <>
-      <Fault error={error} what="Failed to load session totals." />
-      <Warnings texts={data.warnings} />
-      <section className="card">
-        <header>
-          <h2 className="grow">
-            {counted(groups.length, "group")} by {by}
-          </h2>
-          <span className="small quiet">as of {moment(data.at)}</span>
-        </header>
-        {groups.length === 0 ? (
-          <NoSessions filtered={fieldSelector !== ""} />
-        ) : (
-          <div className="table-box">
-            <table className="table cards">
-              <thead>
-                <tr>
-                  <th>{by[0]?.toUpperCase() + by.slice(1)}</th>
-                  <th className="num">Sessions</th>
-                  <th className="num">From clients</th>
-                  <th className="num">From endpoints</th>
-                  <th className="num">Bytes</th>
-                </tr>
-              </thead>
-              <tbody>
-                {groups.map((group) => {
-                  const value = group.spec?.[by] ?? "";
-                  const meant = by === "listener" ? `listener=${value.split("/")[2] ?? ""} gateway=${value.split("/").slice(0, 2).join("/")}` : `${by}=${value}`;
-                  return (
-                    <tr key={value}>
-                      <td className={by === "client" || by === "endpoint" ? "mono" : ""}>
-                        {value ? <a href={formatPlace(["sessions"], { filter: `${filter} ${meant}`.trim() })}>{value}</a> : <span className="quiet">unknown</span>}
-                      </td>
-                      <td className="num" data-label="Sessions">{count(group.status?.sessions)}</td>
-                      <td className="num" data-label="From clients">{rate(group.status?.rates?.bytesFromClient)}</td>
-                      <td className="num" data-label="From endpoints">{rate(group.status?.rates?.bytesFromEndpoint)}</td>
-                      <td className="num" data-label="Bytes">{bytes((group.status?.bytesFromClient ?? 0) + (group.status?.bytesFromEndpoint ?? 0))}</td>
-                    </tr>
-                  );
-                })}
-              </tbody>
-            </table>
-          </div>
-        )}
-      </section>
-    </>
   );
 }
 

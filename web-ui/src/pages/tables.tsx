@@ -6,6 +6,7 @@ import { collection, resources } from "../api/resources";
 import type { Backend, Pool, PoolReview } from "../api/types";
 import { Badge, Empty, Fault, Loading, PageHead } from "../parts/basics";
 import { BeforeAfter, Strip, colourOf } from "../parts/before-after";
+import { Listing } from "../parts/listing";
 import { count, share } from "../state/format";
 import { usePools } from "../state/live";
 import { useNamespace, useObjects } from "../state/objects";
@@ -32,12 +33,18 @@ export function TablesPage() {
       {pools.isPending && <Loading what="tables" />}
       {pools.data?.items.length === 0 && (
         <section className="card">
-          <Empty title="No tables">Every route attached to a listener has one; see Gateways & routes for what is missing.</Empty>
+          <Empty title="No tables">Every route attached to a listener has one; <a href="#/services">Services</a> shows what is missing.</Empty>
         </section>
       )}
-      {(pools.data?.items ?? []).map((pool) => (
-        <PoolBox key={pool.metadata?.uid} pool={pool} backends={backends.items} route={routes.find((one) => `${one.metadata?.namespace}/${one.metadata?.name}` === pool.spec?.route && one.kind === pool.spec?.routeKind)} />
-      ))}
+      {pools.data && pools.data.items.length > 0 && (
+        <Listing items={pools.data.items} what="tables" text={({ spec, status }) => [spec?.route, ...(status?.endpoints ?? []).map(({ endpoint }) => endpoint)].join(" ")} size={10} main>
+          {(shown) =>
+            shown.map((pool) => (
+              <PoolBox key={pool.metadata?.uid} pool={pool} backends={backends.items} route={routes.find((one) => `${one.metadata?.namespace}/${one.metadata?.name}` === pool.spec?.route && one.kind === pool.spec?.routeKind)} />
+            ))
+          }
+        </Listing>
+      )}
     </>
   );
 }
@@ -69,39 +76,43 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
           whole={rows}
           parts={[...endpoints.map((one) => ({ name: one.endpoint ?? "", rows: one.rows ?? 0 })), ...rejected.map((one) => ({ name: `refused: ${one.origin ?? ""}`, rows: one.rows ?? 0 }))]}
         />
-        <div className="table-box">
-          <table className="table cards">
-            <thead>
-              <tr>
-                <th>Endpoint</th>
-                <th>Backend</th>
-                <th>State</th>
-                <th className="num">Rows</th>
-                <th className="num">Share</th>
-                <th className="num">Target share</th>
-                {next !== undefined && <th className="num">Next</th>}
-              </tr>
-            </thead>
-            <tbody>
-              {endpoints.map((one, index) => {
-                const meant = shares.find((candidate) => candidate.endpoint === one.endpoint)?.meant;
-                return (
-                  <tr key={one.endpoint}>
-                    <td className="mono nowrap">
-                      <span className="swatch" style={{ background: colourOf(index) }} /> {one.endpoint}
-                    </td>
-                    <td className="small">{one.origin}</td>
-                    <td>{one.standing}</td>
-                    <td className="num" data-label="Rows">{count(one.rows)}</td>
-                    <td className="num" data-label="Share">{share(one.rows ?? 0, rows)}</td>
-                    <td className="num" data-label="Target share">{meant === undefined ? "–" : share(meant, 1)}</td>
-                    {next !== undefined && <td className="num" data-label="Next">{share(one.nextRows ?? 0, rows)}</td>}
+        <Listing items={endpoints} what={`endpoints of ${pool.spec?.route}`} text={(one) => one.endpoint ?? ""}>
+          {(shown) => (
+            <div className="table-box">
+              <table className="table cards">
+                <thead>
+                  <tr>
+                    <th>Endpoint</th>
+                    <th>Backend</th>
+                    <th>State</th>
+                    <th className="num">Rows</th>
+                    <th className="num">Share</th>
+                    <th className="num">Target share</th>
+                    {next !== undefined && <th className="num">Next</th>}
                   </tr>
-                );
-              })}
-            </tbody>
-          </table>
-        </div>
+                </thead>
+                <tbody>
+                  {shown.map((one) => {
+                    const meant = shares.find((candidate) => candidate.endpoint === one.endpoint)?.meant;
+                    return (
+                      <tr key={one.endpoint}>
+                        <td className="mono nowrap">
+                          <span className="swatch" style={{ background: colourOf(endpoints.indexOf(one)) }} /> {one.endpoint}
+                        </td>
+                        <td className="small">{one.origin}</td>
+                        <td>{one.standing}</td>
+                        <td className="num" data-label="Rows">{count(one.rows)}</td>
+                        <td className="num" data-label="Share">{share(one.rows ?? 0, rows)}</td>
+                        <td className="num" data-label="Target share">{meant === undefined ? "–" : share(meant, 1)}</td>
+                        {next !== undefined && <td className="num" data-label="Next">{share(one.nextRows ?? 0, rows)}</td>}
+                      </tr>
+                    );
+                  })}
+                </tbody>
+              </table>
+            </div>
+          )}
+        </Listing>
         <WhatIf pool={pool} backends={backends} />
       </div>
     </section>

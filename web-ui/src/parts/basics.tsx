@@ -74,7 +74,7 @@ export function PageHead({ title, lead, command, children }: { title: ReactNode;
         <h1 className="grow">{title}</h1>
         {children}
         {command && (
-          <button type="button" className="button quiet" aria-expanded={shown} onClick={() => setShown(!shown)}>
+          <button type="button" className="button quiet hide-phone" aria-expanded={shown} onClick={() => setShown(!shown)}>
             <Icon name="terminal" />
             kubectl
           </button>

@@ -5,7 +5,7 @@ import type { Revision } from "../api/types";
 import { numberOf, summaryOf, useUnconfirmed } from "../state/confirmations";
 import { duration } from "../state/format";
 import { type Notice, changeCount, dismiss, notices } from "../state/notices";
-import { useMayWrite } from "../state/rights";
+import { useMayRevert } from "../state/rights";
 import { useStore } from "../state/store";
 import { ConfirmButton, UndoButton, UndoDialog } from "./revision-actions";
 
@@ -39,7 +39,7 @@ function Countdown({ revision, receivedAt }: { revision: Revision; receivedAt: n
     const timer = setInterval(() => setNow(Date.now()), TICK_MS);
     return () => clearInterval(timer);
   }, []);
-  const mayWrite = useMayWrite(revision.spec?.changes?.[0]?.namespace);
+  const mayWrite = useMayRevert(revision.spec?.changes?.[0]?.namespace)([revision]);
   const number = numberOf(revision);
   const { remainingSeconds = 0, message } = revision.status ?? {};
   const seconds = remainingSeconds - Math.max(0, now - receivedAt) / 1000;

@@ -2,6 +2,7 @@
 import type { Condition } from "../api/types";
 import { moment } from "../state/format";
 import { Badge, type Tone } from "./basics";
+import { Message } from "./message";
 
 /** Types for which True is the bad news. */
 const NEGATIVE = new Set(["Conflicted", "OverlappingTLSConfig"]);
@@ -39,7 +40,7 @@ export function Troubles({ conditions, of }: { conditions: Condition[] | undefin
           <strong>
             {of}, {one.type}:
           </strong>{" "}
-          {one.message} <span className="quiet small">since {moment(one.lastTransitionTime)}</span>
+          <Message text={one.message} /> <span className="quiet small">since {moment(one.lastTransitionTime)}</span>
         </div>
       ))}
     </div>

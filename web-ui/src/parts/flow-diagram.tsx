@@ -1,54 +1,34 @@
-// Draws the flow diagram. The boxes are an HTML list, so they work with a keyboard and a screen reader; the bands are SVG behind it.
-import type { CSSProperties } from "react";
+// Draws the flow from listeners through routes to endpoints.
 import type { TrafficStats } from "../api/types";
-import { type Flow, type FlowLink, type FlowNode, isIdle } from "../state/flow";
+import { type Flow, type FlowNode, isIdle } from "../state/flow";
 import { count, counted, perSecond, rate } from "../state/format";
 import { formatPlace } from "../state/route";
 import { serving } from "../state/serving";
 import { nameOf, sessionsBehind, throughput } from "../state/stats-table";
 import { Badge } from "./basics";
+import { Diagram, DiagramBox } from "./diagram";
 
 const COLUMNS = ["Listener", "Route", "Endpoint"];
-/** Shares of the diagram's width. */
-const BOX_PERCENT = 28;
-const STEP_PERCENT = (100 - BOX_PERCENT) / 2;
-const MIN_BAND_PX = 2;
-const MAX_BAND_PX = 30;
 
-export function FlowDiagram({ flow }: { flow: Flow }) {
-  const largest = Math.max(...flow.links.map(({ value }) => value));
+/** `labelOf` names a listener by its address. */
+export function FlowDiagram({ flow, labelOf }: { flow: Flow; labelOf: (key: string) => string }) {
+  const bands = flow.links.map(({ from, to, value }) => ({ from, to, value, tone: serving(from.stats).tone === "bad" ? "bad" : serving(to.stats).tone, isIdle: isIdle(from.stats) || isIdle(to.stats) }));
   return (
-    <div className="flow" style={{ "--rows": flow.rows, "--box": `${BOX_PERCENT}%`, "--step": `${STEP_PERCENT}%` } as CSSProperties}>
-      <svg viewBox={`0 0 100 ${flow.rows}`} preserveAspectRatio="none" aria-hidden="true">
-        {flow.links.map((link) => (
-          <Band key={`${link.from.key} ${link.to.key}`} link={link} largest={largest} />
-        ))}
-      </svg>
-      <ul aria-label="Listeners, routes and endpoints">
-        {flow.nodes.map((node) => (
-          <Box key={node.key} node={node} isRoot={!flow.links.some(({ to }) => to === node)} />
-        ))}
-      </ul>
-    </div>
+    <Diagram label="Listeners, routes and endpoints" rows={flow.rows} bands={bands}>
+      {flow.nodes.map((node) => (
+        <Box key={node.key} node={node} name={node.stats.spec?.listener ? labelOf(node.key) : nameOf(node.stats)} isRoot={!flow.links.some(({ to }) => to === node)} />
+      ))}
+    </Diagram>
   );
 }
 
-function Band({ link: { from, to, value }, largest }: { link: FlowLink; largest: number }) {
-  const [left, right] = [from.column * STEP_PERCENT + BOX_PERCENT, to.column * STEP_PERCENT];
-  const middle = (left + right) / 2;
-  const [start, end] = [from.row + 0.5, to.row + 0.5];
-  const width = value > 0 ? Math.max(MIN_BAND_PX, (MAX_BAND_PX * value) / largest) : MIN_BAND_PX;
-  const tone = serving(from.stats).tone === "bad" ? "bad" : serving(to.stats).tone;
-  return <path className={tone} d={`M${left},${start} C${middle},${start} ${middle},${end} ${right},${end}`} strokeWidth={width} strokeDasharray={isIdle(from.stats) || isIdle(to.stats) ? "4 4" : undefined} />;
-}
-
-function Box({ node: { key, stats, column, row }, isRoot }: { node: FlowNode; isRoot: boolean }) {
-  const name = stats.spec?.listener ? key : nameOf(stats);
+function Box({ node, name, isRoot }: { node: FlowNode; name: string; isRoot: boolean }) {
+  const { stats, column } = node;
   const { total, problems = [] } = stats.status ?? {};
   const state = serving(stats);
   const errors = errorsOf(stats);
   return (
-    <li className={state.tone} style={{ "--column": column, "--row": row, "--indent": isRoot ? 0 : column } as CSSProperties} aria-label={`${COLUMNS[column]} ${name}`}>
+    <DiagramBox at={node} tone={state.tone} indent={isRoot ? 0 : column} label={`${COLUMNS[column]} ${name}`}>
       <div>
         <a className="name" href={sessionsOf(stats)} title={name}>
           {name}
@@ -70,7 +50,7 @@ function Box({ node: { key, stats, column, row }, isRoot }: { node: FlowNode; is
           </a>
         )}
       </div>
-    </li>
+    </DiagramBox>
   );
 }
 

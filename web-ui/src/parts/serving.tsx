@@ -1,9 +1,11 @@
-// The state badges of the Gateways & routes page, and the reasons behind them.
+// The state badges of Gateways, services and endpoints, and the reasons behind them.
 import type { Condition, EndpointHealth, TrafficStats } from "../api/types";
+import { formatPlace } from "../state/route";
 import { type Serving, serving } from "../state/serving";
 import { Badge } from "./basics";
 import { Conditions, Troubles, toneOf, troubles } from "./conditions";
 import { HealthBadge } from "./health-badge";
+import { Message } from "./message";
 
 export function ServingBadges({ state, conditions, of }: { state: Serving; conditions: Condition[]; of: string }) {
   // Conditions are watched and statistics are polled, so a failed condition can be the newer of the two.
@@ -28,7 +30,7 @@ export function Reasons({ stats, conditions, of }: { stats: TrafficStats | undef
       <Troubles conditions={conditions} of={of} />
       {problems.map(({ reason, message }) => (
         <div key={`${reason} ${message}`} className={stats?.status?.state === "Down" ? "said bad" : "said"}>
-          <strong>{reason}:</strong> {message}
+          <strong>{reason}:</strong> <Message text={message} route={stats?.spec?.route} />
         </div>
       ))}
     </>
@@ -60,7 +62,7 @@ export function EndpointBadges({ tableState, health, stats, route }: EndpointPro
         </Badge>
       )}
       {health ? (
-        <a href="#/health">
+        <a href={formatPlace(["health"], { search: `${health.spec?.route} ${health.spec?.endpoint}` })}>
           <HealthBadge health={health} muted={isFailing || route.tone === "bad"} />
         </a>
       ) : (

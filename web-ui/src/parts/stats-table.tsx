@@ -3,6 +3,7 @@ import type { ReactNode } from "react";
 import type { TrafficStats } from "../api/types";
 import { bytes, count, latency, perSecond } from "../state/format";
 import { formatPlace } from "../state/route";
+import { serviceUrl } from "../state/services";
 import { serving } from "../state/serving";
 import { type Counters, type Order, type RouteStats, byName, byValue, nameOf, problemsFirst, sessionsBehind } from "../state/stats-table";
 import { Badge } from "./basics";
@@ -63,7 +64,7 @@ function Name({ stats: { spec } }: { stats: TrafficStats }) {
   if (spec?.endpoint) return <span className="mono">{spec.endpoint}</span>;
   return (
     <>
-      <a href={formatPlace(["statistics"], { search: spec?.route })}>{spec?.route}</a> <span className="small quiet">{spec?.routeKind?.replace("Route", "") ?? spec?.protocol}</span>
+      <a href={serviceUrl(spec?.route ?? "", spec?.routeKind)}>{spec?.route}</a> <span className="small quiet">{spec?.routeKind?.replace("Route", "") ?? spec?.protocol}</span>
     </>
   );
 }
@@ -103,11 +104,9 @@ export function StatsTable({ label, routes, columns, sorting }: { label: string;
           </tr>
         </thead>
         <tbody>
-          {routes
-            .flatMap(({ route, endpoints }) => [route, ...endpoints])
-            .map((stats) => (
-              <Row key={`${stats.metadata?.namespace}/${stats.metadata?.name}`} stats={stats} columns={columns} />
-            ))}
+          {routes.flatMap(({ route, endpoints }, part) =>
+            [route, ...endpoints].map((stats) => <Row key={`${stats.metadata?.namespace}/${stats.metadata?.name} ${stats === route ? part : ""}`} stats={stats} columns={columns} />),
+          )}
         </tbody>
       </table>
     </div>

@@ -1,4 +1,5 @@
 // What has happened, the newest first.
+import type { Event } from "../api/types";
 import { moment } from "../state/format";
 
 export interface Told {
@@ -7,6 +8,17 @@ export interface Told {
   tone: "good" | "warn" | "info";
   title: string;
   text: string;
+}
+
+export function toTold(event: Event): Told {
+  const about = event.involvedObject;
+  return {
+    key: event.metadata?.uid ?? "",
+    at: event.lastTimestamp ?? "",
+    tone: event.type === "Warning" ? "warn" : ["LeaderElected", "NodeLive"].includes(event.reason ?? "") ? "good" : "info",
+    title: `${event.reason ?? ""} · ${about?.kind ?? ""} ${about?.namespace ? `${about.namespace}/` : ""}${about?.name ?? ""}`,
+    text: `${event.message ?? ""}${(event.count ?? 1) > 1 ? ` (${event.count} times)` : ""}`,
+  };
 }
 
 export function Timeline({ told, most }: { told: Told[]; most: number }) {

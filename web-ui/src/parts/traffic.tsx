@@ -4,7 +4,8 @@ import { count, counted, perSecond, rate, share } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { useRouteStats, useTotals } from "../state/stats";
 import { chartData, groupByRoute, problemsFirst, severity } from "../state/stats-table";
-import { Card, Empty, Fault, Segments, Stat, Warnings } from "./basics";
+import { NoServices } from "./add-service";
+import { Card, Fault, Segments, Stat, Warnings } from "./basics";
 import { Chart } from "./chart";
 import { COLUMNS, StatsTable } from "./stats-table";
 
@@ -37,7 +38,7 @@ export function TrafficTiles({ children }: { children: ReactNode }) {
       <Warnings texts={totals.data?.warnings ?? []} />
       <div className="stats">
         {children}
-        <Stat label="Routes with problems" bad={Boolean(problems)} note={routes && `of ${counted(routes.length, "route")}`}>
+        <Stat label="Services with problems" bad={Boolean(problems)} note={routes && `of ${counted(routes.length, "service")}`}>
           {count(problems)}
         </Stat>
         <Stat label="Error rate" bad={errors > 0} note={<a href="#/closed?show=errors">{errors > 0 && sessions >= errors ? `${share(errors, sessions)} of new sessions` : "recent errors"}</a>}>
@@ -63,10 +64,10 @@ export function RouteProblems() {
   const problems = routes.filter(({ route }) => severity(route) > 0).length;
   const shown = routes.slice(0, Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems)));
   return (
-    <Card title="Routes, problems first" flush actions={<a href="#/statistics">{shown.length < routes.length ? `all ${count(routes.length)} routes` : "all statistics"}</a>}>
+    <Card title="Services, problems first" flush actions={<a href="#/services">{shown.length < routes.length ? `all ${count(routes.length)} services` : "all services"}</a>}>
       <Fault error={error} what="Failed to load the routes’ statistics." />
-      {data && routes.length === 0 && <Empty title="No routes" command="guideway expose db --port 5432 --to 10.0.0.11:5432" />}
-      {shown.length > 0 && <StatsTable label="Routes" routes={shown} columns={ROUTE_COLUMNS} />}
+      {data && routes.length === 0 && <NoServices />}
+      {shown.length > 0 && <StatsTable label="Services" routes={shown} columns={ROUTE_COLUMNS} />}
     </Card>
   );
 }

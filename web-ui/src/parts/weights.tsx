@@ -4,6 +4,7 @@ import { useEffect, useMemo, useState } from "react";
 import { ask } from "../api/http";
 import { collection, resources } from "../api/resources";
 import type { PoolReview } from "../api/types";
+import { refsOf } from "../state/canary";
 import { ConfirmWithin } from "./confirm-within";
 import { reportWrite } from "./report";
 import { EDITOR, apply, attempt, withSpec } from "../state/manifests";
@@ -25,8 +26,6 @@ export function withWeights(route: AnyRoute, weights: number[]): AnyRoute {
   const kept = { name: metadata?.name, namespace: metadata?.namespace, ...(metadata?.labels ? { labels: metadata.labels } : {}) };
   return { apiVersion: route.apiVersion, kind: route.kind, metadata: kept, spec: { ...spec, rules } } as AnyRoute;
 }
-
-const refsOf = (route: AnyRoute) => route.spec?.rules?.[0]?.backendRefs ?? [];
 
 /** Whether somebody else has changed the refs since a route was looked at. */
 export const isOutdated = (opened: AnyRoute, now: AnyRoute): boolean => JSON.stringify(refsOf(opened)) !== JSON.stringify(refsOf(now));

@@ -46,9 +46,9 @@ export const isIdle = ({ status }: TrafficStats): boolean => !status?.total?.act
 /** An unused listener or route must not displace a busy one. */
 const urgency = (stats: TrafficStats): number => Math.max(1, severity(stats));
 
-export function layoutFlow(items: TrafficStats[], pools: Pool[], metric: Metric, search = ""): Flow {
+export function layoutFlow(items: TrafficStats[], pools: Pool[], metric: Metric, search = "", labelOf = (key: string) => key): Flow {
   const wanted = search.trim().toLowerCase();
-  const groups = groupsOf(items, pools).filter((group) => membersOf(group).some((stats) => statsKey(stats).toLowerCase().includes(wanted)));
+  const groups = groupsOf(items, pools).filter((group) => membersOf(group).some((stats) => `${statsKey(stats)} ${labelOf(statsKey(stats))}`.toLowerCase().includes(wanted)));
   const byImportance: Order = (one, other) => urgency(other) - urgency(one) || metric(other) - metric(one);
   const limited = (all: TrafficStats[]) => all.toSorted(byImportance).slice(0, MAX_PER_ROUTE).sort(byKey);
   const shown = groups.toSorted((one, other) => byImportance(one.head, other.head)).slice(0, MAX_GROUPS);

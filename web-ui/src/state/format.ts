@@ -54,6 +54,9 @@ export function duration(seconds: number | undefined): string {
   return next && second > 0 ? `${first} ${second} ${next[1]}` : first;
 }
 
+/** A length of time in its greatest unit, for narrow columns. */
+export const shortDuration = (seconds: number): string => duration(seconds).split(" ", 2).join(" ");
+
 export const share = (part: number, whole: number): string => {
   if (whole <= 0) return "–";
   const percent = (100 * part) / whole;

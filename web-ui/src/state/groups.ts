@@ -13,6 +13,10 @@ export const passing = ({ status }: SessionGroup): number => (status?.rates?.byt
 export const byThroughput = (groups: SessionGroup[]): SessionGroup[] =>
   [...groups].sort((one, other) => passing(other) - passing(one) || (other.status?.sessions ?? 0) - (one.status?.sessions ?? 0));
 
+/** Most sessions first. Ties are ordered by name, so that rows do not move with their throughput. */
+export const bySessions = (groups: SessionGroup[]): SessionGroup[] =>
+  groups.toSorted((one, other) => (other.status?.sessions ?? 0) - (one.status?.sessions ?? 0) || JSON.stringify(one.spec).localeCompare(JSON.stringify(other.spec)));
+
 /** One group for each value: the server has one for each namespace too. */
 export function merged(groups: SessionGroup[], by: Common): SessionGroup[] {
   const found = new Map<string, SessionGroup>();

@@ -18,3 +18,11 @@ export function announcedBy(node: string, addresses: FloatingAddress[]): string[
   if (announced.length > owned.length) lines.push(`${announced.length - owned.length} shared (ECMP)`);
   return lines;
 }
+
+/** The nodes that receive the packets for an address. Undefined if a role cannot see that, or something outside the cluster decides it. */
+export function receiversOf(address: string, floating: FloatingAddress[], nodes: Node[]): string[] | undefined {
+  const status = floating.find(({ metadata }) => metadata?.name === address)?.status;
+  if (status) return status.announce === "None" ? undefined : (status.nodes ?? []);
+  const owners = nodes.filter((node) => ownAddress(node) === address).map(({ metadata }) => metadata?.name ?? "");
+  return owners.length > 0 ? owners : undefined;
+}

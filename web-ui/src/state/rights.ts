@@ -1,7 +1,8 @@
 // What the signed-in user may do. The server decides at each request; this is so that nothing is offered in vain.
 import { useQuery } from "@tanstack/react-query";
 import { ask } from "../api/http";
-import type { Resource } from "../api/resources";
+import { type Resource, resources } from "../api/resources";
+import type { Revision } from "../api/types";
 
 interface AccessReview {
   status?: { allowed?: boolean };
@@ -15,10 +16,24 @@ interface RulesReview {
 
 const WRITES = ["*", "create", "patch", "update"];
 /** What everybody may create who has signed in: it is asked, or asks for a right for each object in it. */
-const ASKED = /reviews$|^changesets$|^packettraces$|^rollbacks$|^confirmations$/;
+const ASKED = /reviews$|^changesets$|^packettraces$|^rollbacks$|^confirmations$|^switchovers$/;
+
+/** What the role `operator` writes. None of it is configuration. */
+const OPERATIONS = /^(drains|bans|rebalances|floatingaddresses)$/;
 
 /** Whether one may write anything in a namespace; undefined while it is not known. */
-export function useMayWrite(namespace = "default"): boolean | undefined {
+export const useMayWrite = (namespace?: string): boolean | undefined => useWritable(namespace)?.some((name) => !ASKED.test(name));
+
+export const useMayConfigure = (namespace?: string): boolean | undefined => useWritable(namespace)?.some((name) => !ASKED.test(name) && !OPERATIONS.test(name));
+
+/** Returns whether the user may confirm or undo revisions. Without a right to configure, only those that change nothing but Drains. */
+export function useMayRevert(namespace?: string): (revisions: Revision[]) => boolean {
+  const mayConfigure = useMayConfigure(namespace);
+  const mayDrain = useWritable(namespace)?.includes("drains") === true;
+  return (revisions) => mayConfigure === true || (mayDrain && revisions.every(({ spec }) => spec?.changes?.every(({ kind }) => kind === "Drain")));
+}
+
+function useWritable(namespace = "default"): string[] | undefined {
   const { data } = useQuery({
     queryKey: ["may-write", namespace],
     staleTime: 60_000,
@@ -26,7 +41,7 @@ export function useMayWrite(namespace = "default"): boolean | undefined {
       const body = { apiVersion: "authorization.k8s.io/v1", kind: "SelfSubjectRulesReview", spec: { namespace } };
       const answer = await ask<RulesReview>("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", { method: "POST", body, signal });
       const rules = answer.body.status?.resourceRules ?? [];
-      return rules.some((rule) => rule.verbs.some((verb) => WRITES.includes(verb)) && (rule.resources ?? []).some((name) => !ASKED.test(name)));
+      return rules.filter((rule) => rule.verbs.some((verb) => WRITES.includes(verb))).flatMap((rule) => rule.resources ?? []);
     },
   });
   return data;
@@ -49,4 +64,10 @@ export function useMay(verb: Verb, resource: Resource, namespace?: string): bool
     queryFn: ({ signal }) => askMay(verb, resource, place, signal),
   });
   return data;
+}
+
+/** Whether the user may create all the objects of a service; undefined while it is not known. */
+export function useMayExpose(namespace = "default"): boolean | undefined {
+  const may = [useMay("create", resources.gateway, namespace), useMay("create", resources.backend, namespace), useMay("create", resources.tcpRoute, namespace)];
+  return may.includes(undefined) ? undefined : may.every(Boolean);
 }

@@ -31,3 +31,7 @@ describe("networks", () => {
     ["7", undefined],
   ])("%s", (text, expected) => expect(asNetwork(text)).toBe(expected));
 });
+
+it("takes the table's label for how an endpoint was chosen, and the API's name", () => {
+  expect(["why=hash", "why=table"].map((text) => parseFilter(text).fieldSelector)).toEqual(["status.choice.reason=table", "status.choice.reason=table"]);
+});

@@ -1,4 +1,5 @@
 // What people type to find sessions, made into what the API takes.
+import { CHOICES } from "./session-words";
 
 /** Words of the filter, and the fields of the API. */
 const FIELDS: Record<string, string> = {
@@ -52,11 +53,14 @@ export function parseFilter(text: string): SessionFilter {
     const field = measured ? name : FIELDS[name];
     if (!field) return { fieldSelector: "", watchable, fault: `“${name}” is not a filter field; use one of ${FILTER_WORDS.join(", ")}` };
     if (!measured && operator.match(/[<>]/)) return { fieldSelector: "", watchable, fault: `${name} takes = or !=` };
-    const meant = name === "client" || name === "endpoint" ? (asNetwork(value) ?? value) : value;
+    const meant = name === "client" || name === "endpoint" ? (asNetwork(value) ?? value) : name === "why" ? choiceOf(value) : value;
     terms.push(`${field}${operator}${meant.replace(/[\\,=]/g, "\\$&")}`);
   }
   return { fieldSelector: terms.join(","), watchable };
 }
+
+/** The API's name for a label of the column "Chosen by". */
+const choiceOf = (label: string): string => Object.keys(CHOICES).find((reason) => CHOICES[reason]?.label === label) ?? label;
 
 /** An address, a network, or an address and port; the beginning of an IPv4 address is the network of all that begin so. */
 export function asNetwork(text: string): string | undefined {

@@ -1,0 +1,12 @@
+// All Bans.
+import { Bans } from "../parts/bans";
+import { PageHead } from "../parts/basics";
+
+export function BansPage() {
+  return (
+    <>
+      <PageHead title="Bans" lead="Every node refuses new sessions from a banned address." command="kubectl get bans" />
+      <Bans />
+    </>
+  );
+}

@@ -1,0 +1,131 @@
+// One service: its traffic from the address to the endpoints, and the daily changes to it.
+import { resources } from "../api/resources";
+import type { Rebalance, Thing, TrafficStats } from "../api/types";
+import { Bans } from "../parts/bans";
+import { Badge, Empty, Fault, Loading, PageHead, Stat, Warnings } from "../parts/basics";
+import { Troubles } from "../parts/conditions";
+import { Delete } from "../parts/delete";
+import { EditLink } from "../parts/edit-link";
+import { PolicyButtons } from "../parts/policy-buttons";
+import { RebalanceButton, RebalancePanel, lastRebalance } from "../parts/rebalance";
+import { ServiceBackends } from "../parts/service-backends";
+import { ServiceClients } from "../parts/service-clients";
+import { ServiceDiagram } from "../parts/service-diagram";
+import { ServiceEndpoints } from "../parts/service-endpoints";
+import { Reasons, ServingBadges } from "../parts/serving";
+import { SurvivalBadge, SurvivalReason } from "../parts/survival";
+import { count, latency, perSecond, rate } from "../state/format";
+import { chooseNamespace, useNamespace, useObjects } from "../state/objects";
+import { formatPlace } from "../state/route";
+import { useServiceTraffic } from "../state/service-traffic";
+import { type Service, sessionFilterOf, useServices } from "../state/services";
+import { serving } from "../state/serving";
+import { onObject, scope } from "../state/shell";
+import { sessionsBehind, throughput } from "../state/stats-table";
+import { SURVIVES_NODE_LOSS, routeSurvival } from "../state/survival";
+import { routeConditions } from "../state/topology";
+
+/** Listeners whose failed conditions are shown; the Gateways page has all. */
+const MAX_LISTENERS = 8;
+
+/** Without a route of `kind`, it shows any route of that name. */
+export function ServicePage({ namespace, name, kind }: { namespace: string; name: string; kind: string | undefined }) {
+  const selected = useNamespace();
+  const { services, isPending, error } = useServices();
+  const named = services.filter((service) => service.name === `${namespace}/${name}`);
+  const service = named.find(({ resource }) => resource.kind === kind) ?? named[0];
+  if (isPending) return <Loading what="the service" />;
+  const isElsewhere = selected !== namespace && (selected !== undefined || error !== undefined);
+  return (
+    <>
+      {!service && <PageHead title={`${namespace}/${name}`} />}
+      <Fault error={error} what="Failed to load the service." />
+      {service ? (
+        <Details key={service.key} service={service} />
+      ) : (
+        <Empty title={`No such service${selected ? ` in the namespace ${selected}` : ""}`}>
+          {isElsewhere ? (
+            <button type="button" className="button" onClick={() => chooseNamespace(namespace)}>
+              Select the namespace {namespace}
+            </button>
+          ) : (
+            <a href="#/services">See all services</a>
+          )}
+        </Empty>
+      )}
+    </>
+  );
+}
+
+function Details({ service }: { service: Service }) {
+  const { route, resource, pool, frontends } = service;
+  const { name = "", namespace } = route.metadata ?? {};
+  const traffic = useServiceTraffic(service);
+  const rebalance = lastRebalance(useObjects<Rebalance>(resources.rebalance).items, resource, route);
+  const of = `${resource.kind} ${service.name}`;
+  const conditions = routeConditions(route).filter(({ type }) => type !== SURVIVES_NODE_LOSS);
+  const survival = routeSurvival(routeConditions(route), pool);
+  const gateways = [...new Set(frontends.map(({ gateway }) => gateway))];
+  return (
+    <article className="stack" aria-label={of}>
+      <PageHead title={service.name} command={`${onObject("get", resource.plural, name, namespace, "-o yaml")}\nkubectl get trafficstats ${scope(namespace)} --field-selector spec.route=${service.name}`} />
+      <header className="row">
+        <Badge>{resource.kind}</Badge>
+        <ServingBadges state={serving(traffic.stats)} conditions={conditions} of={of} />
+        <SurvivalBadge survival={survival} />
+        {route.spec?.hostnames && <span className="quiet message">{route.spec.hostnames.join(", ")}</span>}
+        <span className="grow" />
+        <div className="row tight">
+          <PolicyButtons forms={["health", "standby", "forwarding"]} within={route} />
+          {gateways.length === 1 && <PolicyButtons forms={["acl", "limits"]} within={gateways[0]?.gateway as Thing} />}
+          <EditLink thing={route} resource={resource} />
+          <Delete resource={resource} name={name} namespace={namespace} />
+        </div>
+      </header>
+      <Fault error={traffic.error} what="Failed to load the service’s traffic." />
+      <Warnings texts={traffic.warnings} />
+      {frontends.slice(0, MAX_LISTENERS).map(({ listener }) => (
+        <Troubles key={`${listener.owner}/${listener.name}`} conditions={listener.conditions} of={`Listener ${listener.name} of ${listener.owner}`} />
+      ))}
+      <Reasons stats={traffic.stats} conditions={conditions} of={of} />
+      <SurvivalReason survival={survival} />
+      {!pool && <div className="said">No listener serves this route. Check that its parentRefs name an existing Gateway or ListenerSet, and a listener that accepts it.</div>}
+      <Tiles service={service} stats={traffic.stats} active={traffic.active({})} />
+      {pool && <ServiceDiagram service={service} traffic={traffic} />}
+      {pool && (
+        <ServiceEndpoints service={service} traffic={traffic}>
+          {resource !== resources.udpRoute && traffic.endpoints.length > 1 && <RebalanceButton route={route} resource={resource} last={rebalance} />}
+        </ServiceEndpoints>
+      )}
+      {rebalance && <RebalancePanel rebalance={rebalance} />}
+      <ServiceBackends service={service} />
+      <div className="grid-2 start">
+        <ServiceClients service={service} />
+        <Bans gateways={[...new Set((pool?.spec?.listeners ?? []).map((one) => `${one.namespace}/${one.gateway}`)), ...gateways.map(({ key }) => key)]} />
+      </div>
+    </article>
+  );
+}
+
+function Tiles({ service, stats, active }: { service: Service; stats: TrafficStats | undefined; active: string }) {
+  const total = stats?.status?.total;
+  return (
+    <div className="stats">
+      <Stat label="Active sessions" note={<a href={formatPlace(["sessions"], { filter: sessionFilterOf(service) })}>view sessions</a>}>
+        {active}
+      </Stat>
+      <Stat label="Connection rate" note={total && `${count(total.sessions)} in total`}>
+        {perSecond(total?.rates?.sessions)}
+      </Stat>
+      <Stat label="Throughput" note="both directions">
+        {rate(stats && throughput(stats))}
+      </Stat>
+      <Stat label="Error rate" bad={Boolean(total?.rates?.errors)} note={stats && <a href={formatPlace(["closed"], sessionsBehind(stats, "errors"))}>{count(total?.errors)} in total</a>}>
+        {perSecond(total?.rates?.errors)}
+      </Stat>
+      <Stat label="Response time" note="90th percentile">
+        {latency(total?.responseTime?.p90Microseconds)}
+      </Stat>
+    </div>
+  );
+}

@@ -1,0 +1,89 @@
+// A service's endpoints, with the figures that compare a canary with the others.
+import type { ReactNode } from "react";
+import { resources } from "../api/resources";
+import type { Drain } from "../api/types";
+import { count, latency, rate, share } from "../state/format";
+import { useObjects } from "../state/objects";
+import { formatPlace } from "../state/route";
+import type { ServiceEndpoint, ServiceTraffic } from "../state/service-traffic";
+import { type Service, sessionFilterOf } from "../state/services";
+import { type Serving, serving } from "../state/serving";
+import { sessionsBehind, throughput } from "../state/stats-table";
+import { Badge, Card, Meter } from "./basics";
+import { EndpointDrain, drainOfEndpoint } from "./endpoint-drain";
+import { Listing } from "./listing";
+import { EndpointBadges } from "./serving";
+import { Table } from "./table";
+
+const NUMERIC = ["Active", "Throughput", "Errors", "Response"];
+
+/** `children` are the card's actions. */
+export function ServiceEndpoints({ service, traffic, children }: { service: Service; traffic: ServiceTraffic; children: ReactNode }) {
+  const drains = useObjects<Drain>(resources.drain).items;
+  const { rejected = [], rows = 0 } = service.pool?.status ?? {};
+  const refused = rejected.filter((one) => one.rows);
+  return (
+    <Card title="Endpoints" actions={children} flush>
+      {traffic.endpoints.length > 0 && (
+        <Listing items={traffic.endpoints} what="endpoints" text={({ endpoint, origin, standing }) => `${endpoint} ${origin} ${standing}`}>
+          {(shown) => (
+            <Table label="Endpoints" headings={["Endpoint", "Backend", "State", "Share of new sessions", ...NUMERIC, ""]} numeric={NUMERIC}>
+              {shown.map((one) => (
+                <Row key={`${one.origin} ${one.endpoint}`} service={service} one={one} route={serving(traffic.stats)} active={traffic.active({ endpoint: one.endpoint })} drain={drainOfEndpoint(drains, one.endpoint)} />
+              ))}
+            </Table>
+          )}
+        </Listing>
+      )}
+      {refused.map((one) => (
+        <p key={one.origin} className="none">
+          <Badge tone="bad">refused</Badge> {one.origin}: {share(one.rows ?? 0, rows)} of new connections are refused, because an invalid backendRef keeps its share.
+        </p>
+      ))}
+      {traffic.endpoints.length === 0 && refused.length === 0 && (
+        <p className="none quiet">
+          No endpoint: each new session is closed with the reason <code>no_endpoint</code>.
+        </p>
+      )}
+    </Card>
+  );
+}
+
+function Row({ service, one, route, active, drain }: { service: Service; one: ServiceEndpoint; route: Serving; active: string; drain: Drain | undefined }) {
+  const { endpoint, stats } = one;
+  const total = stats?.status?.total;
+  return (
+    <tr data-endpoint={endpoint}>
+      <td className="mono wraps">{endpoint}</td>
+      <td className="wraps">{one.origin.split("/")[2]}</td>
+      <td>
+        <EndpointBadges tableState={drain?.status?.phase === "Drained" ? "Drained" : one.standing} health={one.health} stats={stats} route={route} />
+      </td>
+      <td className="wide">
+        <div className="row">
+          <div className="grow">
+            <Meter value={one.actual} mark={one.meant} label={`${share(one.actual, 1)} of the table; target share ${one.meant === undefined ? "unknown" : share(one.meant, 1)}`} />
+          </div>
+          <span className="num small share">{share(one.actual, 1)}</span>
+        </div>
+      </td>
+      <td className="num" data-label="Active">
+        <a href={formatPlace(["sessions"], { filter: `${sessionFilterOf(service)} endpoint=${endpoint}` })}>{active}</a>
+      </td>
+      <td className="num" data-label="Throughput">{rate(stats && throughput(stats))}</td>
+      <td className="num" data-label="Errors">
+        {stats && total?.errors ? (
+          <a className="count bad" href={formatPlace(["closed"], sessionsBehind(stats, "errors"))}>
+            {count(total.errors)} of {count(total.sessions)}
+          </a>
+        ) : (
+          count(total?.errors)
+        )}
+      </td>
+      <td className="num" data-label="Response">{latency(total?.responseTime?.p90Microseconds)}</td>
+      <td className="num">
+        <EndpointDrain endpoint={endpoint} drain={drain} />
+      </td>
+    </tr>
+  );
+}
