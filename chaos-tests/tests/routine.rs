@@ -120,6 +120,17 @@ fn run_a_canary(shell: &Shell, web: SocketAddr, client: Ipv4Addr, canary: Ipv4Ad
     shell.run("guideway expose web --reset weight");
 }
 
+fn find_the_busiest_client(shell: &Shell, web: SocketAddr, client: Ipv4Addr) {
+    let _busy = [(); 12].map(|()| Session::open(web, client).expect("a session"));
+    let top = shell.follow("sessions top", "Find the client");
+    assert!(
+        top.lines()
+            .nth(1)
+            .is_some_and(|first| first.ends_with(&format!(" {client}"))),
+        "{top}"
+    );
+}
+
 fn export(shell: &Shell) -> String {
     shell.run("mkdir cluster");
     shell.follow("export", "Save the configuration");
@@ -127,7 +138,7 @@ fn export(shell: &Shell) -> String {
     let stale = [
         "status",
         "resourceVersion",
-        "uid",
+        "uid:",
         "weight",
         "ClusterRole",
         "FloatingAddress",
@@ -192,14 +203,7 @@ fn help_examples_do_a_weeks_routine() {
     );
     assert!(shares(web, client).contains_key("a"));
 
-    let _busy = [(); 12].map(|()| Session::open(web, addresses.client(1)).expect("a session"));
-    let top = shell.follow("sessions top", "Find the client");
-    assert!(
-        top.lines()
-            .nth(1)
-            .is_some_and(|first| first.ends_with(&format!(" {}", addresses.client(1)))),
-        "{top}"
-    );
+    find_the_busiest_client(&shell, web, addresses.client(1));
 
     let exported = export(&shell);
     shell.run("guideway delete all -l guideway.dev/expose");

@@ -139,7 +139,9 @@ fn merged(
     let owned_by_any = owned.fold(set_now, |all, owned| all.union(&owned.fields));
     let no_fields = Fields::default();
     let last_fields = last.as_ref().map_or(&no_fields, |last| &last.fields);
-    let object = prune(&merge(live, config, layout), last_fields, &owned_by_any, layout);
+    let pruned = prune(&merge(live, config, layout), last_fields, &owned_by_any, layout);
+    // Pruning removes an object with its last field, although an empty one in the configuration is a setting.
+    let object = merge(&pruned, config, layout);
     let difference = Difference::between(live, &object, layout);
     let set = difference.set();
     let mut conflicts = Conflicts::default();

@@ -73,8 +73,9 @@ fn tables_fit_and_have_other_formats(cluster: &Cluster, shell: &Shell) {
     let (port, first) = (cluster.free_port(), cluster.addresses().endpoint(0));
     shell.run(&format!(
         "guideway expose name0 --port {port} --address {first} --sni name0.example --to 10.0.0.1 --check none --dry-run >one.yaml
-         for number in $(seq 200); do echo ---; sed s/name0/service-$number/ one.yaml; done | guideway apply -f -"
+         for number in $(seq 200); do echo --- >>part-$((number % 10)); sed s/name0/service-$number/ one.yaml >>part-$((number % 10)); done"
     ));
+    (0..10).for_each(|part| drop(shell.run(&format!("guideway apply -f part-{part}"))));
     let status = shell.run("guideway status");
     assert!(
         status.contains("of 200") && status.lines().all(|line| line.len() <= 160),

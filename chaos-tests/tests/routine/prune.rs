@@ -51,6 +51,7 @@ fn prune_deletes_only_what_the_files_lack() {
         "{everything}"
     );
     shell.run("guideway apply -f all.yaml --prune --secrets");
+    assert_eq!(shell.run("guideway export --secrets"), everything);
     assert!(
         shell
             .run("guideway apply -f all.yaml --prune --secrets")
@@ -60,7 +61,7 @@ fn prune_deletes_only_what_the_files_lack() {
 
     let refusal = shell.try_run("guideway apply -f empty --prune").expect_err("no input");
     assert!(refusal.contains("no objects found"), "{refusal}");
-    shell.run("sed -i '/^  healthCheck:/,/type: TCP/d' git/services/db.yaml");
+    shell.run("sed -i '/^  healthCheck:/,+1d' git/services/db.yaml");
     let diff = shell.run("guideway diff -f git --prune");
     assert!(
         ["--- Gateway default/old", "-  healthCheck:"]

@@ -5833,6 +5833,10 @@ export interface components {
                 deletions?: Record<string, never>[];
                 /** @description The cluster rolls the change back unless a Confirmation follows within this time, from 1s to 24h. */
                 confirmWithin?: string;
+                /** @description Each manifest is the whole object: the fields that it omits are removed, whichever field manager owns them. */
+                replace?: boolean;
+                /** @description Field managers whose conflicting fields are taken over, as `force` does for all. At most 64. */
+                forceManagers?: string[];
             };
             /** @description The result of the change set. */
             status?: {
