@@ -153,10 +153,7 @@ fn export(shell: &Shell) -> String {
 
 #[test]
 fn help_examples_do_a_weeks_routine() {
-    let (cluster, empty) = std::thread::scope(|scope| {
-        let empty = scope.spawn(Cluster::start_single);
-        (Cluster::start_single(), empty.join().expect("a cluster"))
-    });
+    let (cluster, empty) = (Cluster::start_single(), Cluster::start_single());
     let directory = tempfile::tempdir().expect("a directory");
     let (addresses, mut shell) = (cluster.addresses(), Shell::new(&cluster, directory.path()));
     let [hosts @ .., floating] = [0, 1, 2, 3].map(|number| addresses.endpoint(number));

@@ -370,7 +370,9 @@ async fn apply(
         };
         let each = items.iter().zip(results).zip(&written.objects);
         let objects = each.map(to_result).collect::<Result<_, Status>>()?;
-        return Ok((status::of(server, &state, commit, written, objects).await, warnings));
+        let is_replacement = requests.iter().flatten().any(|request| request.takeover.replace);
+        let status = status::of(server, &state, (commit, is_replacement), written, objects).await;
+        return Ok((status, warnings));
     }
     Err(Status::too_many_requests(format!(
         "some of these objects were modified concurrently {MAX_ATTEMPTS} times during the apply; nothing was written, try \

@@ -78,7 +78,7 @@ fn tables_fit_and_have_other_formats(cluster: &Cluster, shell: &Shell) {
     (0..10).for_each(|part| drop(shell.run(&format!("guideway apply -f part-{part}"))));
     let status = shell.run("guideway status");
     assert!(
-        status.contains("of 200") && status.lines().all(|line| line.len() <= 160),
+        status.contains("and 197 more") && status.lines().all(|line| line.len() <= 160),
         "{status}"
     );
     let tables = [

@@ -5,6 +5,7 @@
 
 pub(crate) mod active;
 pub(crate) mod datagrams;
+mod handles;
 pub(crate) mod handshakes;
 pub(crate) mod labels;
 mod measurements;
@@ -26,6 +27,7 @@ use metrics::{Counter, Gauge, Histogram};
 use crate::close_reason::CloseReason;
 use crate::connect_failure::ConnectFailure;
 use crate::counters::active::{FairShare, NamespaceUsage};
+use crate::counters::handles::{EndpointHandles, ListenerHandles};
 use crate::counters::handshakes::{Handshakes, Outcome};
 use crate::counters::labels::{endpoint_labels, listener_labels};
 use crate::counters::proxy::{HeaderKind, Headers};
@@ -494,64 +496,6 @@ impl<H> EndpointCounters<H> {
                 labels.push(metrics::Label::from_static_parts("cause", failure.as_str()));
                 count(&metrics::counter!(list::CONNECT_FAILURES.name, labels), cell);
             }
-        }
-    }
-}
-
-#[derive(Debug)]
-struct ListenerHandles {
-    accepted: Counter,
-    active: Gauge,
-    redispatches: Counter,
-    bytes: [Counter; 2],
-    durations: Histogram,
-    connects: Histogram,
-    closed: [OnceCell<Counter>; REASONS],
-}
-
-impl ListenerHandles {
-    fn register(names: &Names) -> ListenerHandles {
-        let labels = listener_labels(names);
-        let relayed = |direction: &'static str| {
-            let mut labels = labels.clone();
-            labels.push(metrics::Label::from_static_parts("direction", direction));
-            metrics::counter!(list::RELAYED_BYTES.name, labels)
-        };
-        ListenerHandles {
-            accepted: metrics::counter!(list::SESSIONS_ACCEPTED.name, labels.clone()),
-            active: metrics::gauge!(list::SESSIONS_ACTIVE.name, labels.clone()),
-            redispatches: metrics::counter!(list::REDISPATCHES.name, labels.clone()),
-            bytes: [relayed("to_endpoint"), relayed("to_client")],
-            durations: metrics::histogram!(list::SESSION_DURATION.name, labels.clone()),
-            connects: metrics::histogram!(list::CONNECT_DURATION.name, labels.clone()),
-            closed: std::array::from_fn(|_| OnceCell::new()),
-        }
-    }
-
-    fn closed(&self, names: &Names, reason: usize) -> &Counter {
-        self.closed[reason].get_or_init(|| {
-            let mut labels = listener_labels(names);
-            labels.push(metrics::Label::from_static_parts(
-                "reason",
-                CloseReason::VARIANTS[reason].as_str(),
-            ));
-            metrics::counter!(list::SESSIONS_CLOSED.name, labels)
-        })
-    }
-}
-
-#[derive(Debug)]
-struct EndpointHandles {
-    attempts: Counter,
-    ports: Gauge,
-}
-
-impl EndpointHandles {
-    fn register(route: &str, address: SocketAddr) -> EndpointHandles {
-        let labels = endpoint_labels(route, address);
-        EndpointHandles {
-            attempts: metrics::counter!(list::CONNECT_ATTEMPTS.name, labels.clone()),
-            ports: metrics::gauge!(list::LOCAL_PORTS_USED.name, labels),
         }
     }
 }

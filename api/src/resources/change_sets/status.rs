@@ -13,17 +13,17 @@ use crate::resources::rollouts;
 use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetStatus};
 use crate::rest::dry_run::shortened;
 
-/// `before` is the state against which the writes were planned.
+/// `before` is the state against which the writes were planned. The routes that a replacement deletes are no losses.
 pub(super) async fn of(
     server: &Server,
     before: &State,
-    commit: Commit<'_>,
+    (commit, is_replacement): (Commit<'_>, bool),
     written: Written,
     objects: Vec<AppliedObject>,
 ) -> ChangeSetStatus {
     let mut status = ChangeSetStatus {
         objects,
-        losses: shortened(written.effect.losses),
+        losses: shortened(written.effect.losses.clone()),
         ..ChangeSetStatus::default()
     };
     if commit.dry_run {
@@ -50,6 +50,17 @@ pub(super) async fn of(
     let Ok(after) = server.state(Freshness::NotOlderThan(version.unwrap_or_default())).await else {
         return status;
     };
+    if is_replacement {
+        let deleted = written.effect.routes.iter().filter(|route| after.get(route).is_none());
+        let deleted = BTreeSet::from_iter(deleted.map(ToString::to_string));
+        let mut losses = written.effect.losses;
+        losses.retain(|loss| {
+            !loss
+                .split_once(" stops serving")
+                .is_some_and(|(route, _)| deleted.contains(route))
+        });
+        status.losses = shortened(losses);
+    }
     let results = status.objects.iter().zip(&written.objects);
     let changed = results.filter(|(applied, _)| applied.result != ApplyResult::Unchanged);
     let changed: BTreeSet<ObjectKey> = changed.map(|(_, object)| object.key()).collect();

@@ -10,6 +10,7 @@
 //!   └───────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
+mod outage;
 mod provider;
 pub(super) mod snapshot;
 
@@ -305,24 +306,6 @@ impl Address {
             role,
             supports: (self.support(role, context)).map(|support| self.reject_outdated(support, context.node)),
         }
-    }
-
-    pub(super) fn unserved(&self) -> Option<Duration> {
-        self.unserved.filter(|_| matches!(self.phase, Phase::Owning { .. }))
-    }
-
-    /// An owner that hands over serves until it has heard of its successor.
-    fn time_without_owner(&self, tenure: Ownership, now: Duration) -> Option<Duration> {
-        if tenure.reason != MoveReason::OwnerLost {
-            return Some(Duration::ZERO);
-        }
-        let (previous, believed) = self.last_owner?;
-        // A silent owner is believed to be one until its timeout.
-        let heard = self
-            .peers
-            .get(&previous.node)
-            .map_or(believed, |seen| seen.heard.min(believed));
-        Some(now.saturating_sub(heard))
     }
 
     fn enter(&mut self, phase: Phase) {
