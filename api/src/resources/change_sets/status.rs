@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use guideway_model::history::is_generated;
 use guideway_model::meta::Timestamp;
-use guideway_model::{Object, ObjectKey, State};
+use guideway_model::{Kind, Object, ObjectKey, State};
 use serde_json::{Value, json};
 
 use super::commit::{Commit, Written};
@@ -21,9 +22,18 @@ pub(super) async fn of(
     written: Written,
     objects: Vec<AppliedObject>,
 ) -> ChangeSetStatus {
+    let mut losses = written.effect.losses;
+    if is_replacement {
+        let deleted = deleted_routes(before, &objects, &written.objects);
+        losses.retain(|loss| {
+            !loss
+                .split_once(" stops serving")
+                .is_some_and(|(route, _)| deleted.contains(route))
+        });
+    }
     let mut status = ChangeSetStatus {
         objects,
-        losses: shortened(written.effect.losses.clone()),
+        losses: shortened(losses),
         ..ChangeSetStatus::default()
     };
     if commit.dry_run {
@@ -50,17 +60,6 @@ pub(super) async fn of(
     let Ok(after) = server.state(Freshness::NotOlderThan(version.unwrap_or_default())).await else {
         return status;
     };
-    if is_replacement {
-        let deleted = written.effect.routes.iter().filter(|route| after.get(route).is_none());
-        let deleted = BTreeSet::from_iter(deleted.map(ToString::to_string));
-        let mut losses = written.effect.losses;
-        losses.retain(|loss| {
-            !loss
-                .split_once(" stops serving")
-                .is_some_and(|(route, _)| deleted.contains(route))
-        });
-        status.losses = shortened(losses);
-    }
     let results = status.objects.iter().zip(&written.objects);
     let changed = results.filter(|(applied, _)| applied.result != ApplyResult::Unchanged);
     let changed: BTreeSet<ObjectKey> = changed.map(|(_, object)| object.key()).collect();
@@ -79,6 +78,24 @@ pub(super) async fn of(
     keys.retain(|key| after.get(key).is_some() && rollouts::may_get(&after, commit.caller, key));
     status.rollout = Some(rollouts::spec(index, &keys, Some((before, &after))));
     status
+}
+
+/// The deleted objects as a loss names them, and the routes that were generated for them.
+fn deleted_routes(before: &State, results: &[AppliedObject], objects: &[Object]) -> BTreeSet<String> {
+    let deleted = results
+        .iter()
+        .zip(objects)
+        .filter(|(applied, _)| applied.result == ApplyResult::Deleted);
+    let with_generated = |(_, object): (_, &Object)| {
+        let routes = guideway_model::serving::routes_using(before, object).into_iter();
+        let generated = routes.filter(|route| before.get(route).is_some_and(is_generated));
+        Vec::from_iter(
+            generated
+                .filter(|_| object.kind() == Kind::Service)
+                .chain([object.key()]),
+        )
+    };
+    deleted.flat_map(with_generated).map(|key| key.to_string()).collect()
 }
 
 /// An object's type and name.
