@@ -18,7 +18,7 @@ const WRITES = ["*", "create", "patch", "update"];
 /** What everybody may create who has signed in: it is asked, or asks for a right for each object in it. */
 const ASKED = /reviews$|^changesets$|^packettraces$|^rollbacks$|^confirmations$|^switchovers$/;
 
-/** What the role `operator` writes. None of it is configuration. */
+/** The resources that the role `operator` writes. None of them is configuration. */
 const OPERATIONS = /^(drains|bans|rebalances|floatingaddresses)$/;
 
 /** Whether one may write anything in a namespace; undefined while it is not known. */
