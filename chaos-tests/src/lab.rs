@@ -329,7 +329,12 @@ impl Lab {
     pub fn upgrade_with(&mut self, node: u8, flags: &str) {
         let output = self.guideway(node, &format!("upgrade --timeout 50 {flags}"));
         let output = output.unwrap_or_else(|failure| panic!("{failure}\n{}", self.output()));
-        self.upgraded.insert(node, reported_pid(&output));
+        self.adopt(node, reported_pid(&output));
+    }
+
+    /// Notes the process that has taken over a node.
+    pub fn adopt(&mut self, node: u8, pid: u32) {
+        self.upgraded.insert(node, pid);
     }
 
     /// The process that serves on a node, also after an upgrade.

@@ -4,6 +4,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
 
 use guideway_chaos_tests::lab::service::{self, Flows, Servers};
 use guideway_chaos_tests::lab::{Lab, NODES};
@@ -23,8 +24,10 @@ pub(crate) fn upgrades_move_no_floating_address(lab: &mut Lab) {
     });
 }
 
-pub(crate) fn old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats(lab: &mut Lab) {
+/// A script that starts a node which sends no heartbeat while its connection to the listener is open.
+fn slow_binary(lab: &Lab) -> (PathBuf, UnixListener) {
     let [script, socket] = ["slow", "hold.sock"].map(|name| lab.boxes().folder(1).join(name));
+    std::fs::remove_file(&socket).ok();
     let listener = UnixListener::bind(&socket).expect("a new socket");
     listener.set_nonblocking(true).expect("a socket option");
     let mutant = binary::mutant();
@@ -35,6 +38,32 @@ pub(crate) fn old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats
     );
     std::fs::write(&script, format!("#!/bin/sh\n{line}\n")).expect("written");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("chmod");
+    (script, listener)
+}
+
+pub(crate) fn upgrade_fails_if_the_new_process_sends_no_heartbeat(lab: &mut Lab) {
+    let (script, listener) = slow_binary(lab);
+    lab.add_pool();
+    let servers = Servers::start(lab);
+    let gateway = servers.expose(lab, "main", json!([{"type": "IPAddress"}]));
+    lab.api(1).wait_condition(&gateway, "Programmed", "True");
+    let (owner, _) = lab.settled(lab.v4(100));
+    let result = lab.guideway(owner, &format!("upgrade --timeout 50 --binary {}", script.display()));
+    let (held, _) = listener.accept().expect("the new process");
+    let pid = rustix::net::sockopt::socket_peercred(&held)
+        .expect("its credentials")
+        .pid;
+    lab.adopt(owner, pid.as_raw_nonzero().get().unsigned_abs());
+    drop(held);
+    let failure = result.expect_err("a failed upgrade");
+    assert!(failure.contains("sent no heartbeat"), "{failure}");
+    service::connect(lab, lab.v4(100))
+        .echo("after")
+        .expect("the cluster serves");
+}
+
+pub(crate) fn old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats(lab: &mut Lab) {
+    let (script, listener) = slow_binary(lab);
     let delay = |peer: Api| {
         let _held = wait::until("the new process", || {
             listener.accept().map_err(|error| error.to_string())

@@ -139,6 +139,11 @@ pub(crate) fn every_dashboard_query_has_data(cluster: &Cluster) {
         for port in ports {
             traffic::ask(cluster.listener(0, port), cluster.addresses().client(0)).ok();
         }
+        let session = traffic::Session::open(cluster.listener(0, ports[0]), cluster.addresses().client(0));
+        session
+            .and_then(|mut session| session.echo("request"))
+            .map_err(|error| error.to_string())?;
+        prometheus.series("guideway_dataplane_response_time_seconds_count > 0")?;
         prometheus.series("guideway_dataplane_connect_failures_total")?;
         prometheus.series("guideway_dataplane_connect_duration_seconds_count > 0")
     });

@@ -20,6 +20,7 @@ fn failover() {
         .run(floating_failover::blocked_heartbeats_are_reported_and_failover_still_works)
         .run(floating_failover::one_survivor_serves_everything_also_after_a_cold_start)
         .run(in_place_upgrade_floating::old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats)
+        .run(in_place_upgrade_floating::upgrade_fails_if_the_new_process_sends_no_heartbeat)
         .finish();
 }
 

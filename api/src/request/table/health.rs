@@ -99,7 +99,15 @@ fn problem(object: &Value) -> Option<&str> {
         .find_map(|name| with(name, "False"));
     let superseded = with("guideway.dev/Superseded", "True").filter(|found| found["reason"] == "OlderRoute");
     if let Some(condition) = failed.or(superseded) {
-        return condition["reason"].as_str();
+        // The column's name for this state is released.
+        let reason = condition["reason"].as_str();
+        return reason.map(|reason| {
+            if reason == guideway_model::serving::ENDPOINTS_DOWN {
+                "NoEndpointUp"
+            } else {
+                reason
+            }
+        });
     }
     let counts = object.get(ENDPOINTS).filter(|counts| counts[0] == 0)?;
     Some(if counts[1] == 0 { "NoEndpoints" } else { "NoEndpointUp" })

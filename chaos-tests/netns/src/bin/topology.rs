@@ -1,6 +1,7 @@
 //! `topology PORT=CIDR...` builds hosts on one switch, for scripts. Each has `eth0` with that address, on a port with that name.
 //!
 //! It prints one line with the namespaces of the switch and the hosts. When its standard input ends, it removes them, and kills the processes in them except its parent.
+#![forbid(unsafe_code)]
 
 use std::io::{self, Write};
 

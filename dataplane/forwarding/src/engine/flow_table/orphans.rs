@@ -1,4 +1,4 @@
-//! Finds out which TCP flows of a lost node had ended before it could say so.
+//! Finds out which TCP flows of a lost node had ended before it could say so, and which have ended with a reset that the program ignored.
 //!
 //! A flow that stays silent after its takeover gets keepalive probes toward its client. A client without the connection resets it. One in
 //! TIME-WAIT answers with an ACK, which the endpoint resets. A live connection only exchanges ACKs.
@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::abi::{Flow, flag};
+use crate::abi::{FROM_ENDPOINT, Flow, flag};
 use crate::engine::peers::is_open;
 use crate::engine::{Inputs, Program, now, number};
 use crate::lifetime::SECOND;
@@ -40,6 +40,11 @@ impl Orphan {
         let mut counts = self.packets.iter().zip(flow.packets);
         self.id == flow.mapping.id && counts.all(|(before, now)| now <= before + u64::from(self.probes))
     }
+}
+
+/// A client that resets after a segment of its own was lost, such as its FIN, uses a number that the program cannot verify.
+pub(super) fn may_have_missed_reset(flow: &Flow) -> bool {
+    flow.has(flag::GAP) && flow.has(flag::FIN[FROM_ENDPOINT])
 }
 
 impl Orphans {
