@@ -251,6 +251,7 @@ fn every_documented_cause_has_a_test() {
         "forwarding_diagnosis",
         "gateway_tls",
         "tenant_create",
+        "truth",
     ]
     .map(|file| {
         let path = format!("chaos-tests/tests/{file}.rs");

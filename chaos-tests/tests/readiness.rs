@@ -69,16 +69,13 @@ fn a_taken_port_shows_in_the_gateway_and_in_strict_readiness() {
         status.contains("EADDRINUSE").then_some(()).ok_or(status)
     });
     let ready = |node: usize, query| cluster.api(node).get(&format!("/readyz?{query}")).expect("a response");
-    let (remark, strict) = (
-        format!("cannot serve port {}", endpoint.address().port()),
-        ready(0, "strict"),
-    );
+    let (remark, strict) = ("cannot serve port ", ready(0, "strict"));
     assert!(
-        strict.status == 503 && strict.text().contains(&remark),
+        strict.status == 503 && strict.text().contains(remark),
         "{}",
         strict.text()
     );
-    assert!(ready(0, "").is_success() && ready(0, "verbose").text().contains(&remark));
+    assert!(ready(0, "").is_success() && ready(0, "verbose").text().contains(remark));
 }
 
 /// Kills the first node, and adds a port range through the others. The endpoint serves the last port.

@@ -8,6 +8,9 @@ use crate::{binary, program};
 /// Commands that `--help` does not list.
 const HIDDEN: [&str; 2] = ["metrics-reference", "openapi-reference"];
 
+/// The sections of `guideway -h` that are no group of commands.
+const OTHER_SECTIONS: [&str; 3] = ["Options:", "Getting started:", "Exit codes:"];
+
 /// The standard output of the binary for these arguments.
 pub(super) fn printed(arguments: &[&str]) -> String {
     program::must(Command::new(binary::guideway()).args(arguments))
@@ -35,7 +38,7 @@ fn command(facts: &mut Inventory, path: &[&str]) {
             add_required(facts, &name, &words);
         } else if !line.starts_with(' ') {
             section = line;
-        } else if section == "Commands:" && is_entry {
+        } else if is_entry && (section == "Commands:" || (path.is_empty() && !OTHER_SECTIONS.contains(&section))) {
             command(facts, &[path, &[first]].concat());
         } else if section == "Arguments:" && is_entry {
             arguments += 1;

@@ -92,6 +92,8 @@ impl Transfer {
         if stream.read(&mut [0])? > 0 {
             return Err(io::Error::other("data follows the transfer"));
         }
+        // A reset would end the retransmission of a FIN that the link has lost, and no node could know of the close.
+        SockRef::from(stream).set_linger(None)?;
         Ok(if self.kind == Kind::SlowReader {
             delay
         } else {

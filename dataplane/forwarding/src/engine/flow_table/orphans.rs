@@ -42,12 +42,14 @@ impl Orphan {
     }
 }
 
-/// A client that resets after a segment of its own was lost, such as its FIN, uses a number that the program cannot verify.
-pub(super) fn may_have_missed_reset(flow: &Flow) -> bool {
-    flow.has(flag::GAP) && flow.has(flag::FIN[FROM_ENDPOINT])
-}
-
 impl Orphans {
+    /// A client that resets after a segment of its own was lost, such as its FIN, uses a number that the program cannot verify.
+    pub(super) fn check_reset(&mut self, slot: u32, flow: &Flow, now: i64, has_new_packets: bool) {
+        if has_new_packets && flow.has(flag::GAP) && flow.has(flag::FIN[FROM_ENDPOINT]) {
+            self.add(slot, flow, now);
+        }
+    }
+
     pub(super) fn add(&mut self, slot: u32, flow: &Flow, now: i64) {
         let orphan = Orphan {
             id: flow.mapping.id,

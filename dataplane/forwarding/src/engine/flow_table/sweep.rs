@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::orphans;
 use super::tracked::{Kind, Tracked, state, tenths};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
 use crate::engine::services::Service;
@@ -310,9 +309,7 @@ impl FlowTable {
                 let tracked = Tracked::of(&mut self.tracked, slot);
                 let is_active = before & ACTIVE != 0;
                 tracked.set(state::QUIET, !is_active);
-                if is_carrier && is_active && orphans::may_have_missed_reset(&flow) {
-                    self.orphans.add(slot, &flow, now);
-                }
+                self.orphans.check_reset(slot, &flow, now, is_carrier && is_active);
                 tracked.state |= if is_active && is_live { state::UNREPORTED } else { 0 };
                 let is_orphan = is_live && now < flow.created + YOUNG && inputs.is_lost(flow.carrier);
                 let relays = is_orphan && tracked.set(state::RELAYED, true);
