@@ -115,6 +115,7 @@ pub use crate::state::acme::{AcmeChallenges, AcmeResponder};
 pub use crate::state::descriptors::open_descriptors;
 pub use crate::state::flows::replicas::FlowReplicas;
 pub use crate::state::flows::replicas::stream::{ReplicationBatch, ReplicationCursor};
+pub use crate::udp::probe::DatagramProbe;
 
 #[doc(hidden)]
 #[deprecated(note = "use `SessionEventBatch`")]

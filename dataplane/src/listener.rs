@@ -98,6 +98,10 @@ impl Selection {
 }
 
 impl ListenerState {
+    pub(crate) fn seed(&self) -> Seed {
+        self.seed
+    }
+
     /// Builds the state of `listener`, reusing the unchanged parts of `previous`.
     pub(crate) fn of(
         socket: SocketKey,

@@ -16,6 +16,7 @@ mod listing;
 mod outbox;
 mod pins;
 mod plans;
+pub(crate) mod probe;
 mod proxy_outbound;
 mod quic;
 mod record;
@@ -560,6 +561,9 @@ impl Flows {
 
     /// Queues an arrival for its flow. Its bytes are in `copy`, or else in the receive buffers.
     fn handle_arrival(&mut self, ring: &mut Option<Reactor>, mut arrival: Arrival, copy: Option<&[u8]>) {
+        if arrival.range.len() == probe::REQUEST_BYTES && self.answer_probe(ring, &arrival, copy) {
+            return;
+        }
         if self
             .state
             .listeners

@@ -9,8 +9,10 @@ mod events;
 mod findings;
 mod floods;
 mod flow_table;
+mod idle;
 mod keys;
 mod leases;
+mod listener_probes;
 mod listener_sources;
 mod listeners;
 mod local_endpoints;
@@ -126,6 +128,7 @@ pub(crate) struct Engine {
     /// Read by the proxy's workers without the lock.
     pub(crate) proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
+    last_change: idle::LastChange,
     metrics: Metrics,
 }
 
@@ -191,6 +194,7 @@ impl Engine {
             problems: BTreeMap::new(),
             proxy_sources: Arc::default(),
             tracer: None,
+            last_change: idle::LastChange::default(),
             metrics: Metrics::register(),
         }
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
@@ -41,6 +41,7 @@ struct Shared {
     engine: Mutex<Engine>,
     proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     sessions: AtomicU64,
+    is_idle: AtomicBool,
     /// A copy of the engine's, which can be read while the program is being loaded.
     problems: Mutex<BTreeMap<HostProblem, String>>,
     is_stopping: Mutex<bool>,
@@ -77,6 +78,7 @@ impl Forwarder {
             proxy_sources: Arc::clone(&engine.proxy_sources),
             engine: Mutex::new(engine),
             sessions: AtomicU64::new(0),
+            is_idle: AtomicBool::new(false),
             problems: Mutex::default(),
             is_stopping: Mutex::new(false),
             stopped: Condvar::new(),
@@ -259,6 +261,20 @@ impl Forwarder {
         }
     }
 
+    /// Sends a SYN to a peer's listeners on addresses that this node has too. Returns the results of the previous call: whether each
+    /// listener that could be probed has answered.
+    pub fn probe_listeners(&self, listeners: &[(NodeId, SocketAddr)]) -> BTreeMap<SocketAddr, bool> {
+        let engine = &mut *self.shared.engine();
+        let Some(running) = engine.running.as_mut().filter(|_| !engine.is_standing_by) else {
+            return BTreeMap::new();
+        };
+        let results = running.listener_probes.finish();
+        for (peer, listener) in listeners {
+            (running.listener_probes).send(&mut running.program, &engine.inputs, *peer, *listener);
+        }
+        results
+    }
+
     /// The results of the probes of endpoints and peers.
     pub fn probe_results(&self) -> ProbeResults {
         let engine = self.shared.engine();
@@ -363,6 +379,11 @@ impl Forwarder {
     /// [`Forwarder::pull`] for async tasks: also `None` if it would block.
     pub fn try_pull(&self, peer: NodeId) -> Option<Pull> {
         Pull::new(&*self.shared.engine.try_lock().ok()?, peer)
+    }
+
+    /// Whether a response would tell a peer nothing new until [`Observer::on_activity`]. Does not block.
+    pub fn is_idle(&self) -> bool {
+        self.shared.is_idle.load(Ordering::Acquire)
     }
 
     /// The response to a peer's request; `None` if that is malformed.

@@ -18,6 +18,9 @@ pub trait Observer: Send + Sync {
 
     /// Receives changes to the pins that the node needs for affinity entries. Each hold is released once.
     fn move_pins(&self, _moves: &[PinMove]) {}
+
+    /// Called when [`Forwarder::is_idle`](crate::Forwarder::is_idle) has become false.
+    fn on_activity(&self) {}
 }
 
 /// A change to the references to a pin.
@@ -127,5 +130,10 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     fn move_pins(&self, moves: &[PinMove]) {
         self.0.move_pins(moves);
         self.1.move_pins(moves);
+    }
+
+    fn on_activity(&self) {
+        self.0.on_activity();
+        self.1.on_activity();
     }
 }

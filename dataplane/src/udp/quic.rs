@@ -81,7 +81,7 @@ impl Flows {
         self.quic_datagram = datagram;
     }
 
-    fn received<'a>(&'a self, ring: &'a Option<Reactor>, copy: Option<&'a [u8]>) -> &'a [u8] {
+    pub(super) fn received<'a>(&'a self, ring: &'a Option<Reactor>, copy: Option<&'a [u8]>) -> &'a [u8] {
         copy.unwrap_or_else(|| {
             ring.as_ref()
                 .map_or(self.recv_batch.bytes(), |reactor| reactor.ring.bytes())

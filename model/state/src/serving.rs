@@ -13,7 +13,7 @@ mod route;
 pub use guideway_status::healthy::ENDPOINTS_DOWN;
 
 pub use self::affected::routes_using;
-pub use self::firewall::{is_forwarded_from_start, unfiltered_routes};
+pub use self::firewall::{is_forwarded_from_start, may_be_forwarded, unfiltered_routes};
 pub use self::frontends::removed_frontends;
 pub use self::losses::ChangeEffect;
 pub use self::overview::{Problems, object_problems, problems};

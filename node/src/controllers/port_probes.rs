@@ -1,6 +1,6 @@
-//! Probes the TCP listeners of one peer as a client would, to find a firewall that blocks them.
+//! Probes the listeners of one peer as a client would, to find a firewall that blocks them.
 //!
-//! Each node probes the next live one: its listeners on its own address, and on the Layer 2 and Hook addresses that it owns. A firewall
+//! Each node probes the next live one: its listeners on its own address, and on the floating addresses that it has. A firewall
 //! may admit the clients and not the nodes, so a listener is reported only while the peer has no clients on it either.
 
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::{PortProbe, PortState};
+use guideway_dataplane::{DatagramProbe, PortProbe, PortState};
 use guideway_model::node::{BindAddress, BindResult, NodeRecord, Protocol};
 use guideway_model::plan::{Listener, ListenerName, ListenerService};
-use guideway_model::serving::is_forwarded_from_start;
+use guideway_model::serving::{is_forwarded_from_start, may_be_forwarded};
 use guideway_model::traffic::{Key, Stats, StatsQuery};
 use guideway_model::{NodeId, Plan, State};
 use tokio::sync::watch;
@@ -33,6 +33,22 @@ const MISSES: u8 = 2;
 /// The blocked listeners, each with the node, the address and the rule to add.
 pub(crate) type BlockedPorts = BTreeMap<ListenerName, String>;
 
+/// A peer's listener socket.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Port {
+    peer: NodeId,
+    address: SocketAddr,
+    method: Method,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Method {
+    Tcp,
+    /// The address is on this node too, so the forwarder sends the SYN.
+    SharedTcp,
+    Udp,
+}
+
 struct Target {
     listeners: Vec<ListenerName>,
     due: u64,
@@ -42,16 +58,13 @@ struct Target {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(consensus: Consensus, data_path: DataPath, blocked: watch::Sender<BlockedPorts>) {
-    let (client, mut targets) = (
-        RpcClient::new(consensus.clone()),
-        BTreeMap::<(NodeId, SocketAddr), Target>::new(),
-    );
+    let (client, mut targets) = (RpcClient::new(consensus.clone()), BTreeMap::<Port, Target>::new());
     for round in 0_u64.. {
         let (state, plan) = (data_path.state(), data_path.plan());
         let peer = next_live_node(&state, consensus.node_id()).filter(|_| state.level() >= State::REPORTS);
         let wanted = peer
-            .zip(plan)
-            .map(|(peer, plan)| listeners_of(&state, &plan, peer))
+            .zip(plan.as_ref())
+            .map(|(peer, plan)| listeners_of(&state, plan, peer))
             .unwrap_or_default();
         targets = (wanted.into_iter())
             .map(|(key, listeners)| match targets.remove(&key) {
@@ -70,15 +83,10 @@ pub(crate) async fn run(consensus: Consensus, data_path: DataPath, blocked: watc
             .collect();
         let mut due = Vec::from_iter(targets.iter_mut().filter(|(_, target)| target.due <= round));
         due.sort_by_key(|(_, target)| target.due);
-        let probes = Vec::from_iter(
-            due.into_iter()
-                .take(AT_ONCE)
-                .map(|((_, address), target)| (PortProbe::send(*address), target)),
-        );
-        sleep(ROUND).await;
-        for (probe, target) in probes {
-            // An error of this host says nothing about the peer.
-            let state = probe.and_then(PortProbe::finish).ok();
+        due.truncate(AT_ONCE);
+        let ports = Vec::from_iter(due.iter().map(|(port, _)| **port));
+        let states = probe(&data_path, &ports, plan.as_deref()).await;
+        for ((_, target), state) in due.into_iter().zip(states) {
             let has_missed = state.is_some_and(|state| state != PortState::Open);
             target.misses = if has_missed { target.misses.saturating_add(1) } else { 0 };
             target.was_open |= state == Some(PortState::Open);
@@ -91,37 +99,72 @@ pub(crate) async fn run(consensus: Consensus, data_path: DataPath, blocked: watc
     }
 }
 
+/// Takes a round. A result is `None` after an error of this host, which says nothing about the peer.
+async fn probe(data_path: &DataPath, ports: &[Port], plan: Option<&Plan>) -> Vec<Option<PortState>> {
+    let shared = ports.iter().filter(|port| port.method == Method::SharedTcp);
+    let shared = Vec::from_iter(shared.map(|port| (port.peer, port.address)));
+    let has_shared = !shared.is_empty();
+    if has_shared {
+        (data_path.block_on_forwarder(move |forwarder| forwarder.probe_listeners(&shared))).await;
+    }
+    let sockets = Vec::from_iter(ports.iter().map(|port| match port.method {
+        Method::Tcp => (PortProbe::send(port.address).ok(), None),
+        Method::Udp => (None, plan.and_then(|plan| DatagramProbe::send(port.address, plan).ok())),
+        Method::SharedTcp => (None, None),
+    }));
+    sleep(ROUND).await;
+    let answers = match has_shared {
+        true => (data_path.block_on_forwarder(|forwarder| forwarder.probe_listeners(&[]))).await,
+        false => None,
+    };
+    let state = |(port, (tcp, udp)): (&Port, (Option<PortProbe>, Option<DatagramProbe>))| match port.method {
+        Method::Tcp => tcp?.finish().ok(),
+        Method::Udp => udp.map(DatagramProbe::finish),
+        Method::SharedTcp => match answers.as_ref()?.get(&port.address)? {
+            true => Some(PortState::Open),
+            false => Some(PortState::Silent),
+        },
+    };
+    ports.iter().zip(sockets).map(state).collect()
+}
+
 fn next_live_node(state: &State, own: NodeId) -> Option<(NodeId, &NodeRecord)> {
     let peers = state.nodes().filter(|(node, record)| record.live && *node != own);
     peers.min_by_key(|(node, _)| (*node < own, *node))
 }
 
-/// The addresses at which a peer's firewall sees the SYNs of clients, each with its listeners.
+/// The addresses at which a peer's firewall sees the first packets of clients, each with its listeners.
 fn listeners_of(
     state: &State,
     plan: &Plan,
     (peer, record): (NodeId, &NodeRecord),
-) -> BTreeMap<(NodeId, SocketAddr), Vec<ListenerName>> {
+) -> BTreeMap<Port, Vec<ListenerName>> {
     let own_address = (record.facts.data_address.filter(|address| !address.is_unspecified()))
         .or_else(|| Some(record.facts.peer_address.parse::<SocketAddr>().ok()?.ip()));
+    let held = state.addresses_held_by(peer);
     let target = |listener: &Arc<Listener>| {
-        let address = match listener.socket.address {
-            BindAddress::NodeDefault => own_address?,
-            BindAddress::Exactly(address) => {
-                let owner = state
-                    .floating_address(address)
-                    .and_then(|floating| floating.status.owner.as_ref());
-                (owner == Some(&record.facts.name) || own_address == Some(address)).then_some(address)?
-            }
+        let (address, is_shared) = match listener.socket.address {
+            BindAddress::NodeDefault => (own_address?, false),
+            BindAddress::Exactly(address) if own_address == Some(address) => (address, false),
+            BindAddress::Exactly(address) => match &state.floating_address(address)?.status.owner {
+                Some(owner) => (*owner == record.facts.name).then_some((address, false))?,
+                None => held.contains(&address).then_some((address, true))?,
+            },
         };
-        let is_bound =
-            listener.socket.protocol == Protocol::Tcp && record.binds.get(&listener.socket) == Some(&BindResult::Bound);
+        let method = match (listener.socket.protocol, is_shared) {
+            (Protocol::Tcp, false) => Method::Tcp,
+            (Protocol::Tcp, true) => Method::SharedTcp,
+            // The kernel would forward the probe to an endpoint.
+            (Protocol::Udp, _) => (!is_shared && !may_be_forwarded(listener)).then_some(Method::Udp)?,
+        };
+        let is_bound = record.binds.get(&listener.socket) == Some(&BindResult::Bound);
         let names = match &listener.service {
             _ if !is_bound || address.is_loopback() || is_forwarded_from_start(state, listener) => return None,
             ListenerService::Opaque(opaque) => vec![opaque.name.clone()],
             ListenerService::Tls(port) => port.listeners.iter().map(|tls| tls.name.clone()).collect(),
         };
-        Some(((peer, SocketAddr::new(address, listener.socket.port)), names))
+        let address = SocketAddr::new(address, listener.socket.port);
+        Some((Port { peer, address, method }, names))
     };
     plan.listeners.iter().filter_map(target).collect()
 }
@@ -130,12 +173,11 @@ fn listeners_of(
 async fn without_clients(
     client: &RpcClient,
     (peer, record): (NodeId, &NodeRecord),
-    targets: &BTreeMap<(NodeId, SocketAddr), Target>,
+    targets: &BTreeMap<Port, Target>,
 ) -> BlockedPorts {
     let mut blocked = BlockedPorts::new();
     let failing = targets.iter().filter(|(_, target)| target.misses >= MISSES);
-    let failing =
-        failing.flat_map(|((_, address), target)| target.listeners.iter().map(move |name| (name, address, target)));
+    let failing = failing.flat_map(|(port, target)| target.listeners.iter().map(move |name| (name, port, target)));
     let failing = Vec::from_iter(failing.take(State::FINDINGS_AT_ONCE));
     if failing.is_empty() {
         return blocked;
@@ -149,7 +191,9 @@ async fn without_clients(
         RpcResponse::TrafficStats(stats) => Some(stats),
         _ => None,
     });
-    for ((name, address, target), stats) in failing.into_iter().zip(stats.await.unwrap_or_default()) {
+    for ((name, Port { address, method, .. }, target), stats) in
+        failing.into_iter().zip(stats.await.unwrap_or_default())
+    {
         // Earlier clients say nothing about a firewall that has changed since.
         let has_clients = |stats: Stats| {
             if target.was_open {
@@ -160,10 +204,11 @@ async fn without_clients(
         };
         if !stats.is_some_and(has_clients) {
             let (node, port) = (&record.facts.name, address.port());
+            let protocol = if *method == Method::Udp { "udp" } else { "tcp" };
             blocked.entry(name.clone()).or_insert_with(|| {
                 format!(
-                    "{address} on node {node:?} does not answer; the rule is `tcp dport {port} accept` in nftables' input chain, \
-                     `ufw allow {port}/tcp` or `firewall-cmd --permanent --add-port={port}/tcp`"
+                    "{address} on node {node:?} does not answer; the rule is `{protocol} dport {port} accept` in nftables' input \
+                     chain, `ufw allow {port}/{protocol}` or `firewall-cmd --permanent --add-port={port}/{protocol}`"
                 )
             });
         }

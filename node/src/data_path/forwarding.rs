@@ -213,6 +213,14 @@ impl Forwarding {
         self.forwarder.avoid(avoided.collect());
     }
 
+    /// Returns once the replication stream may have something new.
+    pub(crate) async fn activity(&self) {
+        let activity = self.reports.activity.notified();
+        if self.forwarder.is_idle() {
+            activity.await;
+        }
+    }
+
     pub(crate) fn update_failures(&self) {
         self.failures.send_if_modified(|known| {
             let failures = self.forwarder.failures().into_iter().filter_map(|(socket, message)| {

@@ -50,6 +50,7 @@ impl Running {
             ),
             event::PROBE => {
                 self.probes.probe_answered(&mut self.program, event);
+                self.listener_probes.answered(&mut self.program, event);
                 self.return_paths.return_path_answered(&self.program, inputs, event);
                 self.endpoint_probes.endpoint_answered(&mut self.program, event);
             }

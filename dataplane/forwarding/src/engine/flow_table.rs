@@ -29,6 +29,8 @@ pub(crate) struct FlowTable {
     /// By slot.
     tracked: Vec<Tracked>,
     carried: u64,
+    /// The slots in use, as of the last sweep.
+    occupied: u32,
     needs_full_sweep: bool,
     /// Whether the table is nearly full.
     is_crowded: bool,
@@ -47,6 +49,7 @@ impl FlowTable {
         FlowTable {
             tracked: Tracked::table(slots),
             carried: 0,
+            occupied: 0,
             needs_full_sweep: true,
             is_crowded: false,
             lost_endpoints: BTreeSet::new(),
@@ -62,6 +65,10 @@ impl FlowTable {
     /// Sessions that this node carries.
     pub(crate) fn carried(&self) -> u64 {
         self.carried
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.occupied == 0
     }
 
     /// Has the next sweep judge every flow again.

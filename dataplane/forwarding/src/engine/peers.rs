@@ -298,7 +298,7 @@ impl Engine {
 }
 
 impl Running {
-    fn status(&self, inputs: &Inputs) -> Status {
+    pub(super) fn status(&self, inputs: &Inputs) -> Status {
         let interfaces = self.program.routes.host.interfaces.values();
         Status {
             is_running: true,

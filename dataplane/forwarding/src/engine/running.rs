@@ -13,6 +13,7 @@ use super::endpoint_probes::EndpointProbes;
 use super::findings::Shortages;
 use super::flow_table::{FlowTable, Import};
 use super::leases::HeldSyns;
+use super::listener_probes::ListenerProbes;
 use super::listeners::{Listeners, has_cluster_scope};
 use super::probes::Probes;
 use super::traces::Traces;
@@ -41,6 +42,7 @@ pub(crate) struct Running {
     pub(super) probes: Probes,
     pub(super) peer_probes: PeerProbes,
     pub(crate) endpoint_probes: EndpointProbes,
+    pub(crate) listener_probes: ListenerProbes,
     pub(super) return_paths: ReturnPaths,
     pub(super) shortages: Shortages,
     pub(super) traces: Traces,
@@ -63,6 +65,7 @@ impl Running {
             probes: Probes::default(),
             peer_probes: PeerProbes::default(),
             endpoint_probes: EndpointProbes::default(),
+            listener_probes: ListenerProbes::default(),
             return_paths: ReturnPaths::default(),
             shortages: Shortages::default(),
             traces: Traces::default(),

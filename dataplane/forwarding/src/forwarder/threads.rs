@@ -19,6 +19,7 @@ use super::Shared;
 use crate::engine::{Engine, Sweep};
 use crate::session::Observer;
 
+/// The interval of the probes between nodes, which peers expect. The sweep shares their wake-up.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum number of sweeps between two full scans. A large table waits one sweep for every `CENSUS_SLOTS` slots.
 const CENSUS_SWEEPS: u32 = 25;
@@ -57,6 +58,10 @@ impl Shared {
                 (next_sweep, until_census) = (Instant::now() + SWEEP_INTERVAL, until_census - 1);
                 self.tick();
                 let slots = self.sweep(observer, Sweep::new(until_census == 0));
+                let is_idle = self.engine().update_idleness();
+                if self.is_idle.swap(is_idle, Ordering::AcqRel) && !is_idle {
+                    observer.on_activity();
+                }
                 if until_census == 0 {
                     until_census = CENSUS_SWEEPS.max(slots / CENSUS_SLOTS);
                 }

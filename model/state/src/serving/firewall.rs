@@ -33,6 +33,11 @@ pub fn is_forwarded_from_start(state: &State, listener: &Listener) -> bool {
     forwardable_route(listener).is_some_and(|key| !has_survival(state, &key, ConditionStatus::False))
 }
 
+/// Whether the kernel could forward a listener's first packets on any node, whatever the route's conditions say.
+pub fn may_be_forwarded(listener: &Listener) -> bool {
+    forwardable_route(listener).is_some()
+}
+
 /// A listener's route, if it asks for kernel forwarding and its sessions need not begin in the proxy.
 fn forwardable_route(listener: &Listener) -> Option<ObjectKey> {
     let ListenerService::Opaque(opaque) = &listener.service else {

@@ -13,7 +13,8 @@ use tokio::task::spawn_blocking;
 use crate::data_path::forwarding::Forwarding;
 use crate::system::timers::aligned_interval;
 
-/// With the forwarder's sweep, this bounds how long a lost replication record stays unrepaired.
+/// With the forwarder's sweep, this bounds how long a lost replication record stays unrepaired. An idle peer delays its response
+/// until something changes.
 const PULL_INTERVAL: Duration = Duration::from_millis(200);
 const PULL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -23,9 +24,10 @@ pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
     let mut ticks = aligned_interval(PULL_INTERVAL);
     let (mut pulls, mut busy) = (FuturesUnordered::new(), BTreeSet::from([consensus.node_id()]));
     loop {
+        let is_any_due = pulls.is_empty() || states.borrow().state.nodes().any(|(peer, _)| !busy.contains(&peer));
         tokio::select! {
             Some(peer) = pulls.next() => drop(busy.remove(&peer)),
-            _ = ticks.tick() => {
+            _ = ticks.tick(), if is_any_due => {
                 let state = states.borrow().state.clone();
                 if state.address_pools().next().is_some() || forwarding.has_routes() {
                     let idle = state.nodes().map(|(peer, _)| peer).filter(|peer| busy.insert(*peer));

@@ -10,6 +10,7 @@ use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use guideway_model::plan::ListenerName;
 use guideway_model::resource::ForwardingMode;
+use tokio::sync::Notify;
 
 type FailureCounts = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
 
@@ -19,6 +20,8 @@ pub(super) struct Reports {
     symptoms: Mutex<FailureCounts>,
     /// The sessions taken over from other nodes, by the address of their listener.
     resumed: Mutex<BTreeMap<IpAddr, u64>>,
+    /// Wakes the pulls that wait while the forwarder is idle.
+    pub(super) activity: Notify,
 }
 
 impl Reports {
@@ -27,6 +30,7 @@ impl Reports {
             reporter,
             symptoms: Mutex::default(),
             resumed: Mutex::default(),
+            activity: Notify::new(),
         }
     }
 
@@ -86,6 +90,10 @@ impl Reports {
 }
 
 impl Observer for Reports {
+    fn on_activity(&self) {
+        self.activity.notify_waiters();
+    }
+
     fn move_pins(&self, moves: &[PinMove]) {
         for change in moves {
             match *change {

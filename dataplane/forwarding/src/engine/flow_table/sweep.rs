@@ -109,12 +109,14 @@ impl Engine {
             running.program.kernel.slots.len(),
             running.program.kernel.state().half_open,
         );
-        let is_crowded = u64::from(sweep.counts.iter().sum::<u32>()) * 4 > u64::from(capacity) * 3;
+        let occupied = sweep.counts.iter().sum();
+        running.flows.occupied = occupied;
+        let is_crowded = u64::from(occupied) * 4 > u64::from(capacity) * 3;
         running.flows.needs_full_sweep |= std::mem::replace(&mut running.flows.is_crowded, is_crowded) != is_crowded;
         running
             .flows
             .floods
-            .end_counting(&mut running.program, inputs, sweep.counts.iter().sum());
+            .end_counting(&mut running.program, inputs, occupied);
         self.metrics.flooded.set(running.flows.floods.under_pressure() as f64);
         self.metrics.follow(|counter| running.program.kernel.counter(counter));
         self.metrics.limit.set(if running.has_table() { capacity } else { 0 });

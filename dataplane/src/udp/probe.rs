@@ -1,0 +1,68 @@
+//! The datagram with which a peer checks that a UDP listener's firewall is open. It opens no flow.
+//!
+//! It carries a hash of the cluster's seed, so that the listener answers no client that an ACL would refuse.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use guideway_maglev::Seed;
+use guideway_plan::Plan;
+use rustix::net::{SendFlags, sendto};
+
+use super::{Arrival, Flows};
+use crate::io::port_probe::PortState;
+use crate::io::uring::reactor::Reactor;
+
+const PREFIX: &[u8] = b"guideway port probe ";
+pub(super) const REQUEST_BYTES: usize = PREFIX.len() + size_of::<u64>();
+const REPLY: &[u8] = b"open";
+
+fn request(seed: Seed) -> Vec<u8> {
+    [PREFIX, &guideway_maglev::hash(seed, PREFIX).to_be_bytes()].concat()
+}
+
+/// A probe of a UDP listener that is under way.
+#[derive(Debug)]
+pub struct DatagramProbe(UdpSocket);
+
+impl DatagramProbe {
+    /// Sends the datagram. A listener of an older version would pass it to an endpoint.
+    ///
+    /// # Errors
+    /// This host has no socket or no route for it.
+    pub fn send(listener: SocketAddr, plan: &Plan) -> io::Result<DatagramProbe> {
+        let socket = match listener {
+            SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)),
+            SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)),
+        }?;
+        socket.set_nonblocking(true)?;
+        socket.send_to(&request(plan.seed), listener)?;
+        Ok(DatagramProbe(socket))
+    }
+
+    /// Ends the probe.
+    pub fn finish(self) -> PortState {
+        let mut reply = [0; REPLY.len()];
+        match self.0.recv(&mut reply) {
+            Ok(_) if reply == REPLY => PortState::Open,
+            Ok(_) | Err(_) => PortState::Silent,
+        }
+    }
+}
+
+impl Flows {
+    /// Answers an arrival if it is a probe, and returns whether it was.
+    #[cold]
+    pub(super) fn answer_probe(&self, ring: &Option<Reactor>, arrival: &Arrival, copy: Option<&[u8]>) -> bool {
+        let datagram = self.received(ring, copy).get(arrival.range.clone());
+        let Some((datagram, listener)) = datagram.zip(self.state.listeners.get(arrival.listener)) else {
+            return false;
+        };
+        let is_probe = datagram.starts_with(PREFIX) && datagram == request(listener.listener_state.base.seed());
+        if is_probe {
+            // The peer repeats an unanswered probe.
+            sendto(&listener.socket, REPLY, SendFlags::DONTWAIT, &arrival.id.client()).ok();
+        }
+        is_probe
+    }
+}
