@@ -5,6 +5,7 @@ mod shared;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -41,6 +42,7 @@ pub struct Cluster {
     keep_alive: bool,
     /// That of the case, in a view of a shared cluster.
     namespace: Option<String>,
+    last_kill: Option<SystemTime>,
 }
 
 /// One member.
@@ -126,6 +128,7 @@ impl Cluster {
             temporary: None,
             keep_alive: true,
             namespace: None,
+            last_kill: None,
         }
     }
 
@@ -276,10 +279,15 @@ impl Cluster {
 
     /// `kill -9`, and waits until the process is gone and its sockets with it.
     pub fn kill(&mut self, index: usize) {
+        self.last_kill = Some(SystemTime::now());
         let process = &mut self.processes[index];
         if process.exited().is_none() {
             process.end(Signal::KILL);
         }
+    }
+
+    pub(crate) fn last_kill(&self) -> Option<SystemTime> {
+        self.last_kill
     }
 
     /// Starts a dead node again. Does not wait for it.

@@ -126,6 +126,7 @@ pub struct Lab {
     upgraded: BTreeMap<u8, u32>,
     /// When a node last got SIGKILL.
     last_kill: Option<std::time::SystemTime>,
+    forecast: Option<truth::Forecast>,
     daemons: BTreeMap<(u8, Feature), Process>,
     guest: Option<Guest>,
     hardware: BTreeMap<u8, Hardware>,
@@ -162,6 +163,7 @@ impl Lab {
             running: BTreeMap::new(),
             upgraded: BTreeMap::new(),
             last_kill: None,
+            forecast: None,
             daemons: BTreeMap::new(),
             guest: None,
             hardware: BTreeMap::new(),

@@ -5,8 +5,9 @@
 pub(crate) mod moves;
 pub(crate) mod slowness;
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::lab::route::{Mode, Route};
@@ -15,6 +16,7 @@ use guideway_chaos_tests::lab::{self, NODES, OUTSIDE, truth};
 use guideway_chaos_tests::nginx::Nginx;
 use guideway_chaos_tests::workload::clients::Connection;
 use guideway_chaos_tests::workload::preamble::Preamble;
+use guideway_chaos_tests::workload::record::{self, Record};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::{Value, json};
 
@@ -216,6 +218,33 @@ pub(crate) fn firewall_that_blocks_a_listener_is_named(site: &Site) {
     );
 }
 
+/// With ECMP every node has the address, so the probe must go to the peer's MAC address.
+pub(crate) fn firewall_of_one_node_is_named(site: &Site, protocol: &'static str) {
+    let route = Route::new(site, protocol, Mode::Proxy);
+    let (name, port) = (protocol.to_lowercase(), route.port);
+    site.gather_on(2);
+    site.lab.must(
+        2,
+        &format!(
+            "nft 'add table inet only; add chain inet only input {{ type filter hook input priority 0; }}; \
+             add rule inet only input {name} dport {port} drop'"
+        ),
+    );
+    serve(site, &route);
+    let api = site.lab.api(1);
+    let message = api
+        .wait_parent_condition(&route.object(), HEALTHY, "False", "PortBlocked")
+        .message;
+    assert!(
+        message.contains(&lab::name(2)) && message.contains(&format!("`{name} dport {port} accept`")),
+        "{message}"
+    );
+    site.lab.must(2, "nft delete table inet only");
+    api.wait_parent_condition(&route.object(), HEALTHY, "True", "Healthy");
+    assert_eq!(logged(site, &route), [Value::Null; 0], "a probe is no session");
+    assert_eq!(record::select(|record| record.local.port() == port), []);
+}
+
 pub(crate) fn failing_handovers_end_survival(site: &mut Site) {
     let route = Route::with_preamble(site, Preamble::ClientHello).with_servers(site);
     route.serve(site);
@@ -269,7 +298,7 @@ pub(crate) fn wrong_reports_are_caught(site: &Site) {
             .ok_or_else(String::new)
     });
     let clients = truth::clients(began);
-    assert_eq!(truth::ghosts(&clients, &[listed]).len(), 1);
+    assert_eq!(truth::ghosts(&clients, std::slice::from_ref(&listed)).len(), 1);
     assert_eq!(
         truth::misreported(&clients, std::slice::from_ref(&closed), None),
         [""; 0]
@@ -283,4 +312,48 @@ pub(crate) fn wrong_reports_are_caught(site: &Site) {
         wrong["status"][field] = value;
         assert_eq!(truth::misreported(&clients, &[wrong], None).len(), 1, "{field}");
     }
+    let mut late = closed.clone();
+    late["status"]["durationMilliseconds"] = json!(began.elapsed().expect("a value").as_millis() + 100);
+    assert!(truth::overlong(&clients, &vec![late; 20]).is_some());
+
+    let record = clients[&client].clone().expect("a value");
+    let changed = |change: &dyn Fn(&mut Record)| {
+        let mut record = record.clone();
+        change(&mut record);
+        record
+    };
+    let longer = changed(&|record| record.first_read = Some(began - Duration::from_secs(600)));
+    assert_eq!(
+        truth::misreported(&[(client, Some(longer))].into(), &[closed], None).len(),
+        1
+    );
+
+    let mut forecast = truth::Forecast {
+        sessions: vec![listed],
+        cut: began,
+    };
+    assert_eq!(truth::mispredicted(&clients, &forecast), [""; 0]);
+    let reset = changed(&|record| (record.error, record.received_bytes) = (Some(ErrorKind::ConnectionReset), 0));
+    assert_eq!(
+        truth::mispredicted(&[(client, Some(reset.clone()))].into(), &forecast).len(),
+        1
+    );
+    forecast.sessions[0]["status"]["survival"]["survives"] = json!(false);
+    assert_eq!(truth::mispredicted(&clients, &forecast).len(), 1);
+
+    let earlier = Record {
+        opened: began - Duration::from_secs(15),
+        ..reset.clone()
+    };
+    assert_eq!(
+        truth::failing_ports(&[earlier.clone(), record, reset.clone()]),
+        [].into()
+    );
+    let failing = truth::failing_ports(&[earlier, reset]);
+    assert_eq!(
+        truth::healthy_routes(&site.lab.api(1), &failing)
+            .expect("a value")
+            .len(),
+        1
+    );
 }

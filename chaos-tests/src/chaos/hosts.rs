@@ -7,6 +7,7 @@
 //! | `agreement` | a client with affinity reaches one endpoint through every node |
 //! | `outages` | new sessions succeed again while a fault lasts, and a change alone resets none |
 //! | `outages` | no silent failure: when clients fail for five seconds, a condition or an alert names a cause |
+//! | `truth` | the API reports what the clients saw |
 
 mod actions;
 mod agreement;
@@ -18,7 +19,7 @@ mod sessions;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::json;
 
@@ -76,6 +77,7 @@ struct Run {
 /// When the cluster and its clients cannot be set up.
 pub fn run(config: &Config, steps: impl IntoIterator<Item = Step>, journal: &mut dyn Write) -> Report {
     note(journal, &format!("{:?}, profile {}", config.network, config.profile));
+    let since = SystemTime::now();
     let (mut run, began, mut is_complete) = (Run::start(config), Instant::now(), true);
     for (number, step) in steps.into_iter().enumerate() {
         let goes_on = match config.length {
@@ -94,6 +96,10 @@ pub fn run(config: &Config, steps: impl IntoIterator<Item = Step>, journal: &mut
         if !is_complete || known < run.violations.len() {
             note(journal, &run.site.diagnostics());
         }
+    }
+    if is_complete && catch_unwind(AssertUnwindSafe(|| run.site.check(since))).is_err() {
+        note(journal, "broken: the API's reports differ from what clients saw");
+        run.violations.push("truth".to_owned());
     }
     for (fault, outage) in &run.longest_outages {
         let seconds = outage.as_secs_f32();

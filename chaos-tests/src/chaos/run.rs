@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::oracle::arrivals::Arrivals;
 use super::oracle::writes::Writes;
@@ -17,6 +17,7 @@ use super::short_connections::ShortConnections;
 use super::writers::{self, StopWriters, Workload};
 use super::{Control, Length, RunConfig};
 use crate::cluster::FaultyPart;
+use crate::lab::truth;
 use crate::wait::StopOnDrop;
 use crate::{Cluster, descriptors};
 
@@ -37,6 +38,7 @@ pub fn run(config: &RunConfig, journal: &mut dyn Write) -> Report {
 /// [`run`], which also returns the trace of its negative control, for [`replay`].
 pub fn record(config: &RunConfig, journal: &mut dyn Write) -> (Report, String) {
     descriptors::allow_all();
+    let since = SystemTime::now();
     let mut cluster = Cluster::start_on_hardware(config.nodes, config.control.and_then(Control::part));
     let schedule = Schedule::new(config.seed, config.faults);
     let service = Service::start(&cluster, schedule.set());
@@ -73,6 +75,10 @@ pub fn record(config: &RunConfig, journal: &mut dyn Write) -> (Report, String) {
         let ended = catch_unwind(AssertUnwindSafe(|| {
             writes = workload.history.check(&writers::values(&cluster.api(0)));
             scenario.end(&cluster, journal);
+            if config.control.is_none() {
+                let wrong = truth::violations(&cluster.api(0), since, cluster.last_kill());
+                scenario.results.violations.extend(wrong);
+            }
         }));
         is_complete = ended.is_ok();
         if !is_complete {

@@ -68,6 +68,10 @@ impl Fixture for Lab {
         }
     }
 
+    fn check(&self, since: std::time::SystemTime) {
+        self.assert_truth(since);
+    }
+
     fn diagnostics(&self) -> String {
         self.output()
     }

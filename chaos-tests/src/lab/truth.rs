@@ -1,18 +1,31 @@
-//! The truth oracle: the API's sessions match what the workload's clients saw. It runs after every step of a scenario on a [`Site`].
+//! The truth oracle: the API's sessions match what the workload's clients saw. It runs after every step of a lab scenario, and at the end
+//! of a chaos run.
 //!
 //! A connection is *complete* if its client got data, read the FIN, had no error and has closed its socket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
-use super::site::Site;
+use super::Lab;
+use crate::api::Api;
 use crate::wait;
 use crate::workload::record::{self, Record, Side, Transport};
 
 const OWN: &str = "/apis/guideway.dev/v1alpha1";
+
+/// A route that has failed every client for this long must not be healthy.
+const OUTAGE: Duration = Duration::from_secs(15);
+
+/// A node reads its clock once for many events, and may be descheduled among them.
+const CLOCK_LAG: Duration = Duration::from_secs(1);
+
+/// Durations that end at the next sweep of the flow table are too long by twice this, at the median.
+const MEDIAN_EXCESS: Duration = Duration::from_millis(50);
+const MIN_SAMPLES: usize = 20;
 
 /// The TCP clients by their address; `None` for an address that several have used.
 pub type Clients = BTreeMap<SocketAddr, Option<Record>>;
@@ -53,53 +66,167 @@ pub fn ghosts(clients: &Clients, sessions: &[Value]) -> Vec<String> {
         .collect()
 }
 
-/// The ClosedSessions of complete connections that have an error or other bytes. A node that was killed at `last_kill` has taken the
-/// latest byte counts of the connections before that with it.
-pub fn misreported(clients: &Clients, closed: &[Value], last_kill: Option<SystemTime>) -> Vec<String> {
-    let violation = |session: &Value| {
-        let (client, status) = (
-            client_of(clients, session).filter(|client| is_complete(client))?,
-            &session["status"],
-        );
+/// The ClosedSessions of complete connections, each with its client.
+fn completed<'a>(clients: &'a Clients, closed: &'a [Value]) -> impl Iterator<Item = (&'a Value, &'a Record)> {
+    closed.iter().filter_map(|session| {
+        let client = client_of(clients, session).filter(|client| is_complete(client))?;
         // A client that the workload does not record may have had the address before.
-        let closed_at = status["closedAt"]
+        let closed_at = session["status"]["closedAt"]
             .as_str()?
             .parse::<jiff::Timestamp>()
-            .ok()?
-            .as_second();
-        let closed_at = SystemTime::UNIX_EPOCH + Duration::from_secs(closed_at.unsigned_abs());
+            .ok()?;
+        (SystemTime::from(closed_at) + Duration::from_secs(1) >= client.opened).then_some((session, client))
+    })
+}
+
+fn duration(session: &Value) -> Duration {
+    Duration::from_millis(session["status"]["durationMilliseconds"].as_u64().unwrap_or(0))
+}
+
+/// The ClosedSessions of complete connections that have an error, other bytes, or a shorter duration than their client saw. A node that was
+/// killed at `last_kill` has taken the latest byte counts of the connections before that with it.
+pub fn misreported(clients: &Clients, closed: &[Value], last_kill: Option<SystemTime>) -> Vec<String> {
+    let is_true = |(session, client): &(&Value, &Record)| {
+        let status = &session["status"];
         let has_bytes =
             |field: &str, seen: usize| status[field].as_u64().is_none_or(|reported| reported == seen as u64);
         let has_all_bytes =
             has_bytes("bytesFromEndpoint", client.received_bytes) && has_bytes("bytesFromClient", client.sent_bytes);
-        let is_true = status["error"] == false && (has_all_bytes || last_kill >= Some(client.opened));
-        (!is_true && closed_at + Duration::from_secs(1) >= client.opened).then(|| format!("{session} for {client:?}"))
+        let active =
+            (client.last_write.zip(client.first_read)).and_then(|(last, first)| last.duration_since(first).ok());
+        status["error"] == false
+            && (has_all_bytes || last_kill >= Some(client.opened))
+            && duration(session) + CLOCK_LAG >= active.unwrap_or_default()
     };
-    closed.iter().filter_map(violation).collect()
+    let wrong = completed(clients, closed).filter(|pair| !is_true(pair));
+    wrong
+        .map(|(session, client)| format!("{session} for {client:?}"))
+        .collect()
 }
 
-impl Site {
-    /// Panics if the reports of the connections since a time are wrong.
-    pub fn assert_truth(&self, since: SystemTime) {
-        let (clients, Some(node)) = (clients(since), self.lab.running().first().copied()) else {
-            return;
-        };
-        if clients.values().flatten().all(|client| client.closed.is_none()) {
-            return;
+/// The violation, if most complete connections are reported as longer than their clients had them open.
+pub fn overlong(clients: &Clients, closed: &[Value]) -> Option<String> {
+    let excess = |(session, client): (&Value, &Record)| {
+        let open = client.closed?.duration_since(client.opened).ok()?;
+        Some(duration(session).saturating_sub(open))
+    };
+    let mut excesses = Vec::from_iter(completed(clients, closed).filter_map(excess));
+    excesses.sort_unstable();
+    let median = *excesses
+        .get(excesses.len() / 2)
+        .filter(|_| excesses.len() >= MIN_SAMPLES)?;
+    (median > MEDIAN_EXCESS).then(|| format!("durations are {median:?} too long at the median of {}", excesses.len()))
+}
+
+/// The sessions of a node as they were listed before it lost power.
+#[derive(Clone, Debug)]
+pub struct Forecast {
+    /// The listed Sessions.
+    pub sessions: Vec<Value>,
+    /// When the power was off.
+    pub cut: SystemTime,
+}
+
+/// The sessions whose `SURVIVES` was wrong: one that should have survived was reset, or one that should not have went on to its end.
+pub fn mispredicted(clients: &Clients, forecast: &Forecast) -> Vec<String> {
+    let is_wrong = |session: &&Value| {
+        let survival = &session["status"]["survival"];
+        client_of(clients, session).is_some_and(|client| match survival["survives"].as_bool() {
+            Some(true) => client.error == Some(ErrorKind::ConnectionReset),
+            Some(false) => {
+                survival["reason"] != "HandoverPending" && is_complete(client) && client.last_write > Some(forecast.cut)
+            }
+            None => false,
+        })
+    };
+    let wrong = forecast.sessions.iter().filter(is_wrong);
+    wrong.map(|session| format!("wrong survival: {session}")).collect()
+}
+
+/// The ports whose latest clients have all failed, for [`OUTAGE`] or longer. `records` are in order.
+pub fn failing_ports(records: &[Record]) -> BTreeSet<u16> {
+    let mut outages = BTreeMap::<u16, (SystemTime, SystemTime)>::new();
+    for record in records {
+        if record.received_bytes > 0 {
+            outages.remove(&record.peer.port());
+        } else if record.error.is_some() {
+            let outage = outages.entry(record.peer.port());
+            outage.or_insert((record.opened, record.opened)).1 = record.opened;
         }
-        let list = |plural: &str| self.lab.api(node).list(&format!("{OWN}/{plural}"), 1000);
+    }
+    outages.retain(|_, (first, last)| *last >= *first + OUTAGE);
+    outages.into_keys().collect()
+}
+
+/// The routes of the Gateways on these ports that are reported as healthy.
+pub fn healthy_routes(api: &Api, ports: &BTreeSet<u16>) -> Result<Vec<String>, String> {
+    let list = |plural: &str| api.list(&format!("/apis/gateway.networking.k8s.io/v1/{plural}"), 1000);
+    let items = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let has_port = |listener: &Value| ports.iter().any(|port| listener["port"] == *port);
+    let mut gateways = list("gateways")?;
+    gateways.retain(|gateway| items(&gateway["spec"]["listeners"]).iter().any(has_port));
+    let is_healthy = |parent: &Value| {
+        let says_so = |condition: &Value| condition["type"] == "guideway.dev/Healthy" && condition["status"] == "True";
+        (gateways.iter()).any(|gateway| gateway["metadata"]["name"] == parent["parentRef"]["name"])
+            && items(&parent["conditions"]).iter().any(says_so)
+    };
+    let routes = [list("tcproutes")?, list("tlsroutes")?].concat().into_iter();
+    let healthy = routes.filter(|route| items(&route["status"]["parents"]).iter().any(is_healthy));
+    Ok(healthy
+        .map(|route| format!("healthy while it fails: {route}"))
+        .collect())
+}
+
+/// The wrong reports of the connections since a time. It waits for those that only lag.
+pub fn violations(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -> Vec<String> {
+    let clients = clients(since);
+    let list = |plural: &str| api.list(&format!("{OWN}/{plural}"), 1000);
+    let is_recent_client =
+        |record: &Record| (record.side, record.transport) == (Side::Client, Transport::Tcp) && record.opened >= since;
+    let failing = failing_ports(&record::select(is_recent_client));
+    if !failing.is_empty() {
+        wait::until("the failing routes are reported", || {
+            healthy_routes(api, &failing)?.pop().map_or(Ok(()), Err)
+        });
+    }
+    if clients.values().flatten().any(|client| client.closed.is_some()) {
         wait::until("the sessions that have ended leave the list", || {
             ghosts(&clients, &list("sessions")?).pop().map_or(Ok(()), Err)
         });
-        if clients.values().flatten().any(is_complete) {
-            let closed = wait::until("the closed sessions", || list("closedsessions"));
-            let wrong = misreported(&clients, &closed, self.lab.last_kill);
-            assert!(
-                wrong.is_empty(),
-                "{} are misreported, such as {}",
-                wrong.len(),
-                wrong[0]
-            );
+    }
+    if !clients.values().flatten().any(is_complete) {
+        return Vec::new();
+    }
+    let closed = wait::until("the closed sessions", || list("closedsessions"));
+    let mut wrong = misreported(&clients, &closed, last_kill);
+    wrong.extend(overlong(&clients, &closed));
+    wrong
+}
+
+impl Lab {
+    /// Cuts a node's power, and keeps the `SURVIVES` of its sessions for [`Lab::assert_truth`].
+    pub fn cut_power_with_forecast(&mut self, node: u8) {
+        let mut sessions = wait::until("the sessions", || self.api(node).list(&format!("{OWN}/sessions"), 1000));
+        sessions.retain(|session| session["spec"]["node"] == super::name(node));
+        self.cut_power(node);
+        let cut = SystemTime::now();
+        self.forecast = Some(Forecast { sessions, cut });
+    }
+
+    /// Panics if the reports of the connections since a time are wrong.
+    pub fn assert_truth(&self, since: SystemTime) {
+        let Some(node) = self.running().first().copied() else {
+            return;
+        };
+        let mut wrong = violations(&self.api(node), since, self.last_kill);
+        if let Some(forecast) = self.forecast.as_ref().filter(|forecast| forecast.cut >= since) {
+            wrong.extend(mispredicted(&clients(since), forecast));
         }
+        assert!(
+            wrong.is_empty(),
+            "{} are misreported, such as {}",
+            wrong.len(),
+            wrong[0]
+        );
     }
 }

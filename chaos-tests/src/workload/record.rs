@@ -42,6 +42,10 @@ pub struct Record {
     pub peer: SocketAddr,
     /// When it began.
     pub opened: SystemTime,
+    /// When it first read payload.
+    pub first_read: Option<SystemTime>,
+    /// When it last began to write.
+    pub last_write: Option<SystemTime>,
     /// When that end closed its socket.
     pub closed: Option<SystemTime>,
     /// Payload that it wrote.
@@ -73,6 +77,8 @@ impl Recorder {
             local: canonical(local),
             peer: canonical(peer),
             opened: SystemTime::now(),
+            first_read: None,
+            last_write: None,
             closed: None,
             sent_bytes: 0,
             received_bytes: 0,
@@ -94,7 +100,16 @@ impl Recorder {
 
     /// Records the result of a read, and returns it.
     pub(super) fn received(&self, result: io::Result<usize>) -> io::Result<usize> {
-        (result.inspect(|bytes| lock(&self.0).received_bytes += bytes)).inspect_err(|error| self.fail(error))
+        let count = |bytes: &usize| {
+            let mut record = lock(&self.0);
+            record.received_bytes += bytes;
+            record.first_read = record.first_read.or_else(|| (*bytes > 0).then(SystemTime::now));
+        };
+        result.inspect(count).inspect_err(|error| self.fail(error))
+    }
+
+    pub(super) fn begin_write(&self) {
+        lock(&self.0).last_write = Some(SystemTime::now());
     }
 
     pub(super) fn end(&self) {

@@ -70,6 +70,7 @@ impl Read for &Stream {
 
 impl Write for &Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.recorder.begin_write();
         self.recorder.sent((&self.socket).write(bytes))
     }
 

@@ -104,6 +104,7 @@ fn reports() {
         ]),
     )
     .run(truth::forwarded_route_without_an_acl_is_named)
+    .alone(|site: &Site| truth::firewall_of_one_node_is_named(site, "UDP"))
     .run(truth::failing_handovers_end_survival)
     .run(truth::node_drain_warns_only_of_proxied_connections)
     .run(truth::moves::planned_move_names_a_stale_neighbor)
@@ -215,6 +216,7 @@ fn rebalances_and_limits_with_ecmp() {
     Scenario::on(Site::start(Topology::Ecmp))
         .run(forwarding_rebalance::forwarded_connections_spread_through_a_leader_loss)
         .run(forwarding_rebalance::proxied_tls_connections_spread)
+        .alone(|site: &Site| truth::firewall_of_one_node_is_named(site, "TCP"))
         .run(forwarding_combined::drained_node_is_upgraded_while_a_peer_port_is_blocked)
         .run(forwarding_cluster_limits::forwarded_limits_hold_with_ecmp_and_failover)
         .finish();

@@ -159,6 +159,7 @@ fn assert_table_shows(site: &Site, route: &Route, slow: IpAddr) {
 
 /// The connections stay open, as those of a pool do.
 pub(crate) fn with_postgresql(site: &mut Site) {
+    site.routed_clients();
     let (endpoints @ [_, slow, _], port) = (endpoints(site), site.ports());
     let server = site.lab.inside(ENDPOINTS[0], || {
         Postgres::start_inside(Vec::new(), Ipv4Addr::UNSPECIFIED, port)
@@ -199,5 +200,35 @@ pub(crate) fn with_postgresql(site: &mut Site) {
             figures["responseMicroseconds"].as_u64() >= Some(850_000) && figures["clientRttMicroseconds"].is_u64(),
             "{session}"
         );
+    }
+    assert_far_client_shows(site, &server, &routes, &format!("--file={}", script.display()));
+}
+
+fn assert_far_client_shows(site: &Site, server: &Postgres, routes: &[Route; 2], script: &str) {
+    let far = site.client(Link::Far);
+    for route in routes {
+        let _client = site.lab.inside(far.number, || {
+            server.start_pgbench(route.target(IPV4), &["--no-vacuum", "--time=300", script])
+        });
+        wait::until("only the far client's round-trip time is long", || {
+            let mut is_far_listed = false;
+            for session in site.lab.api(1).list(&format!("{OWN}/sessions"), 500)? {
+                let client: SocketAddr = session["spec"]["client"]
+                    .as_str()
+                    .expect("a value")
+                    .parse()
+                    .expect("a value");
+                let name = session["metadata"]["name"].as_str().expect("a value");
+                let path = format!("{OWN}/namespaces/default/sessions/{name}");
+                let detail = site.lab.api(1).get(&path).map_err(|error| error.to_string())?.json();
+                let rtt = detail["status"]["performance"]["clientRttMicroseconds"].as_u64();
+                let is_far = client.ip() == far.addresses[IPV4];
+                if rtt.is_none_or(|rtt| (Duration::from_micros(rtt) >= FAR * 9 / 10) != is_far) {
+                    return Err(detail.to_string());
+                }
+                is_far_listed |= is_far && session["spec"]["listener"]["name"] == route.name;
+            }
+            is_far_listed.then_some(()).ok_or_else(|| "no far client".to_owned())
+        });
     }
 }
