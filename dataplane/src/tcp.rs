@@ -4,6 +4,7 @@ mod accept;
 pub(crate) mod acceptor;
 mod acme;
 mod connect;
+mod full_endpoints;
 mod handover;
 mod interest;
 mod kernel_handover;

@@ -19,6 +19,7 @@ use guideway_plan::health::{Check, CheckTarget, Probe, TlsProbe};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 
 pub(crate) use self::sockets::Sockets;
@@ -141,6 +142,8 @@ struct Context<'a> {
     check: &'a Check,
     sockets: &'a Sockets,
     credentials: &'a Credentials,
+    /// Notified of each completed connect.
+    connected: &'a Notify,
 }
 
 /// Sends one probe and waits for the result, up to the check's timeout.
@@ -151,11 +154,20 @@ pub(crate) async fn send(watched: &CheckTarget, sockets: &Sockets, credentials: 
         check: &watched.check,
         sockets,
         credentials,
+        connected: &Notify::new(),
     };
-    match timeout(Duration::from_millis(ms), run(cx)).await {
-        Ok(Ok(())) => Found::Passed,
-        Ok(Err(failure)) => failure.into_result(),
-        Err(_) => Failure::Timeout { target, ms }.into_result(),
+    let expiry = async {
+        if cx.check.options.connect_timeout_ms.is_some() {
+            cx.connected.notified().await;
+        }
+        timeout(Duration::from_millis(ms), std::future::pending::<()>())
+            .await
+            .ok();
+    };
+    tokio::select! {
+        biased;
+        result = run(cx) => result.map_or_else(Failure::into_result, |()| Found::Passed),
+        () = expiry => Failure::Timeout { target, ms }.into_result(),
     }
 }
 
@@ -166,6 +178,7 @@ pub(crate) async fn poll_agent(poll: &CheckTarget, request: &[u8], sockets: &Soc
         check: &poll.check,
         sockets,
         credentials: &Credentials::default(),
+        connected: &Notify::new(),
     };
     let reply = async {
         let mut stream = cx.connect(request.is_empty()).await?;
@@ -299,7 +312,12 @@ impl Context<'_> {
             // before that, so the server process never sees it.
             SockRef::from(&socket).set_tcp_quickack(false).map_err(local)?;
         }
-        let connected = socket.connect(target).await;
+        let connected = match self.check.options.connect_timeout_ms {
+            Some(ms) => (timeout(Duration::from_millis(ms), socket.connect(target)).await)
+                .map_err(|_| Failure::Timeout { target, ms })?,
+            None => socket.connect(target).await,
+        };
+        self.connected.notify_one();
         let mut stream = connected.map_err(|source| match source.kind() {
             io::ErrorKind::AddrNotAvailable | io::ErrorKind::AddrInUse => Failure::Local { target, source },
             _ => Failure::Connect { target, source },

@@ -96,6 +96,7 @@ impl Machine {
                 self.not_accepted = 0;
                 self.window.add(1, 0, passive.window, now);
             }
+            (EjectionState::In(_), Event::Reset) if passive.ignores_resets => return None,
             (EjectionState::In(_), Event::Reset) => {
                 self.resets = self.resets.saturating_add(1);
                 // The attempt was counted when it was accepted.

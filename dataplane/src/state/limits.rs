@@ -25,6 +25,8 @@ pub(crate) struct SharedLimits {
     pub(crate) table: SourceTable,
     pub(crate) scopes: Scopes,
     endpoints: Endpoints,
+    /// The sessions that wait at any endpoint.
+    waiting_for_slots: std::sync::atomic::AtomicU64,
     pub(crate) cluster: ClusterState,
     pub(crate) fair_share: Arc<FairShare>,
 }
@@ -36,6 +38,7 @@ impl SharedLimits {
             table: SourceTable::new(sources),
             scopes: Scopes::default(),
             endpoints: Endpoints::default(),
+            waiting_for_slots: 0.into(),
             cluster: ClusterState::new(node),
             fair_share: Arc::default(),
         }

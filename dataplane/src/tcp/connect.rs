@@ -47,9 +47,10 @@ impl Sessions {
 
     fn begin_attempt(&mut self, key: Key, attempt: Attempt) -> Option<Event> {
         let record = self.records.get_mut(key)?;
-        let dial = record.dial.as_mut()?;
-        dial.attempt = attempt;
-        let hash = dial.hash;
+        record.dial.as_mut()?.attempt = attempt;
+        record.skip_full_endpoint(&self.shared);
+        let dial = record.dial.as_ref()?;
+        let (attempt, hash) = (dial.attempt, dial.hash);
         let endpoint_state = dial.listener_state.endpoint(attempt, &self.shared)?;
         let (address, target) = (endpoint_state.counters.address, endpoint_state.counters.target());
         if record.stats.tries == 0 {
@@ -289,11 +290,13 @@ impl Sessions {
 
     /// Assigns freed endpoint slots and new shares of cluster-wide limits to waiting sessions.
     pub(crate) fn assign_free_slots(&mut self) {
+        let mut full = None;
         for _ in 0..self.wait_queue.len() {
             let Some((key, outcome)) = self.wait_queue.try_next(&mut self.records, self.clock.now()) else {
                 continue;
             };
             let event = match outcome {
+                WaitOutcome::Waiting => self.leave_queue(key, &mut full),
                 WaitOutcome::Admitted => self.connect_after_wait(key),
                 WaitOutcome::EndpointFull => self.fail_for_limit(key),
                 WaitOutcome::Refused(reason) => self.refuse_waiting(key, reason),

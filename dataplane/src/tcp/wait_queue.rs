@@ -31,9 +31,11 @@ pub(super) enum SlotState {
     Refused,
 }
 
-/// How a wait has ended.
+/// The result of a waiting session's try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WaitOutcome {
+    /// It is at the end of the queue again.
+    Waiting,
     /// The session may connect.
     Admitted,
     /// The endpoint and its queue are full.
@@ -78,7 +80,7 @@ impl WaitQueue {
         self.keys.len()
     }
 
-    /// Looks at the first session of the queue; returns it if its wait has ended, and otherwise moves it to the end.
+    /// Takes the first session of the queue, and lets it try again.
     pub(super) fn try_next(&mut self, records: &mut Slab<Record>, now: Micros) -> Option<(Key, WaitOutcome)> {
         let key = self.keys.pop_front()?;
         let record = records.get_mut(key)?;
@@ -92,7 +94,7 @@ impl WaitQueue {
             Ok(true) => Some((key, WaitOutcome::Admitted)),
             Ok(false) => {
                 self.keys.push_back(key);
-                None
+                Some((key, WaitOutcome::Waiting))
             }
             Err(outcome) => Some((key, outcome)),
         }

@@ -21,6 +21,7 @@ const LONG: Duration = Duration::from_secs(3600);
 
 fn passive(consecutive: u32, most_percent: u8, ejection: Duration) -> Passive {
     Passive {
+        ignores_resets: false,
         consecutive,
         failure_percent: None,
         window: LONG,

@@ -230,7 +230,9 @@ impl<'a> Entries<'a> {
                 };
                 let from = self.share_of.get(&target).copied().or(only);
                 let standing = self.endpoint_phase(address);
-                let mut upstream = from.map(|share| Arc::clone(&share.upstream)).unwrap_or_default();
+                let mut upstream = from
+                    .map(|share| Arc::clone(share.own_upstreams.get(&address).unwrap_or(&share.upstream)))
+                    .unwrap_or_default();
                 if let Some(own) = from.and_then(|share| share.health.as_ref()?.by_endpoint.get(&address)) {
                     Arc::make_mut(&mut upstream).check = Some(Arc::clone(own));
                 }

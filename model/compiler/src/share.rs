@@ -4,7 +4,7 @@ mod quorum;
 mod writer;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use guideway_resources::level;
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
 use guideway_resources::probe::{Exclusion, SecretScope};
-use guideway_resources::resource::{AnyRoute, BackendRef, BackendStandby, Failback, HealthCheck, StandbyMode};
+use guideway_resources::resource::{AnyRoute, Backend, BackendRef, BackendStandby, Failback, HealthCheck, StandbyMode};
 use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::ProxyVersion;
 use guideway_status::backend_ref::{Referent, resolve};
@@ -39,6 +39,8 @@ pub(crate) struct Share {
     pub(crate) origin: String,
     /// The targets' policy settings.
     pub(crate) upstream: Arc<Upstream>,
+    /// The settings of the endpoints that have a limit or a passive check of their own.
+    pub(crate) own_upstreams: BTreeMap<SocketAddr, Arc<Upstream>>,
     /// The targets' health settings.
     pub(crate) health: Option<Exclusion>,
     /// The slow-start window in milliseconds, if any.
@@ -96,6 +98,24 @@ pub(crate) fn shares(
 }
 
 impl Share {
+    fn apply_endpoint_settings(&mut self, state: &dyn CompilerView, backend: &Backend, panic_threshold: Option<u8>) {
+        for endpoint in &backend.spec.endpoints {
+            let passive = endpoint.health_check.as_ref().and_then(|check| check.passive.as_ref());
+            if passive.is_none() && endpoint.max_connections.is_none() {
+                continue;
+            }
+            let mut own = Upstream::clone(&self.upstream);
+            own.settings.max_connections = endpoint.max_connections.or(own.settings.max_connections);
+            own.passive = passive
+                .map(|passive| Arc::new(passive.settings(panic_threshold)))
+                .or(own.passive);
+            let own = Arc::new(own);
+            for address in state.addresses_of_endpoint(endpoint) {
+                self.own_upstreams.entry(address).or_insert_with(|| Arc::clone(&own));
+            }
+        }
+    }
+
     /// Sets the weight of endpoints whose agent asks for a drain to 0. Unlike other agent weights, that is not rate-limited.
     fn apply_agent_drains(&mut self, state: &dyn CompilerView) {
         let Some(health) = self.health.as_ref().filter(|health| health.has_agent()) else {
@@ -159,6 +179,7 @@ impl Share {
             standby: StandbyEndpoints::default(),
             origin: problem,
             upstream: Arc::default(),
+            own_upstreams: BTreeMap::new(),
             health: None,
             window_ms: None,
             has_quorum: false,
@@ -200,6 +221,7 @@ fn share(
             check: exclusion.as_ref().map(|exclusion| Arc::clone(&exclusion.check)),
             passive: health.and_then(HealthCheck::passive).map(Arc::new),
         }),
+        own_upstreams: BTreeMap::new(),
         health: exclusion,
         window_ms: health.and_then(HealthCheck::slow_start_ms),
         has_quorum: false,
@@ -208,6 +230,7 @@ fn share(
     };
     let mut elected = None;
     if let Referent::Backend(backend, _) = referent {
+        share.apply_endpoint_settings(state, backend, health.and_then(|health| health.panic_threshold));
         share.has_quorum = backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some());
         if backend.spec.single_writer.is_some() && share.weight > 0 {
             writer::restrict(state, route, backend, &mut share);

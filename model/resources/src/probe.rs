@@ -287,4 +287,6 @@ pub struct Passive {
     pub longest_ejection: Duration,
     /// Maximum percentage of a backendRef's endpoints that may be ejected, counting those that are DOWN.
     pub most_percent: u8,
+    /// Whether only failed connects count.
+    pub ignores_resets: bool,
 }

@@ -62,8 +62,8 @@ pub use self::address_placement::{AddressPlacement, PlacementStatus};
 pub use self::address_range::{AddressRange, InvalidAddressRange};
 pub use self::api_token::{ApiToken, ApiTokenSpec};
 pub use self::backend::{
-    Backend, BackendEndpoint, BackendSpec, BackendStandby, BackendStatus, EndpointQuorum, Failback, SrvEndpoint,
-    SrvPriority, StandbyMode,
+    Backend, BackendEndpoint, BackendSpec, BackendStandby, BackendStatus, EndpointQuorum, Failback, PreferredFamily,
+    SrvEndpoint, SrvPriority, StandbyMode,
 };
 pub use self::backend_tls_policy::{
     BackendTlsPolicy, BackendTlsPolicySpec, BackendTlsValidation, SubjectAltName, SubjectAltNameType,

@@ -51,6 +51,15 @@ pub(crate) struct EndpointLimit {
     pub(crate) cluster: Option<Arc<LimitChain>>,
 }
 
+impl EndpointLimit {
+    /// Whether a session would have to wait. A cluster-wide limit shows that only to a session that asks for a share.
+    pub(crate) fn is_reached(&self) -> bool {
+        let SlotCounts { taken, waiting } = &*self.slots;
+        self.cluster.is_none()
+            && (taken.load(Ordering::SeqCst) >= u64::from(self.max) || waiting.load(Ordering::SeqCst) > 0)
+    }
+}
+
 /// A session's slot at an endpoint, or its position in the wait queue.
 #[derive(Debug)]
 pub(crate) struct EndpointSlot {
@@ -80,6 +89,7 @@ impl EndpointSlot {
         }
         // `SeqCst` here and on release: either the release sees this waiter, or this waiter sees the free slot.
         let waiting = slots.waiting.fetch_add(1, Ordering::SeqCst);
+        shared.guards.waiting_for_slots.fetch_add(1, Ordering::SeqCst);
         shared.metrics.sessions_waiting.increment(1);
         slot.is_waiting = true;
         let is_full = waiting >= u64::from(limit.max_waiting);
@@ -150,6 +160,7 @@ impl EndpointSlot {
         self.is_waiting = false;
         if self.cluster.is_none() {
             self.limit.slots.waiting.fetch_sub(1, Ordering::SeqCst);
+            self.shared.guards.waiting_for_slots.fetch_sub(1, Ordering::SeqCst);
         }
         self.shared.metrics.sessions_waiting.decrement(1);
     }
@@ -163,9 +174,9 @@ impl Drop for EndpointSlot {
         if self.cluster.is_some() {
             return;
         }
-        let slots = &self.limit.slots;
-        slots.taken.fetch_sub(1, Ordering::SeqCst);
-        if slots.waiting.load(Ordering::SeqCst) > 0 {
+        self.limit.slots.taken.fetch_sub(1, Ordering::SeqCst);
+        // A session that waits at another endpoint may move here.
+        if self.shared.guards.waiting_for_slots.load(Ordering::SeqCst) > 0 {
             for worker in &self.shared.workers {
                 worker.wake();
             }

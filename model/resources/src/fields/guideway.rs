@@ -33,7 +33,11 @@ pub(super) const BACKEND: &[Row] = &[
         |found| found.value == "Close" && found.object["spec"]["healthCheck"]["active"].is_null(),
         "Close needs an active health check to close sessions; add one here, unless a BackendTrafficPolicy has it",
     ),
-    applies("endpoints[]", "ip hostname port weight"),
+    applies("endpoints[]", "ip hostname port weight maxConnections preferredFamily"),
+    applies(
+        "endpoints[].healthCheck.passive",
+        "consecutiveLocalOriginFailures failurePercentageThreshold interval baseEjectionTime maxEjectionTime maxEjectionPercent ignoreResets",
+    ),
     applies("endpoints[].srv", "name priority"),
     noted(
         "endpoints[].quorum",
@@ -80,7 +84,10 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
     applies("active.tls", "hostname caCertificates wellKnownCACertificates"),
     applies("active.tls.clientCertificateRef", "name"),
     applies("active.dns", "name"),
-    applies("active", "retryInterval unhealthyInterval initialState proxyProtocol"),
+    applies(
+        "active",
+        "connectTimeout retryInterval unhealthyInterval initialState proxyProtocol",
+    ),
     applies("active.grpc", "service authority"),
     applies("active.http", "expectedMD5"),
     applies("active.http.expectedStatusRanges[]", "min max"),
@@ -96,7 +103,7 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
     applies("agent", "port ip interval send"),
     applies(
         "passive",
-        "consecutiveLocalOriginFailures failurePercentageThreshold interval baseEjectionTime maxEjectionTime maxEjectionPercent",
+        "consecutiveLocalOriginFailures failurePercentageThreshold interval baseEjectionTime maxEjectionTime maxEjectionPercent ignoreResets",
     ),
     warns(
         "",

@@ -17,6 +17,9 @@ pub struct CheckOptions {
     /// Probe interval while the endpoint is down, in milliseconds; defaults to the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unhealthy_interval_ms: Option<u64>,
+    /// Timeout of the TCP connect, in milliseconds. If set, the probe's timeout starts after it. Needs level 9.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connect_timeout_ms: Option<u64>,
     /// Whether a new endpoint is down until a majority of nodes finds it up.
     #[serde(skip_serializing_if = "is_default")]
     pub starts_down: bool,

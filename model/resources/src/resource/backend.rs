@@ -115,6 +115,22 @@ pub struct BackendEndpoint {
     /// While this quorum holds and the endpoint is up, it takes all new sessions, and the others take none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<EndpointQuorum>,
+    /// Replaces `circuitBreaker.perEndpoint.maxConnections` of a BackendTrafficPolicy. Without a `circuitBreaker`, no connection queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub max_connections: Option<u32>,
+    /// With `hostname`, uses only the addresses of this family, unless the name has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preferred_family: Option<PreferredFamily>,
+}
+
+/// The address family that an endpoint's hostname is resolved to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum PreferredFamily {
+    /// A records.
+    IPv4,
+    /// AAAA records.
+    IPv6,
 }
 
 /// Elects an endpoint by the health of another Backend, such as Redis Sentinels whose check expects this endpoint's address.
@@ -215,6 +231,17 @@ impl BackendSpec {
         !is_default(&self.standby) || self.endpoints.iter().any(|endpoint| endpoint.backup)
     }
 
+    /// Whether it has a field of `level::ENDPOINT_SETTINGS`.
+    #[doc(hidden)]
+    pub fn has_endpoint_settings(&self) -> bool {
+        let has_any = |endpoint: &BackendEndpoint| {
+            endpoint.max_connections.is_some()
+                || endpoint.preferred_family.is_some()
+                || endpoint.health_check.iter().any(|check| check.passive.is_some())
+        };
+        self.endpoints.iter().any(has_any) || self.health_check.iter().any(HealthCheck::has_endpoint_settings)
+    }
+
     /// Whether it has a field of `State::EXTENDED_CHECKS`.
     #[doc(hidden)]
     pub fn is_extended(&self) -> bool {
@@ -250,6 +277,9 @@ impl BackendEndpoint {
             Some(srv) => check_hostname(&srv.name, &format!("{path}.srv.name"), errors),
             None if self.port == 0 => errors.required(format!("{path}.port"), "must be set"),
             None => {}
+        }
+        if self.preferred_family.is_some() && self.hostname.is_none() {
+            errors.forbidden(format!("{path}.preferredFamily"), "must only be set with hostname");
         }
         if let Some(health) = &self.health_check {
             health.check(&format!("{path}.healthCheck"), errors);

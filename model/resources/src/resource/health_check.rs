@@ -112,6 +112,9 @@ pub struct ActiveHealthCheck {
     /// Timeout of a probe. Default: the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GatewayDuration>,
+    /// Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connect_timeout: Option<GatewayDuration>,
     /// Consecutive failed probes after which a node considers the endpoint down. Default 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
@@ -227,6 +230,13 @@ impl HealthCheck {
         self.agent.is_some() || self.active.as_ref().is_some_and(ActiveHealthCheck::is_extended)
     }
 
+    /// Whether it has a field of `level::ENDPOINT_SETTINGS`.
+    #[doc(hidden)]
+    pub fn has_endpoint_settings(&self) -> bool {
+        self.active.iter().any(|active| active.connect_timeout.is_some())
+            || self.passive.iter().any(|passive| passive.ignore_resets)
+    }
+
     /// The passive health check settings, if any.
     #[doc(hidden)]
     pub fn passive(&self) -> Option<Passive> {
@@ -276,6 +286,7 @@ impl ActiveHealthCheck {
             options: CheckOptions {
                 retry_interval_ms: optional(&self.retry_interval),
                 unhealthy_interval_ms: optional(&self.unhealthy_interval),
+                connect_timeout_ms: optional(&self.connect_timeout),
                 starts_down: self.initial_state == InitialHealthState::Down,
                 tls: tls
                     .filter(|_| self.check_type != ActiveHealthCheckType::TLS)
@@ -316,10 +327,21 @@ impl ActiveHealthCheck {
         DurationBounds::CHECK.check(self.interval.as_ref(), &format!("{path}.interval"), errors);
         DurationBounds::CHECK.check(self.timeout.as_ref(), &format!("{path}.timeout"), errors);
         for (field, span) in [
+            ("connectTimeout", &self.connect_timeout),
             ("retryInterval", &self.retry_interval),
             ("unhealthyInterval", &self.unhealthy_interval),
         ] {
             DurationBounds::CHECK.check(span.as_ref(), &format!("{path}.{field}"), errors);
+        }
+        let is_datagram = matches!(
+            self.check_type,
+            ActiveHealthCheckType::UDP | ActiveHealthCheckType::DNS | ActiveHealthCheckType::QUIC
+        );
+        if is_datagram && self.connect_timeout.is_some() {
+            errors.forbidden(
+                format!("{path}.connectTimeout"),
+                "must not be set with type UDP, DNS or QUIC, which have no TCP connect; use timeout",
+            );
         }
         if let Some(ip) = self.overrides.as_ref().and_then(|overrides| overrides.ip) {
             check_endpoint_address(ip, &format!("{path}.overrides.ip"), errors);

@@ -27,7 +27,8 @@ impl DueFailback {
     /// because of a failure that the check has not seen yet.
     pub fn detection_time(&self) -> Duration {
         let times = self.primaries.iter().map(|CheckTarget { check, .. }| {
-            let probe_ms = check.interval_ms.saturating_add(check.timeout_ms);
+            let probe_ms = (check.interval_ms.saturating_add(check.timeout_ms))
+                .saturating_add(check.options.connect_timeout_ms.unwrap_or(0));
             probe_ms.saturating_mul(u64::from(check.unhealthy_threshold))
         });
         Duration::from_millis(times.max().unwrap_or(0))

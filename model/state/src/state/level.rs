@@ -256,6 +256,12 @@ fn object_level(object: &Object) -> u32 {
     match object {
         Object::Backend(backend) if backend.spec.single_writer.is_some() => State::SINGLE_WRITER,
         _ if has_galera_check(object) => State::SINGLE_WRITER,
+        Object::Backend(backend) if backend.spec.has_endpoint_settings() => level::ENDPOINT_SETTINGS,
+        Object::BackendTrafficPolicy(policy)
+            if (policy.spec.health_check.iter()).any(|health| health.has_endpoint_settings()) =>
+        {
+            level::ENDPOINT_SETTINGS
+        }
         Object::ClientTrafficPolicy(policy)
             if policy.spec.port_range.is_some_and(|range| range.ports().len() > 10_000) =>
         {

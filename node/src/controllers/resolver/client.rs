@@ -84,22 +84,15 @@ impl Client {
         query: impl Fn(TokioResolver, String) -> F,
     ) -> Result<T, NetError> {
         let (config, options) = self.configuration()?;
-        // Treat a dotted name as fully qualified. With the search list, A and AAAA could resolve different names, and a
-        // failed query could fall through to an unrelated host.
-        let qualified = format!("{}.", name.trim_end_matches('.'));
-        let name = if name.contains('.') { &qualified } else { name };
-        // As in resolv.conf(5): the next server is asked only after a timeout or a failure. That a name has no address
-        // is final.
-        let mut failure = NetError::NoConnections;
-        for _ in 0..options.attempts.clamp(1, MAX_ATTEMPTS) {
-            for server in config.name_servers() {
-                match query(resolver(server, &config, &options)?, name.to_owned()).await {
-                    Err(error) if !error.is_no_records_found() => failure = error,
-                    answer => return answer,
-                }
+        let mut answer = Err(NetError::NoConnections);
+        for name in candidates(name, &config) {
+            answer = ask_in_order(&config, &options, |resolver| query(resolver, name.clone())).await;
+            // After a failure, the search list could lead to an unrelated host.
+            if !answer.as_ref().is_err_and(NetError::is_no_records_found) {
+                break;
             }
         }
-        Err(failure)
+        answer
     }
 
     /// Asks one server for both families, so that a split-horizon name never gets addresses from two views.
@@ -132,6 +125,41 @@ impl Client {
         (options.timeout, options.attempts) = (self.timeout, 1);
         Ok((ResolverConfig::from_name_servers(servers.collect()), options))
     }
+}
+
+/// The names to ask for, in order: a dotted name as it is, and then in each domain of the search list. They are qualified here, because
+/// hickory could resolve different ones for A and AAAA.
+fn candidates(name: &str, config: &ResolverConfig) -> Vec<String> {
+    if !name.contains('.') || name.ends_with('.') {
+        return vec![name.to_owned()];
+    }
+    let searched = config
+        .search()
+        .iter()
+        .map(|domain| format!("{name}.{}", domain.to_ascii().trim_end_matches('.')));
+    [name.to_owned()]
+        .into_iter()
+        .chain(searched)
+        .map(|name| name + ".")
+        .collect()
+}
+
+/// As in resolv.conf(5), the next server is asked only after a timeout or a failure. That a name has no address is final.
+async fn ask_in_order<T, F: Future<Output = Result<T, NetError>>>(
+    config: &ResolverConfig,
+    options: &ResolverOpts,
+    query: impl Fn(TokioResolver) -> F,
+) -> Result<T, NetError> {
+    let mut failure = NetError::NoConnections;
+    for _ in 0..options.attempts.clamp(1, MAX_ATTEMPTS) {
+        for server in config.name_servers() {
+            match query(resolver(server, config, options)?).await {
+                Err(error) if !error.is_no_records_found() => failure = error,
+                answer => return answer,
+            }
+        }
+    }
+    Err(failure)
 }
 
 /// A resolver for one server. Given several, hickory races them and shares one timeout among them.
@@ -218,6 +246,17 @@ mod tests {
     use tokio::net::UdpSocket;
 
     use super::*;
+
+    #[test]
+    fn dotted_name_is_searched_after_itself() {
+        let search = ["corp.test.", "lab.test"].map(|domain| domain.parse().expect("a name"));
+        let config = ResolverConfig::from_parts(None, search.into(), Vec::new());
+        assert_eq!(
+            candidates("db.prod", &config),
+            ["db.prod.", "db.prod.corp.test.", "db.prod.lab.test."]
+        );
+        assert_eq!(candidates("db.prod.", &config), ["db.prod."]);
+    }
 
     #[test]
     fn hosts_entries_resolve_with_short_ttl() {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::ActiveHealthCheck;
+use super::{ActiveHealthCheck, PassiveHealthCheck};
 use crate::format;
 use crate::meta::is_default;
 use crate::resource::rules::check_endpoint_address;
@@ -34,6 +34,9 @@ pub struct EndpointHealthCheck {
     /// Exempts the endpoint from the active check. Agent and passive checks still apply.
     #[serde(skip_serializing_if = "is_default")]
     pub disabled: bool,
+    /// Replaces `passive`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passive: Option<PassiveHealthCheck>,
 }
 
 impl EndpointHealthCheck {
@@ -55,6 +58,9 @@ impl EndpointHealthCheck {
     pub(in crate::resource) fn check(&self, path: &str, errors: &mut FieldErrors) {
         if let Some(ip) = self.ip {
             check_endpoint_address(ip, &format!("{path}.ip"), errors);
+        }
+        if let Some(passive) = &self.passive {
+            passive.check(&format!("{path}.passive"), errors);
         }
         if self.disabled && (self.port.is_some() || self.ip.is_some() || self.tls_hostname.is_some()) {
             errors.forbidden(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::meta::is_default;
 use crate::probe::Passive;
 use crate::resource::GatewayDuration;
 use crate::resource::time_span::DurationBounds;
@@ -49,11 +50,15 @@ pub struct PassiveHealthCheck {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 100))]
     pub max_ejection_percent: Option<u8>,
+    /// Counts only failed connects, as nginx does, and not connections that the endpoint accepts and then resets. Default false.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ignore_resets: bool,
 }
 
 impl PassiveHealthCheck {
     /// Converts to the data plane's settings.
-    pub(super) fn settings(&self, panic_threshold: Option<u8>) -> Passive {
+    #[doc(hidden)]
+    pub fn settings(&self, panic_threshold: Option<u8>) -> Passive {
         let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
         let ejection = length(&self.base_ejection_time).unwrap_or(EJECTION_TIME);
         let longest = length(&self.max_ejection_time).unwrap_or(MAX_EJECTION_TIME);
@@ -65,6 +70,7 @@ impl PassiveHealthCheck {
             ejection,
             longest_ejection: longest.max(ejection),
             most_percent: limit.min(100u8.saturating_sub(panic_threshold.unwrap_or(0))),
+            ignores_resets: self.ignore_resets,
         }
     }
 

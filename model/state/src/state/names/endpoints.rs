@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_resources::resource::{Backend, BackendEndpoint, SrvPriority};
+use guideway_resources::resource::{Backend, BackendEndpoint, PreferredFamily, SrvPriority};
 use guideway_resources::srv::{self, SrvGroup};
 
 use super::Names;
@@ -24,7 +24,12 @@ impl Names {
         }
         let resolved = key.and_then(|name| self.resolved.get(&name));
         let resolved = resolved.into_iter().flat_map(|addresses| addresses.iter().copied());
-        let addresses = endpoint.ip.into_iter().chain(resolved);
+        let is_preferred = |ip: &IpAddr| {
+            (endpoint.preferred_family)
+                .is_none_or(|family| (family == PreferredFamily::IPv4) == ip.to_canonical().is_ipv4())
+        };
+        let has_preferred = resolved.clone().any(|ip| is_preferred(&ip));
+        let addresses = (endpoint.ip.into_iter()).chain(resolved.filter(|ip| !has_preferred || is_preferred(ip)));
         let expanded = addresses.map(|ip| Expanded {
             address: SocketAddr::new(ip.to_canonical(), endpoint.port),
             weight: endpoint.weight,
