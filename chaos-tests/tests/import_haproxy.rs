@@ -3,6 +3,7 @@
 //!
 //! Needs HAProxy and the tools: openssl.
 
+mod faults;
 pub(crate) mod single_writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +62,7 @@ fn import(directory: &Path, text: &str, code: i32) -> Printed {
     std::fs::write(directory.join("haproxy.cfg"), text).expect("a file");
     let mut command = program::command(&binary::guideway().to_string_lossy());
     command
-        .args(["import", "haproxy", "haproxy.cfg"])
+        .args(["import", "haproxy", "haproxy.cfg", "--allow-loopback"])
         .current_dir(directory);
     let output = command.output().expect("guideway runs");
     let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
@@ -311,7 +312,7 @@ fn tls_termination_and_client_certificates_agree() {
 #[test]
 fn skipped_service_sets_the_exit_code() {
     let folder = tempfile::tempdir().expect("a directory");
-    let open = "listen open\n bind :1\n retries 3\n server a 10.0.0.1:1\n";
+    let open = "listen open\n bind :1\n log global\n server a 10.0.0.1:1\n";
     let guarded =
         "listen guarded\n bind :2\n tcp-request connection reject unless { src -f office.lst }\n server a 10.0.0.1:2\n";
     let both = format!("{open}{guarded}");
@@ -319,7 +320,7 @@ fn skipped_service_sets_the_exit_code() {
     let Printed { out, err } = import(folder.path(), &both, 7);
     assert!(out.contains("name: open") && !out.contains("guarded"), "{out}");
     assert!(
-        err.contains("haproxy.cfg:3: warning: `retries` is not translated"),
+        err.contains("haproxy.cfg:3: warning: dropped without effect on clients or servers: `log`"),
         "{err}"
     );
     assert!(
@@ -331,7 +332,7 @@ fn skipped_service_sets_the_exit_code() {
     assert!(import(folder.path(), &both, 0).out.contains("10.1.0.0/16"));
 
     for (text, message) in [
-        ("listen web\n mode http\n bind :1\n", "in TCP mode"),
+        ("listen web\n mode http\n bind :1\n stats enable\n", "with servers"),
         ("stream {\n}\n", "guideway import nginx haproxy.cfg"),
         ("vrrp_instance a {\n}\n", "guideway import keepalived haproxy.cfg"),
         (

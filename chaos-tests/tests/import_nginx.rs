@@ -10,6 +10,7 @@ use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::process::Process;
 use guideway_chaos_tests::tls_server::{self, TlsServer};
+use guideway_chaos_tests::workload::listen;
 use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, program, wait};
 
@@ -38,7 +39,12 @@ impl Pair {
         let mut import = program::command(&binary::guideway().to_string_lossy());
         write(
             "imported.yaml",
-            &program::must(import.args(["import", "nginx", &format!("{directory}/nginx.conf")])),
+            &program::must(import.args([
+                "import",
+                "nginx",
+                "--allow-loopback",
+                &format!("{directory}/nginx.conf"),
+            ])),
         );
         CommandLine::new(cluster.kubeconfig()).must(&format!("apply -f {directory}/imported.yaml"));
         Pair {
@@ -102,6 +108,39 @@ fn weights_acls_and_sni_agree() {
     );
     pair.agree(tls, &Some("red".to_owned()), |listener| {
         traffic::greeting_after(listener, allowed, "SSH-2.0-client\n").ok()
+    });
+}
+
+#[test]
+fn resets_and_limits_agree() {
+    let cluster = Cluster::start_single();
+    let (addresses, [reset, limited]) = (cluster.addresses(), [(); 2].map(|()| cluster.free_port()));
+    let [red, blue] =
+        [("red", 0), ("blue", 1)].map(|(label, number)| Endpoint::start(label, addresses.endpoint(number)));
+    let listener = std::net::TcpListener::bind((addresses.endpoint(2), 0)).expect("a free port");
+    let (resetting, [red_address, blue_address]) =
+        (listener.local_addr().unwrap(), [&red, &blue].map(Endpoint::address));
+    let _resetting = listen::Tcp::start(listener, |stream, _| {
+        stream.peek(&mut [0])?;
+        socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))
+    });
+    let stream = format!(
+        "upstream reset {{ server {red_address}; server {resetting} fail_timeout=1h; }}\n\
+         server {{ listen ADDRESS:{reset}; proxy_pass reset; }}\n\
+         upstream limited {{ server {red_address} max_conns=1; server {blue_address} max_conns=2 max_fails=0; }}\n\
+         server {{ listen ADDRESS:{limited}; proxy_pass limited; }}"
+    );
+    let (pair, client) = (Pair::start(&cluster, &stream), addresses.client(0));
+    pair.agree(reset, &5, |listener| {
+        (0..10)
+            .filter(|_| traffic::greeting_after(listener, client, "hello\n").is_ok_and(|label| label == "red"))
+            .count()
+    });
+    pair.agree(limited, &"blue blue red".to_owned(), |listener| {
+        let held = Vec::from_iter((0..5).filter_map(|_| traffic::Session::open(listener, client).ok()));
+        let mut labels = Vec::from_iter(held.iter().map(|session| session.label()));
+        labels.sort_unstable();
+        labels.join(" ")
     });
 }
 

@@ -1,4 +1,4 @@
-//! The TCP-mode sections of an HAProxy configuration.
+//! The sections of an HAProxy configuration that balance connections.
 
 mod backend;
 mod bind;
@@ -7,6 +7,8 @@ mod condition;
 mod config;
 mod destination;
 mod frontend;
+mod http_mode;
+mod keywords;
 mod options;
 mod quorum;
 mod routing;
@@ -19,10 +21,11 @@ mod tls;
 mod units;
 mod untranslated;
 
-use std::collections::BTreeSet;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use self::config::{Config, Proxy, Statement};
+use self::config::{Config, Statement};
 use crate::report::{Problem, Report, Source};
 use crate::service;
 
@@ -30,6 +33,8 @@ use crate::service;
 pub(crate) struct Context<'a> {
     config: &'a Config,
     report: &'a Report<'a>,
+    /// How many sections follow each stick table.
+    table_users: OnceCell<BTreeMap<&'a str, usize>>,
 }
 
 pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut service::Config) -> Result<(), Problem> {
@@ -37,10 +42,15 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut servi
     let context = Context {
         config: &config,
         report,
+        table_users: OnceCell::new(),
     };
+    untranslated::check_other_sections(&config)?;
     // The sections that have manifests or an error, by their first line.
     let (mut imported, mut failed) = (BTreeSet::new(), BTreeSet::new());
-    for proxy in config.proxies().filter(Proxy::is_tcp_service) {
+    for proxy in config
+        .proxies()
+        .filter(|proxy| proxy.listens() && !http_mode::is_status_page(&config, proxy))
+    {
         match frontend::translate(&context, &proxy, &mut imported) {
             Ok(service) => output.services.push(service),
             Err(problem) => {
@@ -49,7 +59,11 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut servi
             }
         }
     }
-    untranslated::report(&context, &imported, &failed);
+    let uses_tls = output.services.iter().any(|service| {
+        (service.listeners.iter()).any(|listener| matches!(listener.protocol, service::Protocol::Terminate(_)))
+            || service.backends.values().any(|backend| backend.tls.is_some())
+    });
+    untranslated::report(&context, (&imported, &failed), uses_tls);
     Ok(())
 }
 
@@ -60,9 +74,8 @@ impl<'a> Context<'a> {
     }
 
     fn global_statement(&self, keyword: &str) -> Option<Statement<'a>> {
-        let config = self.config;
-        let mut sections = config.sections.iter().rev().filter(|section| section.kind == "global");
-        sections.find_map(|section| config.proxy(section).last(keyword))
+        let sections = self.config.named("global", "");
+        sections.iter().rev().find_map(|global| global.last(keyword))
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
                 Ok(())
             }
             name if is_one_of(name, "SSL bfd_instance garp_group linkbeat_interfaces") => {
-                report.warn(block.line, format!("`{name}` is not translated"));
+                report.skip(block.line, name);
                 Ok(())
             }
             name => {

@@ -2,7 +2,8 @@
 //!
 //! Each importer parses its format into the intermediate form of `service.rs`, from which `manifests.rs` builds and validates the
 //! objects. The translation fails closed: a setting that decides which server gets a client, when a server is down, or who is
-//! admitted is either translated, or leaves its service out. Only tuning is dropped, with a warning.
+//! admitted is either translated, or leaves its service out. A directive is dropped only if a list names it as one that no client or
+//! server can notice.
 #![forbid(unsafe_code)]
 
 mod acl;
@@ -38,6 +39,10 @@ pub trait Host {
     fn list(&self, path: &str) -> Option<Vec<String>>;
     /// The value of an environment variable.
     fn variable(&self, name: &str) -> Option<String>;
+    /// Whether the servers on this machine's loopback addresses run on every node.
+    fn shares_loopback(&self) -> bool {
+        false
+    }
 }
 
 /// A configuration file.

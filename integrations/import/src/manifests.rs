@@ -50,6 +50,10 @@ pub(crate) fn render(report: &Report<'_>, config: &Config, addresses: &[IpAddr])
     }
     let groups = affinity_groups(&config.services);
     for service in &config.services {
+        if let Err(problem) = check_loopback(report, service) {
+            report.leave_out(&service.title, &problem);
+            continue;
+        }
         add(
             service.format,
             service.line,
@@ -57,11 +61,29 @@ pub(crate) fn render(report: &Report<'_>, config: &Config, addresses: &[IpAddr])
             service_objects(report, service, &groups, wildcard),
         );
     }
-    warn_about_addresses(report, config, wildcard);
+    check_addresses(report, config, wildcard);
     objects
 }
 
-fn warn_about_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr]) {
+fn check_loopback(report: &Report<'_>, service: &Service) -> Result<(), Problem> {
+    let mut backends = service.backends.values().filter(|_| !report.host.shares_loopback());
+    let local = backends.find_map(|backend| {
+        Some((
+            backend.line,
+            backend.endpoints.iter().find(|endpoint| endpoint.is_loopback())?,
+        ))
+    });
+    local.map_or(Ok(()), |(line, endpoint)| {
+        let message = format!(
+            "each node would look for the server {} on its own loopback; use the machine's address, or `--allow-loopback` if every node runs it",
+            endpoint.host
+        );
+        Err(Problem::new(line, message))
+    })
+}
+
+/// Reports what the floating addresses no longer serve.
+fn check_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr]) {
     let binds = |service: &Service, address: Option<IpAddr>| {
         service.listeners.iter().any(|listener| listener.address == address)
     };
@@ -71,15 +93,22 @@ fn warn_about_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr
             "in a cluster with an IPAddressPool, each wildcard bind takes another address; `--address` puts all on one";
         report.warn(second.line, message);
     }
+    let listeners = config.services.iter().flat_map(|service| &service.listeners);
+    let mut used = BTreeSet::from_iter(listeners.filter_map(|listener| listener.address));
+    used.extend(wildcard.iter().filter(|_| !wildcards.is_empty()));
+    let mut first_used = None;
     for (address, line) in &config.floating {
-        let is_used = (!wildcards.is_empty() && wildcard.contains(address))
-            || config.services.iter().any(|service| binds(service, Some(*address)));
-        if !is_used {
-            let message = format!(
-                "no imported service listens on {address}, and Guideway announces an address only while a Gateway uses it"
-            );
-            report.warn(*line, message);
+        if used.contains(address) {
+            first_used.get_or_insert(*line);
+            continue;
         }
+        let message = "no imported service listens on it, and Guideway announces an address only while a Gateway uses it; import its \
+                       HAProxy or nginx too, or expose its ports with the machines as a primary and standby endpoints";
+        report.leave_out(&format!("the address {address}"), &Problem::new(*line, message));
+    }
+    if let Some(line) = first_used {
+        let message = "a virtual address serves only the imported ports; expose any other port on which the master itself answers";
+        report.warn(line, message);
     }
 }
 

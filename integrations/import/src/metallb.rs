@@ -4,6 +4,8 @@ mod addresses;
 mod documents;
 mod placement;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Value, json};
 
 use self::documents::Resource;
@@ -14,18 +16,61 @@ use crate::service::{Config, Pool};
 /// The highest `priority` that an IPAddressPool can have.
 const LAST_PRIORITY: u64 = (1 << 31) - 1;
 
+/// The kinds of MetalLB that configure neither pools nor advertisements.
+const OTHER_KINDS: &str = "BFDProfile ConfigurationState MetalLB ServiceBGPStatus ServiceL2Status";
+
+/// The resources that apply to pools.
+#[derive(Default)]
+struct Advertisements<'a> {
+    /// Those that only name pools, by pool.
+    by_pool: BTreeMap<String, Vec<&'a Resource>>,
+    selecting: Vec<&'a Resource>,
+    communities: Vec<&'a Resource>,
+    peers: Vec<&'a Resource>,
+}
+
+impl<'a> Advertisements<'a> {
+    fn of(resources: &'a [Resource]) -> Advertisements<'a> {
+        let mut all = Advertisements::default();
+        for resource in resources {
+            let pools = BTreeSet::from_iter(items(&resource.spec["ipAddressPools"]).iter().map(text));
+            if resource.kind == "Community" {
+                all.communities.push(resource);
+            } else if resource.kind == "BGPPeer" {
+                all.peers.push(resource);
+            } else if !resource.kind.ends_with("Advertisement") {
+                continue;
+            } else if pools.is_empty() || !items(&resource.spec["ipAddressPoolSelectors"]).is_empty() {
+                all.selecting.push(resource);
+            } else {
+                pools
+                    .into_iter()
+                    .for_each(|pool| all.by_pool.entry(pool).or_default().push(resource));
+            }
+        }
+        all
+    }
+
+    fn of_pool(&self, pool: &Resource, kind: &str) -> Vec<&'a Resource> {
+        let selecting = self.selecting.iter().filter(|resource| selects(&resource.spec, pool));
+        let all = self.by_pool.get(&pool.name).into_iter().flatten().chain(selecting);
+        all.copied().filter(|resource| resource.kind == kind).collect()
+    }
+}
+
 pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Config) -> Result<(), Problem> {
     let resources = documents::resources(report, source)?;
+    let (mut names, advertisements) = (BTreeSet::new(), Advertisements::of(&resources));
     for resource in &resources {
         let title = format!("{} {}", resource.kind, resource.name);
         match resource.kind.as_str() {
-            "IPAddressPool" if config.pools.iter().any(|pool| pool.name == resource.name) => {
+            "IPAddressPool" if !names.insert(&resource.name) => {
                 report.leave_out(
                     &title,
                     &Problem::new(resource.line, "an earlier pool has the same name"),
                 );
             }
-            "IPAddressPool" => match pool(report, resource, &resources) {
+            "IPAddressPool" => match pool(report, resource, &advertisements) {
                 // Services name pools in their annotations, so the name stays.
                 Ok(spec) => config.pools.push(Pool {
                     format: Format::Metallb,
@@ -38,7 +83,8 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
             },
             "BGPPeer" => peer(report, resource),
             "L2Advertisement" | "BGPAdvertisement" | "Community" => {}
-            _ => report.warn(resource.line, format!("{title} is not translated")),
+            kind if is_one_of(kind, OTHER_KINDS) => report.warn(resource.line, format!("{title} is not translated")),
+            kind => report.leave_out(&title, &Problem::unknown(resource.line, &format!("the kind {kind}"))),
         }
     }
     Ok(())
@@ -63,9 +109,17 @@ fn other_fields<'a>(object: &'a Value, known: &'a str) -> impl Iterator<Item = &
         .map(|(name, _)| name.as_str())
 }
 
-fn pool(report: &Report<'_>, pool: &Resource, resources: &[Resource]) -> Result<Value, Problem> {
+fn pool(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>) -> Result<Value, Problem> {
     let allocation = &pool.spec["serviceAllocation"];
-    let mut unknown = other_fields(&pool.spec, "addresses autoAssign avoidBuggyIPs serviceAllocation")
+    // A misspelt `autoAssign: false` matters although it is false.
+    let fields = pool
+        .spec
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| name.as_str());
+    let mut unknown = fields
+        .filter(|name| !is_one_of(name, "addresses autoAssign avoidBuggyIPs serviceAllocation"))
         .chain(other_fields(allocation, "namespaces namespaceSelectors priority"));
     if let Some(field) = unknown.next() {
         return Err(Problem::access(pool.line, &format!("`{field}`")));
@@ -91,20 +145,17 @@ fn pool(report: &Report<'_>, pool: &Resource, resources: &[Resource]) -> Result<
         let priority = allocation["priority"].as_u64().filter(|priority| *priority > 0);
         spec["priority"] = json!(priority.unwrap_or(LAST_PRIORITY));
     }
-    announce(report, pool, resources, &mut spec)?;
+    announce(report, pool, all, &mut spec)?;
     Ok(spec)
 }
 
-fn announce(report: &Report<'_>, pool: &Resource, resources: &[Resource], spec: &mut Value) -> Result<(), Problem> {
-    let advertisements = |kind: &str| -> Vec<&Resource> {
-        resources
-            .iter()
-            .filter(|resource| resource.kind == kind && selects(&resource.spec, pool))
-            .collect()
-    };
-    let (layer2, bgp) = (advertisements("L2Advertisement"), advertisements("BGPAdvertisement"));
+fn announce(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>, spec: &mut Value) -> Result<(), Problem> {
+    let (layer2, bgp) = (
+        all.of_pool(pool, "L2Advertisement"),
+        all.of_pool(pool, "BGPAdvertisement"),
+    );
     for advertisement in layer2.iter().chain(&bgp) {
-        check_advertisement(report, advertisement, &pool.name, resources)?;
+        check_advertisement(report, advertisement, &pool.name, all)?;
     }
     match (&layer2[..], &bgp[..]) {
         ([], []) => {
@@ -180,7 +231,7 @@ fn check_advertisement(
     report: &Report<'_>,
     advertisement: &Resource,
     pool: &str,
-    resources: &[Resource],
+    all: &Advertisements<'_>,
 ) -> Result<(), Problem> {
     let (line, spec) = (advertisement.line, &advertisement.spec);
     for field in other_fields(spec, "ipAddressPools ipAddressPoolSelectors interfaces") {
@@ -190,8 +241,9 @@ fn check_advertisement(
             "nodeSelectors" if advertisement.kind == "L2Advertisement" => {}
             "localPref" if spec[field] == 0 || spec[field] == 100 => {}
             "communities" => {
-                let aliases = resources.iter().filter(|resource| resource.kind == "Community");
-                let aliases: Vec<&Value> = aliases
+                let aliases: Vec<&Value> = all
+                    .communities
+                    .iter()
                     .flat_map(|resource| items(&resource.spec["communities"]))
                     .collect();
                 for community in items(&spec[field]) {
@@ -206,9 +258,9 @@ fn check_advertisement(
                 }
             }
             "peers"
-                if resources
+                if all
+                    .peers
                     .iter()
-                    .filter(|peer| peer.kind == "BGPPeer")
                     .all(|peer| items(&spec[field]).contains(&json!(peer.name))) => {}
             _ => {
                 return Err(Problem::new(

@@ -7,26 +7,36 @@ mod syntax;
 mod tls;
 mod upstream;
 
+use std::collections::BTreeSet;
+
 use crate::report::{Problem, Report, Source, is_one_of};
 use crate::service::Config;
 use crate::tree::{self, Node};
 
 /// Directives of `stream` and `server` that are translated, or only define something for other directives.
 const TRANSLATED: &str = "allow deny geo limit_conn limit_conn_dry_run limit_conn_zone listen map preread_timeout proxy_bind \
-                          proxy_connect_timeout proxy_pass proxy_protocol proxy_requests proxy_responses proxy_socket_keepalive \
-                          proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key proxy_ssl_crl proxy_ssl_name \
-                          proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout server \
-                          set_real_ip_from split_clients ssl_alpn ssl_certificate ssl_certificate_key ssl_client_certificate \
-                          ssl_crl ssl_handshake_timeout ssl_preread ssl_verify_client upstream";
-/// Logging and tuning.
+                          proxy_connect_timeout proxy_download_rate proxy_next_upstream proxy_next_upstream_timeout \
+                          proxy_next_upstream_tries proxy_pass proxy_protocol proxy_requests proxy_responses \
+                          proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key proxy_ssl_ciphers \
+                          proxy_ssl_crl proxy_ssl_name proxy_ssl_protocols proxy_ssl_server_name proxy_ssl_trusted_certificate \
+                          proxy_ssl_verify proxy_ssl_verify_depth proxy_timeout proxy_upload_rate resolver server \
+                          set_real_ip_from split_clients ssl_alpn ssl_certificate ssl_certificate_key ssl_ciphers \
+                          ssl_client_certificate ssl_crl ssl_ecdh_curve ssl_handshake_timeout ssl_preread \
+                          ssl_prefer_server_ciphers ssl_protocols ssl_verify_client ssl_verify_depth upstream";
+/// Logging and tuning, which no client or server can notice.
 const DROPPED: &str = "accounting accounting_id accounting_interval accounting_log accounting_perturb \
                        access_log error_log limit_conn_log_level log_format map_hash_bucket_size map_hash_max_size \
-                       open_log_file_cache preread_buffer_size proxy_buffer_size proxy_download_rate proxy_half_close \
-                       proxy_next_upstream proxy_next_upstream_timeout proxy_next_upstream_tries proxy_protocol_timeout \
-                       proxy_ssl_ciphers proxy_ssl_protocols proxy_ssl_session_reuse proxy_ssl_verify_depth proxy_upload_rate \
-                       resolver resolver_timeout ssl_ciphers ssl_dhparam ssl_ecdh_curve ssl_prefer_server_ciphers ssl_protocols \
-                       ssl_session_cache ssl_session_ticket_key ssl_session_tickets ssl_session_timeout ssl_verify_depth \
-                       status_zone tcp_nodelay variables_hash_bucket_size variables_hash_max_size";
+                       open_log_file_cache preread_buffer_size proxy_buffer_size proxy_half_close proxy_protocol_timeout \
+                       proxy_ssl_session_reuse resolver_timeout ssl_dhparam ssl_session_cache ssl_session_ticket_key \
+                       ssl_session_tickets ssl_session_timeout status_zone tcp_nodelay variables_hash_bucket_size \
+                       variables_hash_max_size";
+/// The directives that a block may have several times.
+const REPEATABLE: &str = "access_log allow deny error_log geo limit_conn limit_conn_zone listen log_format map server \
+                          set_real_ip_from split_clients ssl_certificate ssl_certificate_key ssl_session_ticket_key upstream";
+/// The directives beside `stream`.
+const MAIN: &str = "daemon debug_points env error_log events http load_module lock_file mail master_process pcre_jit pid \
+                    ssl_engine stream thread_pool timer_resolution user worker_cpu_affinity worker_priority worker_processes \
+                    worker_rlimit_core worker_rlimit_nofile worker_shutdown_timeout working_directory";
 
 /// A `server` block, and the `stream` block that it inherits from.
 struct Scope<'a> {
@@ -39,10 +49,11 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
     let mut root = syntax::parse(source)?;
     tree::expand(report, &mut root, syntax::parse, "http mail", 0)?;
     for block in root.all("http mail") {
-        report.warn(
-            block.line,
-            format!("the `{}` block is not translated: only `stream` is", block.name()),
+        let message = format!(
+            "the `{}` block is not translated: only `stream` is, so nginx must keep serving it",
+            block.name()
         );
+        report.warn(block.line, message);
     }
     let mut streams = root.all("stream");
     // A file that is meant to be included by a `stream` block.
@@ -53,17 +64,57 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
             .any(|server| server.last("proxy_pass").is_some())
     {
         streams.push(&root);
+    } else if let Some(unknown) = root
+        .children
+        .iter()
+        .find(|child| !streams.is_empty() && !is_one_of(child.name(), MAIN))
+    {
+        return Err(Problem::new(
+            unknown.line,
+            format!("`{}` is unknown or not allowed outside `stream`", unknown.name()),
+        ));
     }
     for stream in streams {
+        let inherited = check_block(report, stream);
         for server in stream.all("server") {
             let title = format!("server {}", server.last("listen").map_or("without listen", Node::value));
-            let known = [stream, server]
-                .iter()
-                .try_for_each(|block| block.check_children(report, TRANSLATED, DROPPED));
+            let known = inherited.clone().and_then(|()| check_block(report, server));
             match known.and_then(|()| server::translate(&Scope { report, stream, server }, &title)) {
                 Ok(service) => config.services.push(service),
                 Err(problem) => report.leave_out(&title, &problem),
             }
+        }
+    }
+    Ok(())
+}
+
+/// Fails for what nginx rejects too: an unknown or repeated directive, and one that has run into the next for want of a semicolon.
+fn check_block(report: &Report<'_>, block: &Node) -> Result<(), Problem> {
+    block.check_children(report, TRANSLATED, DROPPED)?;
+    let mut seen = BTreeSet::new();
+    for child in &block.children {
+        let name = child.name();
+        let repeats = if name == "upstream" {
+            Some(child.value())
+        } else {
+            (!is_one_of(name, REPEATABLE)).then_some("")
+        };
+        if repeats.is_some_and(|value| !seen.insert((name, value))) {
+            return Err(Problem::new(
+                child.line,
+                format!("this `{name}` is a duplicate; remove one"),
+            ));
+        }
+        let mut later = child
+            .words
+            .iter()
+            .skip(2)
+            .filter(|_| !is_one_of(name, "listen log_format"));
+        if let Some(next) = later.find(|word| is_one_of(word, TRANSLATED) || is_one_of(word, DROPPED)) {
+            return Err(Problem::new(
+                child.line,
+                format!("`{name}` lacks its semicolon before `{next}`"),
+            ));
         }
     }
     Ok(())

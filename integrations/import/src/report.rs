@@ -4,6 +4,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use serde_json::Value;
 
@@ -13,7 +14,7 @@ use crate::{Diagnostic, Host, Import, SyntaxError};
 const MAX_NAME_CHARACTERS: usize = 55;
 
 /// Why a service is left out.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) line: usize,
     pub(crate) message: String,
@@ -31,6 +32,19 @@ impl Problem {
             line,
             format!("{what} cannot be translated, and without it clients could reach other servers"),
         )
+    }
+
+    /// A setting that is neither translated nor known to be without effect.
+    pub(crate) fn unknown(line: usize, what: &str) -> Problem {
+        let message = format!("{what} is unknown or cannot be translated, and may affect routing or access control");
+        Problem { line, message }
+    }
+
+    /// A wildcard bind for IPv6 alone.
+    pub(crate) fn ipv6_only(line: usize) -> Problem {
+        let message =
+            "this port is only for IPv6, but a wildcard listener would take IPv4 clients too; bind an IPv6 address";
+        Problem::new(line, message)
     }
 
     /// An untranslated setting that may restrict access.
@@ -52,6 +66,16 @@ impl Source {
     }
 }
 
+/// The names of objects. Each key begins with the kind.
+#[derive(Default)]
+struct Names {
+    taken: BTreeSet<(&'static str, String)>,
+    /// By owner and stem.
+    given: BTreeMap<(&'static str, String, String), String>,
+    /// The last number of each stem.
+    numbers: BTreeMap<(&'static str, String), usize>,
+}
+
 pub(crate) struct Report<'a> {
     pub(crate) host: &'a dyn Host,
     /// The name of each file, and its number of lines.
@@ -59,8 +83,9 @@ pub(crate) struct Report<'a> {
     /// Line, whether it is an error, and message.
     diagnostics: RefCell<BTreeSet<(usize, bool, String)>>,
     left_out: RefCell<Vec<String>>,
-    /// The owner of each name, by kind and name.
-    names: RefCell<BTreeMap<(&'static str, String), String>>,
+    names: RefCell<Names>,
+    /// The first line of each directive that is dropped without any effect on clients or servers.
+    skipped: RefCell<BTreeMap<String, usize>>,
 }
 
 impl<'a> Report<'a> {
@@ -71,6 +96,7 @@ impl<'a> Report<'a> {
             diagnostics: RefCell::default(),
             left_out: RefCell::default(),
             names: RefCell::default(),
+            skipped: RefCell::default(),
         }
     }
 
@@ -107,6 +133,30 @@ impl<'a> Report<'a> {
         self.diagnostics.borrow_mut().insert((line, false, message.into()));
     }
 
+    /// Notes a directive that no client or server can notice. One warning lists them all.
+    pub(crate) fn skip(&self, line: usize, name: &str) {
+        let mut skipped = self.skipped.borrow_mut();
+        let first = skipped.entry(name.to_owned()).or_insert(line);
+        *first = line.min(*first);
+    }
+
+    /// Warns about a choice of ciphers, curves or TLS versions.
+    pub(crate) fn warn_about_tls(&self, line: usize, name: &str) {
+        let message = "Guideway uses TLS 1.2 and 1.3 with its own AEAD ciphers";
+        self.warn(line, format!("`{name}` is not translated: {message}"));
+    }
+
+    /// Warns that the nodes resolve hostnames with their own name servers.
+    pub(crate) fn warn_about_resolvers(&self, line: usize, servers: &[&str]) {
+        let with_port = |server: &&str| match server.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(address) => SocketAddr::new(address, 53).to_string(),
+            Err(_) => (*server).to_owned(),
+        };
+        let servers = Value::from_iter(servers.iter().map(with_port));
+        let remedy = format!("set `dns.servers = {servers}` in each node's configuration");
+        self.warn(line, format!("name servers are not part of the manifests; {remedy}"));
+    }
+
     pub(crate) fn error(&self, line: usize, message: String) {
         self.diagnostics.borrow_mut().insert((line, true, message));
     }
@@ -130,27 +180,31 @@ impl<'a> Report<'a> {
             "" => "unnamed",
             stem => stem,
         };
-        let mut names = self.names.borrow_mut();
-        let (mut name, mut number) = (stem.to_owned(), 1);
-        while names
-            .entry((kind, name.clone()))
-            .or_insert_with(|| owner.to_owned())
-            .as_str()
-            != owner
-        {
-            number += 1;
-            name = format!("{stem}-{number}");
-        }
-        name
+        let Names { taken, given, numbers } = &mut *self.names.borrow_mut();
+        let new_name = || loop {
+            let number = numbers.entry((kind, stem.to_owned())).or_default();
+            *number += 1;
+            let name = if *number == 1 {
+                stem.to_owned()
+            } else {
+                format!("{stem}-{number}")
+            };
+            if taken.insert((kind, name.clone())) {
+                break name;
+            }
+        };
+        given
+            .entry((kind, owner.to_owned(), stem.to_owned()))
+            .or_insert_with(new_name)
+            .clone()
     }
 
     /// The name that [`Report::name`] has given this owner, if any.
     pub(crate) fn known_name(&self, kind: &'static str, owner: &str) -> Option<String> {
         let names = self.names.borrow();
-        let found = names
-            .iter()
-            .find(|((other, _), known)| *other == kind && *known == owner);
-        found.map(|((_, name), _)| name.clone())
+        let ((found_kind, found_owner, _), name) =
+            names.given.range((kind, owner.to_owned(), String::new())..).next()?;
+        (*found_kind == kind && found_owner == owner).then(|| name.clone())
     }
 
     pub(crate) fn syntax_error(&self, problem: Problem) -> SyntaxError {
@@ -163,6 +217,11 @@ impl<'a> Report<'a> {
     }
 
     pub(crate) fn finish(self, objects: Vec<Value>) -> Import {
+        let skipped = self.skipped.take();
+        if let Some(first) = skipped.values().min() {
+            let names = Vec::from_iter(skipped.keys().map(|name| format!("`{name}`"))).join(", ");
+            self.warn(*first, format!("dropped without effect on clients or servers: {names}"));
+        }
         let diagnostics = self.diagnostics.take().into_iter().map(|(line, is_error, message)| {
             let (file, line) = self.locate(line);
             Diagnostic {

@@ -104,6 +104,8 @@ pub(crate) struct Endpoint {
     pub(crate) check: Value,
     /// The index in `Backend::voters`, and how many of those must be up to elect it.
     pub(crate) quorum: Option<(usize, u32)>,
+    /// Further fields of the endpoint, or null.
+    pub(crate) fields: Value,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -132,6 +134,7 @@ impl Endpoint {
             is_backup: false,
             check: Value::Null,
             quorum: None,
+            fields: Value::Null,
         })
     }
 
@@ -156,7 +159,16 @@ impl Endpoint {
         if let Some((index, min_up)) = self.quorum {
             entry["quorum"] = json!({ "backend": voters.get(index), "minUp": min_up });
         }
+        merge(&mut entry, &self.fields);
         entry
+    }
+
+    pub(crate) fn is_hostname(&self) -> bool {
+        self.host.parse::<IpAddr>().is_err()
+    }
+
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     }
 }
 
@@ -174,13 +186,14 @@ impl Backend {
     /// `spec.endpoints`. Servers with one address become one endpoint with the sum of their weights. `voters` are the object names
     /// of [`Backend::voters`].
     pub(crate) fn endpoints_for(&self, dialed: u16, voters: &[String]) -> Vec<Value> {
-        let mut weighted: Vec<(Value, u32)> = Vec::new();
+        let (mut weighted, mut positions) = (Vec::<(Value, u32)>::new(), BTreeMap::new());
         for endpoint in &self.endpoints {
             let entry = endpoint.entry(dialed, voters);
-            match weighted.iter().position(|(other, _)| *other == entry) {
-                Some(index) => weighted[index].1 = weighted[index].1.saturating_add(endpoint.weight),
-                None => weighted.push((entry, endpoint.weight)),
-            }
+            let index = *positions.entry(entry.to_string()).or_insert_with(|| {
+                weighted.push((entry, 0));
+                weighted.len() - 1
+            });
+            weighted[index].1 = weighted[index].1.saturating_add(endpoint.weight);
         }
         let with_weight = |(mut entry, weight): (Value, u32)| {
             if weight != 1 {
@@ -195,6 +208,24 @@ impl Backend {
     pub(crate) fn is_alike(&self, other: &Backend) -> bool {
         let fields = ["proxyProtocol", "circuitBreaker"];
         self.tls == other.tls && fields.iter().all(|field| self.policy[field] == other.policy[field])
+    }
+
+    /// Sets the connection limit of each endpoint; 0 is none. Returns whether any has one.
+    pub(crate) fn set_limits(&mut self, limits: &[u32]) -> bool {
+        match limits {
+            _ if limits.iter().all(|limit| *limit == 0) => return false,
+            [first, others @ ..] if others.iter().all(|other| other == first) => {
+                self.policy["circuitBreaker"]["perEndpoint"]["maxConnections"] = json!(first);
+            }
+            _ => {
+                // The policy's queue needs a limit of its own.
+                self.policy["circuitBreaker"]["perEndpoint"]["maxConnections"] = json!(i32::MAX);
+                for (endpoint, limit) in self.endpoints.iter_mut().zip(limits).filter(|(_, limit)| **limit > 0) {
+                    endpoint.fields["maxConnections"] = json!(limit);
+                }
+            }
+        }
+        true
     }
 
     /// Sends all clients to the first endpoint that is up.

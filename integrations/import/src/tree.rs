@@ -1,17 +1,27 @@
 //! Directives with nested blocks, as nginx and keepalived have them, and their includes.
 
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
 use crate::report::{Problem, Report, Source, is_one_of};
 
 /// Deeper blocks or includes are an error, which also ends an include cycle.
 pub(crate) const MAX_DEPTH: usize = 32;
+/// A block with more children is indexed, because every service looks into the block that holds them all.
+const SMALL_BLOCK: usize = 64;
 /// More included files are an error.
 const MAX_FILES: usize = 4096;
+
+/// The positions of a block's children by name, and by name and lower-case argument.
+type Index = BTreeMap<(String, Option<String>), Vec<usize>>;
 
 pub(crate) struct Node {
     pub(crate) line: usize,
     /// At least one.
     pub(crate) words: Vec<String>,
+    /// They must not change after the first lookup in a large block.
     pub(crate) children: Vec<Node>,
+    index: OnceCell<Index>,
 }
 
 impl Node {
@@ -30,30 +40,61 @@ impl Node {
 
     /// The children with one of these space-separated names.
     pub(crate) fn all(&self, names: &str) -> Vec<&Node> {
-        self.children
-            .iter()
-            .filter(|child| is_one_of(child.name(), names))
+        if self.children.len() <= SMALL_BLOCK {
+            return self
+                .children
+                .iter()
+                .filter(|child| is_one_of(child.name(), names))
+                .collect();
+        }
+        let mut positions = Vec::from_iter(names.split(' ').flat_map(|name| self.positions(name, None)));
+        positions.sort_unstable();
+        positions
+            .into_iter()
+            .map(|position| &self.children[*position])
             .collect()
+    }
+
+    /// The children with this name that have this argument, in any case.
+    pub(crate) fn named(&self, name: &str, argument: &str) -> impl DoubleEndedIterator<Item = &Node> {
+        let positions = self.positions(name, Some(argument.to_ascii_lowercase()));
+        positions.iter().map(|position| &self.children[*position])
+    }
+
+    fn positions(&self, name: &str, argument: Option<String>) -> &[usize] {
+        let index = self.index.get_or_init(|| {
+            let mut index = BTreeMap::<_, Vec<usize>>::new();
+            for (position, child) in self.children.iter().enumerate() {
+                let arguments = child.words[1..].iter().map(|word| Some(word.to_ascii_lowercase()));
+                for argument in arguments.chain([None]) {
+                    index
+                        .entry((child.name().to_owned(), argument))
+                        .or_default()
+                        .push(position);
+                }
+            }
+            index
+        });
+        index.get(&(name.to_owned(), argument)).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn last(&self, names: &str) -> Option<&Node> {
         self.all(names).pop()
     }
 
-    /// Warns about the children in `dropped`, and fails for those in neither list.
+    /// Skips the children in `dropped`, and fails for those in neither list.
     pub(crate) fn check_children(&self, report: &Report<'_>, translated: &str, dropped: &str) -> Result<(), Problem> {
         let mut children = self.children.iter();
         children.try_for_each(|child| child.check_name(report, translated, dropped))
     }
 
-    /// Warns if its name is in `dropped`, and fails if it is in neither list.
+    /// Skips it if its name is in `dropped`, and fails if it is in neither list.
     pub(crate) fn check_name(&self, report: &Report<'_>, translated: &str, dropped: &str) -> Result<(), Problem> {
         let name = self.name();
         if is_one_of(name, dropped) {
-            report.warn(self.line, format!("`{name}` is not translated"));
+            report.skip(self.line, name);
         } else if !is_one_of(name, translated) {
-            let message = format!("`{name}` cannot be translated, and may affect routing or access control");
-            return Err(Problem::new(self.line, message));
+            return Err(Problem::unknown(self.line, &format!("`{name}`")));
         }
         Ok(())
     }
@@ -72,6 +113,7 @@ impl Builder {
                 line: 0,
                 words: vec![String::new()],
                 children: Vec::new(),
+                index: OnceCell::new(),
             }],
         }
     }
@@ -82,6 +124,7 @@ impl Builder {
                 line,
                 words,
                 children: Vec::new(),
+                index: OnceCell::new(),
             });
         }
     }

@@ -2,6 +2,7 @@
 
 mod haproxy;
 mod others;
+mod strictness;
 
 use std::io;
 

@@ -63,6 +63,9 @@ pub(crate) struct ScopeArgs {
     secrets: bool,
 }
 
+/// The API's limit for the objects of a ChangeSet.
+const MAX_OBJECTS: usize = 1000;
+
 /// The options of one ChangeSet.
 #[derive(Clone, Copy)]
 struct Options<'a> {
@@ -92,6 +95,11 @@ pub(crate) enum ApplyError {
     /// The files hold no object.
     #[error("no objects found in the input given with -f")]
     Nothing,
+    /// The files hold more than one change can.
+    #[error(
+        "the input has {0} objects, and one change takes at most {MAX_OBJECTS}; apply it in parts, such as one file at a time"
+    )]
+    TooMany(usize),
     /// The cluster refused one of the objects.
     #[error("{message}\nNothing was applied: the objects are applied atomically.")]
     Refused {
@@ -167,6 +175,9 @@ pub(super) async fn preview(client: &Client, filenames: &[PathBuf], scope: &Scop
 
 /// Sends the manifests as a ChangeSet.
 async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> Result<Sent, ApplyError> {
+    if manifests.len() > MAX_OBJECTS {
+        return Err(ApplyError::TooMany(manifests.len()));
+    }
     let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
     let mut set = json!({
         "apiVersion": "guideway.dev/v1alpha1",

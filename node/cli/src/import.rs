@@ -17,7 +17,7 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
-    /// Print manifests for the TCP-mode sections of an HAProxy configuration; exits with 7 if a service is left out
+    /// Print manifests for the services of an HAProxy configuration; exits with 7 if a service is left out
     Haproxy(Proxy),
     /// Print pools and forwarded routes for a keepalived configuration; exits with 7 if a service is left out
     Keepalived {
@@ -49,6 +49,9 @@ pub(super) struct Proxy {
     /// keepalived configuration to import with it; wildcard binds listen on its virtual addresses
     #[arg(long, value_name = "FILE")]
     keepalived: Option<PathBuf>,
+    /// Keep servers on loopback addresses, because every node runs them
+    #[arg(long)]
+    allow_loopback: bool,
 }
 
 /// Why the manifests are missing or incomplete.
@@ -81,6 +84,7 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         file,
         addresses: Vec::new(),
         pool: None,
+        allow_loopback: false,
         keepalived,
     };
     let (format, arguments) = match task {
@@ -108,6 +112,7 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
     let host = Machine {
         directories: paths.filter_map(|path| path.parent()).collect(),
         format,
+        shares_loopback: arguments.allow_loopback,
     };
     let import = guideway_import::import(
         format,
@@ -137,7 +142,7 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
     let is_own = |object: &serde_json::Value| object["metadata"]["labels"]["guideway.dev/import"] == format.command();
     if !import.objects.iter().any(is_own) {
         let expected = match format {
-            Format::Haproxy => "frontend or listen section in TCP mode",
+            Format::Haproxy => "frontend or listen section with servers",
             Format::Keepalived => "virtual_ipaddress or virtual_server",
             Format::Nginx => "server in a stream block",
             Format::Metallb => "address pool of MetalLB",
@@ -184,6 +189,7 @@ struct Machine<'a> {
     /// The directories of the configuration files.
     directories: Vec<&'a Path>,
     format: Format,
+    shares_loopback: bool,
 }
 
 impl Machine<'_> {
@@ -219,5 +225,9 @@ impl Host for Machine<'_> {
 
     fn variable(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
+    }
+
+    fn shares_loopback(&self) -> bool {
+        self.shares_loopback
     }
 }

@@ -1,6 +1,6 @@
 //! A `backend` section, or the backend half of a `listen` section.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::haproxy::condition::{Condition, Matcher};
 use crate::haproxy::config::{Proxy, Statement, is_one_of};
@@ -29,7 +29,7 @@ pub(crate) struct Backend<'a> {
 
 impl<'a> Backend<'a> {
     pub(crate) fn translate(context: &Context<'_>, proxy: &Proxy<'a>) -> Result<Backend<'a>, Problem> {
-        untranslated::check(proxy)?;
+        untranslated::check(context, proxy)?;
         let mut servers = server::servers(context, proxy)?;
         if proxy.is_disabled() {
             servers.clear();
@@ -54,13 +54,14 @@ impl<'a> Backend<'a> {
         backend.balance(proxy)?;
         backend.stick(context, proxy)?;
         backend.use_server(context, proxy)?;
-        backend.limit()?;
+        backend.limit(context, proxy)?;
+        backend.check_retries(proxy)?;
         let policy = &mut backend.translated.policy;
         if let Some(timeout) = Time::of(proxy, "timeout connect")? {
             policy["timeout"]["tcp"]["connectTimeout"] = json!(timeout.within(context, 1..=HOUR_MS));
         }
-        if proxy.option("tcpka").or(proxy.option("srvtcpka")).is_some() {
-            policy["tcpKeepalive"] = json!({});
+        if let Some(keepalive) = keepalive(context, proxy, "srvtcpka")? {
+            policy["tcpKeepalive"] = keepalive;
         }
         Ok(backend)
     }
@@ -123,6 +124,15 @@ impl<'a> Backend<'a> {
             // The HTTP algorithms fall back to round robin in TCP mode.
             "roundrobin" | "static-rr" | "uri" | "url_param" | "hdr" => "RoundRobin",
             "leastconn" => "LeastConnections",
+            // Unlike a hash, these skip a full server.
+            "random"
+                if self
+                    .servers
+                    .iter()
+                    .any(|server| server.options.get("maxconn").is_some()) =>
+            {
+                "RoundRobin"
+            }
             "random" => "Maglev",
             _ if method == "source" || args == ["hash", "src"] => {
                 self.set_affinity(&proxy.section.name);
@@ -271,17 +281,64 @@ impl<'a> Backend<'a> {
         Ok(())
     }
 
-    fn limit(&mut self) -> Result<(), Problem> {
-        let Some(connections) = shared_limit(&self.servers, "maxconn")? else {
+    fn limit(&mut self, context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Problem> {
+        let limit = |server: &Server<'_>| Ok(server.options.number("maxconn")?.unwrap_or(0));
+        let limits: Vec<u32> = self.servers.iter().map(limit).collect::<Result<_, Problem>>()?;
+        if !self.translated.set_limits(&limits) {
             return Ok(());
-        };
-        let breaker = &mut self.translated.policy["circuitBreaker"];
-        breaker["perEndpoint"]["maxConnections"] = json!(connections);
+        }
         if let Some(queued) = shared_limit(&self.servers, "maxqueue")? {
-            breaker["maxPendingRequests"] = json!(queued);
+            self.translated.policy["circuitBreaker"]["maxPendingRequests"] = json!(queued);
+        }
+        let connect_ms = Time::of(proxy, "timeout connect")?.map(|time| time.ms);
+        if let Some(queue) = Time::of(proxy, "timeout queue")?.filter(|queue| Some(queue.ms) != connect_ms) {
+            let message =
+                "`timeout queue` is not translated: a queued connection waits for the connect timeout at each server";
+            context.warn(queue.line, message);
         }
         Ok(())
     }
+
+    /// Guideway always retries a failed connection on another server.
+    fn check_retries(&self, proxy: &Proxy<'_>) -> Result<(), Problem> {
+        let retries = proxy
+            .last("retries")
+            .map(|found| Ok((found.line, units::number(found.line, found.value())?)));
+        let none = retries
+            .transpose()?
+            .filter(|(_, count)| *count == 0)
+            .map(|(line, _)| (line, "`retries 0`"));
+        let is_redispatched = proxy.option("redispatch").is_some();
+        let same = proxy.last("no option redispatch").filter(|_| !is_redispatched);
+        match none.or(same.map(|found| (found.line, "`no option redispatch`"))) {
+            Some((line, what)) if self.servers.len() > 1 => Err(Problem::unsupported(line, what)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// `tcpKeepalive` for the side that this option names.
+pub(crate) fn keepalive(context: &Context<'_>, proxy: &Proxy<'_>, side: &str) -> Result<Option<Value>, Problem> {
+    if proxy.option("tcpka").or(proxy.option(side)).is_none() {
+        return Ok(None);
+    }
+    let mut keepalive = json!({});
+    if let Some(count) = proxy.last(&format!("{side}-cnt")) {
+        keepalive["probes"] = json!(units::number(count.line, count.value())?);
+    }
+    for (suffix, field) in [("idle", "idleTime"), ("intvl", "interval")] {
+        if let Some(found) = proxy.last(&format!("{side}-{suffix}")) {
+            // These alone are in seconds by default.
+            let unit = if found.value().ends_with(|c: char| c.is_ascii_digit()) {
+                "s"
+            } else {
+                ""
+            };
+            let time = Time::parse(found.line, &format!("{}{unit}", found.value()))?;
+            keepalive[field] = json!(time.within(context, 1000..=9 * HOUR_MS));
+        }
+    }
+    Ok(Some(keepalive))
 }
 
 /// The `stick-table` of the section with this name.
@@ -298,7 +355,7 @@ fn is_constant(sample: &str) -> bool {
     is_one_of(sample, "dst be_id be_name always_true") || sample.starts_with("int(")
 }
 
-/// A route has one limit for all of its endpoints.
+/// A route has one queue length for all of its endpoints.
 fn shared_limit(servers: &[Server<'_>], name: &str) -> Result<Option<u32>, Problem> {
     let mut shared = None;
     for server in servers {

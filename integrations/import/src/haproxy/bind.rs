@@ -1,6 +1,6 @@
 //! `bind` lines.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 use crate::haproxy::Context;
@@ -12,12 +12,10 @@ use crate::report::Problem;
 
 const OPTIONS: Vocabulary = Vocabulary {
     keyword: "bind",
-    flags: "accept-proxy ssl v4v6",
+    flags: "accept-proxy ssl v4v6 v6only",
     values: "alpn ca-file crl-file crt crt-list maxconn verify",
-    dropped_flags: "allow-0rtt defer-accept force-tlsv12 force-tlsv13 no-alpn no-ca-names no-sslv3 no-tls-tickets no-tlsv10 \
-                    no-tlsv11 no-tlsv12 no-tlsv13 prefer-client-ciphers tfo transparent v6only",
-    dropped_values: "backlog ciphers ciphersuites curves ecdhe gid group id mode mss name nice npn \
-                     process shards ssl-max-ver ssl-min-ver tcp-ut thread tls-ticket-keys uid user",
+    dropped_flags: "allow-0rtt defer-accept no-alpn no-ca-names no-tls-tickets tfo transparent",
+    dropped_values: "backlog gid group id mode name nice npn process shards thread tls-ticket-keys uid user",
 };
 
 /// One address of a `bind` line.
@@ -27,6 +25,7 @@ pub(crate) struct Bind {
     /// `None` for all addresses.
     pub(crate) address: Option<IpAddr>,
     pub(crate) has_ipv6: bool,
+    refuses_ipv4: bool,
     pub(crate) ports: RangeInclusive<u16>,
     pub(crate) accepts_proxy: bool,
     pub(crate) max_connections: Option<u32>,
@@ -46,11 +45,9 @@ pub(crate) fn binds(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<Vec<Bind
         }
         for text in statement.value().split(',') {
             let Some((host, ports)) = units::host_and_port(text) else {
-                context.warn(
-                    line,
-                    format!("`bind {text}` is not translated: it is not a TCP address"),
-                );
-                continue;
+                let message =
+                    format!("`bind {text}` is not a TCP address; remove it, and connect its clients over TCP");
+                return Err(Problem::new(line, message));
             };
             let address = address(line, host)?;
             let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
@@ -58,6 +55,7 @@ pub(crate) fn binds(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<Vec<Bind
                 line,
                 address: Some(address).filter(|address| !address.is_unspecified()),
                 has_ipv6: address.is_ipv6() || text.contains("6@"),
+                refuses_ipv4: address == Ipv6Addr::UNSPECIFIED && options.is_on("v6only"),
                 ports: units::port(line, first)?..=units::port(line, last)?,
                 accepts_proxy: options.is_on("accept-proxy"),
                 max_connections: options.number("maxconn")?.filter(|limit| *limit > 0),
@@ -65,6 +63,9 @@ pub(crate) fn binds(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<Vec<Bind
             };
             add(&mut binds, bind)?;
         }
+    }
+    if let Some(bind) = binds.iter().find(|bind| bind.refuses_ipv4) {
+        return Err(Problem::ipv6_only(bind.line));
     }
     if binds.is_empty() {
         return Err(Problem::new(proxy.section.line, "it has no `bind` with a TCP address"));
@@ -114,6 +115,7 @@ fn add(binds: &mut Vec<Bind>, bind: Bind) -> Result<(), Problem> {
         return Err(Problem::new(bind.line, message));
     }
     other.has_ipv6 |= bind.has_ipv6;
+    other.refuses_ipv4 &= bind.refuses_ipv4;
     Ok(())
 }
 

@@ -209,11 +209,25 @@ impl Check<'_, '_> {
         let mut timing = json!({ "interval": interval, "retryInterval": retry });
         let mut timeout = Time::of(self.proxy, "timeout check")?;
         // `timeout check` limits only reading. With it, connecting may take the lesser of `timeout connect` and `inter`.
-        if only_connects && timeout.is_some() {
-            let interval_ms = options.time("inter")?.map_or(2000, |time| time.ms);
-            timeout = Time::of(self.proxy, "timeout connect")?.filter(|connect| connect.ms < interval_ms);
+        let mut connect = None;
+        if timeout.is_some() {
+            let interval = options.time("inter")?.unwrap_or(Time {
+                line: self.server.line,
+                ms: 2000,
+            });
+            let shorter = Time::of(self.proxy, "timeout connect")?.filter(|connect| connect.ms < interval.ms);
+            (timeout, connect) = if only_connects {
+                (shorter, None)
+            } else {
+                (timeout, shorter.or(Some(interval)))
+            };
         }
-        for (field, time) in [("unhealthyInterval", options.time("downinter")?), ("timeout", timeout)] {
+        let down = options.time("downinter")?;
+        for (field, time) in [
+            ("unhealthyInterval", down),
+            ("timeout", timeout),
+            ("connectTimeout", connect),
+        ] {
             if let Some(time) = time {
                 timing[field] = json!(bounded(time));
             }

@@ -12,8 +12,12 @@ use crate::report::{Problem, Source};
 const SECTIONS: &str = "global defaults frontend backend listen acme cache crt-store fcgi-app http-errors log-forward \
                         log-profile mailers peers program resolvers ring traces userlist";
 
+#[derive(Default)]
 pub(crate) struct Config {
     pub(crate) sections: Vec<Section>,
+    /// Positions in `sections`, by kind and name.
+    by_name: BTreeMap<(String, String), Vec<usize>>,
+    last_defaults: Option<usize>,
 }
 
 pub(crate) struct Section {
@@ -49,12 +53,13 @@ pub(crate) struct Statement<'a> {
 
 impl Config {
     pub(crate) fn parse(source: &Source, host: &dyn Host) -> Result<Config, Problem> {
-        let mut config = Config { sections: Vec::new() };
+        let mut config = Config::default();
         let mut variables: BTreeMap<String, String> = BTreeMap::new();
         for (line, text) in source.lines() {
             let error = |message: String| Problem::new(line, message);
             let variable = |name: &str| variables.get(name).cloned().or_else(|| host.variable(name));
-            let words = syntax::words(text, &variable).map_err(error)?;
+            let mut words = syntax::words(text, &variable).map_err(error)?;
+            syntax::expand_address(&mut words, &variable).map_err(error)?;
             if let [keyword, name, value] = words.as_slice()
                 && (keyword == "setenv" || (keyword == "presetenv" && variable(name).is_none()))
             {
@@ -75,9 +80,14 @@ impl Config {
 
     /// The sections of these kinds with this name.
     pub(crate) fn named(&self, kinds: &str, name: &str) -> Vec<Proxy<'_>> {
-        let sections = self.sections.iter();
-        let named = sections.filter(|section| section.name == name && is_one_of(&section.kind, kinds));
-        named.map(|section| self.proxy(section)).collect()
+        let positions = kinds.split(' ').flat_map(|kind| self.positions(kind, name));
+        positions
+            .map(|position| self.proxy(&self.sections[*position]))
+            .collect()
+    }
+
+    fn positions(&self, kind: &str, name: &str) -> &[usize] {
+        (self.by_name.get(&(kind.to_owned(), name.to_owned()))).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn proxy<'a>(&'a self, section: &'a Section) -> Proxy<'a> {
@@ -98,6 +108,9 @@ impl Config {
         if is_one_of(keyword, SECTIONS) {
             return self.open(line, keyword, args);
         }
+        if is_one_of(&keyword.to_ascii_lowercase(), SECTIONS) {
+            return Err(format!("`{keyword}` is unknown; HAProxy's keywords are in lower case"));
+        }
         if is_one_of(keyword, ".if .elif .else .endif") {
             return Err("conditional blocks are not supported; keep only the branch that applies".to_owned());
         }
@@ -106,6 +119,9 @@ impl Config {
                 "`{keyword}` is outside any section; expected global, defaults, frontend, backend or listen"
             ));
         };
+        if section.kind == "defaults" && is_one_of(keyword, "bind server server-template") {
+            return Err(format!("`{keyword}` is not allowed in a defaults section"));
+        }
         let keyword = match keyword {
             "clitimeout" => "timeout client",
             "contimeout" => "timeout connect",
@@ -127,15 +143,28 @@ impl Config {
             [before @ .., "from", name] => (before, Some(*name)),
             _ => (args, None),
         };
-        let is_inherited =
-            |section: &Section| section.kind == "defaults" && from.is_none_or(|name| section.name == name);
-        let defaults = self.sections.iter().rposition(is_inherited);
+        let defaults = from.map_or(self.last_defaults, |name| {
+            self.positions("defaults", name).last().copied()
+        });
         if let (Some(name), None) = (from, defaults) {
             return Err(format!("no earlier defaults section is named {name:?}"));
         }
         let name = args.first().copied().unwrap_or_default();
         if is_proxy && name.is_empty() {
             return Err(format!("`{kind}` needs a name"));
+        }
+        let rivals = match kind {
+            "frontend" => "frontend listen",
+            "backend" => "backend listen",
+            _ => "frontend backend listen",
+        };
+        if is_proxy && rivals.split(' ').any(|rival| !self.positions(rival, name).is_empty()) {
+            return Err(format!("an earlier section is named {name:?} too; rename one"));
+        }
+        let key = (kind.to_owned(), if kind == "global" { "" } else { name }.to_owned());
+        self.by_name.entry(key).or_default().push(self.sections.len());
+        if kind == "defaults" {
+            self.last_defaults = Some(self.sections.len());
         }
         self.sections.push(Section {
             line,
@@ -198,11 +227,15 @@ impl<'a> Proxy<'a> {
         self.last("mode").map_or("tcp", |mode| mode.value())
     }
 
-    /// Whether it accepts connections and is not known to use a non-TCP mode.
-    pub(crate) fn is_tcp_service(&self) -> bool {
-        let has_bind = self.directives.iter().any(|directive| directive.words[0] == "bind");
-        let listens = self.section.kind == "frontend" || (self.section.kind == "listen" && has_bind);
-        listens && !is_one_of(self.mode(), "http health log spop") && !self.is_disabled()
+    /// Whether it accepts connections.
+    pub(crate) fn listens(&self) -> bool {
+        let listens = self.section.kind == "frontend" || (self.section.kind == "listen" && self.has("bind"));
+        listens && !self.is_disabled()
+    }
+
+    /// Whether a directive has one of these keywords. None is marked as read.
+    pub(crate) fn has(&self, keywords: &str) -> bool {
+        (self.directives.iter()).any(|directive| is_one_of(&directive.words[0], keywords))
     }
 
     fn last_unless(&self, on: &str, off: &str) -> Option<Statement<'a>> {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::Format;
 use crate::acl::Acl;
-use crate::haproxy::backend::Backend;
+use crate::haproxy::backend::{Backend, keepalive};
 use crate::haproxy::bind::{self, Bind};
 use crate::haproxy::condition::{Client, Matcher};
 use crate::haproxy::config::Proxy;
@@ -24,7 +24,7 @@ pub(crate) fn translate<'a>(
     proxy: &Proxy<'a>,
     imported: &mut BTreeSet<usize>,
 ) -> Result<Service, Problem> {
-    untranslated::check(proxy)?;
+    untranslated::check(context, proxy)?;
     let section = proxy.section;
     let binds = bind::binds(context, proxy)?;
     let mut router = router(context, proxy)?;
@@ -114,6 +114,12 @@ fn router<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<Router<'a>, Pr
                 format!("{} backends are named {name:?}; expected one", found.len()),
             ));
         };
+        if proxy.mode() == "http" && found.mode() != "http" {
+            return Err(Problem::new(
+                line,
+                format!("{} is not in mode http, as its frontend is", found.section),
+            ));
+        }
         let backend = Backend::translate(context, found)?;
         if let Some(line) = backend
             .rules
@@ -210,7 +216,8 @@ fn policy(
     if !router.rules.limits.is_null() {
         merge(&mut policy["connection"], &router.rules.limits);
     }
-    if let Some(connections) = limit("maxconn")?.into_iter().chain(bind.max_connections).min() {
+    let limits = [limit("maxconn")?, bind.max_connections, global_limit(context)?];
+    if let Some(connections) = limits.into_iter().flatten().min() {
         policy["connection"]["connectionLimit"]["value"] = json!(connections);
     }
     if let Some(connections) = limit("rate-limit sessions")? {
@@ -219,13 +226,23 @@ fn policy(
     if router.rules.drops_silently {
         policy["refusalAction"] = json!("Drop");
     }
-    if proxy.option("tcpka").or(proxy.option("clitcpka")).is_some() {
-        policy["tcpKeepalive"] = json!({});
+    if let Some(keepalive) = keepalive(context, proxy, "clitcpka")? {
+        policy["tcpKeepalive"] = keepalive;
     }
     if bind.accepts_proxy || router.rules.expect_proxy.is_some() {
         policy["proxyProtocol"] = proxy_protocol(context, router, bind, port)?;
     }
     Ok(policy)
+}
+
+/// The process's `maxconn`, which also bounds each frontend.
+fn global_limit(context: &Context<'_>) -> Result<Option<u32>, Problem> {
+    let Some(global) = context.global_statement("maxconn") else {
+        return Ok(None);
+    };
+    let message = "the global `maxconn` becomes the limit of each listener on each node, and refuses further clients instead of queueing them";
+    context.warn(global.line, message);
+    Ok(Some(units::number(global.line, global.value())?).filter(|limit| *limit > 0))
 }
 
 /// The peers that HAProxy takes a header from are the trusted ones.

@@ -5,6 +5,11 @@ use crate::haproxy::config::is_one_of;
 use crate::haproxy::units::{self, Time};
 use crate::report::Problem;
 
+/// The choices of TLS versions and ciphers, without and with a value.
+const TLS_FLAGS: &str =
+    "force-tlsv12 force-tlsv13 no-sslv3 no-tlsv10 no-tlsv11 no-tlsv12 no-tlsv13 prefer-client-ciphers";
+const TLS_VALUES: &str = "ciphers ciphersuites curves ecdhe ssl-max-ver ssl-min-ver";
+
 /// Option names, separated by spaces. An option in none of the lists leaves its service out.
 pub(crate) struct Vocabulary {
     pub(crate) keyword: &'static str,
@@ -12,9 +17,9 @@ pub(crate) struct Vocabulary {
     pub(crate) flags: &'static str,
     /// Translated, with a value.
     pub(crate) values: &'static str,
-    /// Dropped with a warning, without a value.
+    /// Without effect on clients and servers, and without a value.
     pub(crate) dropped_flags: &'static str,
-    /// Dropped with a warning, with a value.
+    /// The same, with a value.
     pub(crate) dropped_values: &'static str,
 }
 
@@ -41,20 +46,23 @@ impl<'a> Options<'a> {
         while let Some(name) = words.next() {
             let what = format!("the {} option `{name}`", vocabulary.keyword);
             let is_dropped = is_one_of(name, vocabulary.dropped_flags) || is_one_of(name, vocabulary.dropped_values);
-            let value = if is_one_of(name, vocabulary.values) || is_one_of(name, vocabulary.dropped_values) {
+            let is_tls = is_one_of(name, TLS_FLAGS) || is_one_of(name, TLS_VALUES);
+            let value = if [vocabulary.values, vocabulary.dropped_values, TLS_VALUES]
+                .iter()
+                .any(|list| is_one_of(name, list))
+            {
                 words
                     .next()
                     .ok_or_else(|| Problem::new(line, format!("{what} needs a value")))?
-            } else if is_dropped || is_one_of(name, vocabulary.flags) {
+            } else if is_dropped || is_tls || is_one_of(name, vocabulary.flags) {
                 ""
             } else {
-                return Err(Problem::new(
-                    line,
-                    format!("{what} cannot be translated, and may affect routing or access control"),
-                ));
+                return Err(Problem::unknown(line, &what));
             };
-            if is_dropped {
-                context.warn(line, format!("{what} is not translated"));
+            if is_tls {
+                context.warn_about_tls(line, name);
+            } else if is_dropped {
+                context.skip(line, name);
             } else {
                 self.0.push(Setting { line, name, value });
             }

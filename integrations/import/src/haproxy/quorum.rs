@@ -105,7 +105,7 @@ impl Quorum {
                 format!("{} backends are named {name:?}; expected one", found.len()),
             ));
         };
-        untranslated::check(proxy)?;
+        untranslated::check(context, proxy)?;
         let servers = server::servers(context, proxy)?;
         let mut voters = service::Backend {
             line: proxy.section.line,

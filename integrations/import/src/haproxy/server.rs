@@ -1,5 +1,7 @@
 //! `server`, `server-template` and `default-server` lines.
 
+use serde_json::json;
+
 use crate::haproxy::Context;
 use crate::haproxy::config::Proxy;
 use crate::haproxy::options::{Options, Vocabulary};
@@ -12,13 +14,12 @@ const OPTIONS: Vocabulary = Vocabulary {
     flags: "agent-check no-agent-check backup no-backup check no-check check-send-proxy check-ssl no-check-ssl disabled enabled \
             send-proxy no-send-proxy send-proxy-v2 no-send-proxy-v2 send-proxy-v2-ssl send-proxy-v2-ssl-cn ssl no-ssl",
     values: "addr agent-addr agent-inter agent-port agent-send ca-file check-sni crl-file crt downinter fall fastinter id init-state \
-             inter maxconn maxqueue on-marked-down on-marked-up port rise slowstart sni track verify verifyhost weight",
-    dropped_flags: "allow-0rtt force-tlsv12 force-tlsv13 no-ssl-reuse no-sslv3 no-tls-tickets no-tlsv10 no-tlsv11 no-tlsv12 \
-                    no-tlsv13 stick ssl-reuse tfo no-tfo",
-    // `error-limit` and `on-error` have no effect without `observe`, which is not translated.
-    dropped_values: "alpn ciphers ciphersuites cookie error-limit init-addr interface log-proto max-reuse minconn npn on-error \
-                     pool-low-conn pool-max-conn pool-purge-delay proxy-v2-options resolve-opts resolve-prefer resolvers source \
-                     ssl-max-ver ssl-min-ver tcp-ut",
+             inter maxconn maxqueue on-marked-down on-marked-up port resolve-prefer resolvers rise slowstart sni track verify \
+             verifyhost weight",
+    dropped_flags: "allow-0rtt no-ssl-reuse no-tls-tickets stick ssl-reuse tfo no-tfo",
+    // `error-limit` and `on-error` have no effect without `observe`, and `cookie` none without the directive of that name.
+    dropped_values: "cookie error-limit init-addr log-proto max-reuse npn on-error pool-low-conn pool-max-conn pool-purge-delay \
+                     resolve-opts",
 };
 
 pub(crate) struct Server<'a> {
@@ -45,7 +46,11 @@ pub(crate) fn servers<'a>(context: &Context<'_>, proxy: &Proxy<'a>) -> Result<Ve
         let mut options = defaults.clone();
         options.extend(context, &OPTIONS, line, words)?;
         match head.last() {
-            Some(&address) => servers.push(Server::new(line, head[0], address, options)?),
+            Some(&address) => {
+                let server = Server::new(line, head[0], address, options)?;
+                server.check_resolvers(context)?;
+                servers.push(server);
+            }
             None => defaults = options,
         }
     }
@@ -80,12 +85,42 @@ impl<'a> Server<'a> {
             options.number("weight")?.unwrap_or(1)
         };
         endpoint.is_backup = options.is_on("backup");
+        let preferred = options
+            .value("resolve-prefer")
+            .filter(|_| options.get("resolvers").is_some());
+        match preferred.or(address.split_once('@').map(|(family, _)| family)) {
+            _ if !endpoint.is_hostname() || port == Port::Srv => {}
+            Some("ipv4" | "tcp4") => endpoint.fields["preferredFamily"] = json!("IPv4"),
+            Some("ipv6" | "tcp6") => endpoint.fields["preferredFamily"] = json!("IPv6"),
+            _ => {}
+        }
         Ok(Server {
             line,
             name,
             endpoint,
             options,
         })
+    }
+
+    fn check_resolvers(&self, context: &Context<'_>) -> Result<(), Problem> {
+        let Some(name) = self.options.get("resolvers").filter(|_| self.endpoint.is_hostname()) else {
+            return Ok(());
+        };
+        let Some(resolvers) = context.config.named("resolvers", name.value).pop() else {
+            // HAProxy 2.6 and later build this one from resolv.conf.
+            let missing = Problem::new(name.line, format!("no resolvers section is named {:?}", name.value));
+            return if name.value == "default" { Ok(()) } else { Err(missing) };
+        };
+        let servers = Vec::from_iter(
+            resolvers
+                .all("nameserver")
+                .iter()
+                .filter_map(|server| server.args.get(1).copied()),
+        );
+        if !servers.is_empty() {
+            context.warn_about_resolvers(resolvers.section.line, &servers);
+        }
+        Ok(())
     }
 
     /// Whether it has a check, or tracks a server that has.

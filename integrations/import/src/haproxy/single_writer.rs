@@ -1,5 +1,7 @@
 //! Gives `singleWriter` to backends whose source keeps all clients on one server: by a `stick` rule on a constant, or by quorums.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Value, json};
 
 use crate::haproxy::Context;
@@ -27,11 +29,17 @@ pub(crate) fn apply(context: &Context<'_>, backend: &mut Backend) {
 
 /// Whether another section follows the same stick table, which only an affinity group can express.
 fn shares_table(context: &Context<'_>, backend: &Backend) -> bool {
-    let users = context.config.proxies().filter(|proxy| {
-        let (rules, own) = (proxy.all("stick"), proxy.section.name.as_str());
-        (rules.iter()).any(|rule| Some(rule.after("table").unwrap_or(own)) == backend.affinity_table.as_deref())
+    let users = context.table_users.get_or_init(|| {
+        let mut users = BTreeMap::new();
+        for proxy in context.config.proxies() {
+            let (rules, own) = (proxy.all("stick"), proxy.section.name.as_str());
+            for table in BTreeSet::from_iter(rules.iter().map(|rule| rule.after("table").unwrap_or(own))) {
+                *users.entry(table).or_default() += 1;
+            }
+        }
+        users
     });
-    users.count() > 1
+    (backend.affinity_table.as_deref()).is_some_and(|table| users.get(table) > Some(&1))
 }
 
 fn remove(object: &mut Value, field: &str) {

@@ -38,6 +38,29 @@ pub(crate) fn words(line: &str, variables: Variables<'_>) -> Result<Vec<String>,
         .collect())
 }
 
+/// HAProxy expands the variables in an address also without quotes.
+pub(crate) fn expand_address(words: &mut [String], variables: Variables<'_>) -> Result<(), String> {
+    let position = match words.first().map(String::as_str) {
+        Some("bind") => 1,
+        Some("server" | "nameserver") => 2,
+        Some("server-template") => 3,
+        _ => return Ok(()),
+    };
+    let Some(word) = words.get_mut(position) else {
+        return Ok(());
+    };
+    let (mut expanded, mut rest) = (String::new(), word.as_str());
+    while let Some((before, after)) = rest.split_once('$') {
+        rest = after;
+        expanded.extend([before, &expand(&mut rest, variables)?]);
+        if expanded.len() > MAX_WORD_BYTES {
+            return Err(format!("a word is longer than {MAX_WORD_BYTES} bytes"));
+        }
+    }
+    *word = expanded + rest;
+    Ok(())
+}
+
 /// Consumes what follows a backslash. Before any other character, the backslash stands for itself.
 fn escape(rest: &mut &str) -> u8 {
     let text: &str = rest;

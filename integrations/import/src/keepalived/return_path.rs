@@ -16,6 +16,11 @@ pub(super) fn apply(report: &Report<'_>, root: &Node, config: &mut Config) {
     let subnets = subnets(root);
     let listeners = config.services.iter().flat_map(|service| &service.listeners);
     let listening: BTreeSet<IpAddr> = listeners.filter_map(|listener| listener.address).collect();
+    // The first address without a service on each subnet.
+    let mut unused = BTreeMap::new();
+    for (address, subnet) in subnets.iter().filter(|(address, _)| !listening.contains(address)) {
+        unused.entry(subnet.trunc()).or_insert(*address);
+    }
     let mut gateways = BTreeSet::new();
     for service in config
         .services
@@ -32,14 +37,10 @@ pub(super) fn apply(report: &Report<'_>, root: &Node, config: &mut Config) {
             report.warn(service.line, message);
         }
         for server in nat_servers(service) {
-            let nearby = || {
-                subnets
-                    .iter()
-                    .filter(|(_, subnet)| subnet.contains(&server))
-                    .map(|(address, _)| *address)
-            };
-            let next_hop = nearby().find(|address| own.contains(address));
-            let remedy = match next_hop.or_else(|| nearby().find(|address| !listening.contains(address))) {
+            let is_nearby = |address: &IpAddr| subnets.get(address).is_some_and(|subnet| subnet.contains(&server));
+            let mut enclosing = (0..=128).filter_map(|length| IpNet::new(server, length).ok());
+            let next_hop = own.iter().copied().find(is_nearby);
+            let remedy = match next_hop.or_else(|| enclosing.find_map(|subnet| unused.get(&subnet.trunc()).copied())) {
                 Some(address) => {
                     gateways.insert(address);
                     format!("unless {address} is their gateway, run")
@@ -59,7 +60,9 @@ pub(super) fn apply(report: &Report<'_>, root: &Node, config: &mut Config) {
             && !addresses.iter().any(|address| listening.contains(address))
         {
             pool.spec["purpose"] = json!("Source");
-            config.floating.retain(|address, _| !addresses.contains(address));
+            for address in &addresses {
+                config.floating.remove(address);
+            }
         }
     }
 }

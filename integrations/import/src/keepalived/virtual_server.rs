@@ -14,17 +14,25 @@ use crate::units;
 
 const TRANSLATED: &str = "alpha connect_timeout delay_before_retry delay_loop hysteresis inhibit_on_failure ip_family lb_algo \
                           lb_kind lvs_method lvs_sched mh-fallback mh-port persistence_granularity persistence_timeout protocol \
-                          quorum real_server retry sh-fallback sh-port sorry_server sorry_server_inhibit virtualhost";
+                          quorum quorum_down quorum_up real_server retry sh-fallback sh-port sorry_server sorry_server_inhibit virtualhost";
 /// keepalived itself ignores `nat_mask` and `net_mask`.
-const DROPPED: &str = "ha_suspend hashed nat_mask net_mask omega quorum_down quorum_up smtp_alert snmp_name warmup";
-const REAL_TRANSLATED: &str = "alpha connect_timeout delay_before_retry delay_loop inhibit_on_failure retry virtualhost weight \
-                               DNS_CHECK HTTP_GET SMTP_CHECK SSL_GET TCP_CHECK";
-const REAL_DROPPED: &str = "notify_down notify_up smtp_alert snmp_name warmup";
+const DROPPED: &str = "ha_suspend hashed nat_mask net_mask omega smtp_alert snmp_name warmup";
+const REAL_TRANSLATED: &str = "alpha connect_timeout delay_before_retry delay_loop inhibit_on_failure notify_down notify_up \
+                               retry virtualhost weight DNS_CHECK HTTP_GET SMTP_CHECK SSL_GET TCP_CHECK";
+const REAL_DROPPED: &str = "smtp_alert snmp_name warmup";
 /// A longer address range leaves its service out.
 const MAX_RANGE: u32 = 32;
 
 pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Result<Service, Problem> {
     syntax::check_keywords(report, server, TRANSLATED, DROPPED)?;
+    let blocks = server.all("real_server").into_iter().chain([server]);
+    for script in blocks.flat_map(|block| block.all("notify_down notify_up quorum_down quorum_up")) {
+        let message = format!(
+            "`{}` is not translated: no script is run; watch the Events of endpoints",
+            script.name()
+        );
+        report.warn(script.line, message);
+    }
     for (name, neutral) in [("quorum", "1"), ("hysteresis", "0")] {
         if let Some(directive) = server.last(name).filter(|directive| directive.value() != neutral) {
             return Err(Problem::unsupported(
@@ -93,8 +101,7 @@ fn sockets(root: &Node, server: &Node) -> Result<Vec<(IpAddr, u16)>, Problem> {
     let entries: Vec<(usize, &[String])> = match server.args()[..] {
         ["group", name] => {
             let group = root
-                .all("virtual_server_group")
-                .into_iter()
+                .named("virtual_server_group", name)
                 .find(|group| group.value() == name);
             let group = group.filter(|group| !group.children.is_empty());
             let group = group
@@ -191,12 +198,7 @@ fn real_servers(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Re
         endpoint.is_backup = real.name() == "sorry_server";
         backend.endpoints.push(endpoint);
     }
-    if backend.endpoints.iter().any(|endpoint| {
-        endpoint
-            .host
-            .parse::<IpAddr>()
-            .is_ok_and(|address| address.is_loopback())
-    }) {
+    if backend.endpoints.iter().any(Endpoint::is_loopback) {
         return Err(Problem::new(
             server.line,
             "a server on the load balancer itself cannot be forwarded to; move it to another host",

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{items, text};
+use super::{items, other_fields, text};
 use crate::report::{Problem, Report, Source};
 
 /// The ConfigMap's keys and the fields that replaced them.
@@ -85,6 +85,11 @@ fn add(report: &Report<'_>, line: usize, object: &Value, resources: &mut Vec<Res
         report.warn(line, "this document is not translated: it is not a MetalLB resource");
     } else if !object["metadata"]["name"].is_string() {
         return Err(Problem::new(line, format!("this {kind} needs `metadata.name`")));
+    } else if let Some(field) = other_fields(object, "apiVersion kind metadata spec status").next() {
+        return Err(Problem::new(
+            line,
+            format!("{kind} {name} has the unknown field `{field}`; indent it under `spec`"),
+        ));
     } else if kind == "AddressPool" {
         legacy_pool(line, &name, renamed(&object["spec"]), resources);
     } else {

@@ -50,8 +50,7 @@ fn evaluate(
     let is_defined = |map: &&Node| map.words.get(2).and_then(|name| name.strip_prefix('$')) == Some(variable);
     let map = scope
         .stream
-        .all("map")
-        .into_iter()
+        .named("map", &format!("${variable}"))
         .rfind(is_defined)
         .filter(|_| depth < MAX_DEPTH)
         .ok_or_else(unsupported)?;

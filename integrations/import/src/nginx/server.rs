@@ -22,6 +22,7 @@ struct Listen<'a> {
     /// The translated parameters, sorted.
     flags: Vec<&'a str>,
     has_ipv6: bool,
+    refuses_ipv4: bool,
 }
 
 pub(super) fn translate(scope: &Scope<'_>, title: &str) -> Result<Service, Problem> {
@@ -128,7 +129,10 @@ fn listens<'a>(scope: &Scope<'a>) -> Result<Vec<Listen<'a>>, Problem> {
                 == (listen.address, &listen.ports, listen.flags.contains(&"udp"))
         };
         match listens.iter_mut().find(is_same_socket) {
-            Some(other) if other.flags == listen.flags => other.has_ipv6 |= listen.has_ipv6,
+            Some(other) if other.flags == listen.flags => {
+                other.has_ipv6 |= listen.has_ipv6;
+                other.refuses_ipv4 &= listen.refuses_ipv4;
+            }
             Some(_) => {
                 return Err(Problem::new(
                     listen.line,
@@ -138,7 +142,10 @@ fn listens<'a>(scope: &Scope<'a>) -> Result<Vec<Listen<'a>>, Problem> {
             None => listens.push(listen),
         }
     }
-    Ok(listens)
+    match listens.iter().find(|listen| listen.refuses_ipv4) {
+        Some(listen) => Err(Problem::ipv6_only(listen.line)),
+        None => Ok(listens),
+    }
 }
 
 fn listen<'a>(scope: &Scope<'_>, directive: &'a Node) -> Result<Listen<'a>, Problem> {
@@ -155,11 +162,9 @@ fn listen<'a>(scope: &Scope<'_>, directive: &'a Node) -> Result<Listen<'a>, Prob
     for word in directive.args().into_iter().skip(1) {
         match word {
             "udp" | "ssl" | "proxy_protocol" => flags.push(word),
-            "so_keepalive=off" | "bind" | "reuseport" | "default_server" => {}
+            "so_keepalive=off" | "ipv6only=on" | "ipv6only=off" | "bind" | "reuseport" | "default_server" => {}
             _ if is_parameter(word, "so_keepalive") => flags.push("so_keepalive"),
-            _ if is_parameter(word, "backlog deferred fastopen ipv6only rcvbuf sndbuf") => {
-                scope.report.warn(line, format!("`{word}` is not translated"));
-            }
+            _ if is_parameter(word, "backlog deferred fastopen rcvbuf sndbuf") => scope.report.skip(line, word),
             _ => return Err(Problem::access(line, &format!("the parameter `{word}`"))),
         }
     }
@@ -171,5 +176,6 @@ fn listen<'a>(scope: &Scope<'_>, directive: &'a Node) -> Result<Listen<'a>, Prob
         ports: units::port(line, first)?..=units::port(line, last)?,
         flags,
         has_ipv6: address.is_ipv6(),
+        refuses_ipv4: address.is_ipv6() && address.is_unspecified() && !directive.args().contains(&"ipv6only=off"),
     })
 }

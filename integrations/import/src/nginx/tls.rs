@@ -22,6 +22,10 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
     {
         return Err(Problem::access(versions.line, "refusing TLS 1.2"));
     }
+    warn_about_choices(
+        scope,
+        "ssl_ciphers ssl_ecdh_curve ssl_prefer_server_ciphers ssl_protocols ssl_verify_depth",
+    );
     let mut references = Vec::new();
     for (certificate, key) in certificates.into_iter().zip(keys) {
         let name = pem::secret(
@@ -71,6 +75,7 @@ pub(super) fn reencrypt(scope: &Scope<'_>, target: &str, backend: &mut Backend) 
             "Guideway always verifies a TLS endpoint; set `proxy_ssl_verify on` and `proxy_ssl_trusted_certificate`";
         return Err(Problem::new(ssl.line, message));
     };
+    warn_about_choices(scope, "proxy_ssl_ciphers proxy_ssl_protocols proxy_ssl_verify_depth");
     let hostname = scope
         .last("proxy_ssl_name")
         .map_or(target.split(':').next().unwrap_or(target), Node::value);
@@ -83,4 +88,18 @@ pub(super) fn reencrypt(scope: &Scope<'_>, target: &str, backend: &mut Backend) 
     )?;
     backend.tls = Some(json!({ "hostname": hostname.to_ascii_lowercase(), "caCertificateRefs": [reference] }));
     Ok(())
+}
+
+fn warn_about_choices(scope: &Scope<'_>, names: &str) {
+    for directive in names.split(' ').filter_map(|name| scope.last(name)) {
+        let (line, name) = (directive.line, directive.name());
+        if name.ends_with("depth") {
+            scope.report.warn(
+                line,
+                format!("`{name}` is not translated: a valid chain of any length is accepted"),
+            );
+        } else {
+            scope.report.warn_about_tls(line, name);
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! `upstream` blocks, and the `proxy_*` directives that apply to them.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Scope, is_parameter, syntax, tls};
 use crate::report::Problem;
@@ -8,13 +8,8 @@ use crate::service::{Backend, Endpoint, Port};
 use crate::tree::Node;
 use crate::units::{self, FOREVER_MS, HOUR_MS};
 
-/// The parameters in which the servers of an upstream must agree.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Limits {
-    max_fails: u32,
-    fail_timeout_ms: u64,
-    max_conns: u32,
-}
+/// The `consecutiveLocalOriginFailures` of a server that nginx never ejects, beside others that it does.
+const MAX_FAILURES: u32 = 10_000;
 
 /// The backend of an upstream's name or of an address.
 pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool) -> Result<Backend, Problem> {
@@ -24,33 +19,20 @@ pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool
         ..Backend::default()
     };
     backend.policy["loadBalancer"]["type"] = json!("RoundRobin");
-    match scope
-        .stream
-        .all("upstream")
-        .into_iter()
-        .find(|upstream| upstream.value().eq_ignore_ascii_case(target))
-    {
+    match scope.stream.named("upstream", target).next() {
         Some(upstream) => {
             upstream.check_children(
                 scope.report,
-                "hash least_conn random server zone",
-                "resolver resolver_timeout",
+                "hash least_conn random resolver server zone",
+                "resolver_timeout",
             )?;
             backend.line = upstream.line;
-            servers(scope, upstream, &mut backend)?;
+            servers(upstream, &mut backend)?;
             balance(upstream, &mut backend)?;
         }
         None => backend.endpoints.push(endpoint(line, target)?),
     }
-    if let Some(bind) = scope.last("proxy_bind").filter(|bind| bind.value() != "off") {
-        if bind.args().contains(&"transparent") {
-            return Err(Problem::access(bind.line, "`proxy_bind transparent`"));
-        }
-        scope.report.warn(
-            bind.line,
-            "`proxy_bind` is not translated: servers see the nodes' addresses",
-        );
-    }
+    check_untranslated(scope, target, &backend)?;
     let idle = json!(scope.duration("proxy_timeout", "10m", FOREVER_MS)?);
     if is_udp {
         backend.policy["udp"]["idleTimeout"] = idle;
@@ -69,6 +51,59 @@ pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool
     Ok(backend)
 }
 
+/// The directives without a counterpart, which must have their default or no effect.
+fn check_untranslated(scope: &Scope<'_>, target: &str, backend: &Backend) -> Result<(), Problem> {
+    for (name, neutral) in [
+        ("proxy_bind", "off"),
+        ("proxy_download_rate", "0"),
+        ("proxy_upload_rate", "0"),
+    ] {
+        if let Some(found) = scope.last(name).filter(|found| found.value() != neutral) {
+            return Err(Problem::unknown(found.line, &format!("`{name}`")));
+        }
+    }
+    let retries = [
+        "proxy_next_upstream",
+        "proxy_next_upstream_timeout",
+        "proxy_next_upstream_tries",
+    ];
+    for found in retries
+        .iter()
+        .filter_map(|name| scope.last(name))
+        .filter(|_| backend.endpoints.len() > 1)
+    {
+        match (found.name(), found.value()) {
+            (name @ "proxy_next_upstream", value @ "off") | (name @ "proxy_next_upstream_tries", value @ "1") => {
+                return Err(Problem::unsupported(found.line, &format!("`{name} {value}`")));
+            }
+            (_, "on" | "0") => {}
+            (name, _) => scope.report.warn(
+                found.line,
+                format!("`{name}` is not translated: every other server is tried"),
+            ),
+        }
+    }
+    // Otherwise nginx asks the system's resolver, once.
+    let upstream = scope.stream.named("upstream", target).next();
+    let is_dynamic = upstream.map_or_else(
+        || scope.last("proxy_pass").is_some_and(|pass| pass.value().contains('$')),
+        |upstream| {
+            upstream
+                .all("server")
+                .iter()
+                .any(|server| server.args().contains(&"resolve"))
+        },
+    );
+    let resolver = upstream
+        .and_then(|upstream| upstream.last("resolver"))
+        .or(scope.last("resolver"));
+    if let Some(resolver) = resolver.filter(|_| is_dynamic && backend.endpoints.iter().any(Endpoint::is_hostname)) {
+        let servers = Vec::from_iter(resolver.args().into_iter().filter(|word| !word.contains('=')));
+        scope.report.warn_about_resolvers(resolver.line, &servers);
+    }
+    Ok(())
+}
+
 fn endpoint(line: usize, address: &str) -> Result<Endpoint, Problem> {
     match syntax::host_and_port(line, address)? {
         ("", _) => Err(Problem::new(
@@ -82,64 +117,63 @@ fn endpoint(line: usize, address: &str) -> Result<Endpoint, Problem> {
     }
 }
 
-fn servers(scope: &Scope<'_>, upstream: &Node, backend: &mut Backend) -> Result<(), Problem> {
-    let (mut shared, servers) = (None, upstream.all("server"));
-    let backups = servers
-        .iter()
-        .filter(|server| server.args().contains(&"backup"))
-        .count();
-    for server in servers {
+fn servers(upstream: &Node, backend: &mut Backend) -> Result<(), Problem> {
+    let (mut limits, mut checks) = (Vec::new(), Vec::new());
+    for server in upstream.all("server") {
         let line = server.line;
         let mut endpoint = endpoint(line, server.value())?;
-        let mut limits = Limits {
-            max_fails: 1,
-            fail_timeout_ms: 10_000,
-            max_conns: 0,
-        };
+        let (mut max_fails, mut fail_timeout_ms, mut max_conns) = (1, 10_000, 0);
         for word in server.args().into_iter().skip(1) {
             match word.split_once('=').unwrap_or((word, "")) {
                 ("weight", value) => endpoint.weight = units::number(line, value)?,
-                ("max_fails", value) => limits.max_fails = units::number(line, value)?,
-                ("max_conns", value) => limits.max_conns = units::number(line, value)?,
-                ("fail_timeout", value) => limits.fail_timeout_ms = syntax::time_ms(line, value)?,
+                ("max_fails", value) => max_fails = units::number(line, value)?,
+                ("max_conns", value) => max_conns = units::number(line, value)?,
+                ("fail_timeout", value) => fail_timeout_ms = syntax::time_ms(line, value)?,
                 ("backup", "") => endpoint.is_backup = true,
                 _ if is_parameter(word, "down resolve") => {}
-                _ if is_parameter(word, "slow_start") => scope.report.warn(line, "`slow_start` is not translated"),
                 _ => return Err(Problem::unsupported(line, &format!("the parameter `{word}`"))),
             }
         }
         if server.args().contains(&"down") {
             endpoint.weight = 0;
-        } else if endpoint.is_backup
-            && backups == 1
-            && shared.is_some_and(|shared: Limits| shared.max_conns == limits.max_conns)
-        {
-            // No other server would take the clients of a lone backup server, so its ejection moves none.
-        } else if *shared.get_or_insert(limits) != limits {
-            return Err(Problem::new(
-                line,
-                "the servers differ in `max_fails`, `fail_timeout` or `max_conns`; make them equal",
-            ));
         }
         backend.endpoints.push(endpoint);
+        limits.push(max_conns);
+        checks.push((max_fails > 0 && fail_timeout_ms > 0).then_some((max_fails, fail_timeout_ms)));
     }
-    let limits = shared.ok_or_else(|| Problem::new(upstream.line, "the upstream has no server that is not `down`"))?;
-    if limits.max_conns > 0 {
+    if backend.endpoints.iter().all(|endpoint| endpoint.weight == 0) {
+        return Err(Problem::new(
+            upstream.line,
+            "the upstream has no server that is not `down`",
+        ));
+    }
+    if backend.set_limits(&limits) {
         if backend.endpoints.iter().any(|endpoint| endpoint.is_backup) {
             backend.spec["standby"]["overflow"] = json!(true);
         }
-        backend.policy["circuitBreaker"] =
-            json!({ "perEndpoint": { "maxConnections": limits.max_conns }, "maxPendingRequests": 0 });
+        backend.policy["circuitBreaker"]["maxPendingRequests"] = json!(0);
     }
     // nginx never ejects a lone server.
-    if limits.max_fails > 0 && limits.fail_timeout_ms > 0 && backend.endpoints.len() > 1 {
-        let time = units::duration(limits.fail_timeout_ms);
-        backend.spec["healthCheck"]["passive"] = json!({
-            "consecutiveLocalOriginFailures": limits.max_fails,
-            "baseEjectionTime": time, "maxEjectionTime": time, "maxEjectionPercent": 100,
-        });
+    if let Some(shared) = checks.iter().flatten().next().filter(|_| checks.len() > 1) {
+        backend.spec["healthCheck"]["passive"] = passive(*shared);
+        for (endpoint, own) in backend
+            .endpoints
+            .iter_mut()
+            .zip(&checks)
+            .filter(|(_, own)| **own != Some(*shared))
+        {
+            endpoint.check["passive"] = passive(own.unwrap_or((MAX_FAILURES, shared.1)));
+        }
     }
     Ok(())
+}
+
+fn passive((max_fails, fail_timeout_ms): (u32, u64)) -> Value {
+    let time = units::duration(fail_timeout_ms);
+    json!({
+        "consecutiveLocalOriginFailures": max_fails, "ignoreResets": true,
+        "baseEjectionTime": time, "maxEjectionTime": time, "maxEjectionPercent": 100,
+    })
 }
 
 fn balance(upstream: &Node, backend: &mut Backend) -> Result<(), Problem> {

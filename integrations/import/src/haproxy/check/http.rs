@@ -18,6 +18,12 @@ pub(super) fn probe(
 ) -> Result<(Value, Connect), Problem> {
     let (method, path) = match option.args[..] {
         [] => ("OPTIONS", "/"),
+        [path] if path.bytes().all(|byte| byte.is_ascii_uppercase()) => {
+            let message =
+                format!("HAProxy takes {path} as the URI and sends `OPTIONS {path}`; the import asks for `OPTIONS /`");
+            check.context.warn(option.line, message);
+            ("OPTIONS", "/")
+        }
         [path] => ("OPTIONS", path),
         [method, path, ..] => (method, path),
     };
@@ -43,9 +49,6 @@ pub(super) fn probe(
         let unsupported = || Problem::unsupported(step.line, &format!("this `http-check {}`", step.value()));
         match arguments(step)[..] {
             [] => {}
-            ["send-state"] => check
-                .context
-                .warn(step.line, "`http-check send-state` is not translated"),
             // A 404 then stops new sessions, as a failure does.
             ["disable-on-404"]
                 if check.server.options.get("on-marked-down").is_none() && check.proxy.last("stick").is_none() =>

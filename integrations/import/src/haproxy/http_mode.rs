@@ -1,0 +1,61 @@
+//! Sections in HTTP mode. One that only balances and checks is carried over as TCP.
+
+use crate::haproxy::Context;
+use crate::haproxy::config::{Config, Directive, Proxy, is_one_of};
+use crate::haproxy::keywords::{self, Effect};
+use crate::report::Problem;
+
+/// Whether a frontend only serves HAProxy's own statistics, metrics or health.
+pub(super) fn is_status_page(config: &Config, proxy: &Proxy<'_>) -> bool {
+    let references =
+        (proxy.directives.iter()).filter(|directive| is_one_of(&directive.words[0], "default_backend use_backend"));
+    let mut sections = vec![config.proxy(proxy.section)];
+    for reference in references {
+        let found = config.named("backend listen", reference.words.get(1).map_or("", String::as_str));
+        if found.is_empty() {
+            return false;
+        }
+        sections.extend(found);
+    }
+    let is_page = |directive: &&Directive| {
+        is_one_of(&directive.words[0], "stats monitor-uri")
+            || directive.words.iter().any(|word| word == "prometheus-exporter")
+    };
+    let redirects = |directive: &&Directive| directive.words.iter().take(2).any(|word| word == "redirect");
+    let has_page = |section: &Proxy<'_>| section.mode() == "health" || section.directives.iter().any(is_page);
+    let serves = |section: &Proxy<'_>| {
+        section.has("server server-template dispatch") || section.directives.iter().any(redirects)
+    };
+    sections.iter().any(has_page) && !sections.iter().any(serves)
+}
+
+/// Fails if the section needs to read HTTP.
+pub(super) fn check(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Problem> {
+    let needs_http = |directive: &&&Directive| {
+        let argument = directive.words.get(1).map_or("", String::as_str);
+        match directive.words[0].as_str() {
+            "balance" => ["uri", "url_param", "hdr"]
+                .iter()
+                .any(|method| argument.starts_with(method)),
+            "bind" => directive
+                .words
+                .iter()
+                .any(|word| word.split(',').any(|protocol| protocol == "h2")),
+            "option" => keywords::effect(directive) == Effect::Http && proxy.option(argument).is_some(),
+            _ => keywords::effect(directive) == Effect::Http,
+        }
+    };
+    if let Some(directive) = proxy.directives.iter().find(needs_http) {
+        let message = format!(
+            "this `{}` of {} needs HTTP, and Guideway balances only connections; keep an HTTP proxy for it behind Guideway",
+            keywords::name(directive),
+            proxy.section
+        );
+        return Err(Problem::new(directive.line, message));
+    }
+    if proxy.has("server server-template") {
+        let message = "is carried over as TCP: connections are balanced instead of requests, without HAProxy's error and statistics pages";
+        context.warn(proxy.section.line, format!("{} {message}", proxy.section));
+    }
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Nothing that a client or server could notice is dropped without an error or a warning of its own.
+
+use guideway_import::{File, Format, Import, Options};
+use serde_json::json;
+
+use super::{Files, complete, listen, spec};
+
+fn import_as(format: Format, text: &str) -> Result<Import, String> {
+    let file = File {
+        name: "file",
+        bytes: text.as_bytes(),
+    };
+    guideway_import::import(format, file, &Options::default(), &Files).map_err(|error| error.to_string())
+}
+
+fn messages(import: &Import) -> Vec<&str> {
+    import
+        .diagnostics
+        .iter()
+        .map(|diagnostic| diagnostic.message.as_str())
+        .collect()
+}
+
+#[test]
+fn changes_of_behaviour_are_errors() {
+    let two = "server a 10.0.0.1:1\nserver b 10.0.0.2:1";
+    let nginx = |directives: &str| {
+        format!("upstream u {{ server 10.0.0.1:1; server 10.0.0.2:1; }} server {{ proxy_pass u; {directives} }}")
+    };
+    for (format, text, expected) in [
+        (Format::Haproxy, listen("server a 127.0.0.1:1"), "--allow-loopback"),
+        (Format::Haproxy, listen("bind :::6432 v6only\nserver a 10.0.0.1:1"), "only for IPv6"),
+        (Format::Haproxy, listen("bind /run/db.sock\nserver a 10.0.0.1:1"), "not a TCP address"),
+        (Format::Haproxy, listen(&format!("retries 0\n{two}")), "`retries 0`"),
+        (Format::Haproxy, listen(&format!("option nolinger\n{two}")), "`option nolinger`"),
+        (Format::Haproxy, listen(&format!("timeout sever 1s\n{two}")), "`timeout sever`"),
+        (Format::Haproxy, listen(&format!("source 10.0.0.9\n{two}")), "`source`"),
+        (Format::Haproxy, listen(&format!("mode http\noption forwardfor\n{two}")), "needs HTTP"),
+        (Format::Haproxy, listen(&format!("mode http\nbalance uri\n{two}")), "needs HTTP"),
+        (Format::Haproxy, listen("mode http\nstats enable\nredirect scheme https"), "needs HTTP"),
+        (Format::Haproxy, listen("server a db.example:1 resolvers missing"), "no resolvers section"),
+        (Format::Haproxy, format!("global\nListen lost\n{}", listen(two)), "lower case"),
+        (Format::Haproxy, format!("global\nmaxsessrate 5\n{}", listen(two)), "`maxsessrate`"),
+        (Format::Haproxy, listen(two).repeat(2), "rename one"),
+        (Format::Nginx, nginx("listen [::]:1;"), "only for IPv6"),
+        (Format::Nginx, nginx("listen 1; proxy_download_rate 1k;"), "`proxy_download_rate`"),
+        (Format::Nginx, nginx("listen 1; proxy_next_upstream off;"), "`proxy_next_upstream off`"),
+        (Format::Nginx, nginx("listen 1; access_log off deny all;"), "semicolon"),
+        (Format::Nginx, nginx("listen 1; proxy_pass u;"), "duplicate"),
+        (Format::Nginx, "server { listen 1; proxy_pass localhost:2; }".to_owned(), "--allow-loopback"),
+        (Format::Nginx, format!("stream {{ {} }} steam {{ }}", nginx("listen 1;")), "`steam`"),
+        (Format::Keepalived, "vrrp_instance a {\nvirtual_ipaddress {\n192.0.2.9\n}\n}\n".to_owned(), "expose its ports"),
+        (
+            Format::Metallb,
+            "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {name: a}\nspec: {addresses: [192.0.2.0/30], autoassign: false}".to_owned(),
+            "`autoassign`",
+        ),
+    ] {
+        let errors = import_as(format, &text).map_or_else(
+            |error| error,
+            |import| {
+                assert!(!import.left_out.is_empty(), "{text}");
+                messages(&import).join("\n")
+            },
+        );
+        assert!(errors.contains(expected), "{text}\n{errors}");
+    }
+}
+
+#[test]
+fn directives_without_effect_share_one_warning() {
+    let import = complete(&format!(
+        "global\ndaemon\nlog /dev/log local0\nssl-default-bind-ciphers AES\ndefaults\noption tcplog\nretries 3\n{}",
+        listen("bind :::5432 v6only\nerrorfile 503 /503.http\nserver a 10.0.0.1:1 init-addr none")
+    ));
+    let names = "`daemon`, `errorfile`, `init-addr`, `log`, `option tcplog`, `ssl-default-bind-ciphers`";
+    assert_eq!(
+        messages(&import),
+        [format!("dropped without effect on clients or servers: {names}")]
+    );
+}
+
+#[test]
+fn plain_http_is_carried_over_and_status_pages_are_not() {
+    let import = complete(
+        "defaults\nmode http\nlisten stats\nbind :9000\nstats enable\n\
+         listen web\nbind :80\noption httpchk GET\nserver a 10.0.0.1:80 check\n",
+    );
+    assert_eq!(
+        spec(&import, "Backend", "web")["healthCheck"]["active"]["http"]["path"],
+        "/"
+    );
+    let all = messages(&import).join("\n");
+    for expected in [
+        "listen stats is not translated",
+        "listen web is carried over as TCP",
+        "takes GET as the URI",
+    ] {
+        assert!(all.contains(expected), "{all}");
+    }
+}
+
+#[test]
+fn global_limits_resolvers_and_variables_carry_over() {
+    let import = complete(&format!(
+        "global\nmaxconn 2\nsetenv HOST 10.0.0.1\nresolvers registry\nnameserver one 10.0.0.53:8600\n{}",
+        listen(
+            "timeout connect 5s\ntimeout check 15s\noption httpchk\ndefault-server check inter 3s\nserver a ${HOST}:1 maxconn 5\n\
+             server b db.example:1 resolvers registry resolve-prefer ipv4"
+        )
+    ));
+    let backend = spec(&import, "Backend", "db");
+    assert_eq!(
+        backend["endpoints"],
+        json!([{"ip": "10.0.0.1", "port": 1, "maxConnections": 5}, {"hostname": "db.example", "port": 1, "preferredFamily": "IPv4"}])
+    );
+    let active = &backend["healthCheck"]["active"];
+    assert_eq!([&active["connectTimeout"], &active["timeout"]], ["3s", "15s"]);
+    let policy = spec(&import, "ClientTrafficPolicy", "db-tcp-5432");
+    assert_eq!(policy["connection"]["connectionLimit"]["value"], 2);
+    assert!(
+        messages(&import)
+            .concat()
+            .contains(r#"dns.servers = ["10.0.0.53:8600"]"#)
+    );
+}
