@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui docs package check test test-long test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package check test test-long test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible test-keycloak soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -37,6 +37,9 @@ test-upgrade: ## Upgrade a real cluster from each release, built from git or nam
 
 test-ansible: ## As root: lint the Ansible role, and run it against containers with systemd and SSH (docs/ansible.md)
 	@scripts/test.sh --prepare && deploy/ansible/tests/run.sh
+
+test-keycloak: ## Single sign-on against Keycloak, which Maven downloads; needs Java 17 (docs/sso.md)
+	@scripts/test-keycloak.sh
 
 soak: ## The long versions of the tests
 	@scripts/soak.sh

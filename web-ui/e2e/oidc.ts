@@ -33,6 +33,10 @@ export interface Idp {
   idTokenLifetime: number;
   /** While it is down, it closes every connection. */
   down: boolean;
+  /** Whether it knows no account any more. */
+  hasDisabledAccounts: boolean;
+  /** How many refresh tokens it has redeemed. */
+  refreshes: number;
   /** How many refresh tokens it has revoked on request. */
   revocations: number;
   /** Replaces its signing key, and withdraws the old one. */
@@ -52,6 +56,8 @@ export async function startIdp(directory: string, redirectUris: string[]): Promi
     authority,
     idTokenLifetime: 3600,
     down: false,
+    hasDisabledAccounts: false,
+    refreshes: 0,
     revocations: 0,
     rotateKey() {
       signing = signingKey();
@@ -67,7 +73,7 @@ export async function startIdp(directory: string, redirectUris: string[]): Promi
   };
   const create = () => new Provider(idp.issuer, configuration(idp, signing, redirectUris)).on("grant.revoked", (context) => {
     if (context.oidc.route === "revocation") idp.revocations += 1;
-  });
+  }).on("refresh_token.consumed", () => void (idp.refreshes += 1));
   let provider = create();
   server.on("request", (request: IncomingMessage, response: ServerResponse) => {
     if (idp.down) request.socket.destroy();
@@ -84,7 +90,7 @@ function signingKey(): SigningKey {
   return { kid: randomUUID(), key: generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey };
 }
 
-function certificates(directory: string) {
+export function certificates(directory: string) {
   const request = (name: string, ...rest: string[]) => {
     const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-keyout", `${name}.key`];
     execFileSync("openssl", ["req", "-x509", "-nodes", ...key, "-subj", `/CN=${name}`, "-out", `${name}.crt`, ...rest], { cwd: directory, stdio: "pipe" });
@@ -100,7 +106,7 @@ function configuration(idp: Idp, { kid, key }: SigningKey, redirectUris: string[
   const page = (context: { body: unknown }, html: string) => void (context.body = `<!doctype html>${html}`);
   return {
     clients: [
-      { client_id: "dashboard", client_secret: CLIENT_SECRET, redirect_uris: redirectUris },
+      { client_id: "dashboard", client_secret: CLIENT_SECRET, redirect_uris: redirectUris, grant_types: ["authorization_code", "refresh_token"] },
       {
         client_id: "cli",
         application_type: "native",
@@ -114,10 +120,9 @@ function configuration(idp: Idp, { kid, key }: SigningKey, redirectUris: string[
     claims: { email: ["email", "email_verified"], groups: ["groups"] },
     conformIdTokenClaims: false,
     pkce: { required: () => true },
-    issueRefreshToken: (_context, client) => client.grantTypeAllowed("refresh_token"),
     rotateRefreshToken: true,
     ttl: { IdToken: () => idp.idTokenLifetime, AccessToken: 3600, AuthorizationCode: 600, DeviceCode: 600, Grant: 3600, Interaction: 600, RefreshToken: 3600, Session: 3600 },
-    findAccount: (_context, sub) => ({ accountId: sub, claims: () => ({ sub, email: `${sub}@example.com`, ...ACCOUNTS[sub] }) }),
+    findAccount: (_context, sub) => (idp.hasDisabledAccounts ? undefined : { accountId: sub, claims: () => ({ sub, email: `${sub}@example.com`, ...ACCOUNTS[sub] }) }),
     renderError: (context, error) => page(context, `<pre>${JSON.stringify(error)}</pre>`),
     features: {
       devInteractions: { enabled: false },

@@ -34,7 +34,7 @@ test.beforeAll(async () => {
 });
 
 test.beforeEach(async ({ page }) => {
-  Object.assign(idp, { down: false, idTokenLifetime: 3600 });
+  Object.assign(idp, { down: false, hasDisabledAccounts: false, idTokenLifetime: 3600 });
   configure();
   await fromDist(page);
 });
@@ -100,18 +100,18 @@ const sessions = () => demo.kubectl(["get", "apitokens", "-l", "guideway.dev/oid
 
 const run = (command: string, args: string[]) => promisify(execFile)(command, args, { env: { ...process.env, XDG_CONFIG_HOME: directory, KUBECONFIG: join(directory, "guideway/kubeconfig") } });
 
-/** Starts `guideway login`, and returns the words of its instruction. */
-async function login(...args: string[]) {
+/** Starts `guideway login`. `instruction(n)` waits for the URL and the last word of its nth request to sign in. */
+function login(...args: string[]) {
   const done = run(binary, ["login", ...args]);
-  const instruction = new Promise<string[]>((resolve) => {
-    let printed = "";
-    done.child.stderr?.on("data", (piece: string) => {
-      printed += piece;
-      if (printed.includes("\n")) resolve(printed.trim().split(" "));
-    });
-  });
-  const words = await Promise.race([instruction, done.then(() => [])]);
-  return { done, url: words.find((word) => word.startsWith("https://")) ?? "", code: words.at(-1) ?? "" };
+  let printed = "";
+  done.child.stderr?.on("data", (piece: string) => (printed += piece));
+  const lines = () => printed.split("\n").slice(0, -1).filter((line) => line.includes("https://"));
+  const instruction = async (index: number) => {
+    await Promise.race([expect.poll(() => lines().length).toBeGreaterThan(index), done]);
+    const words = lines()[index]?.split(" ") ?? [];
+    return { url: words.find((word) => word.startsWith("https://")) ?? "", code: words.at(-1) ?? "" };
+  };
+  return { done, instruction };
 }
 
 function firstLogin(): string[] {
@@ -249,6 +249,19 @@ test("a session ends when it expires, and when the provider's spec changes", asy
   await expect(ssoButton(page)).toBeVisible();
 });
 
+test("a session is checked with the provider, and ends when its user is disabled", async ({ page, request }) => {
+  configure({ scopes: [...SCOPES, "offline_access"] });
+  idp.idTokenLifetime = 4;
+  await signInAsJane(page);
+  const [cookie, before] = [await cookieOf(page), idp.refreshes];
+  // The provider rotates refresh tokens, and would end the grant if two nodes used the same one.
+  const everywhere = () => Promise.all(demo.nodes.map((node) => status(request, cookie, node.api)));
+  await expect.poll(async () => [await everywhere(), idp.refreshes >= before + 2], { timeout: 60_000 }).toEqual([[200, 200, 200], true]);
+  idp.hasDisabledAccounts = true;
+  await expect.poll(() => status(request, cookie), { timeout: 60_000 }).toBe(401);
+  await expect(page.getByRole("alert")).toContainText("Your sign-in has expired");
+});
+
 test("a user has at most 16 sessions, and an administrator can revoke one", async ({ page }) => {
   await signInAsJane(page);
   const [oldest = ""] = sessions();
@@ -268,10 +281,15 @@ test("guideway login gives guideway and kubectl a kubeconfig that refreshes itse
   await expect(run(binary, ["login", ...firstLogin(), "--kubeconfig", demo.kubeconfig])).rejects.toThrow(/would replace its credentials/);
   // Within the refresh margin, so that every use refreshes it.
   idp.idTokenLifetime = 29;
-  const { done, url } = await login(...firstLogin(), "--no-browser");
+  const { done, instruction } = login(...firstLogin(), "--no-browser");
+  const { url } = await instruction(0);
+  expect(url).not.toContain("offline_access");
   const redirect = new URL(url).searchParams.get("redirect_uri") ?? "";
   expect((await page.request.get(`${redirect}?code=stray&state=stray`)).status()).toBe(400);
   await page.goto(url);
+  await allow(page, "jane");
+  // This provider gives a refresh token only for offline access, with consent.
+  await page.goto((await instruction(1)).url);
   await allow(page, "jane");
   expect((await done).stdout).toContain(`Signed in as ${JANE}`);
   const cache = join(directory, "guideway/kubeconfig.oidc.json");
@@ -292,7 +310,8 @@ test("guideway login gives guideway and kubectl a kubeconfig that refreshes itse
 });
 
 test("guideway login --device needs no local browser", async ({ page }) => {
-  const { done, url, code } = await login(...firstLogin(), "--device");
+  const { done, instruction } = login(...firstLogin(), "--device", "--offline-access");
+  const { url, code } = await instruction(0);
   await page.goto(url);
   await page.getByRole("textbox").fill(code);
   await page.getByRole("button", { name: "Continue" }).click();

@@ -22,6 +22,9 @@ const POLL_SECONDS: u32 = 5;
 /// While the provider is unreachable, the interval doubles up to this.
 const MAX_BACKOFF_SECONDS: u32 = 10;
 
+/// The scope of a refresh token that outlives the user's session at the provider.
+pub const OFFLINE_ACCESS: &str = "offline_access";
+
 /// A client that is registered at a provider.
 #[derive(Clone, Copy)]
 pub struct Client<'a> {
@@ -78,11 +81,6 @@ impl Authorization {
     /// Starts a request; `None` if `redirect_uri` is not a URL.
     pub fn new(redirect_uri: &str) -> Option<Authorization> {
         Url::parse(redirect_uri).ok()?;
-        let random = || {
-            let mut bytes = [0; 32];
-            aws_lc_rs::rand::fill(&mut bytes).expect("the kernel has random numbers");
-            BASE64_URL_SAFE_NO_PAD.encode(bytes)
-        };
         Some(Authorization {
             redirect_uri: redirect_uri.to_owned(),
             state: random(),
@@ -117,18 +115,21 @@ impl Provider {
 
     /// The URL at which the user signs in. The scope `openid` is implied.
     pub fn authorization_url(&self, client_id: &str, request: &Authorization, scopes: &[String]) -> String {
-        let challenge = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, request.verifier.as_bytes()));
         let mut url = self.authorization_endpoint.clone();
         url.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
             ("client_id", client_id),
             ("state", &request.state),
-            ("code_challenge", &challenge),
+            ("code_challenge", &challenge(&request.verifier)),
             ("code_challenge_method", "S256"),
             ("redirect_uri", &request.redirect_uri),
             ("scope", &scope(scopes)),
             ("nonce", &request.nonce),
         ]);
+        // OpenID Connect Core, section 11.
+        if scopes.iter().any(|scope| scope == OFFLINE_ACCESS) {
+            url.query_pairs_mut().append_pair("prompt", "consent");
+        }
         url.into()
     }
 
@@ -164,11 +165,19 @@ impl Provider {
         let url = self.metadata.device_authorization_endpoint.as_deref();
         let url = url.ok_or(ProviderError::Unsupported("device authorization"))?;
         let client = Client::public(client_id);
-        let device: DeviceResponse = parse(&self.post(url, client, &[("scope", &scope(scopes))]).await??)?;
+        // RFC 8628 has no PKCE, and a provider ignores unknown parameters. Keycloak demands it of a client that requires PKCE.
+        let (verifier, scope) = (random(), scope(scopes));
+        let form = [
+            ("scope", &*scope),
+            ("code_challenge", &challenge(&verifier)),
+            ("code_challenge_method", "S256"),
+        ];
+        let device: DeviceResponse = parse(&self.post(url, client, &form).await??)?;
         prompt(&device.verification_uri, &device.user_code);
         let form = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
             ("device_code", &device.device_code),
+            ("code_verifier", &verifier),
         ];
         let deadline = Instant::now() + Duration::from_secs(device.expires_in.into());
         let mut seconds = device.interval.unwrap_or(POLL_SECONDS).max(1);
@@ -199,6 +208,23 @@ impl Provider {
         )?;
         tokens.refresh_token.get_or_insert_with(|| refresh_token.to_owned());
         Ok(tokens)
+    }
+
+    /// Redeems any client's refresh token, to learn whether its user is still signed in. Returns the new ID token and refresh token, which a
+    /// provider may both omit, or `None` if the grant has ended.
+    ///
+    /// # Errors
+    /// The provider is unreachable, or refuses for another reason.
+    pub async fn revalidate(
+        &self,
+        client: Client<'_>,
+        refresh_token: &str,
+    ) -> Result<Option<(Option<String>, Option<String>)>, ProviderError> {
+        let form = [("grant_type", "refresh_token"), ("refresh_token", refresh_token)];
+        match self.post(self.token_endpoint()?, client, &form).await? {
+            Err(refusal) if refusal.error == "invalid_grant" => Ok(None),
+            response => parse(&response?).map(|tokens: TokenResponse| Some((tokens.id_token, tokens.refresh_token))),
+        }
     }
 
     /// Revokes a public client's refresh token (RFC 7009).
@@ -263,6 +289,16 @@ impl From<ErrorResponse> for ProviderError {
         let description = response.error_description.map(|text| format!(": {text}"));
         ProviderError::Refused(shortened(&(response.error + &description.unwrap_or_default())))
     }
+}
+
+fn random() -> String {
+    let mut bytes = [0; 32];
+    aws_lc_rs::rand::fill(&mut bytes).expect("the kernel has random numbers");
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
+}
+
+fn challenge(verifier: &str) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, verifier.as_bytes()))
 }
 
 fn scope(scopes: &[String]) -> String {

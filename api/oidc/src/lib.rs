@@ -13,5 +13,5 @@ mod provider;
 pub use crate::cache::CachedProvider;
 pub use crate::claims::{Claims, Identity, TENANT_GROUP_PREFIX};
 pub use crate::error::{IdTokenError, ProviderError};
-pub use crate::grants::{Authorization, Client, Tokens};
+pub use crate::grants::{Authorization, Client, OFFLINE_ACCESS, Tokens};
 pub use crate::provider::Provider;

@@ -3,10 +3,12 @@
 mod impersonation;
 pub(crate) mod origin;
 
+use std::sync::Arc;
+
 use axum::http::{HeaderMap, Method, Uri};
 use guideway_model::State;
 
-use crate::auth::oidc::bearer;
+use crate::auth::oidc::{bearer, revalidation};
 use crate::context::Server;
 use crate::http::clock::now;
 use crate::http::metrics::AuthFailureKind;
@@ -22,11 +24,11 @@ use crate::request::credential::{self, Credential};
 /// A client certificate takes precedence over a token, as in Kubernetes. A token takes precedence over a cookie,
 /// because it is sent deliberately.
 pub(crate) async fn authenticate(
-    server: &Server,
+    server: &Arc<Server>,
     peer: Option<&Peer>,
     (method, uri, headers): (&Method, &Uri, &HeaderMap),
 ) -> Result<Caller, Refused> {
-    let state = server.cluster.watch().borrow().state.clone();
+    let mut state = server.cluster.watch().borrow().state.clone();
     let credential = match peer.and_then(|peer| peer.certificate.clone()) {
         Some(certificate) => Credential::Certificate(certificate),
         None => match Box::pin(bearer::authenticate(server, &state, headers)).await {
@@ -35,6 +37,14 @@ pub(crate) async fn authenticate(
         },
     };
     check_origin(&credential, method, Origin::of(uri, headers), headers)?;
+    // Only a write waits for the provider.
+    let check = credential
+        .token()
+        .and_then(|id| revalidation::start(server, &state, id));
+    if let Some(check) = check.filter(|_| !method.is_safe()) {
+        check.await.ok();
+        state = server.cluster.watch().borrow().state.clone();
+    }
     let user = credential.user(&state, now())?;
     let other = impersonation::requested_user(&state, &user, headers)?;
     Ok(Caller::signed_in(user, other, credential, peer))

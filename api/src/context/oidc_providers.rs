@@ -1,6 +1,6 @@
 //! This node's caches of the OIDC providers' metadata and keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use guideway_model::State;
@@ -22,6 +22,8 @@ pub(crate) struct OidcProviders {
     /// Bounded by the number of OIDCProviders.
     caches: Mutex<BTreeMap<Key, Arc<CachedProvider>>>,
     exchanges: Semaphore,
+    /// The sessions that are being checked; bounded by their number.
+    checks: Mutex<BTreeSet<String>>,
 }
 
 impl OidcProviders {
@@ -29,6 +31,7 @@ impl OidcProviders {
         OidcProviders {
             caches: Mutex::default(),
             exchanges: Semaphore::new(MAX_EXCHANGES),
+            checks: Mutex::default(),
         }
     }
 
@@ -43,6 +46,15 @@ impl OidcProviders {
         let cache = Arc::new(CachedProvider::new(key.0.clone(), key.1.clone(), observe));
         caches.insert(key, Arc::clone(&cache));
         cache
+    }
+
+    /// Returns whether the session's check was not under way.
+    pub(crate) fn begin_check(&self, session: &str) -> bool {
+        (self.checks.lock().unwrap_or_else(PoisonError::into_inner)).insert(session.to_owned())
+    }
+
+    pub(crate) fn end_check(&self, session: &str) {
+        (self.checks.lock().unwrap_or_else(PoisonError::into_inner)).remove(session);
     }
 
     /// A slot for redeeming an authorization code, or 429.

@@ -73,14 +73,20 @@ impl Credential {
                     &cookie.token,
                     "it has been revoked, which also invalidates its cookies",
                 )),
-                // Not `!=`, because this node may lag behind the one that issued the cookie.
-                Some(token) if token.metadata.resource_version > cookie.version => Err(Refused::unauthorized(
-                    AuthFailureKind::Expired,
-                    format!(
-                        "a cookie of token {} was signed out, or the token changed",
-                        cookie.token
-                    ),
-                )),
+                // Not `!=`, because this node may lag behind the one that issued the cookie. A session that is checked with its provider
+                // changes with each check, and its sign-out deletes it.
+                Some(token)
+                    if token.metadata.resource_version > cookie.version
+                        && !token.metadata.annotations.contains_key(oidc::CHECK_ANNOTATION) =>
+                {
+                    Err(Refused::unauthorized(
+                        AuthFailureKind::Expired,
+                        format!(
+                            "a cookie of token {} was signed out, or the token changed",
+                            cookie.token
+                        ),
+                    ))
+                }
                 Some(_) if now >= cookie.expires => Err(Refused::unauthorized(
                     AuthFailureKind::Expired,
                     format!("a cookie of token {} expired at {}", cookie.token, cookie.expires),

@@ -9,6 +9,9 @@ use crate::http::metrics::AuthFailureKind;
 /// The annotation of a dashboard session's ApiToken that holds the provider's [`version`].
 pub(crate) const VERSION_ANNOTATION: &str = "guideway.dev/oidc-provider-version";
 
+/// The annotation with the Unix time at which a session is next checked with its provider.
+pub(crate) const CHECK_ANNOTATION: &str = "guideway.dev/oidc-next-check";
+
 /// Every OIDCProvider, by name.
 pub(crate) fn providers(state: &State) -> impl Iterator<Item = &OidcProvider> {
     let objects = state.list(Kind::OidcProvider, None, None);

@@ -10,14 +10,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use guideway_client::token_cache::{self, ProviderSettings, TokenCache, TokenCacheError};
 use guideway_client::{self as client, Access, AccessError, Client, RequestError};
-use guideway_oidc::{Claims, IdTokenError, ProviderError, Tokens};
+use guideway_oidc::{Claims, IdTokenError, OFFLINE_ACCESS, Provider, ProviderError, Tokens};
 use guideway_system::text::{shell, terminal};
 use serde_json::json;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The scope that asks for a refresh token.
-const OFFLINE_ACCESS: &str = "offline_access";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
@@ -53,6 +50,9 @@ pub(super) struct LoginArgs {
     /// Only print the URL to open
     #[arg(long)]
     no_browser: bool,
+    /// Ask for the scope offline_access, whose refresh token outlives your session at the provider
+    #[arg(long)]
+    offline_access: bool,
     #[command(flatten)]
     file: KubeconfigArg,
 }
@@ -129,7 +129,12 @@ async fn login(args: &LoginArgs) -> Result<String, LoginError> {
     let providers = serde_json::from_value(listed["providers"].take()).unwrap_or_default();
     let last_name = last.as_ref().map(|last| last.provider.name.as_str());
     let provider = choose(providers, args.provider.as_deref(), last_name)?;
-    let tokens = sign_in(&provider, args).await?;
+    let is_known = |last: &&TokenCache| last.provider.name == provider.name;
+    let mut needs_offline_access = last
+        .as_ref()
+        .filter(is_known)
+        .is_some_and(|last| last.needs_offline_access);
+    let tokens = sign_in(&provider, args, &mut needs_offline_access).await?;
     let user = match connect(Some(&tokens.id_token))?.get("/sign-in").await {
         Err(error) if error.has_status(hyper::StatusCode::UNAUTHORIZED) => return Err(LoginError::Rejected),
         other => other?,
@@ -145,6 +150,7 @@ async fn login(args: &LoginArgs) -> Result<String, LoginError> {
         cluster_authority,
         provider,
         tokens: Some(tokens),
+        needs_offline_access,
     };
     let _lock = token_cache::lock(&cache_path).await?;
     cache.write(&cache_path)?;
@@ -190,14 +196,43 @@ fn choose(
     }
 }
 
-async fn sign_in(settings: &ProviderSettings, args: &LoginArgs) -> Result<Tokens, LoginError> {
+/// Asks for offline access only of a provider that gives no refresh token without it, and notes that in `needs_offline_access`.
+async fn sign_in(
+    settings: &ProviderSettings,
+    args: &LoginArgs,
+    needs_offline_access: &mut bool,
+) -> Result<Tokens, LoginError> {
     let provider = settings.discover().await?;
-    let mut scopes = settings.scopes.clone();
-    if provider.supports_scope(OFFLINE_ACCESS) && !scopes.iter().any(|scope| scope == OFFLINE_ACCESS) {
-        scopes.push(OFFLINE_ACCESS.to_owned());
+    let is_offline =
+        args.offline_access || *needs_offline_access || settings.scopes.iter().any(|scope| scope == OFFLINE_ACCESS);
+    let tokens = authorize(&provider, settings, args, is_offline).await?;
+    if tokens.refresh_token.is_some() || is_offline || !provider.supports_scope(OFFLINE_ACCESS) {
+        return Ok(tokens);
     }
+    instruct("The provider renews a login only with offline access, so it asks you once more.");
+    match authorize(&provider, settings, args, true).await {
+        Ok(offline) => {
+            *needs_offline_access = offline.refresh_token.is_some();
+            Ok(offline)
+        }
+        Err(error) => {
+            client::warn(&[format!("no offline access: {error}")]);
+            Ok(tokens)
+        }
+    }
+}
+
+async fn authorize(
+    provider: &Provider,
+    settings: &ProviderSettings,
+    args: &LoginArgs,
+    is_offline: bool,
+) -> Result<Tokens, LoginError> {
+    let mut scopes = settings.scopes.clone();
+    scopes.retain(|scope| scope != OFFLINE_ACCESS);
+    scopes.extend(is_offline.then(|| OFFLINE_ACCESS.to_owned()));
     if !args.device {
-        return loopback::sign_in(&provider, settings.client_id(), &scopes, args).await;
+        return loopback::sign_in(provider, settings.client_id(), &scopes, args).await;
     }
     let prompt = |url: &str, code: &str| instruct(&format!("Open {url} and enter the code {code}"));
     Ok(provider.authorize_device(settings.client_id(), &scopes, prompt).await?)

@@ -28,6 +28,9 @@ pub struct TokenCache {
     pub provider: ProviderSettings,
     /// `None` after `guideway logout`.
     pub tokens: Option<Tokens>,
+    /// Whether the provider has given a refresh token only for the scope `offline_access`.
+    #[serde(default)]
+    pub needs_offline_access: bool,
 }
 
 /// An item of `GET /sign-in/oidc`.

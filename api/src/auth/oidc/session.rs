@@ -1,5 +1,5 @@
-//! Dashboard sessions from single sign-on. Each is an ApiToken whose secret nobody has, so its cookie is valid on every node
-//! and needs no provider, and `guideway token` lists and revokes it.
+//! Dashboard sessions from single sign-on. Each is an ApiToken whose secret nobody has, so its cookie is valid on every node,
+//! and `guideway token` lists and revokes it.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use guideway_model::{Command, Kind, Object, ObjectKey, State};
 use guideway_oidc::Identity;
 use uuid::Uuid;
 
+use super::revalidation;
 use crate::context::Server;
 use crate::http::clock::now;
 use crate::http::errors::{not_committed, object_of};
@@ -27,10 +28,18 @@ const MAX_SESSIONS: usize = 2_000;
 /// The sessions that one sign-in deletes at most; later ones delete the rest.
 const MAX_DELETES: usize = 32;
 
+/// The result of a sign-in at the provider.
+pub(super) struct Grant {
+    pub(super) identity: Identity,
+    /// Of the ID token.
+    pub(super) expiry: Timestamp,
+    pub(super) refresh_token: Option<String>,
+}
+
 /// Stores a session, and waits until this node knows it.
-pub(super) async fn create(server: &Server, provider: &OidcProvider, identity: Identity) -> Result<Credential, Status> {
+pub(super) async fn create(server: &Server, provider: &OidcProvider, grant: Grant) -> Result<Credential, Status> {
     let state = server.cluster.watch().borrow().state.clone();
-    let (obsolete, remaining) = obsolete(&state, &identity.user);
+    let (obsolete, remaining) = obsolete(&state, &grant.identity.user);
     if remaining >= MAX_SESSIONS {
         metrics::refused(metrics::Bound::SignIns);
         return Err(Status::too_many_requests(format!(
@@ -42,8 +51,17 @@ pub(super) async fn create(server: &Server, provider: &OidcProvider, identity: I
         let deleted = server.cluster.propose(Command::Together(obsolete)).await;
         deleted.map_err(|failure| not_committed(&failure))?;
     }
+    let mut session = token(provider, grant.identity)?;
+    let refresh_token = grant.refresh_token.filter(|_| state.level() >= revalidation::LEVEL);
+    if refresh_token
+        .and_then(|token| revalidation::schedule(server, &mut session, &token, Some(grant.expiry)))
+        .is_none()
+    {
+        // Nothing could tell that the user has been disabled.
+        session.spec.expiration_timestamp = session.spec.expiration_timestamp.min(grant.expiry);
+    }
     let command = Command::Create {
-        object: Object::ApiToken(Arc::new(token(provider, identity)?)),
+        object: Object::ApiToken(Arc::new(session)),
         uid: Uid(Uuid::new_v4().to_string()),
     };
     let committed = server.cluster.propose(command).await;

@@ -14,7 +14,7 @@ use axum::response::IntoResponse;
 use guideway_model::object::FieldValidation;
 use guideway_model::resource::OidcProvider;
 use guideway_model::{Kind, Object, ObjectKey, State, sealing};
-use guideway_oidc::{Authorization, Client, Identity, ProviderError};
+use guideway_oidc::{Authorization, Client, ProviderError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -113,11 +113,11 @@ pub(crate) async fn finish(Shared(server): Shared<Arc<Server>>, request: Request
     let peer = head.extensions.get::<Peer>();
     let state = server.cluster.watch().borrow().state.clone();
     let redeemed = Box::pin(redeem(&server, &state, &callback)).await.map_err(disclosed);
-    let (provider, identity) = match authentication::throttled(&server, peer, || redeemed) {
+    let (provider, grant) = match authentication::throttled(&server, peer, || redeemed) {
         Ok(redeemed) => redeemed,
         Err(refused) => return Ok(middleware::reject(&server, &head, refused).await),
     };
-    let credential = session::create(&server, provider, identity).await?;
+    let credential = session::create(&server, provider, grant).await?;
     let state = server.cluster.watch().borrow().state.clone();
     let user = credential.user(&state, now()).map_err(|refused| refused.status)?;
     let secure = peer.is_some_and(|peer| peer.tls) || origin::is_https(&head.headers);
@@ -130,7 +130,7 @@ async fn redeem<'a>(
     server: &Server,
     state: &'a State,
     callback: &Callback,
-) -> Result<(&'a OidcProvider, Identity), Refused> {
+) -> Result<(&'a OidcProvider, session::Grant), Refused> {
     let transaction = transaction(server, callback)?;
     let provider = oidc::current(state, &transaction.provider_version)?;
     // Against mix-up attacks (RFC 9207).
@@ -157,7 +157,12 @@ async fn redeem<'a>(
     let claims = bearer::verify(server, state, provider, &tokens.id_token, &[client.id]).await?;
     let nonce = transaction.request.check_nonce(&claims);
     let identity = nonce.and_then(|()| claims.identity(provider));
-    Ok((provider, identity.map_err(|error| bearer::rejected(provider, &error))?))
+    let grant = session::Grant {
+        identity: identity.map_err(|error| bearer::rejected(provider, &error))?,
+        expiry: claims.expires(),
+        refresh_token: tokens.refresh_token,
+    };
+    Ok((provider, grant))
 }
 
 fn transaction(server: &Server, callback: &Callback) -> Result<Transaction, Refused> {
@@ -175,7 +180,11 @@ fn transaction(server: &Server, callback: &Callback) -> Result<Transaction, Refu
 }
 
 /// The secret of the dashboard's client; `None` for a public client.
-fn client_secret(server: &Server, state: &State, provider: &OidcProvider) -> Result<Option<String>, Refused> {
+pub(super) fn client_secret(
+    server: &Server,
+    state: &State,
+    provider: &OidcProvider,
+) -> Result<Option<String>, Refused> {
     let Some(reference) = &provider.spec.client_secret_ref else {
         return Ok(None);
     };
