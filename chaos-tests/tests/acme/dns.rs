@@ -58,6 +58,9 @@ fn tenant_orders_only_its_own_names() {
     let cluster = Cluster::start_single();
     let (api, pebble) = (cluster.api(0), pebble_for(&cluster));
     let server = pebble.named.address();
+    pebble
+        .named
+        .update("update add *.shop.example.test 60 CNAME lb.example.net.");
     let rfc2136 = json!({"server": server, "tsigKeyName": TSIG_KEY_NAME, "secretName": "tsig"});
     let solver = json!({"type": "DNS-01", "rfc2136": rfc2136, "nameservers": [server]});
     let in_shop = |mut object: Value| {

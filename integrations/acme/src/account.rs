@@ -30,7 +30,7 @@ pub(crate) async fn register(store: &Store, issuer: &AcmeIssuer, configuration: 
     let mut tries = 0;
     let result = loop {
         match Box::pin(try_register(store, issuer, &https)).await {
-            Err(error) if error.should_retry(tries).await => tries += 1,
+            Err(error) if error.should_retry(tries, &https.retry_after).await => tries += 1,
             result => break result,
         }
     };
@@ -52,8 +52,8 @@ pub(crate) async fn register(store: &Store, issuer: &AcmeIssuer, configuration: 
                 error = error.message(),
                 "failed to register an ACME account"
             );
-            let failure = (error.message(), https.retry_after_seconds());
-            let backoff = schedule::back_off(status.backoff.as_ref(), issuer, failure, configuration, now);
+            let failure = (error.message(), https.retry_after.seconds());
+            let backoff = schedule::back_off(status.backoff.as_ref(), issuer, failure, configuration, (now, None));
             let verdict = schedule::failed("RegistrationFailed", &backoff);
             status.backoff = Some(backoff);
             (verdict, None)

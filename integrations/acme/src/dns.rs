@@ -75,7 +75,7 @@ impl TxtRecord {
 
     async fn try_update(&self, change: Change, to: &Rfc2136, key: Vec<u8>, now: u64) -> Result<(), DnsProblem> {
         let name = Name::from_ascii(&self.name).map_err(invalid)?;
-        let zone = self.zone(to.server, &name).await?;
+        let zone = TxtRecord::zone(to.server, &name).await?;
         let mut records = RecordSet::with_ttl(name, RecordType::TXT, TTL_SECONDS);
         records.add_rdata(self.data()?);
         let mut message = match change {
@@ -99,28 +99,30 @@ impl TxtRecord {
         if let Some(mut verifier) = verifier {
             verifier.verify(&bytes).map_err(invalid)?;
         }
+        // The new record hides a wildcard. Beside a CNAME of the name's own it is ignored (RFC 2136, section 3.4.2.2).
+        if change == Change::Add && is_alias(&self.query(to.server, RecordType::SOA).await?) {
+            return Err(DnsProblem::Alias);
+        }
         Ok(())
     }
 
-    /// The zone's SOA record is in the authority section of a negative answer (RFC 2308).
-    async fn zone(&self, server: SocketAddr, name: &Name) -> Result<Name, DnsProblem> {
-        let response = self.query(server, RecordType::SOA).await?;
-        if (response.answers.iter()).any(|record| record.record_type() == RecordType::CNAME) {
-            return Err(DnsProblem::Alias);
+    /// The zone's SOA record is in the authority section of a negative answer (RFC 2308). After a CNAME, which may come from a wildcard,
+    /// it is that of the target, so the parent is asked instead.
+    async fn zone(server: SocketAddr, name: &Name) -> Result<Name, DnsProblem> {
+        let mut asked = name.clone();
+        loop {
+            let response = query(server, asked.clone(), RecordType::SOA).await?;
+            if !is_alias(&response) || asked.is_root() {
+                let mut records = response.answers.iter().chain(&response.authorities);
+                let soa = records.find(|record| record.record_type() == RecordType::SOA && record.name.zone_of(name));
+                return soa.map(|soa| soa.name.clone()).ok_or(DnsProblem::NoZone);
+            }
+            asked = asked.base_name();
         }
-        let mut records = response.answers.iter().chain(&response.authorities);
-        let soa = records.find(|record| record.record_type() == RecordType::SOA && record.name.zone_of(name));
-        soa.map(|soa| soa.name.clone()).ok_or(DnsProblem::NoZone)
     }
 
     async fn query(&self, server: SocketAddr, record_type: RecordType) -> Result<Message, DnsProblem> {
-        let mut message = Message::query();
-        message.metadata.recursion_desired = record_type == RecordType::TXT;
-        message.add_query(Query::query(
-            Name::from_ascii(&self.name).map_err(invalid)?,
-            record_type,
-        ));
-        Message::from_vec(&exchange(server, &message).await?).map_err(invalid)
+        query(server, Name::from_ascii(&self.name).map_err(invalid)?, record_type).await
     }
 
     fn data(&self) -> Result<RData, DnsProblem> {
@@ -135,6 +137,17 @@ impl TxtRecord {
             problem,
         }
     }
+}
+
+async fn query(server: SocketAddr, name: Name, record_type: RecordType) -> Result<Message, DnsProblem> {
+    let mut message = Message::query();
+    message.metadata.recursion_desired = record_type == RecordType::TXT;
+    message.add_query(Query::query(name, record_type));
+    Message::from_vec(&exchange(server, &message).await?).map_err(invalid)
+}
+
+fn is_alias(response: &Message) -> bool {
+    (response.answers.iter()).any(|record| record.record_type() == RecordType::CNAME)
 }
 
 async fn exchange(server: SocketAddr, message: &Message) -> Result<Vec<u8>, DnsProblem> {

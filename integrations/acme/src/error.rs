@@ -7,6 +7,7 @@ use instant_acme::Problem;
 use tokio::time::sleep;
 
 use crate::dns::DnsError;
+use crate::retry_after::{Deferred, RetryAfter};
 
 /// The length at which a message is cut. Most of one comes from the ACME server.
 const MESSAGE_CHARS: usize = 1000;
@@ -60,9 +61,12 @@ impl AttemptError {
     }
 
     /// Pauses and returns true if the try with this index is to be followed by another.
-    pub(crate) async fn should_retry(&self, index: usize) -> bool {
+    pub(crate) async fn should_retry(&self, index: usize, retry_after: &RetryAfter) -> bool {
         let is_timeout = matches!(self, AttemptError::Acme(instant_acme::Error::Timeout(_)));
-        let Some(pause) = RETRY_PAUSES.get(index).filter(|_| self.is_transient() && !is_timeout) else {
+        let Some(pause) = RETRY_PAUSES
+            .get(index)
+            .filter(|_| self.is_transient() && !is_timeout && !retry_after.is_long())
+        else {
             return false;
         };
         sleep(*pause).await;
@@ -106,5 +110,11 @@ fn describe(error: &instant_acme::Error) -> String {
             format!("the response is not one of an ACME server: {error}; check spec.server of the ACMEIssuer")
         }
         other => other.to_string(),
+    }
+}
+
+impl From<Deferred> for instant_acme::Error {
+    fn from(deferred: Deferred) -> instant_acme::Error {
+        instant_acme::Error::Other(Box::new(deferred))
     }
 }

@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use futures_util::future::BoxFuture;
 use guideway_model::certificate::authorities_of_pem;
 use guideway_model::resource::{AcmeIssuerSpec, can_be_endpoint};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{HOST, HeaderValue, RETRY_AFTER};
+use hyper::header::{HOST, HeaderValue};
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
@@ -20,6 +19,8 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+
+use crate::retry_after::RetryAfter;
 
 /// For each address of the server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,7 +49,7 @@ enum RequestError {
 #[derive(Clone)]
 pub(crate) struct Https {
     connector: TlsConnector,
-    retry_after_seconds: Arc<AtomicU32>,
+    pub(crate) retry_after: RetryAfter,
 }
 
 impl Https {
@@ -72,13 +73,8 @@ impl Https {
             .with_no_client_auth();
         Https {
             connector: TlsConnector::from(Arc::new(config)),
-            retry_after_seconds: Arc::default(),
+            retry_after: RetryAfter::default(),
         }
-    }
-
-    /// The longest wait, in seconds, that an error response has asked for.
-    pub(crate) fn retry_after_seconds(&self) -> u32 {
-        self.retry_after_seconds.load(Ordering::Relaxed)
     }
 
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, RequestError> {
@@ -106,10 +102,7 @@ impl Https {
         };
         let (response, _closed) = tokio::join!(exchange, connection);
         let (parts, body) = response?;
-        let retry_after = parts.headers.get(RETRY_AFTER).filter(|_| !parts.status.is_success());
-        if let Some(seconds) = retry_after.and_then(|value| value.to_str().ok()?.trim().parse().ok()) {
-            self.retry_after_seconds.fetch_max(seconds, Ordering::Relaxed);
-        }
+        self.retry_after.note(&parts);
         Ok(BytesResponse {
             parts,
             body: Box::new(body),
@@ -125,6 +118,7 @@ impl HttpClient for Https {
         let client = self.clone();
         Box::pin(async move {
             let url = request.uri().to_string();
+            client.retry_after.wait_after_error().await?;
             let response = timeout(REQUEST_TIMEOUT, Box::pin(client.send(request))).await;
             let response = response.unwrap_or(Err(RequestError::Timeout));
             response.map_err(|error| instant_acme::Error::Other(format!("{url}: {error}").into()))

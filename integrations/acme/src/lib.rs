@@ -25,6 +25,7 @@ mod issued;
 mod order;
 mod renewal_info;
 mod responder;
+mod retry_after;
 mod schedule;
 mod store;
 

@@ -46,7 +46,7 @@ impl Attempt {
             match Box::pin(self.obtain(&https)).await {
                 Ok(()) => return Ok(()),
                 Err(error @ AttemptError::Interrupted(_)) => return Err(error),
-                Err(error) if error.should_retry(tries).await => tries += 1,
+                Err(error) if error.should_retry(tries, &https.retry_after).await => tries += 1,
                 Err(error) => break error,
             }
         };
@@ -58,14 +58,14 @@ impl Attempt {
         if let Some(order) = &mut status.order {
             order.challenges.clear();
         }
-        let failure = (error.message(), https.retry_after_seconds());
+        let failure = (error.message(), https.retry_after.seconds());
         let (before, configuration) = (status.backoff.as_ref(), self.configuration.clone());
         status.backoff = Some(schedule::back_off(
             before,
             &self.issuer,
             failure,
             configuration,
-            self.store.now(),
+            (self.store.now(), self.issued.as_ref().map(|issued| issued.not_after)),
         ));
         self.commit(status, None).await
     }
@@ -80,6 +80,7 @@ impl Attempt {
         if order.state().status == OrderStatus::Pending {
             caveat = self.present(&mut order).await?;
             authorization::request_validation(&mut order, self.issuer.spec.solver.challenge_type).await?;
+            https.retry_after.wait().await.map_err(instant_acme::Error::from)?;
             let polled = order.poll_ready(&POLLING).await;
             if order.state().status != OrderStatus::Invalid {
                 polled?;
@@ -95,6 +96,7 @@ impl Attempt {
             request.distinguished_name = DistinguishedName::new();
             let request = request.serialize_request(&key)?;
             order.finalize_csr(request.der()).await?;
+            https.retry_after.wait().await.map_err(instant_acme::Error::from)?;
         }
         let chain = order.poll_certificate(&POLLING).await?;
         self.clean_up().await;

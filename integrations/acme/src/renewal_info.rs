@@ -30,10 +30,10 @@ pub(crate) async fn refresh(
         match Box::pin(fetch(store, issuer, issued, &https)).await {
             Ok(Some(suggestion)) => break suggestion,
             Ok(None) => return Ok(FALLBACK_INTERVAL),
-            Err(error) if error.should_retry(tries).await => tries += 1,
+            Err(error) if error.should_retry(tries, &https.retry_after).await => tries += 1,
             Err(error) => {
                 tracing::debug!(certificate = %certificate.key(), error = error.message(), "no renewal information");
-                return Ok(FALLBACK_INTERVAL);
+                return Ok(FALLBACK_INTERVAL.max(Duration::from_secs(https.retry_after.seconds().into())));
             }
         }
     };

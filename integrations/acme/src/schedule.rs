@@ -11,8 +11,8 @@ use crate::issued::{Issued, Origin};
 const HOUR: i64 = 3600;
 /// The back-off stops doubling here.
 const MAX_BACKOFF_SECONDS: i64 = 6 * HOUR;
-/// A longer `Retry-After` is cut to this.
-const MAX_RETRY_AFTER_SECONDS: i64 = 24 * HOUR;
+/// Bounds the back-off as a certificate nears its expiry, and after it. CAs allow about five failed validations an hour.
+const MIN_CAP_SECONDS: i64 = HOUR / 4;
 /// An older order is not resumed, and its challenges are not answered.
 const MAX_ORDER_SECONDS: i64 = 2 * HOUR;
 
@@ -66,18 +66,22 @@ pub(crate) fn may_try(backoff: Option<&AcmeBackoff>, configuration: &str, now: T
     backoff.is_none_or(|backoff| backoff.configuration != configuration || backoff.next_attempt_time <= now)
 }
 
-/// The back-off after one more failure, which comes with the seconds of the server's `Retry-After`.
+/// The back-off after one more failure, which comes with the seconds of the server's `Retry-After`. It is at most a quarter of the time
+/// until the served certificate expires, so that a CA that is up again is found in time.
 pub(crate) fn back_off(
     before: Option<&AcmeBackoff>,
     issuer: &AcmeIssuer,
     (last_error, retry_after): (String, u32),
     configuration: String,
-    now: Timestamp,
+    (now, expiry): (Timestamp, Option<Timestamp>),
 ) -> AcmeBackoff {
     let earlier = before.map_or(0, |before| before.failures);
     let initial = i64::try_from(issuer.spec.initial_backoff().as_secs()).unwrap_or(MAX_BACKOFF_SECONDS);
     let wait = initial.saturating_mul(1 << earlier.min(20)).min(MAX_BACKOFF_SECONDS);
-    let wait = wait.max(i64::from(retry_after).min(MAX_RETRY_AFTER_SECONDS));
+    let cap = expiry.map_or(wait, |expiry| {
+        ((expiry.unix_seconds - now.unix_seconds) / 4).max(MIN_CAP_SECONDS)
+    });
+    let wait = wait.min(cap).max(retry_after.into());
     AcmeBackoff {
         failures: earlier.saturating_add(1),
         last_error,
@@ -219,7 +223,7 @@ mod tests {
     fn backoff_doubles_and_honours_retry_after() {
         let fail = |before: Option<&AcmeBackoff>, retry_after| {
             let failure = (String::new(), retry_after);
-            back_off(before, &AcmeIssuer::default(), failure, "c".to_owned(), at(0))
+            back_off(before, &AcmeIssuer::default(), failure, "c".to_owned(), (at(0), None))
         };
         let all = std::iter::successors(Some(fail(None, 0)), |before| Some(fail(Some(before), 0)));
         let waits: Vec<i64> = all.take(70).map(|one| one.next_attempt_time.unix_seconds).collect();
@@ -228,5 +232,24 @@ mod tests {
         assert_eq!(limited.next_attempt_time, at(900));
         let tries = [("c", 899), ("c", 900), ("changed", 0)].map(|(own, now)| may_try(Some(&limited), own, at(now)));
         assert_eq!(tries, [false, true, true]);
+    }
+
+    #[test]
+    fn attempts_come_closer_as_the_certificate_expires() {
+        let (mut before, mut now, expiry) = (None, at(0), at(8 * HOUR));
+        while now < expiry {
+            let failure = ("down".to_owned(), 0);
+            let next = back_off(
+                before.as_ref(),
+                &AcmeIssuer::default(),
+                failure,
+                String::new(),
+                (now, Some(expiry)),
+            );
+            let is_last = next.next_attempt_time >= expiry;
+            assert!(!is_last || now >= at(8 * HOUR - MIN_CAP_SECONDS), "{next:?}");
+            (now, before) = (next.next_attempt_time, Some(next));
+        }
+        assert!(before.unwrap().failures < 20);
     }
 }
