@@ -62,6 +62,12 @@ fn broken_placement_is_detected() {
 }
 
 #[test]
+fn failing_provider_gets_fewer_than_100_calls_an_hour() {
+    let calls = provider::calls_in_an_outage();
+    assert!((30..100).contains(&calls), "{calls}");
+}
+
+#[test]
 fn provider_routes_to_the_only_holder() {
     for seed in seeds(6) {
         let calls = provider::run(seed, 6, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure:?}"));

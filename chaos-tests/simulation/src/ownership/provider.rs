@@ -104,6 +104,29 @@ pub fn run(seed: u64, steps: u64, control: Option<Control>) -> Result<u64, (Viol
     Ok(world.calls)
 }
 
+/// The calls in the first hour of a provider that refuses them all, with the default timing.
+pub fn calls_in_an_outage() -> usize {
+    let mut addresses = assignments(1, NODES);
+    for assignment in &mut addresses {
+        (assignment.announce, assignment.hook) = (Announce::Hook, Some("provider".to_owned()));
+    }
+    let (mut network, mut calls) = (Network::new(NODES, addresses, None), 0);
+    while network.now() < Duration::from_secs(3600) {
+        network.run(10 * TICK);
+        let now = network.now();
+        for node in 0..NODES {
+            let wanted = network.core(node).hook_calls().next();
+            if let Some((address, call)) = wanted {
+                calls += 1;
+                network
+                    .core(node)
+                    .finish_hook(address, &call, Err("refused".to_owned()), now);
+            }
+        }
+    }
+    calls
+}
+
 impl World {
     fn advance(&mut self, time: Duration) -> Result<(), Violation> {
         let start = self.network.now();

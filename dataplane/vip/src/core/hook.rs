@@ -17,7 +17,10 @@ use guideway_plan::floating::HookReport;
 
 /// The wait after the first failure, which doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Providers allow as few as 100 requests an hour.
+const MAX_BACKOFF: Duration = Duration::from_secs(120);
+/// The doublings that are skipped by an owner that has yielded before, since the provider is then likely to be at fault.
+const DOUBLINGS_AFTER_YIELD: u32 = 4;
 /// The wait after the first success, which doubles up to [`HookTiming::interval`].
 const FIRST_REPEAT: Duration = Duration::from_secs(1);
 /// How long a call may run without a majority, so that a few late heartbeats do not cancel it.
@@ -69,6 +72,7 @@ pub(super) struct Hook {
     /// When a majority last supported the owner.
     supported: Duration,
     repeat: Duration,
+    pub(super) follows_yield: bool,
 }
 
 impl Hook {
@@ -80,6 +84,7 @@ impl Hook {
             created: now,
             supported: now,
             repeat: FIRST_REPEAT,
+            follows_yield: false,
         }
     }
 
@@ -113,7 +118,9 @@ impl Hook {
                 wait
             }
             Err(error) => {
-                let wait = MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(self.report.failures));
+                let skipped = u32::from(self.follows_yield && !self.report.routed) * DOUBLINGS_AFTER_YIELD;
+                let wait =
+                    MIN_BACKOFF.saturating_mul(2_u32.saturating_pow(self.report.failures.saturating_add(skipped)));
                 self.report.failures = self.report.failures.saturating_add(1);
                 self.report.last_error = Some(error);
                 wait.min(MAX_BACKOFF)
@@ -164,7 +171,7 @@ mod tests {
         assert_eq!(times, [0, 1, 3, 7, 15, 31, 63, 123, 183]);
         assert!(!hook.should_yield(timing, end));
         let (times, hook) = call_times(&Err("exit status 1".to_owned()));
-        assert_eq!(times, [0, 1, 3, 7, 15, 31, 61, 91, 121, 151, 181]);
+        assert_eq!(times, [0, 1, 3, 7, 15, 31, 63, 127]);
         assert!(hook.should_yield(timing, end));
     }
 

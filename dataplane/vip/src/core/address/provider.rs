@@ -16,6 +16,8 @@ use crate::core::is_within;
 /// How long a previous owner retains the address after the hook's success, for packets that are on their way.
 const RELEASE_DELAY: Duration = Duration::from_secs(1);
 
+const MAX_HOLD_DOWN_DOUBLINGS: u32 = 5;
+
 #[derive(Debug, Default)]
 pub(super) struct Provider {
     /// While the node is the owner.
@@ -25,6 +27,8 @@ pub(super) struct Provider {
     superseded: Option<Duration>,
     /// Until then the node is impaired, because its hook kept failing.
     pub(super) hold_down: Option<Duration>,
+    /// The hold-downs since any node's last success. Each is twice as long as the one before.
+    hold_downs: u32,
 }
 
 impl Provider {
@@ -87,21 +91,30 @@ impl Address {
         });
         let has_majority = self.has_majority(context, |record| record.supports == own);
         let (provider, now) = (&mut self.provider, context.now);
-        let hook = (provider.hook).get_or_insert_with(|| Hook::new(HookReport::default(), now));
+        let hook = (provider.hook).get_or_insert_with(|| {
+            let mut hook = Hook::new(HookReport::default(), now);
+            hook.follows_yield = provider.hold_downs > 0;
+            hook
+        });
         hook.step(has_majority, now);
         provider.is_retained = false;
         if hook.report().routed {
-            provider.hold_down = None;
+            (provider.hold_down, provider.hold_downs) = (None, 0);
         } else if hook.should_yield(context.hook_timing, now) {
-            provider.hold_down = Some(now + 2 * context.hook_timing.timeout);
+            provider.hold_downs =
+                (provider.hold_downs + u32::from(provider.hold_down.is_none())).min(MAX_HOLD_DOWN_DOUBLINGS);
+            provider.hold_down = Some(now + context.hook_timing.timeout * (1 << provider.hold_downs));
         }
     }
 
     /// Ends the retention and the hold-down when their time has come.
     pub(super) fn expire_provider_timers(&mut self, context: &Context<'_>) {
         let has_succeeded = |record: &Record| matches!(record.role, Role::Owner { epoch, .. } if epoch >= self.epoch);
-        let is_superseded = self.provider.is_retained && self.alive(context).any(|(_, record)| has_succeeded(record));
+        let is_waiting = self.provider.is_retained || self.provider.hold_downs > 0;
+        let is_routed = is_waiting && self.alive(context).any(|(_, record)| has_succeeded(record));
+        let is_superseded = self.provider.is_retained && is_routed;
         let (provider, now) = (&mut self.provider, context.now);
+        provider.hold_downs *= u32::from(!is_routed);
         provider.superseded = is_superseded.then(|| provider.superseded.unwrap_or(now));
         provider.is_retained &= provider.superseded.is_none_or(|since| now < since + RELEASE_DELAY);
         provider.hold_down.take_if(|until| now >= *until);
