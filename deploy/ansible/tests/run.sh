@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints the role, and runs it over SSH against four containers on a private network. Packages GUIDEWAY_BINARY (default: the debug
-# build). Needs root, and what `make test` installs.
+# build). ANSIBLE_VERSIONS has the releases of ansible-core to install from PyPI. Needs root, and what `make test` installs.
 set -Eeuo pipefail
 cd "$(dirname "$0")/../../.."
 export LC_ALL=C.UTF-8
@@ -12,7 +12,16 @@ if [[ ${1:-} != --inside ]]; then
   fi
   (cd deploy/ansible && ansible-lint --offline --profile production)
   archive=$(scripts/package/debian-root.sh apt iproute2 openssh-server python3-apt xz-utils)
-  exec unshare --net "$0" --inside "$archive"
+  for release in ${ANSIBLE_VERSIONS:-2.14 2.19}; do
+    environment=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tools/ansible-$release")
+    if [[ ! -x $environment/bin/ansible-playbook ]]; then
+      /usr/bin/python3 -m venv "$environment"
+      "$environment/bin/pip" install --quiet "ansible-core==$release.*"
+    fi
+    echo "ansible-core $release"
+    PATH=$environment/bin:$PATH unshare --net "$0" --inside "$archive"
+  done
+  exit
 fi
 
 archive=$2
@@ -155,7 +164,7 @@ stops_at_the_first_failure() {
   fails play
   for number in 1 2 3; do fails on "$number" 'grep :22 /etc/guideway/guideway.toml'; done
   [[ $(pids) == "$before" ]]
-  source+=', guideway_config: {data: {idle_timeout: 2h}}'
+  source+=', guideway_config: {data: {idle_timeout: 2h}, failover: {hooks: {provider: /bin/true, other: /bin/false}}}'
   inventory 3 "$source"
   play
   [[ $(pids) != "$before" ]]

@@ -30,6 +30,11 @@
   ansible.builtin.set_fact:
     guideway_members: "{{ guideway_identities.results | selectattr('stat.exists') | map(attribute='item') | list }}"
 
+# Every host needs it: from ansible-core 2.19 on, delegate_to is evaluated also for a task that is skipped.
+- name: Choose the member to join
+  ansible.builtin.set_fact:
+    guideway_inviter: "{{ (guideway_members + ansible_play_hosts)[0] }}"
+
 - name: Prepare the package
   ansible.builtin.import_tasks: source.yml
 

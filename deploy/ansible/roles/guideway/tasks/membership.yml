@@ -1,8 +1,4 @@
 ---
-- name: Choose the member to join
-  ansible.builtin.set_fact:
-    guideway_inviter: "{{ (guideway_members + ansible_play_hosts)[0] }}"
-
 - name: Create the cluster
   ansible.builtin.command:
     cmd: guideway init
