@@ -57,32 +57,30 @@ fn mode_auto() {
 
 #[test]
 fn transparency() {
-    Scenario::on(Site::start_auto(
-        Topology::Layer2,
-        &Setup::unit(),
-        &Site::layout().patient(),
-    ))
-    .run(transparency::ports::short_sessions_outlast_the_nat_ports)
-    .run(transparency::ports::rtp_range_is_forwarded)
-    .together(
-        6,
-        [
-            Case::new(transparency::outages_of_ten_seconds_end_no_connection),
-            Case::new(transparency::a_failure_that_the_proxy_lacks_is_caught),
-            Case::new(transparency::paths::far_connection_is_handed_over_once_it_is_old_and_quiet),
-            Case::new(transparency::paths::handshake_of_the_proxy_outlasts_a_change_of_mode),
-            Case::new(transparency::endpoints::udp_flows_leave_a_server_without_power),
-            Case::new(transparency::endpoints::blocked_source_address_makes_auto_proxy),
-        ],
-    )
-    .run(transparency::paths::narrow_client_affects_no_other)
-    .run(transparency::paths::fragments_may_arrive_in_any_order)
-    .run(transparency::on_nodes::clients_on_the_nodes_survive_a_move_or_are_reset)
-    .run(transparency::on_nodes::wildcard_server_shares_its_port_with_the_floating_address)
-    .run(transparency::what_succeeds_in_the_proxy_succeeds_in_auto)
-    .run(transparency::endpoints::udp_flows_with_the_client_address_leave_a_stopped_server)
-    .run(transparency::on_nodes::pool_interface_needs_no_address)
-    .finish();
+    // After a lost SYN-ACK, a client repeats a lost ClientHello only when the default timeout has passed.
+    let layout = Site::layout().patient().with("data.handshake_timeout", "\"1m\"");
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &layout))
+        .run(transparency::ports::short_sessions_outlast_the_nat_ports)
+        .run(transparency::ports::rtp_range_is_forwarded)
+        .together(
+            6,
+            [
+                Case::new(transparency::outages_of_ten_seconds_end_no_connection),
+                Case::new(transparency::a_failure_that_the_proxy_lacks_is_caught),
+                Case::new(transparency::paths::far_connection_is_handed_over_once_it_is_old_and_quiet),
+                Case::new(transparency::paths::handshake_of_the_proxy_outlasts_a_change_of_mode),
+                Case::new(transparency::endpoints::udp_flows_leave_a_server_without_power),
+                Case::new(transparency::endpoints::blocked_source_address_makes_auto_proxy),
+            ],
+        )
+        .run(transparency::paths::narrow_client_affects_no_other)
+        .run(transparency::paths::fragments_may_arrive_in_any_order)
+        .run(transparency::on_nodes::clients_on_the_nodes_survive_a_move_or_are_reset)
+        .run(transparency::on_nodes::wildcard_server_shares_its_port_with_the_floating_address)
+        .run(transparency::what_succeeds_in_the_proxy_succeeds_in_auto)
+        .run(transparency::endpoints::udp_flows_with_the_client_address_leave_a_stopped_server)
+        .run(transparency::on_nodes::pool_interface_needs_no_address)
+        .finish();
 }
 
 #[test]
