@@ -122,6 +122,12 @@ impl Config {
         if section.kind == "defaults" && is_one_of(keyword, "bind server server-template") {
             return Err(format!("`{keyword}` is not allowed in a defaults section"));
         }
+        let is_proxy = is_one_of(&section.kind, "defaults frontend backend listen");
+        if let Some(mode) = args.first().filter(|_| is_proxy && keyword == "mode")
+            && !is_one_of(mode, "tcp http health log spop")
+        {
+            return Err(format!("the mode {mode:?} is unknown; expected tcp or http"));
+        }
         let keyword = match keyword {
             "clitimeout" => "timeout client",
             "contimeout" => "timeout connect",
