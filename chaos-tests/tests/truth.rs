@@ -222,6 +222,7 @@ pub(crate) fn firewall_that_blocks_a_listener_is_named(site: &Site) {
 pub(crate) fn firewall_of_one_node_is_named(site: &Site, protocol: &'static str) {
     let route = Route::new(site, protocol, Mode::Proxy);
     let (name, port) = (protocol.to_lowercase(), route.port);
+    serve(site, &route);
     site.gather_on(2);
     site.lab.must(
         2,
@@ -230,7 +231,6 @@ pub(crate) fn firewall_of_one_node_is_named(site: &Site, protocol: &'static str)
              add rule inet only input {name} dport {port} drop'"
         ),
     );
-    serve(site, &route);
     let api = site.lab.api(1);
     let message = api
         .wait_parent_condition(&route.object(), HEALTHY, "False", "PortBlocked")
