@@ -2,7 +2,8 @@
 import { useMemo } from "react";
 import { Card, Empty, Fault, Loading, PageHead, Segments, Warnings } from "../parts/basics";
 import { FlowDiagram } from "../parts/flow-diagram";
-import { type Metric, layoutFlow } from "../state/flow";
+import { Listing } from "../parts/listing";
+import { type Flow, type Metric, flowGroups, layoutFlow, searchText } from "../state/flow";
 import { count, moment } from "../state/format";
 import { usePools } from "../state/live";
 import { useNamespace } from "../state/objects";
@@ -22,11 +23,10 @@ export function FlowPage() {
   const namespace = useNamespace();
   const { query } = usePlace();
   const { value, metric } = METRICS.find(({ value }) => value === query.get("by")) ?? METRICS[0];
-  const search = query.get("search") ?? "";
   const { data, error, isPending, dataUpdatedAt } = useAllStats(namespace, "5m");
   const pools = usePools();
   const labelOf = useListenerLabels();
-  const flow = useMemo(() => layoutFlow(data?.items ?? [], pools.data?.items ?? [], metric, search, labelOf), [data, pools.data, metric, search, labelOf]);
+  const groups = useMemo(() => flowGroups(data?.items ?? [], pools.data?.items ?? [], metric), [data, pools.data, metric]);
   return (
     <>
       <PageHead
@@ -34,9 +34,8 @@ export function FlowPage() {
         lead="New sessions, bytes and errors per second over the last 10 to 20 seconds, problems first. Select a name or its errors to see the sessions."
         command={`kubectl get trafficstats ${scope(namespace)}\nkubectl get pools ${scope(namespace)}`}
       >
-        <input className="input" type="search" aria-label="Search the flow" placeholder="Name or address" value={search} onChange={(event) => replaceQuery({ search: event.target.value })} />
         <div className="hide-phone">
-          <Segments label="Width of the bands" options={METRICS} value={value} onChange={(by) => replaceQuery({ by })} />
+          <Segments label="Width of the bands" options={METRICS} value={value} onChange={(by) => replaceQuery({ by, page: undefined })} />
         </div>
       </PageHead>
       <Fault error={error} what="Failed to load traffic statistics." />
@@ -45,14 +44,28 @@ export function FlowPage() {
       {(isPending || pools.isPending) && <Loading what="the flow" />}
       {data && !pools.isPending && (
         <Card title="Listeners → routes → endpoints" actions={<span className="small quiet">as of {moment(dataUpdatedAt)}</span>}>
-          {flow.omitted > 0 && (
-            <p className="said info">
-              Not drawn: {count(flow.omitted)} with fewer problems or less traffic. Search, or see <a href="#/statistics">Statistics</a>.
-            </p>
+          {groups.length === 0 ? (
+            <Empty title="No listeners or routes" />
+          ) : (
+            <Listing items={groups} what="routes and listeners" text={(group) => searchText(group, labelOf)} main>
+              {(shown) => <Drawn flow={layoutFlow(shown, metric)} labelOf={labelOf} />}
+            </Listing>
           )}
-          {flow.nodes.length > 0 ? <FlowDiagram flow={flow} labelOf={labelOf} /> : <Empty title={search ? "Nothing matches" : "No listeners or routes"} />}
         </Card>
       )}
+    </>
+  );
+}
+
+function Drawn({ flow, labelOf }: { flow: Flow; labelOf: (key: string) => string }) {
+  return (
+    <>
+      {flow.omitted > 0 && (
+        <p className="said info">
+          Not drawn: {count(flow.omitted)} of these routes’ listeners and endpoints, with fewer problems or less traffic. <a href="#/statistics">Statistics</a> has every endpoint.
+        </p>
+      )}
+      <FlowDiagram flow={flow} labelOf={labelOf} />
     </>
   );
 }

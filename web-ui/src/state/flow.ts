@@ -3,8 +3,7 @@ import type { Pool, TrafficStats } from "../api/types";
 import { indexStats, routeKey, statsKey } from "./serving";
 import { type Order, groupByRoute, severity } from "./stats-table";
 
-/** Beyond these limits, the healthy objects with the least traffic are counted but not drawn. */
-export const MAX_GROUPS = 40;
+/** Beyond this limit, a route's healthy listeners and endpoints with the least traffic are counted but not drawn. */
 export const MAX_PER_ROUTE = 8;
 
 export interface FlowNode {
@@ -32,7 +31,7 @@ export interface Flow {
 export type Metric = (stats: TrafficStats) => number;
 
 /** `head` is a route, or a listener without one. */
-interface Group {
+export interface Group {
   head: TrafficStats;
   listeners: TrafficStats[];
   endpoints: TrafficStats[];
@@ -46,19 +45,26 @@ export const isIdle = ({ status }: TrafficStats): boolean => !status?.total?.act
 /** An unused listener or route must not displace a busy one. */
 const urgency = (stats: TrafficStats): number => Math.max(1, severity(stats));
 
-export function layoutFlow(items: TrafficStats[], pools: Pool[], metric: Metric, search = "", labelOf = (key: string) => key): Flow {
-  const wanted = search.trim().toLowerCase();
-  const groups = groupsOf(items, pools).filter((group) => membersOf(group).some((stats) => `${statsKey(stats)} ${labelOf(statsKey(stats))}`.toLowerCase().includes(wanted)));
-  const byImportance: Order = (one, other) => urgency(other) - urgency(one) || metric(other) - metric(one);
-  const limited = (all: TrafficStats[]) => all.toSorted(byImportance).slice(0, MAX_PER_ROUTE).sort(byKey);
-  const shown = groups.toSorted((one, other) => byImportance(one.head, other.head)).slice(0, MAX_GROUPS);
+/** All groups, problems first and then by traffic. */
+export function flowGroups(items: TrafficStats[], pools: Pool[], metric: Metric): Group[] {
   // Sorted by exact traffic, the groups would move at every poll.
   const magnitude = ({ head }: Group) => (isIdle(head) ? -1 : Math.round(Math.log10(1 + metric(head))));
-  shown.sort((one, other) => urgency(other.head) - urgency(one.head) || magnitude(other) - magnitude(one) || byKey(one.head, other.head));
+  return groupsOf(items, pools).sort((one, other) => urgency(other.head) - urgency(one.head) || magnitude(other) - magnitude(one) || byKey(one.head, other.head));
+}
+
+/** `labelOf` names a listener by its address. */
+export function searchText(group: Group, labelOf: (key: string) => string): string {
+  return membersOf(group).map(statsKey).flatMap((key) => [key, labelOf(key)]).join(" ");
+}
+
+/** Lays out one page of groups. */
+export function layoutFlow(groups: Group[], metric: Metric): Flow {
+  const byImportance: Order = (one, other) => urgency(other) - urgency(one) || metric(other) - metric(one);
+  const limited = (all: TrafficStats[]) => all.toSorted(byImportance).slice(0, MAX_PER_ROUTE).sort(byKey);
   // The routes of a listener stay together, at the position of the first.
   const rootOf = ({ head, listeners }: Group) => listeners[0] ?? head;
-  const roots = shown.map(rootOf);
-  shown.sort((one, other) => roots.indexOf(rootOf(one)) - roots.indexOf(rootOf(other)));
+  const roots = groups.map(rootOf);
+  const shown = groups.toSorted((one, other) => roots.indexOf(rootOf(one)) - roots.indexOf(rootOf(other)));
 
   const nodes = new Map<TrafficStats, FlowNode>();
   const links: FlowLink[] = [];
