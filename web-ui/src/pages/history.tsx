@@ -7,7 +7,7 @@ import { apiVersion, collection, path, resources } from "../api/resources";
 import type { List, Revision, Rollback } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Warnings } from "../parts/basics";
 import { ActionDialog, Dialog } from "../parts/dialog";
-import { Difference } from "../parts/difference";
+import { DIFFS_PER_PAGE, Difference } from "../parts/difference";
 import { Listing } from "../parts/listing";
 import { diff } from "../state/diff";
 import { counted, moment } from "../state/format";
@@ -17,9 +17,8 @@ import { useMayRevert } from "../state/rights";
 const PAGE = 50;
 const REFRESH_EVERY = 5_000;
 const ROLLBACK_TIMEOUT = 60_000;
-/** Objects that a row names, and that a dialog shows; the others are counted. */
+/** Objects that a row names; the others are counted. */
 const NAMED = 3;
-const SHOWN = 50;
 
 type Change = NonNullable<NonNullable<Revision["spec"]>["changes"]>[number];
 
@@ -141,18 +140,19 @@ function Row({ revision, onShow, onRestore }: { revision: Revision; onShow: (num
 
 function Changes({ changes }: { changes: Change[] }) {
   return (
-    <>
-      {changes.slice(0, SHOWN).map((change) => (
-        <div key={nameOf(change)} className="stack tight">
-          <div className="row">
-            <strong className="grow">{nameOf(change)}</strong>
-            <Badge>{change.action?.toLowerCase()}</Badge>
+    <Listing items={changes} what="objects" text={(change) => `${nameOf(change)} ${change.action}`} size={DIFFS_PER_PAGE}>
+      {(shown) =>
+        shown.map((change) => (
+          <div key={nameOf(change)} className="stack tight">
+            <div className="row">
+              <strong className="grow">{nameOf(change)}</strong>
+              <Badge>{change.action?.toLowerCase()}</Badge>
+            </div>
+            <Difference lines={diff(yamlOf(change.before), yamlOf(change.after))} of={nameOf(change)} />
           </div>
-          <Difference lines={diff(yamlOf(change.before), yamlOf(change.after))} of={nameOf(change)} />
-        </div>
-      ))}
-      {changes.length > SHOWN && <p className="quiet">and {counted(changes.length - SHOWN, "more object")}; the command line shows them all.</p>}
-    </>
+        ))
+      }
+    </Listing>
   );
 }
 

@@ -1,6 +1,8 @@
 // A line diff.
 import type { DiffLine } from "../state/diff";
 
+export const DIFFS_PER_PAGE = 10;
+
 /** Changed lines with a few around them. */
 export function Difference({ lines, of }: { lines: DiffLine[]; of: string }) {
   const near = (index: number) => lines.slice(Math.max(0, index - 3), index + 4).some((line) => line.kind !== "same");
