@@ -102,6 +102,17 @@ test("a problem links to the page with its details instead of naming a command",
   await inspect(page, "problem-links");
   await problem.getByRole("link", { name: "the Health page" }).click();
   await expect(page.getByRole("row", { name: endpoint })).toContainText(/refused/i);
+
+  // No test has an IPv6 client.
+  const ban = { apiVersion: "guideway.dev/v1alpha1", kind: "Ban", metadata: { name: "all-ipv6" }, spec: { cidrs: ["::/0"] } };
+  demo.kubectl(["create", "-f", "-"], JSON.stringify(ban));
+  await page.getByRole("combobox", { name: "Namespace" }).selectOption("");
+  await open(page, "");
+  const banned = page.getByRole("list", { name: "Problems" }).getByRole("listitem").filter({ hasText: "AllClientsBanned" });
+  await expect(banned).not.toContainText("guideway ");
+  await banned.getByRole("link", { name: "Lift on the Bans page" }).click();
+  await expect(page.getByRole("table", { name: "Banned clients" })).toContainText("::/0");
+  demo.kubectl(["delete", "ban", "all-ipv6"]);
 });
 
 test("the ACL and limit forms edit one policy, which takes effect", async ({ page }) => {
@@ -192,6 +203,7 @@ test("an edit that removes a port with traffic stays on the front page until it 
   await open(page, "");
   const problem = page.getByRole("list", { name: "Problems" }).getByText("FrontendRemoved");
   await expect(problem).toBeVisible();
+  await expect(page.getByRole("list", { name: "Problems" })).not.toContainText("guideway ");
   await inspect(page, "problems");
   await button(page, /^Keep revision/).click();
   await expect(problem).toBeHidden();

@@ -6,6 +6,7 @@ import { Conditions, troubles } from "../parts/conditions";
 import { Delete } from "../parts/delete";
 import { EditLink } from "../parts/edit-link";
 import { Listing } from "../parts/listing";
+import { Message } from "../parts/message";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { useNamespace, useObjects } from "../state/objects";
 import { settings } from "../state/settings";
@@ -121,7 +122,9 @@ function State({ policy }: { policy: Policy }) {
   return [...problems].map(([key, problem]) => (
     <div key={key}>
       <Conditions conditions={[problem]} of={policy.metadata?.name ?? ""} />
-      <div className="small message">{problem.message}</div>
+      <div className="small message">
+        <Message text={problem.message} />
+      </div>
     </div>
   ));
 }

@@ -97,7 +97,7 @@ function Details({ service }: { service: Service }) {
           {resource !== resources.udpRoute && traffic.endpoints.length > 1 && <RebalanceButton route={route} resource={resource} last={rebalance} />}
         </ServiceEndpoints>
       )}
-      {rebalance && <RebalancePanel rebalance={rebalance} />}
+      {rebalance && <RebalancePanel rebalance={rebalance} route={service.name} />}
       <ServiceBackends service={service} />
       <div className="grid-2 start">
         <ServiceClients service={service} />

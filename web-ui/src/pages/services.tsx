@@ -28,7 +28,8 @@ interface Entry {
 function searchText({ service: { name, resource, route, frontends, pool }, stats }: Entry): string {
   const listeners = frontends.flatMap((one) => [...socketsOf(one), `${one.listener.owner}/${one.listener.name}`]);
   const endpoints = (pool?.status?.endpoints ?? []).map(({ endpoint }) => endpoint);
-  return [name, resource.kind, serving(stats).text, ...(route.spec?.hostnames ?? []), ...listeners, ...endpoints].join(" ");
+  const backends = (route.spec?.rules ?? []).flatMap(({ backendRefs = [] }) => backendRefs.map((ref) => ref.name));
+  return [name, resource.kind, serving(stats).text, ...(route.spec?.hostnames ?? []), ...listeners, ...backends, ...endpoints].join(" ");
 }
 
 export function ServicesPage() {

@@ -6,6 +6,7 @@ import { useStaleness } from "../state/live";
 import { useObjects } from "../state/objects";
 import { Badge, Card } from "./basics";
 import { Listing } from "./listing";
+import { Message } from "./message";
 
 /** Renders nothing in a cluster without floating addresses. */
 export function FloatingAddresses() {
@@ -65,7 +66,7 @@ function Row({ address: { metadata, status }, holders }: { address: FloatingAddr
       <td>
         {failed ? (
           <>
-            <Badge tone={failed.type === "Announced" && failed.status === "False" ? "bad" : "warn"}>{failed.reason}</Badge> {failed.message}
+            <Badge tone={failed.type === "Announced" && failed.status === "False" ? "bad" : "warn"}>{failed.reason}</Badge> <Message text={failed.message} />
             {status?.hook?.state === "Failed" && <div className="quiet mono">{status.hook.lastError}</div>}
           </>
         ) : (

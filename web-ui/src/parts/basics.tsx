@@ -2,6 +2,7 @@
 import { type ReactNode, useRef, useState } from "react";
 import { ApiError } from "../api/http";
 import { Icon } from "./icon";
+import { Message } from "./message";
 
 export type Tone = "good" | "warn" | "bad" | "info" | "accent" | "plain";
 
@@ -106,11 +107,15 @@ export function Fault({ error, what }: { error: unknown; what: string }) {
   return (
     <div className="said bad" role="alert">
       <strong>{what}</strong>
-      <div>{message}</div>
+      <div>
+        <Message text={message} />
+      </div>
       {causes.length > 1 && (
         <ul>
           {causes.map((cause) => (
-            <li key={cause}>{cause}</li>
+            <li key={cause}>
+              <Message text={cause} />
+            </li>
           ))}
         </ul>
       )}
@@ -129,7 +134,9 @@ export function Warnings({ texts }: { texts: string[] }) {
   return (
     <div className="said" role="status">
       {texts.map((text) => (
-        <div key={text}>{text}</div>
+        <div key={text}>
+          <Message text={text} />
+        </div>
       ))}
     </div>
   );

@@ -7,6 +7,7 @@ import { duration } from "../state/format";
 import { type Notice, changeCount, dismiss, notices } from "../state/notices";
 import { useMayRevert } from "../state/rights";
 import { useStore } from "../state/store";
+import { Message } from "./message";
 import { ConfirmButton, UndoButton, UndoDialog } from "./revision-actions";
 
 const TICK_MS = 500;
@@ -49,7 +50,7 @@ function Countdown({ revision, receivedAt }: { revision: Revision; receivedAt: n
         <strong role="alert">Revision {number} awaits confirmation.</strong>{" "}
         <span role="timer">{seconds > 0 ? `The cluster rolls it back in ${duration(seconds)}.` : "Its rollback is due."}</span>
         <div className="small">{summaryOf(revision)}</div>
-        {message && <div role="alert">The automatic rollback failed: {message}</div>}
+        {message && <div role="alert">The automatic rollback failed: <Message text={message} /></div>}
       </div>
       {mayWrite && <UndoButton revision={number} />}
       {mayWrite && <ConfirmButton revision={number} />}
@@ -64,7 +65,7 @@ function Result({ notice, hasCountdown }: { notice: Notice; hasCountdown: boolea
         <strong>{notice.title}</strong>
         {notice.messages.map((message) => (
           <div key={message} className="small">
-            {message}
+            <Message text={message} />
           </div>
         ))}
       </div>

@@ -36,7 +36,7 @@ export function ClusterAlerts({ details }: { details?: ReactNode }) {
       {nodes.flatMap(({ metadata, status }) =>
         (status?.hostProblems ?? []).map(({ reason, message }) => (
           <div className="said bad" role="alert" key={`${metadata?.name}/${reason}`}>
-            <strong>{metadata?.name}</strong> has a host problem ({reason}): {message}. {details}
+            <strong>{metadata?.name}</strong> has a host problem ({reason}): <Message text={message} />. {details}
           </div>
         )),
       )}

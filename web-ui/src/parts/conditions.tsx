@@ -1,6 +1,7 @@
 // Conditions in words: only those that report a problem.
 import type { Condition } from "../api/types";
 import { moment } from "../state/format";
+import { plainText } from "../state/message-links";
 import { Badge, type Tone } from "./basics";
 import { Message } from "./message";
 
@@ -21,7 +22,7 @@ export function Conditions({ conditions, of }: { conditions: Condition[] | undef
   return (
     <>
       {bad.map((one) => (
-        <Badge key={one.type} tone={toneOf(one)} dot title={`${of}: ${one.message ?? ""}`}>
+        <Badge key={one.type} tone={toneOf(one)} dot title={`${of}: ${plainText(one.message)}`}>
           {one.status === "Unknown" ? `${one.type} unknown` : NEGATIVE.has(one.type) ? one.type : `not ${one.type.replace("guideway.dev/", "")}`}: {one.reason}
         </Badge>
       ))}

@@ -4,6 +4,7 @@ import { type ReactNode, useEffect, useRef, useState } from "react";
 import { createPortal } from "react-dom";
 import type { WriteResult } from "../api/changes";
 import { Command, Fault } from "./basics";
+import { Message } from "./message";
 import { reportWrite } from "./report";
 
 export function Dialog({ title, wide = false, onClose, footer, children }: { title: string; wide?: boolean; onClose: () => void; footer: ReactNode; children: ReactNode }) {
@@ -57,7 +58,9 @@ export function Blast({ warnings, losses = [], pending, quiet }: WriteResult & {
       ) : (
         <ul>
           {texts.map((text) => (
-            <li key={text}>{text}</li>
+            <li key={text}>
+              <Message text={text} />
+            </li>
           ))}
         </ul>
       )}

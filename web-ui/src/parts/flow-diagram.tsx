@@ -2,6 +2,7 @@
 import type { TrafficStats } from "../api/types";
 import { type Flow, type FlowNode, isIdle } from "../state/flow";
 import { count, counted, perSecond, rate } from "../state/format";
+import { plainText } from "../state/message-links";
 import { formatPlace } from "../state/route";
 import { serving } from "../state/serving";
 import { nameOf, sessionsBehind, throughput } from "../state/stats-table";
@@ -35,7 +36,7 @@ function Box({ node, name, isRoot }: { node: FlowNode; name: string; isRoot: boo
         </a>
         {stats.spec?.scope === "Route" && <span className="small quiet">{stats.spec.routeKind?.replace("Route", "")}</span>}
         {state.tone !== "good" && (
-          <Badge tone={state.tone} title={problems.map(({ message }) => message).join("\n")}>
+          <Badge tone={state.tone} title={problems.map(({ message }) => plainText(message)).join("\n")}>
             {state.text}
           </Badge>
         )}

@@ -5,6 +5,7 @@ import { moment } from "../state/format";
 import { useObjects } from "../state/objects";
 import { Badge, Card } from "./basics";
 import { Listing } from "./listing";
+import { Message } from "./message";
 
 /** Renders nothing in a cluster without sources. */
 export function KubernetesSources() {
@@ -53,7 +54,7 @@ function Row({ source: { metadata, spec, status } }: { source: KubernetesSource 
         {conditions.length > 0 && failed.length === 0 && <Badge tone="good">synced</Badge>}
         {failed.map((condition) => (
           <div key={condition.type}>
-            <Badge tone={condition.type === "Connected" ? "bad" : "warn"}>{condition.reason}</Badge> {condition.message}
+            <Badge tone={condition.type === "Connected" ? "bad" : "warn"}>{condition.reason}</Badge> <Message text={condition.message} />
           </div>
         ))}
       </td>

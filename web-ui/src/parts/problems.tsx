@@ -36,17 +36,18 @@ function problemsOf(items: TrafficStats[]): Problem[] {
 }
 
 /** The name of what has a problem, and the page with its details. */
-function subjectOf(stats: TrafficStats, labelOf: (listener: string) => string): { name: string; href: string } {
+function subjectOf(stats: TrafficStats, labelOf: (listener: string) => string, revision?: number): { name: string; href: string } {
   const { listener, route, routeKind } = stats.spec ?? {};
   if (listener) return { name: `Listener ${labelOf(statsKey(stats))}`, href: formatPlace(["gateways"], { search: listener.gateway === "*" ? listener.name?.slice(1) : statsKey(stats) }) };
   if (route) return { name: `${routeKind ?? "Route"} ${route}`, href: serviceUrl(route, routeKind) };
+  if (stats.spec?.scope === "Cluster") return { name: "Cluster", href: revision ? formatPlace(["history"], { search: String(revision) }) : "#/bans" };
   const namespace = stats.metadata?.namespace;
-  return { name: `Namespace ${namespace}`, href: formatPlace([stats.status?.problems?.some(({ revision }) => revision) ? "history" : "certificates"], { search: `${namespace}/` }) };
+  return { name: `Namespace ${namespace}`, href: formatPlace([revision ? "history" : "certificates"], { search: `${namespace}/` }) };
 }
 
 /** Renders nothing without problems. */
 export function Problems() {
-  const { data, error } = usePolledList<TrafficStats>(resources.trafficStats, useNamespace(), { fieldSelector: "spec.scope!=Endpoint,spec.scope!=Cluster" });
+  const { data, error } = usePolledList<TrafficStats>(resources.trafficStats, useNamespace(), { fieldSelector: "spec.scope!=Endpoint" });
   const labelOf = useListenerLabels();
   const problems = problemsOf(data?.items ?? []);
   return (
@@ -70,7 +71,7 @@ export function Problems() {
 }
 
 function Row({ problem: { reason, message, revision, affected }, labelOf }: { problem: Problem; labelOf: (listener: string) => string }) {
-  const subjects = affected.slice(0, MAX_NAMED).map((stats) => subjectOf(stats, labelOf));
+  const subjects = affected.slice(0, MAX_NAMED).map((stats) => subjectOf(stats, labelOf, revision));
   const mayWrite = useMayConfigure(affected[0]?.metadata?.namespace);
   const routes = affected.flatMap(({ spec }) => spec?.route ?? []);
   const isOutage = revision !== undefined || affected.some(({ status }) => status?.state === "Down");

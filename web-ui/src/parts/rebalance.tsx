@@ -11,6 +11,7 @@ import type { AnyRoute } from "../state/topology";
 import { Badge, Command, Fault } from "./basics";
 import { Strip, colourOf } from "./before-after";
 import { Dialog } from "./dialog";
+import { Message } from "./message";
 
 const TONES = { Pending: "info", Running: "info", Balanced: "good", Stopped: "warn" } as const;
 
@@ -110,7 +111,7 @@ function RebalanceDialog({ route, resource, last, onClose }: Target & { onClose:
         <div className="blast" role="status">
           <h3>Impact</h3>
           {preview.isPending && <span className="quiet pulse">Querying all nodes…</span>}
-          {closes > 0 ? `Closes ${counted(closes, "connection")}, idle ones first, in at least ${duration(Math.ceil(closes / rate))}. Their clients must reconnect.` : status?.message}
+          {closes > 0 ? `Closes ${counted(closes, "connection")}, idle ones first, in at least ${duration(Math.ceil(closes / rate))}. Their clients must reconnect.` : <Message text={status?.message} />}
         </div>
       )}
       {preview.data && <Connections rebalance={preview.data.body} />}
@@ -122,7 +123,7 @@ function RebalanceDialog({ route, resource, last, onClose }: Target & { onClose:
 }
 
 /** The progress or result of a Rebalance, until it is deleted. */
-export function RebalancePanel({ rebalance }: { rebalance: Rebalance }) {
+export function RebalancePanel({ rebalance, route }: { rebalance: Rebalance; route: string }) {
   const [fault, setFault] = useState<unknown>();
   const { namespace, name = "" } = rebalance.metadata ?? {};
   const mayDelete = useMay("delete", resources.rebalance, namespace);
@@ -132,7 +133,9 @@ export function RebalancePanel({ rebalance }: { rebalance: Rebalance }) {
     <section className="stack tight" style={{ padding: "0 12px 10px" }} aria-label={`Rebalance ${namespace}/${name}`}>
       <div className="row">
         <Badge tone={TONES[phase]}>Rebalance: {phase}</Badge>
-        <span className="small grow">{rebalance.status?.message}</span>
+        <span className="small grow">
+          <Message text={rebalance.status?.message} route={route} />
+        </span>
         {mayDelete && (
           <button type="button" className="button tiny" onClick={() => void ask(path(resources.rebalance, name, namespace), { method: "DELETE" }).catch(setFault)}>
             {running ? "Cancel the rebalance" : "Dismiss"}

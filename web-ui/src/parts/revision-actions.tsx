@@ -2,6 +2,7 @@
 import { useMutation } from "@tanstack/react-query";
 import { confirmRevision, dryRun, undoRevision } from "../api/changes";
 import type { Options } from "../api/http";
+import { plainText } from "../state/message-links";
 import { confirmed, markChanged, markUndone } from "../state/notices";
 import { Store, useStore } from "../state/store";
 import { ActionDialog } from "./dialog";
@@ -17,7 +18,7 @@ export function ConfirmButton({ revision, verb = "Confirm" }: { revision: number
       confirmed.add(revision);
       say(`Revision ${revision} confirmed`);
     },
-    onError: (error) => say(`Failed to confirm revision ${revision}: ${error.message}`, "bad", 30_000),
+    onError: (error) => say(`Failed to confirm revision ${revision}: ${plainText(error.message)}`, "bad", 30_000),
     onSettled: markChanged,
   });
   return (

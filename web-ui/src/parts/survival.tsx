@@ -1,13 +1,15 @@
 // Whether a route's sessions would survive the loss of their node, with the reason if not.
+import { plainText } from "../state/message-links";
 import type { RouteSurvival } from "../state/survival";
 import { Badge } from "./basics";
+import { Message } from "./message";
 
 export function SurvivalBadge({ survival }: { survival: RouteSurvival | undefined }) {
   if (!survival) return null;
   const { survives, reason, message, isIntended } = survival;
   const answer = survives === undefined ? "survival unknown" : survives ? "survives node loss" : "does not survive node loss";
   return (
-    <Badge tone={survives ? "good" : isIntended ? "plain" : "warn"} title={message}>
+    <Badge tone={survives ? "good" : isIntended ? "plain" : "warn"} title={plainText(message)}>
       {answer}: {reason}
     </Badge>
   );
@@ -18,7 +20,7 @@ export function SurvivalReason({ survival }: { survival: RouteSurvival | undefin
   if (!survival || survival.survives || survival.isIntended) return null;
   return (
     <div className="said">
-      <strong>New sessions would not survive their node:</strong> {survival.message}
+      <strong>New sessions would not survive their node:</strong> <Message text={survival.message} />
     </div>
   );
 }

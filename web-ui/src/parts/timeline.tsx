@@ -1,6 +1,7 @@
 // What has happened, the newest first.
 import type { Event } from "../api/types";
 import { moment } from "../state/format";
+import { Message } from "./message";
 
 export interface Told {
   key: string;
@@ -35,7 +36,9 @@ export function Timeline({ told, most }: { told: Told[]; most: number }) {
                 {moment(one.at)}
               </time>
             </div>
-            <div className="small quiet">{one.text}</div>
+            <div className="small quiet">
+              <Message text={one.text} />
+            </div>
           </div>
         </li>
       ))}

@@ -3,16 +3,37 @@ import { formatPlace } from "./route";
 
 export type Piece = { text: string } | { code: string } | { text: string; href: string };
 
+/** Advice that has no page to link to, but needs no terminal either. */
+const REWORDED: [RegExp, string][] = [
+  [/first run `guideway confirm \d+` or `guideway rollback --only \d+`/g, "first confirm it or roll it back in the banner at the top"],
+  [/ \(`guideway expose --single-writer`\)/g, ""],
+  [/run (?=`guideway switchover backend\/)/g, "use "],
+];
+
 function pageOf(command: string, route: string | undefined): Piece | undefined {
-  if (command.endsWith(" get endpointhealths")) return { text: "the Health page", href: formatPlace(["health"], { search: route }) };
-  if (command.endsWith(" get sessiongroups")) return { text: "the list of clients", href: formatPlace(["sessions"], { group: "client", filter: route && `route=${route}` }) };
-  if (command.endsWith(" get floatingaddresses") || command === "guideway status") return { text: "the Cluster page", href: "#/cluster" };
-  if (command === "guideway history") return { text: "the History page", href: "#/history" };
-  if (/^guideway confirm \d+$/.test(command)) return { text: "Keep on the Overview", href: "#/" };
-  return undefined;
+  const link = (text: string, page: string, query: Record<string, string | undefined> = {}) => ({ text, href: formatPlace([page], query) });
+  const words = /^(?:guideway|kubectl) (.+)$/.exec(command)?.[1] ?? "";
+  const argumentOf = (pattern: RegExp) => pattern.exec(words)?.[1];
+  if (words === "get endpointhealths") return link("the Health page", "health", { search: route });
+  if (words === "get sessiongroups") return link("the list of clients", "sessions", { group: "client", filter: route && `route=${route}` });
+  if (words === "get sessions") return link("the Sessions page", "sessions", { filter: route && `route=${route}` });
+  if (words === "get closedsessions") return link("the closed sessions", "closed", { route, show: "errors" });
+  if (words === "stats") return link("the Statistics page", "statistics", { search: route });
+  if (words === "get floatingaddresses" || words === "status") return link("the Cluster page", "cluster");
+  if (words === "history") return link("the History page", "history");
+  if (/^confirm \d+$/.test(words)) return link("Keep on the Overview", "");
+  if (/^rollback --only \d+$/.test(words)) return link("Roll back on the Overview", "");
+  const cidr = argumentOf(/^unban (\S+)$/);
+  if (cidr) return link("Lift on the Bans page", "bans", { search: cidr });
+  const backend = argumentOf(/^switchover backend\/(\S+)$/);
+  return backend ? link("Switch over on its service’s page", "services", { search: backend }) : undefined;
 }
 
-/** Commands without a page, such as those to run on an endpoint's host, stay code. */
+/** Commands without a page, such as those to run on a node's or an endpoint's host, stay code. */
 export function pieces(message: string, route?: string): Piece[] {
-  return message.split(/`([^`]+)`/).map((text, index) => (index % 2 === 0 ? { text } : (pageOf(text, route) ?? { code: text })));
+  const reworded = REWORDED.reduce((text, [pattern, replacement]) => text.replace(pattern, replacement), message);
+  return reworded.split(/`([^`]+)`/).map((text, index) => (index % 2 === 0 ? { text } : (pageOf(text, route) ?? { code: text })));
 }
+
+/** A message for a tooltip or a toast, which cannot have links. */
+export const plainText = (message = ""): string => pieces(message).map((piece) => ("code" in piece ? `\`${piece.code}\`` : piece.text)).join("");
