@@ -150,35 +150,56 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   await expect(submit).toBeDisabled();
 });
 
-for (const [name, fields] of Object.entries({
-  "same-tcp": { "Health check": "HTTP", Path: "/healthz" },
-  "same-udp": { Protocol: "UDP" },
-  "same-tls": { Protocol: "TLS", "Server names": "*.a.example B.example", "Health check": "TLS" },
-})) {
+/** Submits the form, and checks that the command that it shows stands for the same `objects`, as kind and name. */
+async function expectSameAsCommand(page: Page, fields: Record<string, string>, objects: string[]): Promise<void> {
+  await open(page, "expose");
+  for (const [label, value] of Object.entries(fields)) {
+    const field = page.getByLabel(label, { exact: true });
+    await (["Protocol", "Health check", "Affinity"].includes(label) ? field.selectOption(value) : field.fill(value));
+  }
+  await expect(page.getByRole("button", { name: "Expose", exact: true })).toBeEnabled();
+  // No value has a space, so removing the quotes is all that a shell would do.
+  const command = (await page.locator("main .copy code").innerText()).replaceAll("'", "").split(" ").slice(1);
+  await page.getByRole("button", { name: "Expose", exact: true }).click();
+  await expect(page.getByRole("article", { name: `default/${fields.Name}` })).toBeVisible();
+
+  type Stored = { kind: string; metadata: { name: string; generation?: number }; spec: object };
+  const nameOf = ({ kind, metadata }: Stored) => `${kind} ${metadata.name}`;
+  const kinds = "backends.guideway.dev,gateways,tcproutes,udproutes,tlsroutes,backendtrafficpolicies";
+  const stored = () => (JSON.parse(demo.kubectl(["get", kinds, "-n", "default", "-l", `guideway.dev/expose=${fields.Name}`, "-o", "json"])) as { items: Stored[] }).items;
+  const written = stored();
+  expect(written.map(nameOf)).toEqual(objects);
+  const wanted = parseAllDocuments(demo.guideway([...command, "--dry-run"])).map((document) => document.toJS() as Stored);
+  expect(written).toMatchObject(wanted);
+  // The command takes the objects over without a conflict, and has nothing to change.
+  demo.guideway([...command, "--no-wait"]);
+  expect(stored()).toMatchObject(written.map(({ metadata: { generation } }) => ({ metadata: { generation } })));
+}
+
+for (const [name, fields, more] of [
+  ["same-tcp", { "Health check": "HTTP", Path: "/healthz", Affinity: "ClientIP", "Affinity group": "vpn", "Idle timeout": "10m" }, ["TCPRoute", "BackendTrafficPolicy"]],
+  ["same-udp", { Protocol: "UDP" }, ["UDPRoute"]],
+  ["same-tls", { Protocol: "TLS", "Server names": "*.a.example B.example", "Health check": "TLS" }, ["TLSRoute"]],
+] as const) {
   test(`the form and guideway expose create the same objects: ${name}`, async ({ page }) => {
     const all = { Name: name, Port: `${await freePort(host)}`, Endpoints: `${host}:${portOf(await greeter(host))}`, Standby: `${host}:${portOf(await greeter(host))}`, Addresses: host, ...fields };
     await signIn(page, demo);
-    await open(page, "expose");
-    for (const [label, value] of Object.entries(all)) {
-      const field = page.getByLabel(label, { exact: true });
-      await (["Protocol", "Health check"].includes(label) ? field.selectOption(value) : field.fill(value));
-    }
-    await expect(page.getByRole("button", { name: "Expose", exact: true })).toBeEnabled();
-    // No value has a space, so removing the quotes is all that a shell would do.
-    const command = (await page.locator("main .copy code").innerText()).replaceAll("'", "").split(" ").slice(1);
-    await page.getByRole("button", { name: "Expose", exact: true }).click();
-    await expect(page.getByText(`default/${name} exposed`)).toBeVisible();
-
-    const wanted = parseAllDocuments(demo.guideway([...command, "--dry-run"])).map((document) => document.toJS() as { kind: string });
-    const stored = () => wanted.map(({ kind }) => JSON.parse(demo.kubectl(["get", kind, name, "-n", "default", "-o", "json"])) as object);
-    expect(wanted).toHaveLength(3);
-    expect(stored()).toMatchObject(wanted);
-    // The command takes the objects over without a conflict, and has nothing to change.
-    demo.guideway([...command, "--no-wait"]);
-    expect(stored()).toMatchObject(wanted.map(() => ({ metadata: { generation: 1 } })));
+    await expectSameAsCommand(page, all, ["Backend", "Gateway", ...more].map((kind) => `${kind} ${name}`));
     demo.guideway(["delete", "all", "-l", `guideway.dev/expose=${name}`]);
   });
 }
+
+test("the form exposes several ports, and an update deletes the routes and settings that it omits", async ({ page }) => {
+  const [first, second] = [await freePort(host), await freePort(host)];
+  // The servers get the listeners' ports, so they need an address that is not a node's.
+  const fields = { Name: "ipsec", Protocol: "UDP", Endpoints: host.replace(/\d+$/, "200"), Addresses: host };
+  await signIn(page, demo);
+  const objects = ["Backend ipsec", "Gateway ipsec", "UDPRoute ipsec", `UDPRoute ipsec-${second}`, "BackendTrafficPolicy ipsec"];
+  await expectSameAsCommand(page, { ...fields, Port: `${first}, ${second}`, Affinity: "ClientIP", "Idle timeout": "5m" }, objects);
+  await expectSameAsCommand(page, { ...fields, Port: `${first}` }, objects.toSpliced(3, 1));
+  expect(demo.kubectl(["get", "backendtrafficpolicy", "ipsec", "-o", "jsonpath={.spec}"])).not.toMatch(/ClientIP|5m/);
+  demo.guideway(["delete", "all", "-l", "guideway.dev/expose=ipsec"]);
+});
 
 test("a policy is listed with its target and settings, and deleted", async ({ page }) => {
   const targetRefs = [{ group: "gateway.networking.k8s.io", kind: "Gateway", name: "demo" }];

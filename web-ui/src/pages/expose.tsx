@@ -113,17 +113,20 @@ function Fields({ form, settled, change }: { form: ExposeForm; settled: ExposeFo
         {field("name", "Name", "Required. Names all the objects.")}
         {field("namespace", "Namespace", "Required. It must exist.")}
         {field("protocol", "Protocol", "TLS services can share a port.", select([["TCP", "TCP"], ["UDP", "UDP"], ["TLS", "TLS passthrough"]]))}
-        {field("port", "Port", "Required. Where clients connect.", (control) => <input {...control} inputMode="numeric" />)}
+        {field("ports", "Port", form.protocol === "TLS" ? "Required. Where clients connect." : "Required. One, or several: 500, 4500.")}
       </div>
       {form.protocol === "TLS" && field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces.")}
-      {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
-      {field("standby", "Standby", "HOST:PORT of endpoints that take traffic only while no other answers.")}
+      {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name. A HOST alone gets the service’s ports.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
+      {field("standby", "Standby", "Endpoints that take traffic only while no other answers.")}
       {field("addresses", "Addresses", "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.")}
       <div className="filters">
         {field("check", "Health check", "How failed endpoints are detected.", select([["", `default (${defaultCheck(form)})`], ...CHECKS.map((type): [string, string] => [type, type])]))}
         {form.check === "HTTP" && field("path", "Path", "The path to request, such as /healthz.")}
         {form.check === "DNS" && field("zone", "Zone", "The name to query, such as example.com.")}
         {field("forwarding", "Forwarding", "NAT and DirectReturn forward in the kernel.", select(FORWARDING_MODES))}
+        {field("affinity", "Affinity", "Keeps a client on one server across all ports, as IPsec and RADIUS need.", select([["", "none"], ["ClientIP", "client address"]]))}
+        {form.affinity && field("affinityGroup", "Affinity group", "Extends it to the namespace’s services that name this group.")}
+        {field("idleTimeout", "Idle timeout", `Closes a session that has had no data for this long. Default: ${form.protocol === "UDP" ? "60s" : "1h"}.`)}
       </div>
     </div>
   );

@@ -30,7 +30,7 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
             <div key={one.part.key} className="stack tight">
               <div className="row">
                 <strong className="grow">{one.part.key}</strong>
-                <Badge tone={one.is === "same" ? "plain" : one.is === "new" ? "good" : "info"}>{one.is}</Badge>
+                <Badge tone={one.is === "same" ? "plain" : one.is === "new" ? "good" : one.is === "deleted" ? "warn" : "info"}>{one.is}</Badge>
                 {onDeleted && one.is !== "new" && <Delete resource={one.part.resource} name={one.part.name} namespace={one.part.namespace} onDeleted={onDeleted} />}
               </div>
               {one.is !== "same" && <Difference lines={one.lines} of={one.part.key} />}

@@ -1,7 +1,10 @@
 // Previews and applies the Expose form, with the safety checks of `guideway expose`.
 import type { WriteResult } from "../api/changes";
-import type { Condition, Thing } from "../api/types";
-import { EXPOSE_LABEL, type ExposeForm, ROUTES, manifest, manifests, policy } from "./expose-form";
+import { ask } from "../api/http";
+import { collection } from "../api/resources";
+import type { Condition, List, Thing } from "../api/types";
+import { EXPOSE_LABEL, type ExposeForm, ROUTES } from "./expose-form";
+import { manifest, manifests, needsPolicy, policy } from "./expose-objects";
 import { type Attempt, type Part, apply, attempt, parse, stored } from "./manifests";
 
 interface Status {
@@ -28,11 +31,20 @@ async function plan(form: ExposeForm, signal: AbortSignal): Promise<Part[]> {
   for (const part of partsOf(form, otherRoutes.map((route) => manifest(form, route, {})))) {
     if (isOwn(await stored(part, signal))) throw new Error(`${form.name} is already exposed as a ${part.resource.kind}. Choose another name, or delete that service first.`);
   }
-  // Applying the policy without a mode removes the mode that was set earlier.
-  for (const part of form.forwarding ? [] : partsOf(form, [policy(form)])) {
+  // Applying the policy without settings removes those that were set earlier.
+  for (const part of needsPolicy(form) ? [] : partsOf(form, [policy(form)])) {
     if (isOwn(await stored(part, signal))) parts.push(part);
   }
   return parts;
+}
+
+/** The routes of the ports that the service no longer has. */
+async function obsoleteRoutes(form: ExposeForm, parts: Part[], signal: AbortSignal): Promise<Part[]> {
+  const resource = ROUTES[form.protocol];
+  const { body } = await ask<List<Thing>>(collection(resource, form.namespace), { query: { labelSelector: `${EXPOSE_LABEL}=${form.name}` }, signal });
+  const names = body.items.map(({ metadata }) => metadata?.name ?? "").filter((name) => new RegExp(`^${form.name}-\\d+$`).test(name));
+  const found = partsOf(form, names.map((name) => manifest(form, resource, {}, name)));
+  return found.filter(({ key }) => parts.every((part) => part.key !== key));
 }
 
 /** The message of a condition that waiting does not change. */
@@ -46,7 +58,8 @@ export function rejection(object: (Thing & { status?: Status }) | undefined): st
 
 /** Fails if an object would be stored but not served, because a Gateway on a taken port could take a working service down. */
 export async function previewExpose(form: ExposeForm, force: boolean, signal: AbortSignal): Promise<Attempt> {
-  const tried = await attempt(await plan(form, signal), form.namespace, undefined, signal, writer(force));
+  const parts = await plan(form, signal);
+  const tried = await attempt(parts, form.namespace, undefined, signal, { ...writer(force), deletions: await obsoleteRoutes(form, parts, signal) });
   for (const { part, becomes } of tried.all) {
     const problem = rejection(becomes);
     if (problem) throw new Error(`${part.key}: ${problem}`);
@@ -57,5 +70,7 @@ export async function previewExpose(form: ExposeForm, force: boolean, signal: Ab
 /** Writes the objects in one atomic change. The checks run again, since the preview may be old. */
 export async function expose(form: ExposeForm, force: boolean, confirmWithin?: string): Promise<WriteResult> {
   const { all } = await previewExpose(form, force, new AbortController().signal);
-  return apply(all.map(({ part }) => part), form.namespace, undefined, { ...writer(force), confirmWithin });
+  const parts = all.filter(({ is }) => is !== "deleted").map(({ part }) => part);
+  const deletions = all.filter(({ is }) => is === "deleted").map(({ part }) => part);
+  return apply(parts, form.namespace, undefined, { ...writer(force), confirmWithin, deletions });
 }

@@ -16,6 +16,8 @@ export interface Writer {
   force: boolean;
   /** The cluster undoes the change unless it is confirmed within this duration. */
   confirmWithin?: string | undefined;
+  /** Objects that the same change deletes. */
+  deletions?: Part[];
 }
 
 export const EDITOR: Writer = { fieldManager: "guideway-dashboard", force: true };
@@ -127,10 +129,10 @@ interface Written extends WriteResult {
  * Writes the parts, or, with a signal, only tries to. They are applied in one set, all of them at one moment or none. An edit that
  * server-side apply cannot express comes after them, and replaces its object.
  */
-async function write(parts: Part[], namespace: string, edited: Opened | undefined, { fieldManager, force, confirmWithin }: Writer, trying?: AbortSignal): Promise<Written> {
+async function write(parts: Part[], namespace: string, edited: Opened | undefined, { fieldManager, force, confirmWithin, deletions = [] }: Writer, trying?: AbortSignal): Promise<Written> {
   const options: { signal?: AbortSignal } = trying ? { signal: trying } : {};
   const query = { fieldManager, fieldValidation: "Strict", ...(trying ? { dryRun: "All" } : {}) };
-  const submit = (set: Part[]) => applySet(set, namespace, confirmWithin, { ...options, query: { ...query, force } });
+  const submit = (set: Part[]) => applySet(set, deletions, namespace, confirmWithin, { ...options, query: { ...query, force } });
   const whole = parts.find((part) => part.key === edited?.key);
   const before = whole && (await stored(whole, trying));
   if (!whole || !before || !edited) return submit(parts);
@@ -175,9 +177,10 @@ interface Writing {
   signal?: AbortSignal;
 }
 
-async function applySet(parts: Part[], namespace: string, confirmWithin: string | undefined, options: Writing): Promise<Written> {
+async function applySet(parts: Part[], deleted: Part[], namespace: string, confirmWithin: string | undefined, options: Writing): Promise<Written> {
   try {
-    const result = await submitChangeSet({ objects: parts.map((part) => part.manifest), confirmWithin }, namespace, options);
+    const deletions = deleted.map(({ manifest: { apiVersion, kind }, name, namespace }) => ({ apiVersion, kind, metadata: { name, namespace } }));
+    const result = await submitChangeSet({ objects: parts.map((part) => part.manifest), ...(deletions.length > 0 && { deletions }), confirmWithin }, namespace, options);
     const objects = new Map(parts.map((part, index) => [part.key, result.objects?.[index]?.object ?? part.manifest]));
     return { ...result, objects, warnings: result.warnings.map((text) => located(text, parts)) };
   } catch (error) {
@@ -197,7 +200,7 @@ const located = (text: string, parts: Part[]): string =>
 
 export interface Tried {
   part: Part;
-  is: "new" | "changed" | "same";
+  is: "new" | "changed" | "same" | "deleted";
   /** The object as it would be. */
   becomes: Thing | undefined;
   lines: DiffLine[];
@@ -210,12 +213,13 @@ export interface Attempt extends Omit<Written, "objects"> {
 /** What would become of the parts. Fails if any of them would be refused. */
 export async function attempt(parts: Part[], namespace: string, edited: Opened | undefined, signal: AbortSignal, writer = EDITOR): Promise<Attempt> {
   const before = new Map<string, Thing | undefined>();
-  for (const part of parts) before.set(part.key, await stored(part, signal));
+  const touched = [...parts, ...(writer.deletions ?? [])];
+  for (const part of touched) before.set(part.key, await stored(part, signal));
   const { objects, ...result } = await write(parts, namespace, edited, writer, signal);
-  const all = parts.map((part): Tried => {
+  const all = touched.map((part): Tried => {
     const [was, becomes] = [before.get(part.key), objects.get(part.key)];
     const lines = diff(was ? readable(was) : "", becomes ? readable(becomes) : "");
-    return { part, is: !was ? "new" : differs(lines) ? "changed" : "same", becomes, lines };
+    return { part, is: !becomes ? "deleted" : !was ? "new" : differs(lines) ? "changed" : "same", becomes, lines };
   });
   return { all, ...result };
 }
