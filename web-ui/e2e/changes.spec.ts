@@ -110,7 +110,7 @@ test("a problem links to the page with its details instead of naming a command",
   await open(page, "");
   const banned = page.getByRole("list", { name: "Problems" }).getByRole("listitem").filter({ hasText: "AllClientsBanned" });
   await expect(banned).not.toContainText("guideway ");
-  await banned.getByRole("link", { name: "Lift on the Bans page" }).click();
+  await banned.getByRole("link", { name: "the Bans page" }).click();
   await expect(page.getByRole("table", { name: "Banned clients" })).toContainText("::/0");
   demo.kubectl(["delete", "ban", "all-ipv6"]);
 });

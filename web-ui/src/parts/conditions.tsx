@@ -31,7 +31,7 @@ export function Conditions({ conditions, of }: { conditions: Condition[] | undef
 }
 
 /** The sentences of what is not well. */
-export function Troubles({ conditions, of }: { conditions: Condition[] | undefined; of: string }) {
+export function Troubles({ conditions, of, route }: { conditions: Condition[] | undefined; of: string; route?: string | undefined }) {
   const bad = troubles(conditions).filter((one) => one.message);
   if (bad.length === 0) return null;
   return (
@@ -41,7 +41,7 @@ export function Troubles({ conditions, of }: { conditions: Condition[] | undefin
           <strong>
             {of}, {one.type}:
           </strong>{" "}
-          <Message text={one.message} /> <span className="quiet small">since {moment(one.lastTransitionTime)}</span>
+          <Message text={one.message} route={route} /> <span className="quiet small">since {moment(one.lastTransitionTime)}</span>
         </div>
       ))}
     </div>

@@ -27,7 +27,7 @@ export function Reasons({ stats, conditions, of }: { stats: TrafficStats | undef
   const problems = (stats?.status?.problems ?? []).filter(({ reason }) => !troubles(conditions).some((condition) => condition.reason === reason));
   return (
     <>
-      <Troubles conditions={conditions} of={of} />
+      <Troubles conditions={conditions} of={of} route={stats?.spec?.route} />
       {problems.map(({ reason, message }) => (
         <div key={`${reason} ${message}`} className={stats?.status?.state === "Down" ? "said bad" : "said"}>
           <strong>{reason}:</strong> <Message text={message} route={stats?.spec?.route} />

@@ -3,11 +3,12 @@ import { formatPlace } from "./route";
 
 export type Piece = { text: string } | { code: string } | { text: string; href: string };
 
-/** Advice that has no page to link to, but needs no terminal either. */
+/** Phrases that would not read well with a link in place of their command. */
 const REWORDED: [RegExp, string][] = [
   [/first run `guideway confirm \d+` or `guideway rollback --only \d+`/g, "first confirm it or roll it back in the banner at the top"],
   [/ \(`guideway expose --single-writer`\)/g, ""],
   [/run (?=`guideway switchover backend\/)/g, "use "],
+  [/with (?=`guideway unban )/g, "on "],
 ];
 
 function pageOf(command: string, route: string | undefined): Piece | undefined {
@@ -24,7 +25,7 @@ function pageOf(command: string, route: string | undefined): Piece | undefined {
   if (/^confirm \d+$/.test(words)) return link("Keep on the Overview", "");
   if (/^rollback --only \d+$/.test(words)) return link("Roll back on the Overview", "");
   const cidr = argumentOf(/^unban (\S+)$/);
-  if (cidr) return link("Lift on the Bans page", "bans", { search: cidr });
+  if (cidr) return link("the Bans page", "bans", { search: cidr });
   const backend = argumentOf(/^switchover backend\/(\S+)$/);
   return backend ? link("Switch over on its service’s page", "services", { search: backend }) : undefined;
 }
