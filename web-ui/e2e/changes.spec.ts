@@ -102,6 +102,7 @@ test("a problem links to the page with its details instead of naming a command",
   await inspect(page, "problem-links");
   await problem.getByRole("link", { name: "the Health page" }).click();
   await expect(page.getByRole("row", { name: endpoint })).toContainText(/refused/i);
+  expect(await page.evaluate(sidewaysScrolling), "a long reason widens the table").toEqual([]);
 
   // No test has an IPv6 client.
   const ban = { apiVersion: "guideway.dev/v1alpha1", kind: "Ban", metadata: { name: "all-ipv6" }, spec: { cidrs: ["::/0"] } };

@@ -116,7 +116,7 @@ function EndpointRow({ health, open, onOpen }: { health: EndpointHealth; open: b
   const check = spec?.check;
   return (
     <tr data-endpoint={spec?.endpoint}>
-      <td className="nowrap">
+      <td className="socket wraps">
         <a className="mono" href={formatPlace(["sessions"], { filter: `endpoint=${spec?.endpoint}` })}>
           {spec?.endpoint}
         </a>
@@ -128,7 +128,7 @@ function EndpointRow({ health, open, onOpen }: { health: EndpointHealth; open: b
         <HealthBadge health={health} />
       </td>
       <td className="hide-phone">{against.length === 0 ? <span className="quiet">none</span> : `${against.map((node) => node.name).join(", ")} (${against.length} of ${votes})`}</td>
-      <td>{status?.reason ?? against[0]?.reason ?? <span className="quiet">–</span>}</td>
+      <td className="wraps">{status?.reason ?? against[0]?.reason ?? <span className="quiet">–</span>}</td>
       <td className="nowrap hide-phone">{moment(status?.since)}</td>
       <td className="small nowrap hide-phone" title={`Target ${check?.target}; down after ${check?.unhealthyThreshold} failed probes, up after ${check?.healthyThreshold} successful probes`}>
         {check?.type} every {check?.intervalMs} ms

@@ -42,7 +42,7 @@ export function ServicesPage() {
   entries.sort((one, other) => severity(other.stats ?? {}) - severity(one.stats ?? {}) || NAMES.compare(one.service.name, other.service.name));
   return (
     <>
-      <PageHead title="Services" lead="Problems first. Search by name, address, server name or endpoint." command={`kubectl get tcproutes,udproutes,tlsroutes,backends ${scope(namespace)} -o wide`}>
+      <PageHead title="Services" lead="Problems first. Search by name, address, server name, Backend or endpoint." command={`kubectl get tcproutes,udproutes,tlsroutes,backends ${scope(namespace)} -o wide`}>
         <AddService />
       </PageHead>
       <Fault error={error} what="Failed to load services." />
@@ -80,7 +80,7 @@ function Row({ service: { name, resource, route, frontends, pool }, stats }: Ent
         </a>{" "}
         <span className="small quiet">{resource.kind.replace("Route", "")}</span>
       </td>
-      <td className="wraps">
+      <td className="wraps socket">
         {address ? <span className="mono">{address}</span> : <span className="quiet">{pool ? "in another namespace" : "not attached"}</span>}
         {others.length > 0 && <span className="small quiet"> and {others.length} more</span>}
       </td>

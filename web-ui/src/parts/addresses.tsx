@@ -52,7 +52,7 @@ function Row({ address: { metadata, status }, holders }: { address: FloatingAddr
       <td className="mono">{metadata?.name}</td>
       <td data-label="Pool">{status?.pool}</td>
       <td data-label="Used by">{users.join(", ")}</td>
-      <td data-label="Owner">
+      <td className="wraps" data-label="Owner">
         {(holders ?? status?.nodes)?.join(", ") || "none"}
         {status?.home && <span className="quiet" title="The node that allocates this address’s NAT ports"> (home: {status.home})</span>}
       </td>

@@ -55,7 +55,7 @@ export function Strip({ label, unit = "rows", whole, parts }: { label: string; u
       <div className="strip grow" role="img" aria-label={`${label}: ${parts.map((part) => `${part.name} ${share(part.rows, whole)}`).join(", ")}`}>
         {parts.map((part, index) => (
           <span key={part.name} style={{ flexGrow: part.rows, flexBasis: 0, background: colourOf(index) }} title={`${part.name}: ${count(part.rows)} ${unit}`}>
-            {part.rows / Math.max(1, whole) > 0.07 ? share(part.rows, whole) : ""}
+            <span>{share(part.rows, whole)}</span>
           </span>
         ))}
       </div>

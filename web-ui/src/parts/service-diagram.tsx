@@ -35,7 +35,9 @@ function useLayout({ frontends }: Service, { stats, endpoints }: ServiceTraffic)
       const { listener } = frontend;
       const receivers = receiversOf(address, floating, members);
       const isDown = receivers?.length === 0 || listener.conditions.some((condition) => toneOf(condition) === "bad");
-      return { key: `${listener.owner}/${listener.name} ${address}`, name: socket(address, listener.port), listener, receivers, isDown };
+      // A narrow screen has no bands to show where a floating address is.
+      const owner = receivers?.length === 1 && floating.some(({ metadata }) => metadata?.name === address) ? receivers[0] : undefined;
+      return { key: `${listener.owner}/${listener.name} ${address}`, name: socket(address, listener.port), listener, receivers, owner, isDown };
     }),
   );
   // A role that may not list nodes still sees those that report statistics.
@@ -85,7 +87,8 @@ export function ServiceDiagram({ service, traffic }: { service: Service; traffic
             </div>
             <div className="small">
               <span className="rates quiet">
-                {protocolLabel(one.listener)} · {one.listener.owner}
+                {protocolLabel(one.listener)}
+                {one.owner && ` on ${one.owner}`} · {one.listener.owner}
               </span>
             </div>
           </DiagramBox>

@@ -54,7 +54,7 @@ function Row({ service, one, route, active, drain }: { service: Service; one: Se
   const total = stats?.status?.total;
   return (
     <tr data-endpoint={endpoint}>
-      <td className="mono wraps">{endpoint}</td>
+      <td className="mono wraps socket">{endpoint}</td>
       <td className="wraps">{one.origin.split("/")[2]}</td>
       <td>
         <EndpointBadges tableState={drain?.status?.phase === "Drained" ? "Drained" : one.standing} health={one.health} stats={stats} route={route} />

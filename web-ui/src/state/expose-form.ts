@@ -29,7 +29,7 @@ export interface ExposeForm {
 
 export type FormErrors = Partial<Record<keyof ExposeForm, string>>;
 
-export const FORWARDING_MODES: [string, string][] = [["", "default of the address pool, or Proxy"], ["Auto", "Auto"], ["Proxy", "Proxy"], ["NAT", "NAT"], ["DirectReturn", "DirectReturn"]];
+export const FORWARDING_MODES: [string, string][] = [["", "the pool’s, or Proxy"], ["Auto", "Auto"], ["Proxy", "Proxy"], ["NAT", "NAT"], ["DirectReturn", "DirectReturn"]];
 
 export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "TCP", ports: "", endpoints: "", standby: "", hostnames: "", addresses: "", check: "", path: "", zone: "", forwarding: "", affinity: "", affinityGroup: "", idleTimeout: "" });
 
