@@ -21,7 +21,7 @@ pub(crate) fn secret(
         "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name },
         "type": "kubernetes.io/tls", "stringData": { "tls.crt": chain, "tls.key": key },
     }));
-    report.warn(
+    report.warn_once(
         line,
         format!("the Secret {name} has the private key of {path}; protect the output"),
     );

@@ -82,6 +82,7 @@ pub(crate) struct Report<'a> {
     files: RefCell<Vec<(String, usize)>>,
     /// Line, whether it is an error, and message.
     diagnostics: RefCell<BTreeSet<(usize, bool, String)>>,
+    said_once: RefCell<BTreeSet<String>>,
     left_out: RefCell<Vec<String>>,
     names: RefCell<Names>,
     /// The first line of each directive that is dropped without any effect on clients or servers.
@@ -94,6 +95,7 @@ impl<'a> Report<'a> {
             host,
             files: RefCell::default(),
             diagnostics: RefCell::default(),
+            said_once: RefCell::default(),
             left_out: RefCell::default(),
             names: RefCell::default(),
             skipped: RefCell::default(),
@@ -131,6 +133,14 @@ impl<'a> Report<'a> {
 
     pub(crate) fn warn(&self, line: usize, message: impl Into<String>) {
         self.diagnostics.borrow_mut().insert((line, false, message.into()));
+    }
+
+    /// [`Report::warn`], unless an earlier call had the same message.
+    pub(crate) fn warn_once(&self, line: usize, message: impl Into<String>) {
+        let message = message.into();
+        if self.said_once.borrow_mut().insert(message.clone()) {
+            self.warn(line, message);
+        }
     }
 
     /// Notes a directive that no client or server can notice. One warning lists them all.

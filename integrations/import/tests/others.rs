@@ -67,7 +67,7 @@ fn wildcard_binds_take_the_vrrp_address() {
     };
     let file = File {
         name: "a",
-        bytes: b"listen db\nbind *:1\nserver a 10.0.0.1:1",
+        bytes: b"listen db\nbind *:1\nretries 0\nserver a 10.0.0.1:1",
     };
     let import = guideway_import::import(Format::Haproxy, file, &options, &Files).expect("valid syntax");
     assert_eq!(spec(&import, "Gateway", "db")["addresses"][0]["value"], "192.0.2.10");
@@ -153,11 +153,10 @@ fn untranslatable_setting_omits_service() {
             "serviceAllocation: {serviceSelectors: [{}]}",
         ),
     ] {
-        assert_eq!(
-            import(format, text.replace(from, to).as_bytes()).left_out.len(),
-            1,
-            "{to}"
-        );
+        let mut left_out = import(format, text.replace(from, to).as_bytes()).left_out;
+        // A virtual address goes with its only service.
+        left_out.retain(|what| !what.starts_with("the address"));
+        assert_eq!(left_out.len(), 1, "{to}");
     }
 }
 

@@ -70,7 +70,7 @@ fn changes_of_behaviour_are_errors() {
 #[test]
 fn directives_without_effect_share_one_warning() {
     let import = complete(&format!(
-        "global\ndaemon\nlog /dev/log local0\nssl-default-bind-ciphers AES\ndefaults\noption tcplog\nretries 3\n{}",
+        "global\ndaemon\nlog /dev/log local0\nssl-default-bind-ciphers AES\ndefaults\noption tcplog\nretries 0\n{}",
         listen("bind :::5432 v6only\nerrorfile 503 /503.http\nserver a 10.0.0.1:1 init-addr none")
     ));
     let names = "`daemon`, `errorfile`, `init-addr`, `log`, `option tcplog`, `ssl-default-bind-ciphers`";
@@ -123,4 +123,50 @@ fn global_limits_resolvers_and_variables_carry_over() {
             .concat()
             .contains(r#"dns.servers = ["10.0.0.53:8600"]"#)
     );
+}
+
+#[test]
+fn what_differs_under_faults_or_at_limits_is_named_once() {
+    let lone = "listen a\nbind :1\nserver a 10.0.0.1:1\nlisten b\nbind :2\nserver b 10.0.0.2:1";
+    let limited = "upstream u { server 10.0.0.1:1 max_conns=5; } server { listen 1; proxy_pass u; }";
+    for (format, text, words, count) in [
+        (Format::Haproxy, lone.to_owned(), "lone server", 1),
+        (
+            Format::Haproxy,
+            format!("defaults\nretries 0\n{lone}"),
+            "lone server",
+            0,
+        ),
+        (Format::Nginx, limited.to_owned(), "each worker", 1),
+        (
+            Format::Nginx,
+            limited.replace("{ server", "{ zone u 64k; server"),
+            "each worker",
+            0,
+        ),
+    ] {
+        let import = import_as(format, &text).expect("an import");
+        let found = messages(&import).into_iter().filter(|message| message.contains(words));
+        assert_eq!(found.count(), count, "{text}");
+    }
+}
+
+#[test]
+fn sessions_leave_a_sorry_server() {
+    let text = "virtual_server 10.0.0.100 80 {\nlb_kind DR\nprotocol TCP\nsorry_server 10.0.0.9 80\n\
+                real_server 10.0.0.1 80 {\nTCP_CHECK {\n}\n}\n}\n";
+    let has_failback = |text: &str| {
+        let import = import_as(Format::Keepalived, text).expect("an import");
+        (import.objects.iter()).any(|object| object["spec"]["standby"]["failback"] == "Close")
+    };
+    assert!(has_failback(text));
+    assert!(!has_failback(
+        &text.replace("protocol", "sorry_server_inhibit\nprotocol")
+    ));
+}
+
+#[test]
+fn a_page_may_redirect_to_itself() {
+    let page = "frontend page\nbind :9000\nmode http\nstats enable\nhttp-request redirect location /stats\n";
+    complete(&format!("{page}{}", listen("server a 10.0.0.1:1")));
 }

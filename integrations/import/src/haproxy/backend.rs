@@ -56,6 +56,10 @@ impl<'a> Backend<'a> {
         backend.use_server(context, proxy)?;
         backend.limit(context, proxy)?;
         backend.check_retries(proxy)?;
+        if backend.servers.len() == 1 && proxy.last("retries").is_none_or(|retries| retries.value() != "0") {
+            let message = "a failed connect to a lone server is not repeated, so clients notice its restart; HAProxy tries again after a second";
+            context.warn_once(proxy.section.line, message);
+        }
         let policy = &mut backend.translated.policy;
         if let Some(timeout) = Time::of(proxy, "timeout connect")? {
             policy["timeout"]["tcp"]["connectTimeout"] = json!(timeout.within(context, 1..=HOUR_MS));

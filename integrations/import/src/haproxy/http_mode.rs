@@ -21,7 +21,12 @@ pub(super) fn is_status_page(config: &Config, proxy: &Proxy<'_>) -> bool {
         is_one_of(&directive.words[0], "stats monitor-uri")
             || directive.words.iter().any(|word| word == "prometheus-exporter")
     };
-    let redirects = |directive: &&Directive| directive.words.iter().take(2).any(|word| word == "redirect");
+    // A redirect to a path stays within the page.
+    let is_local =
+        |words: &[String]| words[0] == "location" && words[1].starts_with('/') && !words[1].starts_with("//");
+    let redirects = |directive: &&Directive| {
+        directive.words.iter().take(2).any(|word| word == "redirect") && !directive.words.windows(2).any(is_local)
+    };
     let has_page = |section: &Proxy<'_>| section.mode() == "health" || section.directives.iter().any(is_page);
     let serves = |section: &Proxy<'_>| {
         section.has("server server-template dispatch") || section.directives.iter().any(redirects)

@@ -198,6 +198,10 @@ fn real_servers(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Re
         endpoint.is_backup = real.name() == "sorry_server";
         backend.endpoints.push(endpoint);
     }
+    // keepalived removes the sorry server, and with it its connections, when a real server returns.
+    if server.last("sorry_server").is_some() && server.last("sorry_server_inhibit").is_none() {
+        backend.spec["standby"]["failback"] = json!("Close");
+    }
     if backend.endpoints.iter().any(Endpoint::is_loopback) {
         return Err(Problem::new(
             server.line,

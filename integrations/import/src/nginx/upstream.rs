@@ -28,6 +28,14 @@ pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool
             )?;
             backend.line = upstream.line;
             servers(upstream, &mut backend)?;
+            let is_limited = |server: &&Node| server.args().iter().any(|word| word.starts_with("max_conns="));
+            if let Some(server) = upstream.all("server").into_iter().find(is_limited)
+                && upstream.last("zone").is_none()
+            {
+                let message =
+                    "without a `zone`, nginx applies `max_conns` to each worker; the import applies it to each node";
+                scope.report.warn(server.line, message);
+            }
             balance(upstream, &mut backend)?;
         }
         None => backend.endpoints.push(endpoint(line, target)?),

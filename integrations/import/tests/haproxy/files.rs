@@ -20,6 +20,7 @@ listen Main_DB
 listen stats
     mode http
     bind :8404
+    stats enable
 ";
 
 #[test]
@@ -45,7 +46,7 @@ fn defaults_apply_and_the_rest_is_reported_by_line() {
             "healthCheck": {"active": {"type": "TCP", "interval": "500ms", "retryInterval": "500ms", "initialState": "Down", "unhealthyThreshold": 2}, "panicThreshold": 0},
         })
     );
-    assert_eq!(lines(&import), [2, 8, 12, 13, 14], "{:#?}", import.diagnostics);
+    assert_eq!(lines(&import), [2, 10, 14], "{:#?}", import.diagnostics);
     assert!(!format!("{import:?}").contains("secret"));
 }
 
@@ -127,7 +128,7 @@ fn a_bad_value_leaves_only_its_service_out() {
         let import = translate(&text);
         assert_eq!(import.left_out, ["listen a"], "{directive}");
         assert!(
-            import.diagnostics[0].message.contains(message),
+            (import.diagnostics.iter()).any(|found| found.is_error && found.message.contains(message)),
             "{:?}",
             import.diagnostics
         );

@@ -129,7 +129,8 @@ fn plaintext_clients_keep_their_backend() {
             json!(null),
         ),
     ] {
-        let import = complete(&file(&format!("tcp-request inspect-delay 2s\n{rules}")));
+        let text = file(&format!("tcp-request inspect-delay 2s\n{rules}"));
+        let import = complete(&format!("defaults\nretries 0\n{text}"));
         assert!(import.diagnostics.is_empty(), "{:?}", import.diagnostics);
         let policy = spec(&import, "ClientTrafficPolicy", "f-tls-443");
         assert_eq!(policy["tls"]["plaintextHostname"], hostname, "{rules}");
