@@ -48,7 +48,7 @@ test.beforeAll(async ({ request }) => {
   test.setTimeout(600_000);
   directory = mkdtempSync(join(tmpdir(), "guideway-keycloak-"));
   const { authority } = certificates(directory);
-  const [https, http] = [await freePort(), await freePort()];
+  const [https, http] = [await freePort("127.0.0.1"), await freePort("127.0.0.1")];
   origin = `https://127.0.0.1:${https}`;
   const tls = [`--https-certificate-file=${directory}/idp.crt`, `--https-certificate-key-file=${directory}/idp.key`];
   const env = { ...process.env, KC_BOOTSTRAP_ADMIN_USERNAME: "admin", KC_BOOTSTRAP_ADMIN_PASSWORD: "admin" };
