@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Builds a Debian package, a tarball, an SBOM and an apt repository, and prints their paths. Needs dpkg-dev and Python 3, and no root.
+# Builds a Debian package, a tarball, an RPM, an SBOM and an apt repository, and prints their paths. Needs dpkg-dev and Python 3, for
+# the RPM also rpm, and no root.
 #   GUIDEWAY_BINARY        package this binary instead of building a release; it gets no SBOM, since its sources are unknown
 #   PACKAGE_DIR            output directory; default: target/package
-#   PACKAGE_REVISION       Debian revision; default: 1
+#   PACKAGE_FORMATS        default: "deb tarball rpm"; without rpmbuild "deb tarball"
+#   PACKAGE_REVISION       Debian revision and RPM release; default: 1
 #   PACKAGE_GZIP_LEVEL     default: 9
 #   DEBFULLNAME, DEBEMAIL  the package's maintainer; default: git's user.name and user.email
 #   PACKAGE_SIGNING_KEY    the GnuPG key that signs the repository; without it there is none
@@ -37,6 +39,7 @@ version=$("$binary" --version) || fail "$binary does not run on this machine"
 version=${version#guideway }
 # Only the dashboard's index.html has this text.
 grep --quiet --text --fixed-strings 'src="/ui/assets/' "$binary" || fail "$binary has no dashboard: run 'make ui' and build it again"
+glibc=$(readelf --version-info "$binary" | grep --only-matching 'GLIBC_2\.[0-9]*' | sort --version-sort | tail -n 1)
 # Debian sorts 1.0.0~rc1 before 1.0.0.
 deb_version=${version//-/\~}-${PACKAGE_REVISION:-1}
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
@@ -81,17 +84,23 @@ tarball() {
   echo "$out/$name.tar.gz"
 }
 
-deb_files() {
-  local root=$1 doc=$1/usr/share/doc/guideway
-  mkdir -p "$root"/{usr/bin,lib/systemd/system}
+# system_files ROOT UNIT_DIRECTORY: what the Debian package and the RPM have in common.
+system_files() {
+  local root=$1
+  mkdir -p "$root"/{usr/bin,"$2"}
   strip --remove-section=.comment -o "$root/usr/bin/guideway" "$binary"
   chmod 755 "$root/usr/bin/guideway"
   cp --recursive "$work/share" "$root/usr"
-  mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
-  sed 's#/usr/local/bin/#/usr/bin/#g' deploy/systemd/guideway.service >"$root/lib/systemd/system/guideway.service"
+  sed 's#/usr/local/bin/#/usr/bin/#g' deploy/systemd/guideway.service >"$root/$2/guideway.service"
   install -D -m 644 -t "$root/usr/lib/sysctl.d" deploy/sysctl/50-guideway.conf
   install -D -m 644 -t "$root/etc/logrotate.d" deploy/logrotate/guideway
   cp --recursive --no-preserve=mode deploy/fail2ban "$root/etc"
+}
+
+deb_files() {
+  local root=$1 doc=$1/usr/share/doc/guideway
+  system_files "$root" lib/systemd/system
+  mv "$root"/usr/share/zsh/{site-functions,vendor-completions}
   install -m 644 deploy/debian/copyright "$doc"
   printf 'guideway (%s) unstable; urgency=medium\n\n  * Guideway %s; see changelog.gz.\n\n -- %s  %s\n' \
     "$deb_version" "$version" "$maintainer" "$(date --utc --rfc-email --date="@$SOURCE_DATE_EPOCH")" |
@@ -119,9 +128,38 @@ deb() {
   echo "$package"
 }
 
+rpm() {
+  local root=$work/rpm
+  # RHEL 9 has 2.34.
+  ((${glibc#GLIBC_2.} <= 34)) || fail "$binary needs $glibc, and an RPM may need 2.34 at most: build on Debian 12, or set PACKAGE_FORMATS='deb tarball'"
+  system_files "$root" usr/lib/systemd/system
+  install -D -m 644 -t "$root/usr/lib/firewalld/services" deploy/firewalld/guideway.xml
+  install -m 644 LICENSE "$root/usr/share/doc/guideway"
+  rpmbuild --quiet -bb --dbpath "$work/rpmdb" --define "_topdir $work/rpmbuild" --define "_tmppath $work" --define "_binary_payload w$level.gzdio" \
+    --define 'use_source_date_epoch_as_buildtime 1' --define 'clamp_mtime_to_source_date_epoch 1' --define '_buildhost localhost' \
+    --define "guideway_root $root" --define "guideway_version ${version//-/\~}" --define "guideway_release ${PACKAGE_REVISION:-1}" \
+    --define "guideway_maintainer ${maintainer//%/%%}" --define "guideway_license $(sed -n 's/^license = "\(.*\)"/\1/p' Cargo.toml)" \
+    deploy/rpm/guideway.spec >&2
+  local built=("$work"/rpmbuild/RPMS/*/*.rpm)
+  mv "${built[0]}" "$out"
+  echo "$out/${built[0]##*/}"
+}
+
+formats=${PACKAGE_FORMATS:-deb tarball rpm}
+if [[ -z ${PACKAGE_FORMATS:-} ]] && ! command -v rpmbuild >/dev/null; then
+  echo 'package: no RPM is built; it needs: apt-get install -y --no-install-recommends rpm' >&2
+  formats='deb tarball'
+fi
+[[ -z ${PACKAGE_SIGNING_KEY:-} || $formats == *deb* ]] || fail 'PACKAGE_SIGNING_KEY signs the apt repository: add deb to PACKAGE_FORMATS'
 shared_files "$work/share"
-deb
-tarball
+for format in $formats; do
+  case $format in
+  deb) deb ;;
+  tarball) tarball ;;
+  rpm) rpm ;;
+  *) fail "PACKAGE_FORMATS: '$format' must be deb, tarball or rpm" ;;
+  esac
+done
 if [[ -z ${GUIDEWAY_BINARY:-} ]]; then
   cp "$work/share/guideway/sbom.cdx.json" "$out/guideway-$version.cdx.json"
   echo "$out/guideway-$version.cdx.json"

@@ -22,6 +22,7 @@ GUIDEWAY_SOAK=1 cargo test --release --package guideway-node --lib --locked pins
 GUIDEWAY_SOAK=1 cargo test --package guideway-fuzz --locked --test replay
 # The package under a real systemd, and an installation by Cargo.
 scripts/package/test.sh systemd
+scripts/package/test.sh rpm
 scripts/package/test-cargo-install.sh
 deploy/ansible/tests/run.sh
 # Clusters of the pure cores.

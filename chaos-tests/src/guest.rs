@@ -184,6 +184,7 @@ fn pack_files(directory: &Path, files: &[PathBuf]) {
     package
         .env("GUIDEWAY_BINARY", binary::guideway())
         .env("DEBEMAIL", "test@example.com")
+        .env("PACKAGE_FORMATS", "deb")
         .env("PACKAGE_DIR", directory);
     let built = program::must(package.env("PACKAGE_GZIP_LEVEL", "1"));
     let mut tar = program::command("tar");

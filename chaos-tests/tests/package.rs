@@ -18,6 +18,7 @@ fn script(path: &str) -> Command {
 /// Builds the package and the tarball in `directory`.
 fn package(directory: &Path) -> (PathBuf, PathBuf) {
     let mut command = script("scripts/package.sh");
+    command.env("PACKAGE_FORMATS", "deb tarball");
     let paths = program::must(command.env("PACKAGE_DIR", directory).env("PACKAGE_GZIP_LEVEL", "1"));
     let (deb, tarball) = paths.trim().split_once('\n').expect("two paths");
     (deb.into(), tarball.into())

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs inside the Debian root that test.sh prepares, which has its own network namespace.
 set -Eeuo pipefail
-[[ -e /test/1.deb ]] || {
+[[ -e /test/1.deb || -e /test/1.rpm ]] || {
   echo 'run scripts/package/test.sh instead' >&2
   exit 2
 }
@@ -39,8 +39,13 @@ new_connection_echoes() (
 property() { systemctl show --value --property "$1" guideway; }
 differs() { [[ $(property "$1") != "$2" ]]; }
 
+# install_package REVISION. The RPM database does not know Debian's libraries.
+install_package() {
+  if [[ -e /test/1.rpm ]]; then rpm --upgrade --nodeps --replacepkgs "/test/$1.rpm"; else dpkg --install "/test/$1.deb"; fi
+}
+
 install_and_init() {
-  dpkg --install /test/1.deb
+  install_package 1
   guideway init --name box-1 --address 127.0.0.1
   # shellcheck disable=SC2016  # Perl's variables
   perl -MIO::Socket::INET -e '$s = IO::Socket::INET->new(LocalAddr => "127.0.0.1:7007", Listen => 9) or die $!;
@@ -60,7 +65,7 @@ audit_log() {
 }
 
 purge() {
-  dpkg --purge guideway
+  if [[ -e /test/1.rpm ]]; then rpm --erase guideway; else dpkg --purge guideway; fi
   [[ ! -e /usr/bin/guideway && -e $config && -e /var/lib/guideway/admin.kubeconfig ]]
   echo 'ok: purging keeps the data'
 }
@@ -106,13 +111,14 @@ failed_upgrade() {
   old=$(property MainPID)
   cp "$config" /test/good.toml
   echo 'no_such_key = 1' >>"$config"
-  if dpkg --install /test/2.deb >/test/dpkg.log 2>&1; then false; fi
-  cat /test/dpkg.log
+  # rpm reports a failed scriptlet as a warning.
+  if install_package 2 >/test/install.log 2>&1; then [[ -e /test/1.rpm ]]; fi
+  grep 'the in-place upgrade failed' /test/install.log
   [[ $(property MainPID) == "$old" ]]
   echoes
   echo 'ok: a bad configuration fails the upgrade and leaves the old process serving'
   cp /test/good.toml "$config"
-  hands_over dpkg --configure guideway
+  if [[ -e /test/1.rpm ]]; then hands_over systemctl reload guideway; else hands_over dpkg --configure guideway; fi
 }
 
 watchdog() {
@@ -134,6 +140,33 @@ backup_and_support_bundle() {
   echo 'ok: scheduled backups and support bundles work in the sandbox'
 }
 
+network() {
+  ip -brief address && ip rule && ip route show table all && ip neighbour show proxy && tc qdisc && tc filter show dev data ingress &&
+    tc filter show dev data egress && tc filter show dev lo ingress && tc filter show dev lo egress
+}
+
+has_network() { diff <(echo "$1") <(network); }
+has_program() { [[ $(network) == *bpf* || $(ls -l "/proc/$(property MainPID)/fd") == *bpf_link* ]]; }
+
+purge_while_forwarding() {
+  local before
+  echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6
+  ip link add data type veth peer name switch
+  ip address add 192.0.2.1/24 dev data
+  ip link set data up
+  ip link set switch up
+  ip address add 192.0.2.4/24 dev switch
+  before=$(network)
+  guideway pool create public 192.0.2.100
+  guideway expose forwarded --port 7 --to 192.0.2.5:7007 --check none --forwarding NAT || true
+  eventually 30 has_program
+  eventually 30 sh -c 'ip address | grep 192.0.2.100/'
+  purge
+  eventually 5 has_network "$before"
+  [[ ! -L /etc/systemd/system/multi-user.target.wants/guideway.service ]]
+  echo 'ok: no address, rule, route or filter is left'
+}
+
 under_systemd() {
   install_and_init
   [[ $(</proc/sys/net/ipv4/ip_local_port_range) == 10240*65535 ]]
@@ -150,13 +183,13 @@ under_systemd() {
   exec 3<>/dev/tcp/127.0.0.1/7
   echoes
   hands_over systemctl reload guideway
-  hands_over dpkg --install /test/2.deb
+  hands_over install_package 2
   failed_upgrade
   exec 3>&-
   audit_log
   backup_and_support_bundle
   watchdog
-  purge
+  purge_while_forwarding
   [[ $(property ActiveState) == inactive ]]
 }
 
