@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui docs package check test test-long test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible test-keycloak soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package image check test test-long test-kernels test-kubernetes bench-kubernetes test-upgrade test-ansible test-keycloak soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -14,8 +14,12 @@ ui: ## Build the dashboard into web-ui/dist; the next cargo build embeds it
 docs: ## Build the manual as a searchable site in target/manual, and check its links
 	@scripts/docs.py
 
-package: ## Build a Debian package, a tarball, an SBOM and a signed apt repository in target/package (deploy/README.md)
+package: ## Build a Debian package, an RPM, a tarball, an SBOM and a signed apt repository in target/package (deploy/README.md)
 	@scripts/package.sh
+
+image: ## Build an OCI image archive in target/package (docs/containers.md)
+	@scripts/prerequisites.sh && scripts/ui.sh && cargo build --release --locked --package guideway-node --bin guideway
+	@scripts/image.py $${CARGO_TARGET_DIR:-target}/release/guideway $${CARGO_TARGET_DIR:-target}/package
 
 check: ## Format, lints and unit tests: the quick check before a commit
 	@scripts/check.sh

@@ -336,6 +336,8 @@ struct CheckHostCommand {
 pub fn main(binary: &dyn Binary) -> ExitCode {
     let parsed = CommandLine::from_arg_matches(&help::command().get_matches());
     let command = parsed.unwrap_or_else(|error| error.exit()).command;
+    // Whatever needs a capability reports that it is missing.
+    guideway_system::capabilities::raise_permitted().ok();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return exit::report(&Failure::Runtime(error)),

@@ -5,6 +5,7 @@
     reason = "only the binary's own crates use it, and a clear name needs no comment"
 )]
 
+pub mod capabilities;
 pub mod channel;
 pub mod clock;
 pub mod egress;
